@@ -307,7 +307,7 @@ impl Agent {
                 runtime: streams.runtime.clone(),
             },
         );
-        let (gateway_task, last) = (tokio::spawn(gateway_task), gateway.clone());
+        let (gateway_task, gateway_to_save) = (tokio::spawn(gateway_task), gateway.clone());
         let hardware = watcher.watch();
         let device_task = tokio::spawn(follow_devices(hardware.clone(), reconciling.clone()));
         let monitor = HostMonitor {
@@ -321,16 +321,16 @@ impl Agent {
             run_dir: streams.meter.run_dir.clone(),
             alerts: watcher.alerts(),
         };
-        let monitoring = tokio::spawn(monitor.run());
-        let watching = tokio::spawn(watcher.run());
-        let metering = tokio::spawn(streams.meter.clone().record_history());
-        let tidying =
+        let monitor_task = tokio::spawn(monitor.run());
+        let hardware_task = tokio::spawn(watcher.run());
+        let meter_task = tokio::spawn(streams.meter.clone().record_history());
+        let image_gc_task =
             tokio::spawn(garbage_collect_images(streams.images.clone(), streams.runtime.clone()));
         let directory = Arc::clone(links.directory());
         streams.images.enable_peer_fetch(links, NodeId::new(agent.id.as_str()));
         // Cannot already be set, because `serve` consumes the agent.
         let _ = streams.endpoint.set(endpoint.clone());
-        let speaker = SessionContext {
+        let session_context = SessionContext {
             agent,
             hardware,
             reconciling,
@@ -343,17 +343,17 @@ impl Agent {
         };
         // The session runs in its own async task, so that neither it nor the reconciler delays the
         // other's shutdown.
-        let session = tokio::spawn(session::maintain(endpoint, speaker, shutdown.clone()));
+        let session = tokio::spawn(session::maintain(endpoint, session_context, shutdown.clone()));
         self.reconciler.run(shutdown).await;
         if let Err(error) = session.await {
             tracing::error!(%error, "session task exited unexpectedly");
         }
         gateway_task.abort();
-        last.save();
-        watching.abort();
-        tidying.abort();
-        monitoring.abort();
-        metering.abort();
+        gateway_to_save.save();
+        hardware_task.abort();
+        image_gc_task.abort();
+        monitor_task.abort();
+        meter_task.abort();
         device_task.abort();
     }
 
@@ -369,10 +369,10 @@ impl Agent {
         let runtime = agent.streams.runtime.clone();
         let running_count = handle.running();
         let shutdown = CancellationToken::new();
-        let running = tokio::spawn(agent.reconciler.run(shutdown.clone()));
+        let reconciler_task = tokio::spawn(agent.reconciler.run(shutdown.clone()));
         let stopped = handle.stop_all().await;
         shutdown.cancel();
-        if let Err(error) = running.await {
+        if let Err(error) = reconciler_task.await {
             tracing::error!(%error, "reconciler exited unexpectedly");
         }
         handle.stop_gateway().await;
@@ -471,16 +471,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_directory_with_tasks_stays_with_its_node() {
+    fn a_run_directory_with_tasks_cannot_change_owner() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let (first, other) = (NodeId::new("one"), NodeId::new("other"));
-        claim(dir.path(), &first).expect("nobody's");
+        claim(dir.path(), &first).expect("the directory is unowned");
         std::fs::create_dir_all(dir.path().join("tasks/web.1")).expect("a task");
-        claim(dir.path(), &first).expect("its own");
-        let error = claim(dir.path(), &other).expect_err("another's").to_string();
+        claim(dir.path(), &first).expect("the owner can claim it again");
+        let error = claim(dir.path(), &other).expect_err("another node owns it").to_string();
         assert!(error.contains("(one)"), "{error}");
-        std::fs::remove_dir_all(dir.path().join("tasks")).expect("no task any more");
-        claim(dir.path(), &other).expect("an empty one may change hands");
+        std::fs::remove_dir_all(dir.path().join("tasks")).expect("removes the tasks");
+        claim(dir.path(), &other).expect("an empty directory may change owner");
         std::fs::create_dir_all(dir.path().join("tasks/web.2")).expect("a task");
         assert!(claim(dir.path(), &first).is_err());
     }

@@ -71,12 +71,12 @@ impl Checks {
         assignment: Arc<Assignment>,
         ip: Option<String>,
         resumed: InitialCheckState,
-        gate: Arc<Semaphore>,
+        permits: Arc<Semaphore>,
     ) -> Self {
         let (sender, results) = mpsc::channel(RESULTS_MAX);
         let mut checks = Self::resume(&assignment.spec, resumed, results);
         let ready: Vec<bool> = checks.reported.readiness.iter().map(|r| r.ready).collect();
-        let prober = Prober { driver, assignment, ip, permits: gate, results: sender };
+        let prober = Prober { driver, assignment, ip, permits, results: sender };
         prober.spawn_all(&ready, &mut checks.probing);
         checks
     }
@@ -188,7 +188,8 @@ fn initial_report(spec: &TaskSpec, healthy: Option<bool>) -> ProbeReport {
     }
 }
 
-/// Ignores a change to the body only, because the body may contain a timestamp.
+/// Returns whether the readiness or HTTP status changed. The body is ignored, because it may
+/// contain a timestamp.
 fn readiness_changed(reported: &ReadinessResult, current: &ReadinessResult) -> bool {
     let status = |result: &ReadinessResult| result.last_response.as_ref().map(|r| r.status);
     reported.ready != current.ready || status(reported) != status(current)

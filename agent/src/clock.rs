@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_runs_and_the_boot_has_a_name() {
+    fn reads_uptime_and_boot_id() {
         let before = uptime_ms();
         assert!(before > 0);
         assert!(uptime_ms() >= before);

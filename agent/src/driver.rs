@@ -46,8 +46,8 @@ const HOSTNAME_CHARS: usize = 12;
 
 /// Maximum lines and bytes of stderr reported for a failed task. They are stored in the cluster
 /// state.
-const LAST_LINES: u32 = 5;
-const LAST_BYTES_MAX: usize = 500;
+const LAST_OUTPUT_LINES: u32 = 5;
+const LAST_OUTPUT_BYTES_MAX: usize = 500;
 
 /// Creates and removes tasks as containers on this node.
 pub struct ContainerDriver {
@@ -148,11 +148,11 @@ impl CommandRunner for ContainerDriver {
         // pipe would block the check. I/O errors here do not affect the exit code.
         let _ = stdin.shutdown().await;
         drop(stdin);
-        let (mut nowhere, mut neither) = (tokio::io::sink(), tokio::io::sink());
+        let (mut stdout_sink, mut stderr_sink) = (tokio::io::sink(), tokio::io::sink());
         let (exit, _, _) = tokio::join!(
             session.wait(),
-            tokio::io::copy(&mut stdout, &mut nowhere),
-            tokio::io::copy(&mut stderr, &mut neither),
+            tokio::io::copy(&mut stdout, &mut stdout_sink),
+            tokio::io::copy(&mut stderr, &mut stderr_sink),
         );
         exit.map_err(|error| runtime_failure(&error).message)
     }
@@ -268,8 +268,8 @@ impl ContainerDriver {
         let TaskImage { reference, force_pull, digests, .. } = image;
         let ensuring =
             self.images.ensure(reference, digests, *force_pull, login.as_ref(), progress);
-        let had = ensuring.await;
-        Ok(Some(had.map_err(|error| image_failure(&image.reference, error.reason()))?))
+        let result = ensuring.await;
+        Ok(Some(result.map_err(|error| image_failure(&image.reference, error.reason()))?))
     }
 
     /// Returns the registry credentials that a task fetched into its sandbox, in `docker login`
@@ -325,7 +325,7 @@ impl ContainerDriver {
             sandbox,
             work_dir,
             volumes,
-            hostname: if bridged { short_name(assignment) } else { self.name.clone() },
+            hostname: if bridged { bridge_hostname(assignment) } else { self.name.clone() },
             secrets,
             devices,
             allow_host_volumes: self.allow_host_volumes,
@@ -472,11 +472,11 @@ impl ContainerDriver {
 
 /// Returns the last lines of a sandbox's `stderr`.
 fn read_last_output(sandbox: &Path) -> Result<String, LogError> {
-    let mut reader = LogReader::open(sandbox, "stderr", Some(LAST_LINES))?;
+    let mut reader = LogReader::open(sandbox, "stderr", Some(LAST_OUTPUT_LINES))?;
     let (mut output, mut chunk) = (Vec::new(), reader.read()?);
     while !chunk.is_empty() {
         output.extend_from_slice(&chunk);
-        output.drain(..output.len().saturating_sub(LAST_BYTES_MAX));
+        output.drain(..output.len().saturating_sub(LAST_OUTPUT_BYTES_MAX));
         chunk = reader.read()?;
     }
     Ok(String::from_utf8_lossy(&output).trim().to_string())
@@ -491,7 +491,7 @@ fn bridge_ports(assignment: &Assignment) -> Option<&[PublishedPort]> {
 }
 
 /// Returns the first characters of the instance's UUID, without dashes.
-fn short_name(assignment: &Assignment) -> String {
+fn bridge_hostname(assignment: &Assignment) -> String {
     let id = assignment.instance_id.as_str();
     let uuid = id.rsplit_once(".instance-").map_or(id, |(_, uuid)| uuid);
     uuid.chars().filter(char::is_ascii_alphanumeric).take(HOSTNAME_CHARS).collect()
@@ -574,7 +574,7 @@ mod tests {
     fn bridge_containers_have_short_names() {
         let name_of = |id: &str| {
             let task = crate::samples::assignment("a", true);
-            short_name(&Assignment { instance_id: InstanceId::new(id), ..task })
+            bridge_hostname(&Assignment { instance_id: InstanceId::new(id), ..task })
         };
         assert_eq!(name_of("web.instance-01234567-89ab-cdef-0123-456789abcdef"), "0123456789ab");
         assert_eq!(name_of("odd"), "odd");

@@ -55,8 +55,8 @@ impl Offers {
         match ports_in_use() {
             Ok(ports) => {
                 let ranges = &self.agent.ports;
-                let lent = |port: &u16| ranges.iter().any(|range| range.contains(*port));
-                self.occupied = ports.into_iter().filter(lent).collect();
+                let is_offered = |port: &u16| ranges.iter().any(|range| range.contains(*port));
+                self.occupied = ports.into_iter().filter(is_offered).collect();
             }
             // Keep the previous result. At worst a port in use is offered, and binding it fails.
             Err(error) => tracing::warn!(
@@ -130,25 +130,25 @@ mod tests {
     fn an_offer_is_sent_only_when_it_changes() {
         let mut offers = offers();
         let mut allocated = Allocated::default();
-        let first = offers.next(&allocated).expect("the first is told");
+        let first = offers.next(&allocated).expect("the first offer is always sent");
         assert_eq!((first.id.as_str(), first.free.cpus_milli), ("n1-O1", 1000));
         assert_eq!(first.ports, [range(31_000, 31_009)]);
         assert_eq!(offers.next(&allocated), None);
         allocated.generation = 1;
-        let second = offers.next(&allocated).expect("a generation is something new");
+        let second = offers.next(&allocated).expect("a new generation changes the offer");
         assert_eq!((second.id.as_str(), second.generation), ("n1-O2", 1));
         allocated.used.cpus_milli = 1500;
         allocated.ports = vec![31_000, 80];
-        let third = offers.next(&allocated).expect("less is free");
+        let third = offers.next(&allocated).expect("fewer resources are free");
         assert_eq!((third.free.cpus_milli, third.ports), (0, vec![range(31_001, 31_009)]));
         offers.occupied.insert(31_005);
-        let fourth = offers.next(&allocated).expect("somebody listens");
+        let fourth = offers.next(&allocated).expect("another process uses a port");
         assert_eq!(fourth.ports, [range(31_001, 31_004), range(31_006, 31_009)]);
         assert_eq!(offers.next(&allocated), None);
     }
 
     #[test]
-    fn listening_ports_of_the_range_are_seen() {
+    fn detects_listening_ports_in_the_offered_range() {
         let listener = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let mut offers = offers();

@@ -171,16 +171,16 @@ impl Sandboxes {
         now: SystemTime,
         at: Instant,
     ) -> Result<(), SandboxError> {
-        let mut exited = self.ended(keep, at)?;
+        let mut exited = self.exited_sandboxes(keep, at)?;
         exited.sort_by_key(|(_, changed)| std::cmp::Reverse(*changed));
         let (mut bytes, mut owners) = (0u64, BTreeSet::new());
         for (count, (path, changed)) in exited.into_iter().enumerate() {
             // If the clock was set back, ages are negative; they count as zero.
             let age = now.duration_since(changed).unwrap_or_default();
-            let old = age > RETAINED_AGE_MAX && age < PLAUSIBLE_AGE_MAX;
+            let expired = age > RETAINED_AGE_MAX && age < PLAUSIBLE_AGE_MAX;
             let is_latest = owners.len() < OWNERS_MAX
                 && owner(&path).is_some_and(|owner_id| owners.insert(owner_id));
-            if (count < RETAINED_MAX || is_latest) && !old {
+            if (count < RETAINED_MAX || is_latest) && !expired {
                 bytes = bytes.saturating_add(bytes_in(&path));
                 if bytes <= RETAINED_BYTES_MAX {
                     continue;
@@ -199,23 +199,23 @@ impl Sandboxes {
 
     /// Returns the sandboxes that are neither in `keep` nor new, with their last modification
     /// times.
-    fn ended(
+    fn exited_sandboxes(
         &self,
         keep: &BTreeSet<TaskId>,
         at: Instant,
     ) -> Result<Vec<(PathBuf, SystemTime)>, SandboxError> {
-        let young = {
+        let recent = {
             let mut created_at = self.created_at.lock().unwrap_or_else(PoisonError::into_inner);
             created_at.retain(|_, created_at| {
                 at.saturating_duration_since(*created_at) < GC_GRACE_PERIOD
             });
             created_at.clone()
         };
-        let is_retained = |name: TaskId| keep.contains(&name) || young.contains_key(&name);
-        let listing = |source| SandboxError::List { path: self.sandboxes.clone(), source };
+        let is_retained = |name: TaskId| keep.contains(&name) || recent.contains_key(&name);
+        let list_error = |source| SandboxError::List { path: self.sandboxes.clone(), source };
         let mut exited = Vec::new();
-        for entry in std::fs::read_dir(&self.sandboxes).map_err(listing)? {
-            let entry = entry.map_err(listing)?;
+        for entry in std::fs::read_dir(&self.sandboxes).map_err(list_error)? {
+            let entry = entry.map_err(list_error)?;
             if !entry.file_name().to_str().is_some_and(|name| is_retained(TaskId::new(name))) {
                 let path = entry.path();
                 let changed = last_change(&path);
@@ -258,7 +258,8 @@ fn remove(path: &Path) -> Result<(), SandboxError> {
     }
 }
 
-/// Also checks the log files, because a directory's mtime does not change when a log grows.
+/// Returns when a sandbox was last modified. Also checks the log files, because a directory's mtime
+/// does not change when a log grows.
 fn last_change(path: &Path) -> SystemTime {
     ["", "stdout", "stderr"]
         .into_iter()
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_directories_are_empty_open_and_the_pods() {
+    fn shared_directories_are_empty_world_writable_and_in_the_pod_sandbox() {
         let data = tempfile::tempdir().unwrap();
         let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
         let shared = sandboxes.create_shared(&id("pod"), "html").unwrap();
@@ -339,7 +340,7 @@ mod tests {
         assert_eq!(fs::metadata(&shared).unwrap().permissions().mode() & 0o7777, MODE_SHARED);
         fs::write(shared.join("index"), "x").unwrap();
         sandboxes.create_shared(&id("pod"), "html").unwrap();
-        assert_eq!(names(&shared), [""; 0], "an earlier try leaves nothing");
+        assert_eq!(names(&shared), [""; 0], "the directory is recreated empty");
         for bad in ["", ".", "..", "../x", "a/b"] {
             let result = sandboxes.create_shared(&id("pod"), bad);
             assert!(matches!(result, Err(SandboxError::Volume(_))), "{bad:?}");
@@ -359,7 +360,7 @@ mod tests {
         let year = Duration::from_secs(365 * 24 * 3600);
         for jump in [now, now + year * 73, now - year * 30] {
             sandboxes.sweep_at(&keep, jump, at).unwrap();
-            assert_eq!(names(&data.path().join("sandboxes")), all, "all are young");
+            assert_eq!(names(&data.path().join("sandboxes")), all, "all are in the grace period");
         }
 
         let later = at + GC_GRACE_PERIOD * 2;
@@ -369,7 +370,7 @@ mod tests {
         assert!(remaining.contains(&"t000".to_string()));
 
         sandboxes.sweep_at(&keep, now + year * 73, later).unwrap();
-        assert_eq!(names(&data.path().join("sandboxes")), remaining, "a jump is no age");
+        assert_eq!(names(&data.path().join("sandboxes")), remaining, "clock jumps are ignored");
         sandboxes.sweep_at(&keep, now + RETAINED_AGE_MAX * 2, later).unwrap();
         assert_eq!(names(&data.path().join("sandboxes")), ["t000"]);
     }

@@ -48,7 +48,7 @@ impl SecretStore {
     }
 
     /// Encrypts the secret values in an assignment set and stores them in the tasks that use them.
-    /// A task that the agent already has keeps its original values.
+    /// A task that is already assigned to this agent keeps its original values.
     ///
     /// # Errors
     /// The system's random number generator fails.
@@ -59,11 +59,12 @@ impl SecretStore {
     ) -> Result<(), SealError> {
         let values = std::mem::take(&mut set.secrets);
         for assignment in &mut set.put {
-            let before = current.get(&assignment.task_id);
-            let mut before = before.iter().flat_map(|current| current.spec.all_secrets());
+            let existing_secrets = current.get(&assignment.task_id);
+            let mut existing_secrets =
+                existing_secrets.iter().flat_map(|current| current.spec.all_secrets());
             for secret in assignment.spec.secrets_mut() {
                 // Secrets can be matched by position, because a task's spec never changes.
-                let previous = before.next().filter(|old| old.source == secret.source);
+                let previous = existing_secrets.next().filter(|old| old.source == secret.source);
                 secret.value = match previous.and_then(|old| old.value.clone()) {
                     Some(existing) => Some(existing),
                     None => self.sealed(values.get(&secret.source), &secret.source)?,
@@ -141,11 +142,11 @@ mod tests {
     use crate::samples::assignment;
     use bramble_protocol::codec;
 
-    fn safe() -> SecretStore {
+    fn store() -> SecretStore {
         SecretStore::new(&NodeKey::generate().expect("a key"))
     }
 
-    fn with(usages: &[(&str, SecretUse)]) -> Assignment {
+    fn task_with_secrets(usages: &[(&str, SecretUse)]) -> Assignment {
         let mut task = assignment("a", true);
         let secret = |(source, usage): &(&str, SecretUse)| TaskSecret {
             source: source.to_string(),
@@ -172,42 +173,42 @@ mod tests {
 
     #[test]
     fn values_are_sealed_on_arrival_and_opened_for_their_container() {
-        let safe = safe();
-        let task = with(&[
+        let store = store();
+        let task = task_with_secrets(&[
             ("db", env("DB")),
             ("tls", SecretUse::File("/k".into())),
             ("pull", SecretUse::PullConfig),
         ]);
         let values: [(&str, &[u8]); 3] = [("db", b"hush"), ("tls", b"\0raw"), ("pull", b"{}")];
         let mut set = set(vec![task], &values);
-        safe.seal_assignments(&mut set, &BTreeMap::new()).expect("seals");
+        store.seal_assignments(&mut set, &BTreeMap::new()).expect("seals");
         assert!(set.secrets.is_empty());
         let stored = codec::to_bytes(&set.put).expect("encodes");
-        assert!(!stored.windows(4).any(|part| part == b"hush"), "nothing in the clear");
-        let opened = safe.open(&set.put[0].spec).expect("opens");
+        assert!(!stored.windows(4).any(|part| part == b"hush"), "no plaintext is stored");
+        let opened = store.open(&set.put[0].spec).expect("opens");
         assert_eq!(exposed(&opened.env), [("DB", &b"hush"[..])]);
         assert_eq!(exposed(&opened.files), [("/k", &b"\0raw"[..])]);
         assert!(!format!("{opened:?}").contains("hush"));
-        let login = safe.login(&set.put[0].spec).expect("opens").expect("is there");
+        let login = store.login(&set.put[0].spec).expect("opens").expect("has a login");
         assert_eq!((login.name.as_str(), &*login.docker_config), ("secret 'pull'", &b"{}"[..]));
         let other = SecretStore::new(&NodeKey::generate().expect("a key")).open(&set.put[0].spec);
-        assert!(matches!(other, Err(SecretsError::Open { .. })), "another node's ledger");
+        assert!(matches!(other, Err(SecretsError::Open { .. })), "another node cannot decrypt it");
     }
 
     #[test]
     fn a_task_keeps_its_initial_secret_values() {
-        let safe = safe();
-        let mut first = set(vec![with(&[("db", env("DB"))])], &[("db", b"old")]);
-        safe.seal_assignments(&mut first, &BTreeMap::new()).expect("seals");
+        let store = store();
+        let mut first = set(vec![task_with_secrets(&[("db", env("DB"))])], &[("db", b"old")]);
+        store.seal_assignments(&mut first, &BTreeMap::new()).expect("seals");
         let id = first.put[0].task_id.clone();
         let current: BTreeMap<_, _> = [(id, Arc::new(first.put.remove(0)))].into();
         for values in [&[("db", &b"new"[..])][..], &[]] {
-            let mut resent = set(vec![with(&[("db", env("DB"))])], values);
-            safe.seal_assignments(&mut resent, &current).expect("takes");
+            let mut resent = set(vec![task_with_secrets(&[("db", env("DB"))])], values);
+            store.seal_assignments(&mut resent, &current).expect("seals");
             assert_eq!(
                 resent.put[0],
                 **current.values().next().expect("one"),
-                "not even sealed anew"
+                "the value is not re-encrypted"
             );
         }
     }
@@ -220,11 +221,11 @@ mod tests {
             (Some(b"hush\xff"), "invalid UTF-8"),
         ];
         for (value, expected) in rows {
-            let safe = safe();
+            let store = store();
             let values: Vec<(&str, &[u8])> = value.map(|value| ("db", value)).into_iter().collect();
-            let mut set = set(vec![with(&[("db", env("DB"))])], &values);
-            safe.seal_assignments(&mut set, &BTreeMap::new()).expect("seals");
-            let error = safe.open(&set.put[0].spec).expect_err("refused");
+            let mut set = set(vec![task_with_secrets(&[("db", env("DB"))])], &values);
+            store.seal_assignments(&mut set, &BTreeMap::new()).expect("seals");
+            let error = store.open(&set.put[0].spec).expect_err("refused");
             let message = format!("{error} {error:?}");
             assert!(message.contains(expected) && !message.contains("hush"), "{message}");
         }

@@ -16,7 +16,7 @@ use crate::offers::Withheld;
 use crate::reconciler::ReconcilerHandle;
 use crate::streams::Streams;
 use bramble_core::model::{AdvertisedAddress, Agent, NodeId};
-use bramble_net::{Alpn, Directory, Dismissal, Endpoint, EndpointError, FrameError, Link};
+use bramble_net::{Alpn, CloseReason, Directory, Endpoint, EndpointError, FrameError, Link};
 use bramble_protocol::message::{AssignmentSet, NodeObservation};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -71,7 +71,7 @@ pub enum SessionError {
     #[error("the connection was lost")]
     Lost(#[source] quinn::ConnectionError),
     #[error("{}", .0.reason())]
-    Dismissal(Dismissal),
+    CloseReason(CloseReason),
     #[error("master {0} reports that this node was removed from the cluster")]
     RejectedByMaster(NodeId),
     #[error("failed to apply an assignment set")]
@@ -98,43 +98,45 @@ pub(crate) struct SessionContext {
 /// Maintains a session with the leader until `shutdown` is cancelled.
 pub(crate) async fn maintain(
     endpoint: Arc<Endpoint>,
-    speaker: SessionContext,
+    session_context: SessionContext,
     shutdown: CancellationToken,
 ) {
-    let mut pause = REDIAL_MIN;
+    let mut delay = REDIAL_MIN;
     let mut preferred: Option<NodeId> = None;
     let mut rejecting = RejectingMasters::default();
-    let mut addresses = speaker.directory.changes();
+    let mut addresses = session_context.directory.changes();
     loop {
         addresses.mark_unchanged();
         let mut welcomed = false;
-        let first = preferred.take();
+        let dial_first = preferred.take();
         let result = tokio::select! {
             () = shutdown.cancelled() => return,
-            result = session(&endpoint, &speaker, first.as_ref(), &rejecting, &mut welcomed) => result,
+            result = session(&endpoint, &session_context, dial_first.as_ref(), &rejecting, &mut welcomed) => result,
         };
         if welcomed {
-            speaker.reconciling.set_connected(false).await;
-            (pause, rejecting) = (REDIAL_MIN, RejectingMasters::default());
+            session_context.reconciling.set_connected(false).await;
+            (delay, rejecting) = (REDIAL_MIN, RejectingMasters::default());
         }
         // Removal is final once the leader has reported it to any component of this node.
-        let removed = *endpoint.dismissal().borrow() == Some(Dismissal::Removed);
+        let removed = *endpoint.dismissal().borrow() == Some(CloseReason::Removed);
         let result = match result {
-            Err(_) if removed => Err(SessionError::Dismissal(Dismissal::Removed)),
+            Err(_) if removed => Err(SessionError::CloseReason(CloseReason::Removed)),
             result => result,
         };
         match result {
-            // Reconnect after the minimum delay, trying the leader that this master named first.
+            // If this master named a leader, dial that leader first, after the minimum delay.
             Err(SessionError::NotLeading { leader, masters }) => {
-                masters.iter().for_each(|observation| speaker.directory.record_gossip(observation));
+                masters
+                    .iter()
+                    .for_each(|observation| session_context.directory.record_gossip(observation));
                 tracing::debug!(?leader, "master is not the leader");
                 if leader.is_some() {
-                    pause = REDIAL_MIN;
+                    delay = REDIAL_MIN;
                 }
                 preferred = leader;
             }
-            Err(SessionError::Dismissal(dismissal)) => {
-                handle_dismissal(&endpoint, &speaker, dismissal).await;
+            Err(SessionError::CloseReason(dismissal)) => {
+                handle_dismissal(&endpoint, &session_context, dismissal).await;
                 tokio::select! {
                     () = shutdown.cancelled() => return,
                     () = tokio::time::sleep(jittered(REDIAL_REJECTED)) => continue,
@@ -150,27 +152,31 @@ pub(crate) async fn maintain(
         tokio::select! {
             () = shutdown.cancelled() => return,
             _ = addresses.changed() => {}
-            () = tokio::time::sleep(jittered(pause)) => pause = (pause * 2).min(REDIAL_MAX),
+            () = tokio::time::sleep(jittered(delay)) => delay = (delay * 2).min(REDIAL_MAX),
         }
     }
 }
 
 /// Stops all tasks, because the cluster has replaced them elsewhere or they belong to another node.
-async fn handle_dismissal(endpoint: &Endpoint, speaker: &SessionContext, dismissal: Dismissal) {
+async fn handle_dismissal(
+    endpoint: &Endpoint,
+    session_context: &SessionContext,
+    dismissal: CloseReason,
+) {
     endpoint.set_dismissal(Some(dismissal));
-    let generation = speaker.reconciling.allocated.borrow().generation;
+    let generation = session_context.reconciling.allocated.borrow().generation;
     let empty_set = AssignmentSet { generation, base: None, ..AssignmentSet::default() };
-    if let Err(error) = speaker.reconciling.apply_assignments(empty_set).await {
+    if let Err(error) = session_context.reconciling.apply_assignments(empty_set).await {
         tracing::error!(%error, "failed to stop this node's tasks");
     }
 }
 
-fn jittered(pause: Duration) -> Duration {
-    pause.mul_f64(rand::rng().random_range(0.5..1.0))
+fn jittered(delay: Duration) -> Duration {
+    delay.mul_f64(rand::rng().random_range(0.5..1.0))
 }
 
 /// Dials every master address with staggered starts and returns the first connection. Addresses of
-/// `preferred` are dialed first and those of `doubters` last.
+/// `preferred` are dialed first and those of `rejecting` last.
 async fn dial(
     endpoint: &Endpoint,
     directory: &Directory,
@@ -189,64 +195,68 @@ async fn dial(
         endpoint.connect(address, Alpn::Agent, expected).await
     });
     let mut dials: FuturesUnordered<_> = dials.collect();
-    let mut last = SessionError::NoKnownMaster;
+    let mut last_error = SessionError::NoKnownMaster;
     while let Some(dialled) = dials.next().await {
         match dialled {
             Ok(link) => return Ok(link),
-            Err(error) => last = SessionError::Dial(error),
+            Err(error) => last_error = SessionError::Dial(error),
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Runs one session, from connecting until it closes.
 async fn session(
     endpoint: &Endpoint,
-    speaker: &SessionContext,
+    session_context: &SessionContext,
     preferred: Option<&NodeId>,
     rejecting: &RejectingMasters,
     welcomed: &mut bool,
 ) -> Result<(), SessionError> {
-    let link = dial(endpoint, &speaker.directory, preferred, rejecting).await?;
+    let link = dial(endpoint, &session_context.directory, preferred, rejecting).await?;
     let connection = CloseOnDrop(link.connection.clone());
     let address: SocketAddr = link.connection.remote_address();
     if let Some(peer) = &link.peer {
-        speaker.directory.record(&peer.node_id, peer.role, address);
+        session_context.directory.record(&peer.node_id, peer.role, address);
     }
     let classify_error = |error| {
         let Some(reason) = connection.0.close_reason() else { return error };
-        match (Dismissal::of(&reason), &link.peer) {
-            (Some(dismissal), _) => SessionError::Dismissal(dismissal),
-            (None, Some(peer)) if Dismissal::is_unconfirmed_rejection(&reason) => {
+        match (CloseReason::of(&reason), &link.peer) {
+            (Some(dismissal), _) => SessionError::CloseReason(dismissal),
+            (None, Some(peer)) if CloseReason::is_unconfirmed_rejection(&reason) => {
                 SessionError::RejectedByMaster(peer.node_id.clone())
             }
             _ => error,
         }
     };
-    let mut agent = messages::with_hardware(&speaker.agent, &speaker.hardware.borrow());
+    let mut agent =
+        messages::with_hardware(&session_context.agent, &session_context.hardware.borrow());
     let local_id = agent.id.clone();
     let peer_addresses = || -> Vec<Vec<SocketAddr>> {
-        let peers =
-            speaker.directory.observations().into_iter().filter(|s| s.node_id.agent() != local_id);
+        let peers = session_context
+            .directory
+            .observations()
+            .into_iter()
+            .filter(|s| s.node_id.agent() != local_id);
         peers.map(|observation| observation.addresses).collect()
     };
-    let advertised = speaker.advertised.as_deref();
+    let advertised = session_context.advertised.as_deref();
     agent.reach =
-        address::advertised_address(advertised, &peer_addresses(), &speaker.reach.borrow());
-    speaker.reach.send_replace(agent.reach.clone());
+        address::advertised_address(advertised, &peer_addresses(), &session_context.reach.borrow());
+    session_context.reach.send_replace(agent.reach.clone());
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(classify_error)?;
-    let greeted = messages::handshake(
+    let handshake_result = messages::handshake(
         &agent,
-        (endpoint.incarnation(), speaker.gateway.routes_services()),
+        (endpoint.incarnation(), session_context.gateway.routes_services()),
         &mut send,
         &mut receive,
     )
     .await;
-    greeted.map_err(classify_error)?;
+    handshake_result.map_err(classify_error)?;
     *welcomed = true;
     endpoint.set_dismissal(None);
-    speaker.reconciling.set_connected(true).await;
+    session_context.reconciling.set_connected(true).await;
     tracing::info!(%address, "connected to leader");
     let SessionContext {
         agent: base_record,
@@ -256,29 +266,29 @@ async fn session(
         hardware,
         withheld,
         ..
-    } = speaker;
+    } = session_context;
     let (images, endpoint) = (streams.images.exchange(), Some(endpoint));
     let detect = |previous: &AdvertisedAddress| {
         address::advertised_address(advertised, &peer_addresses(), previous)
     };
     let detect_address = Some(&detect as messages::DetectAddress<'_>);
-    speaker.gateway.begin_session();
-    let gateway = Some(&speaker.gateway);
+    session_context.gateway.begin_session();
+    let gateway = Some(&session_context.gateway);
     let context = messages::MessageContext {
         reconciling,
         directory,
         images,
         endpoint,
         hardware,
-        bare: base_record,
+        base_agent: base_record,
         withheld,
         gateway,
         reach: detect_address,
     };
-    let mut serving = JoinSet::new();
+    let mut stream_tasks = JoinSet::new();
     let result = tokio::select! {
         result = messages::exchange_messages(&agent, context, send, receive) => result,
-        lost = serve_streams(&connection.0, streams, &mut serving) => Err(SessionError::Lost(lost)),
+        lost = serve_streams(&connection.0, streams, &mut stream_tasks) => Err(SessionError::Lost(lost)),
         () = wait_for_silence(&connection.0) => Err(SessionError::Silent),
         leader = directory.next_leader(link.peer.as_ref().map(|peer| &peer.node_id)) => {
             Err(SessionError::NotLeading { leader: Some(leader), masters: Vec::new() })
@@ -289,9 +299,9 @@ async fn session(
         // A new session will follow, but keep this connection open for the user streams still using
         // it.
         Err(SessionError::Ended | SessionError::Changed | SessionError::NotLeading { .. })
-            if !serving.is_empty() =>
+            if !stream_tasks.is_empty() =>
         {
-            tokio::spawn(finish(connection, serving));
+            tokio::spawn(finish(connection, stream_tasks));
         }
         Err(error) => connection.0.close(CLOSE_FAILED.into(), error.to_string().as_bytes()),
         Ok(()) => {}
@@ -300,9 +310,9 @@ async fn session(
 }
 
 /// Keeps a connection open until all its streams have closed.
-async fn finish(connection: CloseOnDrop, mut serving: JoinSet<()>) {
-    tracing::info!(streams = serving.len(), "keeping streams to the previous leader open");
-    while serving.join_next().await.is_some() {}
+async fn finish(connection: CloseOnDrop, mut stream_tasks: JoinSet<()>) {
+    tracing::info!(streams = stream_tasks.len(), "keeping streams to the previous leader open");
+    while stream_tasks.join_next().await.is_some() {}
     drop(connection);
 }
 
@@ -315,9 +325,9 @@ async fn wait_for_silence(connection: &quinn::Connection) {
     // mean that the leader was silent.
     while silent_polls < SILENT_POLLS_MAX {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let now = packets();
-        silent_polls = if now == last { silent_polls + 1 } else { 0 };
-        last = now;
+        let received = packets();
+        silent_polls = if received == last { silent_polls + 1 } else { 0 };
+        last = received;
     }
 }
 
@@ -334,7 +344,7 @@ impl Drop for CloseOnDrop {
 async fn serve_streams(
     connection: &quinn::Connection,
     streams: &Arc<Streams>,
-    serving: &mut JoinSet<()>,
+    stream_tasks: &mut JoinSet<()>,
 ) -> quinn::ConnectionError {
     loop {
         tokio::select! {
@@ -342,11 +352,11 @@ async fn serve_streams(
                 // QUIC limits the number of open streams.
                 Ok((send, receive)) => {
                     let streams = Arc::clone(streams);
-                    serving.spawn(async move { streams.serve(send, receive).await });
+                    stream_tasks.spawn(async move { streams.serve(send, receive).await });
                 }
                 Err(error) => return error,
             },
-            Some(_) = serving.join_next() => {}
+            Some(_) = stream_tasks.join_next() => {}
         }
     }
 }

@@ -91,12 +91,12 @@ impl Streams {
                 let name = if stderr { "stderr" } else { "stdout" };
                 let log_request =
                     logs::LogRequest { task_id, name, follow, tail_lines, since, timestamps };
-                let reader_left = send.stopped();
+                let reader_closed = send.stopped();
                 let serve = logs::serve(&self.sandboxes, &self.task_states, log_request, send);
                 tokio::select! {
                     outcome = serve => outcome,
                     // The reader has closed its end.
-                    _ = reader_left => Ok(()),
+                    _ = reader_closed => Ok(()),
                 }
             }
             StreamRequest::Exec { task_id, command, tty, rows, columns } => {
@@ -104,15 +104,15 @@ impl Streams {
                 match self.runtime.exec(task_id.as_str(), request).await {
                     Ok(session) => {
                         write_frame(send, &StreamReply::Ready).await?;
-                        let reader_left = send.stopped();
+                        let reader_closed = send.stopped();
                         tokio::select! {
                             outcome = exec::serve(session, receive, send) => outcome,
                             // A command without output would never notice the closed stream, so
                             // drop its session to kill it.
-                            _ = reader_left => Ok(()),
+                            _ = reader_closed => Ok(()),
                         }
                     }
-                    Err(error) => refuse(send, &error).await,
+                    Err(error) => send_error(send, &error).await,
                 }
             }
             StreamRequest::LoadImage => {
@@ -188,7 +188,7 @@ impl Streams {
     }
 }
 
-async fn refuse(
+async fn send_error(
     send: &mut SendStream,
     error: &crate::runtime::RuntimeError,
 ) -> Result<(), StreamError> {

@@ -247,15 +247,15 @@ mod tests {
         assert_eq!(listed.iter().map(|v| &v.id).collect::<Vec<_>>(), [&first, &second]);
         assert!(listed[0].size_bytes > 0 && listed[1].size_bytes == 0);
         // A volume that never existed counts as removed; one that cannot be removed does not.
-        let odd = id("odd");
-        let removed = reopened.remove_all([first.clone(), id("db#data#3"), odd].into());
+        let invalid_id = id("odd");
+        let removed = reopened.remove_all([first.clone(), id("db#data#3"), invalid_id].into());
         assert_eq!(removed, [first.clone(), id("db#data#3")].into());
         assert_eq!(reopened.list().unwrap().len(), 1);
         assert!(reopened.ensure(&first).unwrap().read_dir().unwrap().next().is_none());
     }
 
     #[test]
-    fn a_path_in_an_id_is_no_path_on_the_disk() {
+    fn a_path_in_an_id_cannot_escape_the_volume_directory() {
         let data = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(data.path()).unwrap();
         for text in ["db#/var/lib/db#1", "db#../../x#1"] {
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_inside_is_not_followed() {
+    fn removal_does_not_follow_symlinks() {
         let data = tempfile::tempdir().unwrap();
         let outside = tempfile::tempdir().unwrap();
         fs::write(outside.path().join("file"), "").unwrap();

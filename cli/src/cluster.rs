@@ -37,10 +37,10 @@ pub fn run(command: ClusterCommand, as_json: bool) -> Result<u8> {
     let ClusterCommand::New(NewArgs { name, out }) = command;
     let bootstrap = BootstrapFile::generate(&name)?;
     std::fs::create_dir_all(&out).with_context(|| format!("failed to create {}", out.display()))?;
-    let (bootstrap_path, token) =
+    let (bootstrap_path, token_path) =
         (out.join(format!("{name}.founding")), out.join(format!("{name}.token")));
     // `bramble-image flash` writes `NAME.founded` once an SD card has the bootstrap file.
-    for path in [&bootstrap_path, &token, &out.join(format!("{name}.founded"))] {
+    for path in [&bootstrap_path, &token_path, &out.join(format!("{name}.founded"))] {
         if path.symlink_metadata().is_ok() {
             bail!(
                 "{} already exists and may be the only copy of a cluster's keys. Choose \
@@ -51,7 +51,7 @@ pub fn run(command: ClusterCommand, as_json: bool) -> Result<u8> {
     }
     let text = bootstrap.token.to_string();
     write_new(&bootstrap_path, bootstrap.render().expose())?;
-    if let Err(error) = write_new(&token, format!("{text}\n").as_bytes()) {
+    if let Err(error) = write_new(&token_path, format!("{text}\n").as_bytes()) {
         // The bootstrap file is useless without the token, and nobody has seen it yet.
         let _ = std::fs::remove_file(&bootstrap_path);
         return Err(error);
@@ -59,15 +59,15 @@ pub fn run(command: ClusterCommand, as_json: bool) -> Result<u8> {
     if as_json {
         print_json(&json!({
             "name": name, "cluster": bootstrap.cluster_id, "token": text,
-            "foundingFile": bootstrap_path, "tokenFile": token,
+            "foundingFile": bootstrap_path, "tokenFile": token_path,
         }))?;
         return Ok(0);
     }
-    let (bootstrap_path, token) = (bootstrap_path.display(), token.display());
+    let (bootstrap_path, token_path) = (bootstrap_path.display(), token_path.display());
     print(&format!(
         "{bootstrap_path} bootstraps cluster \"{name}\" ({id}) and contains its master key.\nUse \
          it on exactly ONE node, which deletes it after use:\n    bramble up --founding \
-         {bootstrap_path}\n{token} contains the join token for all other nodes:\n    bramble up \
+         {bootstrap_path}\n{token_path} contains the join token for all other nodes:\n    bramble up \
          --token {text}\nNodes can start in any order.\n",
         id = bootstrap.cluster_id,
     ))?;
@@ -103,10 +103,10 @@ mod tests {
     fn writes_matching_private_files_and_never_overwrites() {
         let directory = tempfile::tempdir().expect("a directory");
         let out = directory.path().join("made/here");
-        new("home", &out).expect("makes");
+        new("home", &out).expect("creates the files");
         let (bootstrap_path, token) = (out.join("home.founding"), out.join("home.token"));
         for path in [&bootstrap_path, &token] {
-            assert_eq!(path.metadata().expect("there").mode() & 0o777, 0o600);
+            assert_eq!(path.metadata().expect("the file exists").mode() & 0o777, 0o600);
         }
         let parsed = BootstrapFile::read(&bootstrap_path).expect("reads");
         let text = std::fs::read_to_string(&token).expect("reads");

@@ -53,7 +53,7 @@ pub struct NodeArgs {
     /// on the cluster's network]
     #[arg(long, value_name = "HOST")]
     advertise_host: Option<String>,
-    /// Name for container networks that do not specify one
+    /// Network name for apps and pods that use container networking without naming a network
     #[arg(long, value_name = "NAME")]
     default_network_name: Option<String>,
     /// Node attributes for placement constraints, e.g. `rack:1;zone:a`
@@ -107,7 +107,7 @@ pub struct NodeArgs {
     /// Parent of this node's cgroups [default: /bramble, or derived from --data-dir]
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
-    /// How long after an agent's process exits its tasks are marked unreachable [default: 75s]
+    /// How long to wait after an agent exits before marking its tasks unreachable [default: 75s]
     #[arg(long, value_name = "TIME")]
     agent_timeout: Option<String>,
     /// Do not move tasks to new or returning nodes (`rebalance = false` in the config file)
@@ -173,7 +173,7 @@ const LOCATION_KEYS: [&str; 3] = ["data-dir", "run-dir", "cgroup-parent"];
 /// Origin of a setting that was not set explicitly.
 const DEFAULT_ORIGIN: &str = "default";
 /// Settings whose values are never shown.
-const HIDDEN: [&str; 2] = ["token", "webhook"];
+const REDACTED_KEYS: [&str; 2] = ["token", "webhook"];
 
 /// Unparsed setting values, each with its origin.
 pub struct Settings {
@@ -486,7 +486,7 @@ impl Settings {
 
     /// Returns the value for display, with secrets hidden.
     fn redacted<'a>(key: &str, value: &'a str) -> &'a str {
-        if HIDDEN.contains(&key) && !value.is_empty() { "(hidden)" } else { value }
+        if REDACTED_KEYS.contains(&key) && !value.is_empty() { "(hidden)" } else { value }
     }
 
     /// Returns all settings as JSON: `{"key":{"value":..,"origin":..}}`.
@@ -537,17 +537,21 @@ fn parse_host(text: &str) -> Result<Option<String>, &'static str> {
 /// Parses a timeout such as `90s` or `5m`. Less than a second would evict nodes that pause briefly,
 /// and no returning node needs more than a week.
 fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
-    const FORM: &str = "expected whole seconds or minutes from 1s to 10080m (one week), for example 90s or \
+    const EXPECTED_FORMAT: &str = "expected whole seconds or minutes from 1s to 10080m (one week), for example 90s or \
          5m";
     const RANGE: RangeInclusive<u64> = 1..=7 * 24 * 60 * 60;
     let (number, seconds) = match (text.strip_suffix('s'), text.strip_suffix('m')) {
         (Some(number), _) => (number, 1),
         (None, Some(number)) => (number, 60),
-        (None, None) => return Err(FORM),
+        (None, None) => return Err(EXPECTED_FORMAT),
     };
-    let number: u32 = number.parse().map_err(|_| FORM)?;
-    let all = u64::from(number) * seconds;
-    if RANGE.contains(&all) { Ok(Duration::from_secs(all)) } else { Err(FORM) }
+    let number: u32 = number.parse().map_err(|_| EXPECTED_FORMAT)?;
+    let total_seconds = u64::from(number) * seconds;
+    if RANGE.contains(&total_seconds) {
+        Ok(Duration::from_secs(total_seconds))
+    } else {
+        Err(EXPECTED_FORMAT)
+    }
 }
 
 /// Returns an eight-character hash of a name.

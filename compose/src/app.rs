@@ -140,8 +140,8 @@ impl AppDraft {
             app.insert("tty".into(), true.into());
         }
         if self.needs_stop_before_start() {
-            let one_by_one = json!({ "minimumHealthCapacity": 0, "maximumOverCapacity": 0 });
-            app.insert("upgradeStrategy".into(), one_by_one);
+            let stop_before_start = json!({ "minimumHealthCapacity": 0, "maximumOverCapacity": 0 });
+            app.insert("upgradeStrategy".into(), stop_before_start);
         }
         Value::Object(app)
     }
@@ -149,11 +149,15 @@ impl AppDraft {
     /// Returns whether two tasks would conflict over a host port, a device or writable files, so
     /// that the old task must stop before a new one starts.
     fn needs_stop_before_start(&self) -> bool {
-        let fixed =
+        let has_fixed_port =
             self.port_mappings.iter().any(|mapping| mapping.host.is_some_and(|port| port != 0));
-        let writes = |volume: &Volume| matches!(volume, Volume::Host { read_only: false, .. });
+        let is_writable_host_path =
+            |volume: &Volume| matches!(volume, Volume::Host { read_only: false, .. });
         let device = self.parameters.iter().any(|(name, _)| name == "device");
-        self.host_network || fixed || device || self.volumes.values().any(writes)
+        self.host_network
+            || has_fixed_port
+            || device
+            || self.volumes.values().any(is_writable_host_path)
     }
 
     fn container(&self) -> Value {
@@ -172,8 +176,8 @@ impl AppDraft {
         container.insert("type".into(), "DOCKER".into());
         container.insert("docker".into(), docker.into());
         if !self.host_network {
-            let doors: Vec<Value> = self.port_mappings.iter().map(PortMapping::json).collect();
-            container.insert("portMappings".into(), doors.into());
+            let mappings: Vec<Value> = self.port_mappings.iter().map(PortMapping::json).collect();
+            container.insert("portMappings".into(), mappings.into());
         }
         let volumes: Vec<Value> = self.volumes.iter().map(|(path, v)| v.json(path)).collect();
         set(&mut container, "volumes", volumes.into());

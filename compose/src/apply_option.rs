@@ -26,10 +26,9 @@ impl AppDraft {
         match handling(name) {
             None => return Err(TranslateError::UnknownOption(location.into())),
             Some(Handling::NoOp) => return Ok(()),
-            Some(Handling::Unsupported(instead)) => {
+            Some(Handling::Unsupported(note)) => {
                 let value = if value == "true" { "" } else { value };
-                self.notes
-                    .add(format!("{location} {value}").trim_end().to_string() + ": " + instead);
+                self.notes.add(format!("{location} {value}").trim_end().to_string() + ": " + note);
                 return Ok(());
             }
             Some(Handling::Parameter) => return self.parameter(name, value, location),
@@ -67,8 +66,9 @@ impl AppDraft {
 
     pub(crate) fn set_image(&mut self, image: &str, location: &str) -> Result<(), TranslateError> {
         let image = image.trim();
-        let broken = image.is_empty() || image.ends_with([':', '/', '@']) || image.starts_with(':');
-        if broken || image.contains(char::is_whitespace) || image.contains("//") {
+        let is_malformed =
+            image.is_empty() || image.ends_with([':', '/', '@']) || image.starts_with(':');
+        if is_malformed || image.contains(char::is_whitespace) || image.contains("//") {
             return Err(TranslateError::at(location, format!("invalid image name {image:?}")));
         }
         self.image = image.into();
@@ -111,12 +111,12 @@ impl AppDraft {
                 self.notes.list(Topic::OneOff, format!("{location} {value}"));
             }
             "restart" => {}
-            _ => self.switch(name, flag(value).ok_or_else(|| invalid("true or false"))?),
+            _ => self.apply_flag(name, flag(value).ok_or_else(|| invalid("true or false"))?),
         }
         Ok(())
     }
 
-    fn switch(&mut self, name: &str, on: bool) {
+    fn apply_flag(&mut self, name: &str, on: bool) {
         match name {
             "tty" => self.tty = on,
             "publish-all" if on => self.notes.add(
@@ -135,7 +135,8 @@ impl AppDraft {
         }
     }
 
-    /// Sets `NAME=VALUE`. A bare name refers to the author's shell, so it is reported as unset.
+    /// Sets `NAME=VALUE`. A name without a value would be read from the user's shell, so it is
+    /// reported as unset.
     fn variable(&mut self, text: &str, location: &str) -> Result<(), TranslateError> {
         match text.split_once('=') {
             Some(("", _)) => {

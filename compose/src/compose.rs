@@ -18,7 +18,7 @@ const SERVICES_MAX: usize = 100;
 /// Maximum total size of all services after `extends` is resolved, in bytes.
 const BYTES_MAX: usize = 8 << 20;
 /// Known top-level keys.
-const KNOWN: [&str; 8] =
+const KNOWN_KEYS: [&str; 8] =
     ["version", "name", "services", "networks", "volumes", "secrets", "configs", "models"];
 
 pub(crate) fn translate(
@@ -33,8 +33,8 @@ pub(crate) fn translate(
     for name in &variables.unset {
         notes.list(Topic::Unset, name);
     }
-    let root = with_services(root)?;
-    other_keys(&root, &mut notes);
+    let root = normalize_root(root)?;
+    note_top_level_keys(&root, &mut notes);
     let services = root.get("services").and_then(Node::mapping).unwrap_or_default();
     if services.is_empty() || services.len() > SERVICES_MAX {
         let problem = format!("expected 1 to {SERVICES_MAX} services");
@@ -53,7 +53,7 @@ pub(crate) fn translate(
             return Err(TranslateError::at("services", "too large after resolving `extends`"));
         }
         let draft = service::draft(name, &merged, &file);
-        let draft = draft.map_err(|error| explained(error, &variables.unset))?;
+        let draft = draft.map_err(|error| with_unset_variables(error, &variables.unset))?;
         if let Some(other) = drafts.iter().find(|other| other.id() == draft.id()) {
             let problem = format!("{} would have the same id: rename one of them", other.name);
             return Err(TranslateError::at(&format!("services.{name}"), problem));
@@ -64,7 +64,7 @@ pub(crate) fn translate(
 }
 
 /// Adds unset variables to an image name error, because they are the usual cause.
-fn explained(error: TranslateError, unset: &BTreeSet<String>) -> TranslateError {
+fn with_unset_variables(error: TranslateError, unset: &BTreeSet<String>) -> TranslateError {
     match error {
         TranslateError::At { place: location, problem }
             if location.ends_with(".image") && !unset.is_empty() =>
@@ -78,7 +78,7 @@ fn explained(error: TranslateError, unset: &BTreeSet<String>) -> TranslateError 
 }
 
 /// Normalizes the root. Version 1 Compose files have their services at the top level.
-fn with_services(root: Node) -> Result<Node, TranslateError> {
+fn normalize_root(root: Node) -> Result<Node, TranslateError> {
     let Some(entries) = root.mapping() else {
         let problem = format!("expected a top-level `services:` key, found {}", root.kind());
         return Err(TranslateError::at("the file", problem));
@@ -108,13 +108,13 @@ fn with_services(root: Node) -> Result<Node, TranslateError> {
     Ok(Node { line, value: Value::Mapping(vec![services]) })
 }
 
-fn other_keys(root: &Node, notes: &mut Notes) {
+fn note_top_level_keys(root: &Node, notes: &mut Notes) {
     for (key, node) in root.mapping().unwrap_or_default() {
         if key == "include" {
             notes.list(Topic::ExternalFiles, "include");
         } else if key == "models" {
             notes.add("models: ignored: bramble does not run language models");
-        } else if !KNOWN.contains(&key.as_str()) && !key.starts_with("x-") {
+        } else if !KNOWN_KEYS.contains(&key.as_str()) && !key.starts_with("x-") {
             notes.add(format!("line {}: unknown Compose key {key}: ignored", node.line));
         }
     }

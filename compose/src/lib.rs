@@ -78,7 +78,7 @@ impl Translation {
 /// # Errors
 /// There is no such command, or Docker would reject it.
 pub fn run_line(line: &str) -> Result<Translation, TranslateError> {
-    run::lines(plain(line)?)
+    run::lines(checked_input(line)?)
 }
 
 /// Translates the arguments of `docker run`, already split by a shell.
@@ -115,7 +115,7 @@ pub fn project_name(
     text: &str,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<String>, TranslateError> {
-    let mut root = yaml::read(plain(text)?)?;
+    let mut root = yaml::read(checked_input(text)?)?;
     variables::Variables::new(variable).interpolate(&mut root)?;
     Ok(root
         .get("name")
@@ -139,17 +139,17 @@ pub fn compose(
     project: &str,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Translation, TranslateError> {
-    compose::translate(plain(text)?, project, variable)
+    compose::translate(checked_input(text)?, project, variable)
 }
 
 /// Returns whether a text starts with `docker run`, optionally preceded by `sudo`, a shell prompt,
 /// comments or other Docker commands. Also accepts `podman` and `nerdctl`.
 pub fn looks_like_run(text: &str) -> bool {
-    plain(text).is_ok_and(run::starts_with_run)
+    checked_input(text).is_ok_and(run::starts_with_run)
 }
 
 /// Checks the input size and strips a byte order mark.
-fn plain(text: &str) -> Result<&str, TranslateError> {
+fn checked_input(text: &str) -> Result<&str, TranslateError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(TranslateError::TooLong);
     }

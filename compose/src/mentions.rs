@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Default ports of well-known server images. Compose files rarely list them, because in Docker
 /// every port of a container is open to the other containers on its network.
-const KNOWN: [(&str, u16); 37] = [
+const KNOWN_PORTS: [(&str, u16); 37] = [
     ("clickhouse", 8123),
     ("clickhouse-server", 8123),
     ("couchdb", 5984),
@@ -51,7 +51,7 @@ pub(crate) type Ports = BTreeMap<String, BTreeSet<u16>>;
 
 /// Returns the port of a well-known server image. Such servers rarely connect to other containers.
 pub(crate) fn known_port(image: &str) -> Option<u16> {
-    KNOWN.iter().find(|(name, _)| *name == image).map(|(_, port)| *port)
+    KNOWN_PORTS.iter().find(|(name, _)| *name == image).map(|(_, port)| *port)
 }
 
 /// Returns whether an image is a database, whose data should persist.
@@ -60,8 +60,8 @@ pub(crate) fn has_data(image: &str) -> bool {
     known_port(image).is_some_and(|port| DATABASES.contains(&port))
 }
 
-fn is_name_char(letter: char) -> bool {
-    letter.is_ascii_alphanumeric() || "._-".contains(letter)
+fn is_name_char(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "._-".contains(character)
 }
 
 impl AppDraft {
@@ -77,7 +77,7 @@ impl AppDraft {
 
     /// Returns the words in the settings that could be names of other containers.
     pub(crate) fn words(&self) -> BTreeSet<&str> {
-        self.texts().flat_map(|text| text.split(|letter| !is_name_char(letter))).collect()
+        self.texts().flat_map(|text| text.split(|character| !is_name_char(character))).collect()
     }
 }
 
@@ -93,7 +93,7 @@ fn add(text: &str, ports: &mut Ports) {
     while let (Some(before), Some(after)) = (parts.next(), parts.peek()) {
         let digits = after.find(|c: char| !c.is_ascii_digit()).unwrap_or(after.len());
         let Ok(port) = after[..digits].parse::<u16>() else { continue };
-        let name = before.rsplit(|letter| !is_name_char(letter)).next().unwrap_or_default();
+        let name = before.rsplit(|character| !is_name_char(character)).next().unwrap_or_default();
         if port != 0 && !name.is_empty() {
             ports.entry(name.into()).or_default().insert(port);
         }
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_found_behind_names() {
+    fn ports_are_found_after_hostnames() {
         let mut ports = Ports::new();
         add("postgres://me:pw@db:5432/x,http://api:80 redis:6379", &mut ports);
         add("ž:1 :: a:b:99999999", &mut ports);

@@ -114,40 +114,41 @@ const NO_OPS: [&str; 40] = [
     "umask",
     "volume-driver",
 ];
-const ADDRESS: &str = "ignored: bramble assigns addresses";
-const DISKS: &str = "ignored: disk I/O limits are not supported";
-const IMAGE: &str = "ignored: each node pulls the image for its own architecture";
-const NAMES: &str = "ignored: DNS resolution follows the host's settings";
-const PROCESSORS: &str = "ignored: apps share CPUs in proportion to their cpus";
-const ROOT: &str = "ignored: root in a container is the host's root with reduced capabilities";
+const ADDRESS_NOTE: &str = "ignored: bramble assigns addresses";
+const DISK_IO_NOTE: &str = "ignored: disk I/O limits are not supported";
+const PLATFORM_NOTE: &str = "ignored: each node pulls the image for its own architecture";
+const DNS_NOTE: &str = "ignored: DNS resolution follows the host's settings";
+const CPU_NOTE: &str = "ignored: apps share CPUs in proportion to their cpus";
+const USERNS_NOTE: &str =
+    "ignored: root in a container is the host's root with reduced capabilities";
 const UNSUPPORTED: [(&str, &str); 36] = [
-    ("arch", IMAGE),
-    ("blkio-weight", DISKS),
-    ("blkio-weight-device", DISKS),
+    ("arch", PLATFORM_NOTE),
+    ("blkio-weight", DISK_IO_NOTE),
+    ("blkio-weight-device", DISK_IO_NOTE),
     ("cgroup-parent", "ignored: bramble manages its own cgroups"),
-    ("cpu-rt-period", PROCESSORS),
-    ("cpu-rt-runtime", PROCESSORS),
-    ("cpuset-cpus", PROCESSORS),
+    ("cpu-rt-period", CPU_NOTE),
+    ("cpu-rt-runtime", CPU_NOTE),
+    ("cpuset-cpus", CPU_NOTE),
     ("cpuset-mems", "ignored: memory is allocated by each app's mem"),
     ("device-cgroup-rule", "ignored: add each device individually"),
-    ("device-read-bps", DISKS),
-    ("device-read-iops", DISKS),
-    ("device-write-bps", DISKS),
-    ("device-write-iops", DISKS),
-    ("dns-opt", NAMES),
-    ("dns-option", NAMES),
+    ("device-read-bps", DISK_IO_NOTE),
+    ("device-read-iops", DISK_IO_NOTE),
+    ("device-write-bps", DISK_IO_NOTE),
+    ("device-write-iops", DISK_IO_NOTE),
+    ("dns-opt", DNS_NOTE),
+    ("dns-option", DNS_NOTE),
     ("domainname", "ignored: put the fully qualified name in hostname"),
     ("env-file", "not read: copy its variables to env"),
-    ("gidmap", ROOT),
+    ("gidmap", USERNS_NOTE),
     ("gpus", "ignored: add the GPU's device with the parameter device=/dev/dri"),
-    ("ip", ADDRESS),
-    ("ip6", ADDRESS),
+    ("ip", ADDRESS_NOTE),
+    ("ip6", ADDRESS_NOTE),
     ("ipc", "ignored: use a volume or a pod to share memory"),
     ("label-file", "not read: copy its labels to labels"),
-    ("link-local-ip", ADDRESS),
-    ("mac-address", ADDRESS),
+    ("link-local-ip", ADDRESS_NOTE),
+    ("mac-address", ADDRESS_NOTE),
     ("pid", "ignored: each container has its own PID namespace"),
-    ("platform", IMAGE),
+    ("platform", PLATFORM_NOTE),
     ("pod", "ignored: define a pod for containers that share a network"),
     ("runtime", "ignored: bramble has a built-in runtime"),
     (
@@ -156,9 +157,9 @@ const UNSUPPORTED: [(&str, &str); 36] = [
          env",
     ),
     ("storage-opt", "ignored: container storage limits are not supported"),
-    ("uidmap", ROOT),
+    ("uidmap", USERNS_NOTE),
     ("use-api-socket", "ignored: bramble has no Docker daemon"),
-    ("userns", ROOT),
+    ("userns", USERNS_NOTE),
     ("uts", "ignored: set hostname instead"),
     ("volumes-from", "ignored: add the volume to the app directly"),
 ];
@@ -206,12 +207,12 @@ const SHORT: [(char, &str); 15] = [
 
 /// Returns how an option is translated, or `None` if the option is unknown.
 pub(crate) fn handling(name: &str) -> Option<Handling> {
-    let instead = UNSUPPORTED.iter().find(|(option, _)| *option == name);
+    let unsupported = UNSUPPORTED.iter().find(|(option, _)| *option == name);
     match name {
         _ if FIELDS.contains(&name) => Some(Handling::Field),
         _ if PARAMETERS.contains(&name) => Some(Handling::Parameter),
         _ if NO_OPS.contains(&name) => Some(Handling::NoOp),
-        _ => instead.map(|(_, text)| Handling::Unsupported(text)),
+        _ => unsupported.map(|(_, text)| Handling::Unsupported(text)),
     }
 }
 

@@ -49,7 +49,7 @@ impl AppDraft {
             self.notes.add(format!("{location} {value}: ignored: {reason}"));
             return Ok(());
         }
-        self.permission(name, value);
+        self.note_required_permission(name, value);
         let value = match name {
             // Newer Docker versions also accept `NAME=ADDRESS`.
             "add-host" => value.replacen('=', ":", 1),
@@ -71,7 +71,7 @@ impl AppDraft {
         Ok(())
     }
 
-    fn permission(&mut self, name: &str, value: &str) {
+    fn note_required_permission(&mut self, name: &str, value: &str) {
         let upper = value.to_ascii_uppercase();
         let capability = upper.strip_prefix("CAP_").unwrap_or(&upper);
         let item = format!("{} ({name} {value})", self.name);

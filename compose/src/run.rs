@@ -125,11 +125,11 @@ fn is_engine(word: &str) -> bool {
 
 /// Skips leading words such as `sudo -E` and `NAME=VALUE`.
 fn after_prefixes<W>(words: &[W], text: impl Fn(&W) -> &str) -> &[W] {
-    let needless = |word: &W| {
+    let is_prefix = |word: &W| {
         let word = text(word);
         COMMAND_PREFIXES.contains(&word) || word.starts_with('-') || word.contains('=')
     };
-    let from = words.iter().position(|word| !needless(word)).unwrap_or(words.len());
+    let from = words.iter().position(|word| !is_prefix(word)).unwrap_or(words.len());
     &words[from..]
 }
 
@@ -152,27 +152,27 @@ fn after_run<W>(words: &[W], text: impl Fn(&W) -> &str) -> Option<&[W]> {
 fn without_prompts(text: &str) -> String {
     let is_comment = |line: &&str| line.trim_start().starts_with('#');
     let lines: Vec<&str> = text.lines().collect();
-    let mut filled = lines.iter().filter(|line| !line.trim().is_empty());
-    // A root prompt looks like a comment. Treat it as a prompt if every line has it, or if a
-    // continuation line does not.
-    let all_of_root = filled.all(is_comment);
+    let mut non_empty = lines.iter().filter(|line| !line.trim().is_empty());
+    // A root prompt looks like a comment. Treat `#` as a prompt if every line starts with it, or if
+    // the line continues on a line without `#`.
+    let all_root_prompts = non_empty.all(is_comment);
     let next_is_plain = |at: usize| lines.get(at + 1).is_some_and(|next| !is_comment(next));
     let strip_prompt = |(at, line): (usize, &&str)| -> String {
-        if all_of_root {
+        if all_root_prompts {
             return line.trim_start().trim_start_matches('#').into();
         }
         let starts = COMMANDS.iter().filter_map(|command| line.find(command));
         let Some(start) = starts.min() else { return (*line).into() };
         let is_prompt = line[..start].trim_end().ends_with(PROMPTS);
-        let goes_on = line.trim_end().ends_with('\\') && next_is_plain(at);
-        let counts = is_prompt && (!is_comment(line) || goes_on);
-        if counts { line[start..].into() } else { (*line).into() }
+        let is_continued = line.trim_end().ends_with('\\') && next_is_plain(at);
+        let should_strip = is_prompt && (!is_comment(line) || is_continued);
+        if should_strip { line[start..].into() } else { (*line).into() }
     };
     lines.iter().enumerate().map(strip_prompt).collect::<Vec<_>>().join("\n")
 }
 
 /// Restores a leading `-` or `--` that a word processor replaced with an en or em dash.
-fn dashes(word: &str) -> String {
+fn restore_dashes(word: &str) -> String {
     match word.strip_prefix(['—', '–']) {
         Some(rest) if rest.chars().nth(1).is_some_and(char::is_alphabetic) => format!("--{rest}"),
         Some(rest) => format!("-{rest}"),
@@ -194,14 +194,14 @@ struct ParsedOption {
     placeholder: Option<String>,
 }
 
-/// Passes each option to `take`, and returns the image and its arguments.
+/// Passes each option to `on_option`, and returns the image and its arguments.
 fn options<'a>(
     words: &'a [Word],
-    take: &mut dyn FnMut(ParsedOption) -> Result<(), TranslateError>,
+    on_option: &mut dyn FnMut(ParsedOption) -> Result<(), TranslateError>,
 ) -> Result<&'a [Word], TranslateError> {
     let mut rest = words;
     while let Some((word, tail)) = rest.split_first() {
-        let text = dashes(&word.text);
+        let text = restore_dashes(&word.text);
         if !text.starts_with('-') {
             return Ok(rest);
         }
@@ -219,7 +219,7 @@ fn options<'a>(
                     (next.text.clone(), &next.placeholder)
                 }
             };
-            take(ParsedOption { name, value, placeholder: placeholder.clone() })?;
+            on_option(ParsedOption { name, value, placeholder: placeholder.clone() })?;
         }
     }
     if rest.is_empty() { Err(TranslateError::NoImage) } else { Ok(rest) }

@@ -90,7 +90,7 @@ impl AppDraft {
     ) -> Result<(), TranslateError> {
         match key {
             "image" => self.set_image(text(value, location)?, location),
-            "build" => self.built(location, file),
+            "build" => self.apply_build(location, file),
             "container_name" => {
                 self.aliases.push(text(value, location)?.into());
                 Ok(())
@@ -109,14 +109,16 @@ impl AppDraft {
                 self.notes.list(Topic::ExternalFiles, location);
                 Ok(())
             }
-            "ports" => self.listed(value, location, |draft, port| draft.port(port, location)),
-            "volumes" => {
-                self.listed(value, location, |draft, volume| draft.volume(volume, location, file))
+            "ports" => {
+                self.for_each_item(value, location, |draft, port| draft.port(port, location))
             }
+            "volumes" => self.for_each_item(value, location, |draft, volume| {
+                draft.volume(volume, location, file)
+            }),
             "devices" => {
-                self.listed(value, location, |draft, device| draft.device(device, location))
+                self.for_each_item(value, location, |draft, device| draft.device(device, location))
             }
-            "secrets" | "configs" => self.listed(value, location, |draft, reference| {
+            "secrets" | "configs" => self.for_each_item(value, location, |draft, reference| {
                 draft.secret_file(key, reference, location, file)
             }),
             "networks" => {
@@ -162,23 +164,27 @@ impl AppDraft {
         }
     }
 
-    /// Calls `take` for each item of a list.
-    fn listed(
+    /// Calls `apply` for each item of a list.
+    fn for_each_item(
         &mut self,
         value: &Node,
         location: &str,
-        take: impl Fn(&mut AppDraft, &Node) -> Result<(), TranslateError>,
+        apply: impl Fn(&mut AppDraft, &Node) -> Result<(), TranslateError>,
     ) -> Result<(), TranslateError> {
         let Value::List(items) = &value.value else {
             let problem =
                 format!("expected a list (lines that start with `- `), found {}", value.kind());
             return Err(TranslateError::at(location, problem));
         };
-        items.iter().try_for_each(|item| take(self, item))
+        items.iter().try_for_each(|item| apply(self, item))
     }
 
     /// Handles `build`, using the image name that Compose would generate.
-    fn built(&mut self, location: &str, file: &ComposeFile<'_>) -> Result<(), TranslateError> {
+    fn apply_build(
+        &mut self,
+        location: &str,
+        file: &ComposeFile<'_>,
+    ) -> Result<(), TranslateError> {
         if self.image.is_empty() {
             self.image = format!("{}-{}", file.group.trim_start_matches('/'), self.name);
         }
@@ -341,7 +347,7 @@ impl AppDraft {
     }
 
     fn resources(&mut self, resources: &Node, location: &str) -> Result<(), TranslateError> {
-        for (kind, key, size) in [
+        for (kind, key, option) in [
             ("limits", "memory", "memory"),
             ("limits", "cpus", "cpus"),
             ("limits", "pids", "pids-limit"),
@@ -349,7 +355,7 @@ impl AppDraft {
         ] {
             if let Some(value) = resources.get(kind).and_then(|kind| kind.get(key)) {
                 let location = format!("{location}.{kind}.{key}");
-                self.apply_option(size, text(value, &location)?, &location)?;
+                self.apply_option(option, text(value, &location)?, &location)?;
             }
         }
         let reserved = resources.get("reservations");

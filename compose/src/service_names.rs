@@ -20,21 +20,22 @@ type PortSet = BTreeSet<(u16, &'static str)>;
 /// Adds port mappings to each app, and host entries for the other apps.
 pub(crate) fn connect(drafts: &mut [AppDraft], notes: &mut Notes) {
     let mentioned = mentions::ports(drafts);
-    let several = drafts.len() > 1;
-    let waited: BTreeSet<String> = drafts.iter().flat_map(|d| d.dependencies.clone()).collect();
+    let multiple_apps = drafts.len() > 1;
+    let dependency_ids: BTreeSet<String> =
+        drafts.iter().flat_map(|d| d.dependencies.clone()).collect();
     let mut used_ports = PortSet::new();
     for draft in drafts.iter_mut() {
         draft.add_published_mappings(&mut used_ports);
     }
     for draft in drafts.iter_mut() {
-        let is_waited = waited.contains(&draft.id());
-        let needed = draft.needed(&mentioned, several, is_waited);
-        draft.add_internal_mappings(&needed, &mut used_ports, several);
-        if is_waited && draft.port_mappings.is_empty() && !draft.host_network {
+        let is_dependency = dependency_ids.contains(&draft.id());
+        let needed = draft.needed(&mentioned, multiple_apps, is_dependency);
+        draft.add_internal_mappings(&needed, &mut used_ports, multiple_apps);
+        if is_dependency && draft.port_mappings.is_empty() && !draft.host_network {
             notes.list(Topic::Portless, &draft.name);
         }
     }
-    if several {
+    if multiple_apps {
         add_host_entries(drafts, notes);
     }
     let names: BTreeSet<String> = drafts.iter().flat_map(AppDraft::names).cloned().collect();
@@ -47,11 +48,11 @@ pub(crate) fn connect(drafts: &mut [AppDraft], notes: &mut Notes) {
 fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
     let mut services = Vec::new();
     for draft in drafts.iter().filter(|draft| !draft.host_network) {
-        let inner = draft
+        let service_mappings = draft
             .port_mappings
             .iter()
             .filter(|mapping| mapping.service == Some(mapping.container_port));
-        let ports: Vec<u16> = inner.map(|mapping| mapping.container_port).collect();
+        let ports: Vec<u16> = service_mappings.map(|mapping| mapping.container_port).collect();
         if !ports.is_empty() {
             let names: Vec<String> = draft.names().take(NAMES_MAX).cloned().collect();
             services.push((draft.id(), names, ports));
@@ -60,12 +61,12 @@ fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
     let mut used = BTreeSet::new();
     for draft in drafts.iter_mut().filter(|draft| !draft.host_network) {
         let app_id = draft.id();
-        let quiet = known_port(ids::of_image(&draft.image)).is_some();
+        let is_known_server = known_port(ids::of_image(&draft.image)).is_some();
         let words: BTreeSet<String> = draft.words().into_iter().map(str::to_string).collect();
         for (id, names, ports) in services.iter().filter(|(id, ..)| *id != app_id) {
             let referenced =
                 draft.dependencies.contains(id) || names.iter().any(|n| words.contains(n));
-            if quiet && !referenced {
+            if is_known_server && !referenced {
                 continue;
             }
             names.iter().for_each(|name| draft.add_host_entry(name));
@@ -105,32 +106,38 @@ impl AppDraft {
     }
 
     /// Returns the ports that other containers need to reach.
-    fn needed(&self, mentioned: &Ports, several: bool, is_waited: bool) -> PortSet {
+    fn needed(&self, mentioned: &Ports, multiple_apps: bool, is_dependency: bool) -> PortSet {
         let mut needed: PortSet =
             self.exposed.iter().map(|port| (port.container_port, port.protocol)).collect();
-        if several {
-            let texts = self.names().filter_map(|name| mentioned.get(name)).flatten();
-            needed.extend(texts.map(|port| (*port, "tcp")));
+        if multiple_apps {
+            let mentioned_ports = self.names().filter_map(|name| mentioned.get(name)).flatten();
+            needed.extend(mentioned_ports.map(|port| (*port, "tcp")));
         }
-        if is_waited {
+        if is_dependency {
             needed.extend(
                 self.port_mappings.iter().map(|mapping| (mapping.container_port, mapping.protocol)),
             );
         }
         let default_port = known_port(ids::of_image(&self.image));
-        if let Some(port) = default_port.filter(|_| several || self.port_mappings.is_empty()) {
+        if let Some(port) = default_port.filter(|_| multiple_apps || self.port_mappings.is_empty())
+        {
             needed.insert((port, "tcp"));
         }
         needed
     }
 
     /// Adds cluster-internal port mappings for the other apps.
-    fn add_internal_mappings(&mut self, needed: &PortSet, used_ports: &mut PortSet, several: bool) {
+    fn add_internal_mappings(
+        &mut self,
+        needed: &PortSet,
+        used_ports: &mut PortSet,
+        multiple_apps: bool,
+    ) {
         for (port, protocol) in needed {
-            let reached = |mapping: &PortMapping| {
+            let is_mapped = |mapping: &PortMapping| {
                 mapping.container_port == *port && mapping.service == Some(*port)
             };
-            if self.host_network || self.port_mappings.iter().any(reached) {
+            if self.host_network || self.port_mappings.iter().any(is_mapped) {
                 continue;
             }
             let free = used_ports.insert((*port, protocol));
@@ -141,22 +148,27 @@ impl AppDraft {
                      uses service port {port}. Use {address} with the service port shown by \
                      `bramble apps`"
                 ));
-            } else if !several {
+            } else if !multiple_apps {
                 self.notes.add(format!(
                     "{name}: no port is published. Other apps reach it at {address}:{port}"
                 ));
             }
-            self.open(*port, protocol, free.then_some(*port));
+            self.assign_service_port(*port, protocol, free.then_some(*port));
         }
     }
 
     /// Assigns a service port to a mapping that has none yet, or to a new mapping.
-    fn open(&mut self, container_port: u16, protocol: &'static str, service: Option<u16>) {
+    fn assign_service_port(
+        &mut self,
+        container_port: u16,
+        protocol: &'static str,
+        service: Option<u16>,
+    ) {
         let matches_port = |mapping: &&mut PortMapping| {
             mapping.container_port == container_port && mapping.protocol == protocol
         };
-        let mut doors = self.port_mappings.iter_mut().filter(matches_port);
-        match doors.find(|mapping| mapping.service.is_none() || service.is_none()) {
+        let mut mappings = self.port_mappings.iter_mut().filter(matches_port);
+        match mappings.find(|mapping| mapping.service.is_none() || service.is_none()) {
             Some(mapping) => mapping.service = mapping.service.or(service),
             None => {
                 self.port_mappings.push(PortMapping {

@@ -21,15 +21,15 @@ fn app(id: &str, image: &str, overrides: Value) -> Value {
     app
 }
 
-fn merge_json(under: &mut Value, overlay: Value) {
+fn merge_json(base: &mut Value, overlay: Value) {
     let Value::Object(entries) = overlay else {
-        *under = overlay;
+        *base = overlay;
         return;
     };
     for (key, value) in entries {
         match value {
-            Value::Null => drop(under.as_object_mut().unwrap().remove(&key)),
-            value => merge_json(&mut under[key], value),
+            Value::Null => drop(base.as_object_mut().unwrap().remove(&key)),
+            value => merge_json(&mut base[key], value),
         }
     }
 }
@@ -63,12 +63,12 @@ fn persistent_volume_json(path: &str) -> Value {
 }
 
 /// Asserts that one note contains all of `fragments`.
-fn noted(done: &Translation, fragments: &[&str]) {
+fn noted(translation: &Translation, fragments: &[&str]) {
     let is_match = |note: &String| fragments.iter().all(|fragment| note.contains(fragment));
-    assert!(done.notes.iter().any(is_match), "{fragments:?} in {:#?}", done.notes);
+    assert!(translation.notes.iter().any(is_match), "{fragments:?} in {:#?}", translation.notes);
 }
 
-fn refused(done: Result<Translation, TranslateError>, text: &str, want: &str) {
-    let error = done.map(|done| done.apps).unwrap_err().to_string();
+fn refused(result: Result<Translation, TranslateError>, text: &str, want: &str) {
+    let error = result.map(|result| result.apps).unwrap_err().to_string();
     assert!(error.contains(want), "{text:?} says {error:?}, not {want:?}");
 }

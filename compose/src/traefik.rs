@@ -5,7 +5,7 @@ use bramble_core::services::Cidr;
 use std::collections::BTreeMap;
 
 /// Middlewares that modify requests or responses but do not restrict access.
-const HARMLESS: [&str; 14] = [
+const NON_RESTRICTING_MIDDLEWARES: [&str; 14] = [
     "addprefix",
     "buffering",
     "circuitbreaker",
@@ -22,7 +22,7 @@ const HARMLESS: [&str; 14] = [
     "stripprefixregex",
 ];
 /// Matchers whose omission would let a route accept more requests than its rule does.
-const NARROWING: [&str; 8] =
+const RESTRICTING_MATCHERS: [&str; 8] =
     ["!", "ClientIP(", "Header", "Method(", "Path(", "PathRegexp(", "Query", "HostRegexp("];
 
 /// The restrictions of a route, as values of marathon-lb's labels.
@@ -44,7 +44,7 @@ impl Labels {
 
     /// Returns the rule of the first router.
     pub fn rule(&self) -> Option<&str> {
-        self.of_routers(".rule").next().map(|(_, rule)| rule)
+        self.router_labels(".rule").next().map(|(_, rule)| rule)
     }
 
     /// Returns the combined restrictions of all routers, because a single route replaces them.
@@ -57,17 +57,17 @@ impl Labels {
         {
             return Err("traefik.enable is false".into());
         }
-        if let Some((label, _)) = self.of_routers(".tls.options").next() {
+        if let Some((label, _)) = self.router_labels(".tls.options").next() {
             return Err(format!("{label} may require client certificates"));
         }
-        let rule = self.of_routers(".rule").next();
+        let rule = self.router_labels(".rule").next();
         if let Some((label, _)) =
-            rule.filter(|(_, rule)| NARROWING.iter().any(|m| rule.contains(m)))
+            rule.filter(|(_, rule)| RESTRICTING_MATCHERS.iter().any(|m| rule.contains(m)))
         {
             return Err(format!("{label} has matchers other than Host and PathPrefix"));
         }
         let mut restrictions = Restrictions::default();
-        for (label, names) in self.of_routers(".middlewares") {
+        for (label, names) in self.router_labels(".middlewares") {
             for name in list(names) {
                 let added = self.add(&name.to_lowercase(), &mut restrictions, 0);
                 added.map_err(|problem| format!("{label} uses '{name}', which {problem}"))?;
@@ -76,7 +76,7 @@ impl Labels {
         Ok(restrictions)
     }
 
-    fn of_routers(&self, suffix: &'static str) -> impl Iterator<Item = (&str, &str)> {
+    fn router_labels(&self, suffix: &'static str) -> impl Iterator<Item = (&str, &str)> {
         let all = self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         all.filter(move |(key, _)| {
             key.starts_with("traefik.http.routers.") && key.ends_with(suffix)
@@ -113,7 +113,8 @@ impl Labels {
                     list(value)
                         .try_for_each(|name| self.add(&name.to_lowercase(), restrictions, 1))?;
                 }
-                _ if HARMLESS.contains(&setting.split('.').next().unwrap_or_default()) => {}
+                _ if NON_RESTRICTING_MIDDLEWARES
+                    .contains(&setting.split('.').next().unwrap_or_default()) => {}
                 _ => return Err("bramble cannot enforce"),
             }
         }

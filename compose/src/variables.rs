@@ -13,12 +13,12 @@ pub(crate) struct Variables<'a> {
     value: &'a dyn Fn(&str) -> Option<String>,
     /// Names without a value or default.
     pub unset: BTreeSet<String>,
-    added: usize,
+    substituted_bytes: usize,
 }
 
 impl<'a> Variables<'a> {
     pub(crate) fn new(value: &'a dyn Fn(&str) -> Option<String>) -> Variables<'a> {
-        Variables { value, unset: BTreeSet::new(), added: 0 }
+        Variables { value, unset: BTreeSet::new(), substituted_bytes: 0 }
     }
 
     /// Interpolates variables in a YAML node and its descendants. Skips `x-...` extension keys,
@@ -29,7 +29,7 @@ impl<'a> Variables<'a> {
             Value::Null => {}
             Value::Text(text) if text.contains('$') => {
                 *text = self
-                    .filled(text, 0)
+                    .expand(text, 0)
                     .map_err(|problem| TranslateError::Line { line, problem })?;
             }
             Value::Text(_) => {}
@@ -43,51 +43,51 @@ impl<'a> Variables<'a> {
         Ok(())
     }
 
-    fn filled(&mut self, text: &str, depth: usize) -> Result<String, String> {
+    fn expand(&mut self, text: &str, depth: usize) -> Result<String, String> {
         if depth > DEPTH_MAX {
             return Err("these variables are nested too deeply".into());
         }
-        let mut done = String::new();
+        let mut output = String::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once('$') {
-            done.push_str(before);
+            output.push_str(before);
             rest = match after.chars().next() {
                 Some('$') => {
-                    done.push('$');
+                    output.push('$');
                     &after[1..]
                 }
                 Some('{') => {
-                    let end =
-                        closing(after).ok_or_else(|| format!("${after} has no closing }}"))?;
-                    done.push_str(&self.braced(&after[1..end], depth)?);
+                    let end = closing_brace(after)
+                        .ok_or_else(|| format!("${after} has no closing }}"))?;
+                    output.push_str(&self.expand_braced(&after[1..end], depth)?);
                     &after[end + 1..]
                 }
                 _ => match name_length(after) {
                     0 => {
-                        done.push('$');
+                        output.push('$');
                         after
                     }
                     length => {
-                        done.push_str(&self.plain(&after[..length]));
+                        output.push_str(&self.expand_name(&after[..length]));
                         &after[length..]
                     }
                 },
             };
-            if done.len() > BYTES_MAX || self.added > BYTES_MAX {
+            if output.len() > BYTES_MAX || self.substituted_bytes > BYTES_MAX {
                 return Err("variable values are too long".into());
             }
         }
-        done.push_str(rest);
-        Ok(done)
+        output.push_str(rest);
+        Ok(output)
     }
 
     fn get(&mut self, name: &str) -> Option<String> {
         let value = (self.value)(name);
-        self.added += value.as_ref().map_or(0, String::len);
+        self.substituted_bytes += value.as_ref().map_or(0, String::len);
         value
     }
 
-    fn plain(&mut self, name: &str) -> String {
+    fn expand_name(&mut self, name: &str) -> String {
         self.get(name).unwrap_or_else(|| {
             self.unset.insert(name.into());
             String::new()
@@ -96,13 +96,13 @@ impl<'a> Variables<'a> {
 
     /// Evaluates `NAME`, `NAME:-default`, `NAME:?message` or `NAME:+other`. Without the colon, an
     /// empty value counts as set.
-    fn braced(&mut self, inner: &str, depth: usize) -> Result<String, String> {
+    fn expand_braced(&mut self, inner: &str, depth: usize) -> Result<String, String> {
         let (name, rest) = inner.split_at(name_length(inner));
         if name.is_empty() {
             return Err(format!("${{{inner}}} has no name: use $$ for a literal dollar sign"));
         }
         if rest.is_empty() {
-            return Ok(self.plain(name));
+            return Ok(self.expand_name(name));
         }
         let (operator, operand) = match rest.strip_prefix(':') {
             Some(rest) => (rest.chars().next(), rest.get(1..)),
@@ -112,12 +112,12 @@ impl<'a> Variables<'a> {
         let operand = operand.unwrap_or_default();
         match (operator, value) {
             (Some('-' | '?'), Some(value)) => Ok(value),
-            (Some('-'), None) => self.filled(operand, depth + 1),
+            (Some('-'), None) => self.expand(operand, depth + 1),
             (Some('?'), None) => {
                 let reason = if operand.is_empty() { "required by the file" } else { operand };
                 Err(format!("variable {name} is not set: {reason}"))
             }
-            (Some('+'), Some(_)) => self.filled(operand, depth + 1),
+            (Some('+'), Some(_)) => self.expand(operand, depth + 1),
             (Some('+'), None) => Ok(String::new()),
             _ => {
                 Err(format!("invalid substitution ${{{inner}}}: use $$ for a literal dollar sign"))
@@ -134,7 +134,7 @@ fn name_length(text: &str) -> usize {
 }
 
 /// Returns the index of the `}` that matches the `{` at the start of `text`.
-fn closing(text: &str) -> Option<usize> {
+fn closing_brace(text: &str) -> Option<usize> {
     let mut depth = 0_usize;
     for (at, byte) in text.bytes().enumerate() {
         match byte {
@@ -151,17 +151,17 @@ fn closing(text: &str) -> Option<usize> {
 mod tests {
     use super::*;
 
-    fn filled(text: &str) -> Result<String, String> {
+    fn expand(text: &str) -> Result<String, String> {
         let value = |name: &str| match name {
             "A" => Some("1".to_string()),
             "EMPTY" => Some(String::new()),
             _ => None,
         };
-        Variables::new(&value).filled(text, 0)
+        Variables::new(&value).expand(text, 0)
     }
 
     #[test]
-    fn every_form_has_its_value() {
+    fn all_substitution_forms_are_expanded() {
         for (text, want) in [
             ("x$A-${A}y", "x1-1y"),
             ("$$A $5 $ 100$", "$A $5 $ 100$"),
@@ -174,7 +174,7 @@ mod tests {
             ("$NO", ""),
             ("ž$Až", "ž1ž"),
         ] {
-            assert_eq!(filled(text).as_deref(), Ok(want), "{text}");
+            assert_eq!(expand(text).as_deref(), Ok(want), "{text}");
         }
         for (text, want) in [
             ("${NO:?set it in .env}", "NO is not set: set it in .env"),
@@ -184,7 +184,7 @@ mod tests {
             (&"${N:-".repeat(100), "no closing"),
             (&format!("{}{}", "${N:-".repeat(100), "}".repeat(100)), "nested"),
         ] {
-            let error = filled(text).unwrap_err();
+            let error = expand(text).unwrap_err();
             assert!(error.contains(want), "{text}: {error}");
         }
     }

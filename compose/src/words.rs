@@ -66,12 +66,12 @@ struct Reader<'a> {
     words: Vec<Word>,
     commands: Vec<Command>,
     /// Whether the next word is a redirection target, which is not part of the command.
-    to_file: bool,
+    in_redirection: bool,
 }
 
 impl Reader<'_> {
     fn step(&mut self, next: char) -> Result<(), TranslateError> {
-        if let Some(rest) = continued(self.rest) {
+        if let Some(rest) = strip_continuation(self.rest) {
             self.end_word();
             self.rest = rest;
             return Ok(());
@@ -93,14 +93,18 @@ impl Reader<'_> {
                 self.rest = self.rest.trim_start_matches([';', '|', '&']);
                 self.end_command(false);
             }
-            '<' | '>' => self.angle(next),
-            '\'' => self.single(next, &['\''])?,
-            '"' => self.double(next, &['"'])?,
-            _ if self.opens(next, &CURLY_SINGLE) => self.single(next, &CURLY_SINGLE)?,
-            _ if self.opens(next, &CURLY_DOUBLE) => self.double(next, &CURLY_DOUBLE)?,
+            '<' | '>' => self.read_angle_bracket(next),
+            '\'' => self.read_single_quoted(next, &['\''])?,
+            '"' => self.read_double_quoted(next, &['"'])?,
+            _ if self.opens_quote(next, &CURLY_SINGLE) => {
+                self.read_single_quoted(next, &CURLY_SINGLE)?
+            }
+            _ if self.opens_quote(next, &CURLY_DOUBLE) => {
+                self.read_double_quoted(next, &CURLY_DOUBLE)?
+            }
             '\\' => {
                 self.skip(next);
-                self.escaped(|letter| !letter.is_alphanumeric());
+                self.escaped(|character| !character.is_alphanumeric());
             }
             '$' | '`' => self.expansion(next)?,
             _ => self.keep(next),
@@ -119,13 +123,13 @@ impl Reader<'_> {
 
     /// Returns whether `next` opens a quoted string. A curly quote without a closing quote is an
     /// apostrophe.
-    fn opens(&self, next: char, marks: &[char]) -> bool {
-        marks.contains(&next) && self.rest[next.len_utf8()..].contains(marks)
+    fn opens_quote(&self, next: char, quotes: &[char]) -> bool {
+        quotes.contains(&next) && self.rest[next.len_utf8()..].contains(quotes)
     }
 
     fn end_word(&mut self) {
         if let Some(word) = self.word.take()
-            && !std::mem::take(&mut self.to_file)
+            && !std::mem::take(&mut self.in_redirection)
         {
             self.words.push(word);
         }
@@ -133,7 +137,7 @@ impl Reader<'_> {
 
     fn end_command(&mut self, line_end: bool) {
         self.end_word();
-        self.to_file = false;
+        self.in_redirection = false;
         if !self.words.is_empty() {
             self.commands.push(Command { words: std::mem::take(&mut self.words), line_end });
         }
@@ -144,15 +148,15 @@ impl Reader<'_> {
     fn escaped(&mut self, special: impl Fn(char) -> bool) {
         let text = &mut self.word.get_or_insert_default().text;
         match self.rest.chars().next() {
-            Some(letter) if special(letter) => {
-                text.push(letter);
-                self.skip(letter);
+            Some(character) if special(character) => {
+                text.push(character);
+                self.skip(character);
             }
             _ => text.push('\\'),
         }
     }
 
-    fn single(&mut self, quote: char, closing: &[char]) -> Result<(), TranslateError> {
+    fn read_single_quoted(&mut self, quote: char, closing: &[char]) -> Result<(), TranslateError> {
         self.skip(quote);
         let end = self.rest.find(closing).ok_or_else(|| TranslateError::Unclosed(quote.into()))?;
         self.word.get_or_insert_default().text.push_str(&self.rest[..end]);
@@ -161,7 +165,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn double(&mut self, quote: char, closing: &[char]) -> Result<(), TranslateError> {
+    fn read_double_quoted(&mut self, quote: char, closing: &[char]) -> Result<(), TranslateError> {
         self.skip(quote);
         self.word.get_or_insert_default();
         while let Some(next) = self.rest.chars().next() {
@@ -174,7 +178,7 @@ impl Reader<'_> {
                     self.skip(next);
                     match self.rest.strip_prefix('\n') {
                         Some(rest) => self.rest = rest,
-                        None => self.escaped(|letter| "\"\\$`".contains(letter)),
+                        None => self.escaped(|character| "\"\\$`".contains(character)),
                     }
                 }
                 '$' | '`' => self.expansion(next)?,
@@ -207,7 +211,7 @@ impl Reader<'_> {
 
     /// Handles `<` or `>`, which starts either a placeholder such as `<your token>` or a
     /// redirection.
-    fn angle(&mut self, next: char) {
+    fn read_angle_bracket(&mut self, next: char) {
         if let Some(part) = placeholder(self.rest) {
             self.add_placeholder(part);
             return;
@@ -217,13 +221,13 @@ impl Reader<'_> {
         self.end_word();
         self.skip(next);
         self.rest = self.rest.trim_start_matches(['<', '>', '&', '|']);
-        self.to_file = true;
+        self.in_redirection = true;
     }
 }
 
 /// Returns the remaining text if `text` starts with a line continuation: `\` in a Unix shell, or
 /// `^` or `` ` `` on Windows. Trailing whitespace, a common copy-and-paste artifact, is ignored.
-fn continued(text: &str) -> Option<&str> {
+fn strip_continuation(text: &str) -> Option<&str> {
     let rest = text.strip_prefix(['\\', '^', '`'])?.trim_start_matches([' ', '\t', '\r', '\u{a0}']);
     if rest.is_empty() { Some(rest) } else { rest.strip_prefix('\n') }
 }
@@ -236,23 +240,27 @@ fn expansion_length(text: &str) -> Result<usize, TranslateError> {
     };
     let after = &text[1..];
     match after.chars().next() {
-        Some('(') => closed(text, '(', ')').ok_or_else(|| TranslateError::Unclosed("$(".into())),
-        Some('{') => closed(text, '{', '}').ok_or_else(|| TranslateError::Unclosed("${".into())),
+        Some('(') => {
+            delimited_length(text, '(', ')').ok_or_else(|| TranslateError::Unclosed("$(".into()))
+        }
+        Some('{') => {
+            delimited_length(text, '{', '}').ok_or_else(|| TranslateError::Unclosed("${".into()))
+        }
         Some('?' | '!' | '$' | '@' | '*') => Ok(2),
         _ => Ok(name(after) + 1),
     }
 }
 
 /// Returns the length of `text` up to and including the delimiter that matches the first `opening`.
-fn closed(text: &str, opening: char, closing: char) -> Option<usize> {
+fn delimited_length(text: &str, opening: char, closing: char) -> Option<usize> {
     let mut depth = 0_usize;
-    for (at, letter) in text.char_indices() {
-        if letter == opening {
+    for (at, character) in text.char_indices() {
+        if character == opening {
             depth += 1;
-        } else if letter == closing {
+        } else if character == closing {
             depth = depth.saturating_sub(1);
             if depth == 0 {
-                return Some(at + letter.len_utf8());
+                return Some(at + character.len_utf8());
             }
         }
     }

@@ -92,7 +92,7 @@ fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, TranslateError> {
     let value = match yaml.data {
         YamlData::Value(Scalar::Null) => Value::Null,
         YamlData::Value(Scalar::String(text)) => Value::Text(text.into_owned()),
-        YamlData::Value(Scalar::Boolean(yes)) => Value::Text(yes.to_string()),
+        YamlData::Value(Scalar::Boolean(flag)) => Value::Text(flag.to_string()),
         YamlData::Value(Scalar::Integer(number)) => {
             let is_same_number = |text: &str| text.parse() == Ok(number);
             Value::Text(
@@ -113,15 +113,15 @@ fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, TranslateError> {
         }
         YamlData::Mapping(entries) => {
             let entries = entries.into_iter().map(|(key, value)| (key, node(value, lines)));
-            let mut read = Vec::new();
+            let mut parsed = Vec::new();
             for (key, value) in entries {
                 let name = node(key, lines)?;
                 let problem = || format!("{} cannot be a key: use a string", name.kind());
                 let name =
                     name.text().ok_or_else(|| TranslateError::Line { line, problem: problem() })?;
-                read.push((name.to_string(), value?));
+                parsed.push((name.to_string(), value?));
             }
-            Value::Mapping(merged(read)?)
+            Value::Mapping(resolve_merge_keys(parsed)?)
         }
         YamlData::Tagged(_, inner) => return node(*inner, lines),
         _ => return Err(TranslateError::Line { line, problem: "unsupported value".into() }),
@@ -146,7 +146,7 @@ fn source_number(
 
 /// Resolves YAML merge keys (`<<`). Explicit keys take precedence, followed by the merged mappings
 /// in order.
-fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, TranslateError> {
+fn resolve_merge_keys(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, TranslateError> {
     let (merges, mut entries): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(name, _)| name == "<<");
     let mut keys: BTreeSet<String> = match merges.is_empty() {
@@ -155,12 +155,12 @@ fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, Translate
     };
     for (_, merge) in merges {
         let line = merge.line;
-        let tables = match merge.value {
-            Value::List(tables) => tables,
+        let mappings = match merge.value {
+            Value::List(mappings) => mappings,
             _ => vec![merge],
         };
-        for table in tables {
-            let Value::Mapping(merged_entries) = table.value else {
+        for mapping in mappings {
+            let Value::Mapping(merged_entries) = mapping.value else {
                 let problem = "<< requires an alias (*name) of a mapping, or a list of them".into();
                 return Err(TranslateError::Line { line, problem });
             };

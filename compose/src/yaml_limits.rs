@@ -18,9 +18,9 @@ const DEPTH_MAX: usize = 64;
 
 /// Rejects a document that would be too large or too deeply nested once expanded.
 pub(crate) fn check(text: &str) -> Result<(), TranslateError> {
-    let deep = || TranslateError::at("the file", "nested too deeply");
-    if written_depth(text) > DEPTH_MAX {
-        return Err(deep());
+    let too_deep = || TranslateError::at("the file", "nested too deeply");
+    if indentation_depth(text) > DEPTH_MAX {
+        return Err(too_deep());
     }
     let documents = SizedNode::load_from_str(text).map_err(|error| syntax_error(text, &error))?;
     let bytes = documents.iter().fold(0_u64, |sum, document| sum.saturating_add(document.bytes));
@@ -31,20 +31,20 @@ pub(crate) fn check(text: &str) -> Result<(), TranslateError> {
             "its aliases (*name) expand to more than 4 MiB",
         ));
     }
-    if depth > DEPTH_MAX { Err(deep()) } else { Ok(()) }
+    if depth > DEPTH_MAX { Err(too_deep()) } else { Ok(()) }
 }
 
 /// Returns the indentation depth. The library recurses for each level and could overflow the stack;
 /// it only limits bracket nesting.
-fn written_depth(text: &str) -> usize {
+fn indentation_depth(text: &str) -> usize {
     let mut columns: Vec<usize> = Vec::new();
-    let mut deepest = 0;
+    let mut max_depth = 0;
     for line in text.lines() {
         let mut column = line.len() - line.trim_start().len();
         for word in line.split_whitespace() {
             columns.truncate(columns.partition_point(|indent| *indent < column));
             columns.push(column);
-            deepest = deepest.max(columns.len());
+            max_depth = max_depth.max(columns.len());
             column += word.len() + 1;
             // Only these tokens can be followed by another nesting level on the same line.
             if !["-", "?", ":"].contains(&word) && !word.starts_with(['&', '!']) {
@@ -52,7 +52,7 @@ fn written_depth(text: &str) -> usize {
             }
         }
     }
-    deepest
+    max_depth
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,12 +73,12 @@ struct SizedNode {
     items: Vec<SizedNode>,
     entries: AnnotatedMapping<'static, SizedNode>,
     /// Makes each node equal only to itself. Duplicate keys are detected in the real parse.
-    own: Rc<u8>,
+    identity: Rc<u8>,
 }
 
 impl PartialEq for SizedNode {
     fn eq(&self, other: &SizedNode) -> bool {
-        Rc::ptr_eq(&self.own, &other.own)
+        Rc::ptr_eq(&self.identity, &other.identity)
     }
 }
 
@@ -86,7 +86,7 @@ impl Eq for SizedNode {}
 
 impl Hash for SizedNode {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        Rc::as_ptr(&self.own).hash(state);
+        Rc::as_ptr(&self.identity).hash(state);
     }
 }
 
@@ -148,26 +148,26 @@ impl<'input> LoadableYamlNode<'input> for SizedNode {
 mod tests {
     use super::*;
 
-    fn refusal(text: &str) -> String {
+    fn error_message(text: &str) -> String {
         check(text).unwrap_err().to_string()
     }
 
     #[test]
-    fn bombs_are_refused_quickly() {
+    fn alias_bombs_are_rejected_quickly() {
         check("a: &a {b: [1, 2]}\nc: *a\nd: {<<: *a}").unwrap();
         // Each level references the previous level nine times, in lists or in keys.
         let lists = (1..12).fold("l0: &l0 [x]\n".to_string(), |text, n| {
             let before = format!("*l{}, ", n - 1).repeat(9);
             format!("{text}l{n}: &l{n} [{before}]\n")
         });
-        assert!(refusal(&lists).contains("alias"), "{}", refusal(&lists));
+        assert!(error_message(&lists).contains("alias"), "{}", error_message(&lists));
         let keys = (1..20).fold("l0: &l0 [x]\n".to_string(), |text, n| {
             let keys: String = (0..9).map(|k| format!("? [{k}, *l{}]\n  : 1\n  ", n - 1)).collect();
             format!("{text}l{n}: &l{n}\n  {keys}\n")
         });
-        assert!(refusal(&keys).contains("alias"), "{}", refusal(&keys));
+        assert!(error_message(&keys).contains("alias"), "{}", error_message(&keys));
         let long = format!("a: &a {}\nb: [{}]", "x".repeat(100_000), "*a, ".repeat(10_000));
-        assert!(refusal(&long).contains("4 MiB"), "{}", refusal(&long));
+        assert!(error_message(&long).contains("4 MiB"), "{}", error_message(&long));
         let blocks: String = (0..60).map(|n| format!("{}a:\n", " ".repeat(n))).collect();
         let mixed = format!("{blocks}{}{}", " ".repeat(60), "[".repeat(255));
         for deep in [mixed, "- ".repeat(100_000), "[".repeat(200), "? ".repeat(50_000)] {

@@ -105,8 +105,8 @@ impl AlertKind {
 }
 
 impl Alert {
-    fn new(subject: AlertSubject, concern: AlertKind) -> Self {
-        Self { subject, kind: concern, detail: String::new() }
+    fn new(subject: AlertSubject, kind: AlertKind) -> Self {
+        Self { subject, kind, detail: String::new() }
     }
 
     /// Describes the problem.
@@ -164,15 +164,15 @@ impl Alert {
 pub fn active_alerts(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Time) -> Vec<Alert> {
     let agent_alerts = state.agents.values().flat_map(|agent| {
         let subject = AlertSubject::Node { id: agent.id.clone(), name: agent.name.clone() };
-        let concerns = match agent.reachable {
+        let kinds = match agent.reachable {
             true => vitals.get(&agent.id).map(node_alerts).unwrap_or_default(),
             false => vec![AlertKind::NodeUnreachable],
         };
-        concerns.into_iter().map(move |concern| Alert::new(subject.clone(), concern))
+        kinds.into_iter().map(move |kind| Alert::new(subject.clone(), kind))
     });
     let apps = state.apps.values().filter_map(|record| {
-        let concern = app_alert(state, record, now)?;
-        Some(Alert::new(AlertSubject::App(record.app.id.clone()), concern))
+        let kind = app_alert(state, record, now)?;
+        Some(Alert::new(AlertSubject::App(record.app.id.clone()), kind))
     });
     let failed = state.jobs.values().filter(|record| has_failed(record));
     let jobs = failed.map(|record| {
@@ -209,8 +209,8 @@ fn job_pending_too_long<'a>(
 /// seen its result.
 fn has_failed(record: &JobRecord) -> bool {
     let job = &record.job;
-    let counts = job.trigger != Trigger::Single && !job.disabled;
-    counts && record.counts.last_succeeded() == Some(false)
+    let is_monitored = job.trigger != Trigger::Single && !job.disabled;
+    is_monitored && record.counts.last_succeeded() == Some(false)
 }
 
 fn node_alerts(vitals: &Vitals) -> Vec<AlertKind> {
@@ -270,13 +270,13 @@ mod tests {
         state.apps.insert(id.clone(), AppRecord::new(App::with_defaults(id.clone())));
         let instance = Instance::waiting(InstanceId::compose(&id, "1"), id, Time(5), Time(5));
         state.instances.insert(instance.id.clone(), instance);
-        let weak = Vitals {
+        let unhealthy_vitals = Vitals {
             undervoltage: Some(Occurrence::Now),
             throttled: Some(Occurrence::Now),
             disk_left_mib: Some(100),
             ..Vitals::default()
         };
-        let vitals = [(AgentId::new("pi-2"), weak)].into();
+        let vitals = [(AgentId::new("pi-2"), unhealthy_vitals)].into();
         let alerts_at = |now: u64| {
             let all = active_alerts(&state, &vitals, Time(now));
             let line = |alert: &Alert| {

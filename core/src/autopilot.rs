@@ -20,7 +20,7 @@ pub enum RaftRole {
     Voter,
 }
 
-/// How far the leader can rely on a master.
+/// A master's health as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
     /// The master responds, has nearly caught up with the leader's log, and has the data key.
@@ -84,16 +84,16 @@ fn remove_departed(
     masters: &[MasterStatus],
     voters: &BTreeSet<NodeId>,
 ) -> Option<MembershipChange> {
-    let parting = masters.iter().find(|m| !m.admitted && m.raft_role != RaftRole::NonMember)?;
-    if parting.raft_role == RaftRole::Learner {
-        return Some(MembershipChange::Remove(parting.id.clone()));
+    let departed = masters.iter().find(|m| !m.admitted && m.raft_role != RaftRole::NonMember)?;
+    if departed.raft_role == RaftRole::Learner {
+        return Some(MembershipChange::Remove(departed.id.clone()));
     }
     let ready = candidates(masters);
-    if let Some(change) = replace(voters, &parting.id, &ready) {
+    if let Some(change) = replace(voters, &departed.id, &ready) {
         return Some(change);
     }
     let mut remaining = voters.clone();
-    remaining.remove(&parting.id);
+    remaining.remove(&departed.id);
     // An even number of voters tolerates no more failures than the next lower odd number, so a
     // second voter is demoted. The leader is never chosen.
     if remaining.len().is_multiple_of(2) && remaining.len() > 1 {
@@ -108,17 +108,17 @@ fn remove_departed(
 
 /// Replaces the voter `lost` with the first candidate.
 fn replace(voters: &BTreeSet<NodeId>, lost: &NodeId, ready: &[NodeId]) -> Option<MembershipChange> {
-    let heir = ready.first()?;
+    let replacement = ready.first()?;
     let others = voters.iter().filter(|id| *id != lost).cloned();
-    Some(MembershipChange::SetVoters(others.chain([heir.clone()]).collect()))
+    Some(MembershipChange::SetVoters(others.chain([replacement.clone()]).collect()))
 }
 
 /// Drops dead voters if the remaining set then tolerates more failures.
 fn shrink(voters: &BTreeSet<NodeId>, lost_voters: &BTreeSet<NodeId>) -> Option<MembershipChange> {
     let remaining: BTreeSet<NodeId> = voters.difference(lost_voters).cloned().collect();
-    let borne_now = remaining.len().checked_sub(voters.len() / 2 + 1)?;
-    let borne_then = remaining.len().saturating_sub(1) / 2;
-    (!remaining.len().is_multiple_of(2) && borne_then > borne_now)
+    let tolerated_before = remaining.len().checked_sub(voters.len() / 2 + 1)?;
+    let tolerated_after = remaining.len().saturating_sub(1) / 2;
+    (!remaining.len().is_multiple_of(2) && tolerated_after > tolerated_before)
         .then_some(MembershipChange::SetVoters(remaining))
 }
 

@@ -196,7 +196,8 @@ pub enum Command {
     StayStopped { app_id: AppId },
     /// Replace the cluster settings. Requires [`crate::level::SETTINGS`], as does `RecordDropout`.
     PutSettings { settings: ClusterSettings },
-    /// Record that an agent that no node could reach has reconnected without restarting.
+    /// Record a network dropout: an agent was unreachable from every node, then reconnected without
+    /// restarting.
     RecordDropout { agent_id: AgentId },
 }
 

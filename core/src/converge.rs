@@ -35,8 +35,8 @@ pub enum Action {
     Forget(TaskId),
 }
 
-/// Returns the actions that move `observed` towards `desired`, in task order. Once they are performed,
-/// another call returns nothing (a fixed point).
+/// Returns the actions that move `observed` towards `desired`, in task order. Once they are
+/// performed, another call returns nothing (a fixed point).
 pub fn converge(
     desired: &BTreeMap<TaskId, DesiredTask>,
     observed: &BTreeMap<TaskId, ObservedState>,

@@ -1,8 +1,9 @@
 //! Decides when a disconnected agent (one that reaches no master) restarts or stops a task.
 //!
 //! The rules are stateless: the caller passes times in milliseconds on the agent's boot clock. A
-//! restart reuses the task, so the cluster sees no new task after the agent reconnects. A task is
-//! left as it is if the cluster knows of its exit or must decide on it.
+//! restart reuses the task, so the cluster sees no new task after the agent reconnects. The agent
+//! does not restart a task if the cluster has recorded its exit or must decide whether to replace
+//! it.
 
 use crate::labels::duration_ms;
 use crate::model::{
@@ -33,13 +34,17 @@ pub struct ExitedTask {
     pub not_before_ms: u64,
 }
 
-/// Returns when an agent disconnected since `without_ms` should restart an exited task, or `None`
-/// if it should not.
+/// Returns when an agent disconnected since `disconnected_at_ms` should restart an exited task, or
+/// `None` if it should not.
 ///
 /// A leased task is not restarted, even while the lease lasts: a master may have recorded its exit
 /// without the agent's knowledge, and a replacement may already be running. An irreplaceable task
 /// can run nowhere else, so it is restarted for as long as it is assigned.
-pub fn restart_at(policy: &DisconnectPolicy, exited: &ExitedTask, without_ms: u64) -> Option<u64> {
+pub fn restart_at(
+    policy: &DisconnectPolicy,
+    exited: &ExitedTask,
+    disconnected_at_ms: u64,
+) -> Option<u64> {
     let is_done = match policy.after_end {
         ExitPolicy::Always => false,
         ExitPolicy::Retry { times } => {
@@ -48,19 +53,20 @@ pub fn restart_at(policy: &DisconnectPolicy, exited: &ExitedTask, without_ms: u6
     };
     let cluster_decides =
         (exited.acknowledged || exited.stopped_by_shutdown) && !policy.irreplaceable;
-    let no = !exited.should_run
+    let must_not_restart = !exited.should_run
         || cluster_decides
         || exited.stopped_by_partition
         || policy.leased
         || is_done;
-    let at = without_ms.saturating_add(DISCONNECTED_GRACE_MS).max(exited.not_before_ms);
-    let stopped_before = stop_at(policy, without_ms).is_some_and(|stop| stop <= at);
-    (!no && !stopped_before).then_some(at)
+    let at = disconnected_at_ms.saturating_add(DISCONNECTED_GRACE_MS).max(exited.not_before_ms);
+    let stopped_before = stop_at(policy, disconnected_at_ms).is_some_and(|stop| stop <= at);
+    (!must_not_restart && !stopped_before).then_some(at)
 }
 
-/// Returns when an agent disconnected since `without_ms` must stop a task; `None` means never.
-pub fn stop_at(policy: &DisconnectPolicy, without_ms: u64) -> Option<u64> {
-    policy.stop_after_ms.map(|after| without_ms.saturating_add(after))
+/// Returns when an agent disconnected since `disconnected_at_ms` must stop a task; `None` means
+/// never.
+pub fn stop_at(policy: &DisconnectPolicy, disconnected_at_ms: u64) -> Option<u64> {
+    policy.stop_after_ms.map(|after| disconnected_at_ms.saturating_add(after))
 }
 
 /// Returns the launch delay after an exit at `now_ms`, computed as on the masters (Marathon,
@@ -102,7 +108,7 @@ mod tests {
     use crate::model::AppId;
     use proptest::prelude::*;
 
-    const ENDED: ExitedTask = ExitedTask {
+    const EXITED: ExitedTask = ExitedTask {
         should_run: true,
         acknowledged: false,
         stopped_by_shutdown: false,
@@ -121,48 +127,48 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_restarted_only_where_nobody_else_can_decide() {
+    fn a_task_is_restarted_locally_only_if_the_cluster_cannot_decide() {
         let stateless = policy(false, None);
         let stateful = DisconnectPolicy { irreplaceable: true, ..stateless };
-        let shut_down = ExitedTask { stopped_by_shutdown: true, acknowledged: true, ..ENDED };
+        let shut_down = ExitedTask { stopped_by_shutdown: true, acknowledged: true, ..EXITED };
         let cases = [
-            ("ended", stateless, ENDED, Some(13_000)),
-            ("waits after failures", stateless, ExitedTask { not_before_ms: 50_000, ..ENDED }, {
+            ("ended", stateless, EXITED, Some(13_000)),
+            ("waits after failures", stateless, ExitedTask { not_before_ms: 50_000, ..EXITED }, {
                 Some(50_000)
             }),
             (
                 "a delay within the grace",
                 stateless,
-                ExitedTask { not_before_ms: 11_000, ..ENDED },
+                ExitedTask { not_before_ms: 11_000, ..EXITED },
                 { Some(13_000) },
             ),
-            ("unwanted", stateless, ExitedTask { should_run: false, ..ENDED }, None),
-            ("the cluster knows", stateless, ExitedTask { acknowledged: true, ..ENDED }, None),
-            ("bramble down", stateless, ExitedTask { stopped_by_shutdown: true, ..ENDED }, None),
+            ("unwanted", stateless, ExitedTask { should_run: false, ..EXITED }, None),
+            ("the cluster knows", stateless, ExitedTask { acknowledged: true, ..EXITED }, None),
+            ("bramble down", stateless, ExitedTask { stopped_by_shutdown: true, ..EXITED }, None),
             ("a database after a shutdown", stateful, shut_down, Some(13_000)),
             (
                 "a database that was cut off",
                 stateful,
-                ExitedTask { stopped_by_partition: true, ..ENDED },
+                ExitedTask { stopped_by_partition: true, ..EXITED },
                 None,
             ),
-            ("a removed database", stateful, ExitedTask { should_run: false, ..ENDED }, None),
-            ("leased", policy(true, None), ENDED, None),
-            ("a run of a job", job(0), ENDED, None),
-            ("a run that may be tried again", job(1), ENDED, Some(13_000)),
-            ("a run that was", job(1), ExitedTask { restarts: 1, ..ENDED }, None),
+            ("a removed database", stateful, ExitedTask { should_run: false, ..EXITED }, None),
+            ("leased", policy(true, None), EXITED, None),
+            ("a run of a job", job(0), EXITED, None),
+            ("a run that may be tried again", job(1), EXITED, Some(13_000)),
+            ("a run that was", job(1), ExitedTask { restarts: 1, ..EXITED }, None),
             (
                 "a run that succeeded",
                 job(1),
-                ExitedTask { state: TaskState::Finished, ..ENDED },
+                ExitedTask { state: TaskState::Finished, ..EXITED },
                 None,
             ),
-            ("would be stopped at once", policy(false, Some(3_000)), ENDED, None),
-            ("runs until it is stopped", policy(false, Some(3_001)), ENDED, Some(13_000)),
+            ("would be stopped at once", policy(false, Some(3_000)), EXITED, None),
+            ("runs until it is stopped", policy(false, Some(3_001)), EXITED, Some(13_000)),
             (
                 "would wait until it is stopped",
                 policy(false, Some(60_000)),
-                ExitedTask { not_before_ms: 70_000, ..ENDED },
+                ExitedTask { not_before_ms: 70_000, ..EXITED },
                 None,
             ),
         ];
@@ -189,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_label_is_keep_or_a_time() {
+    fn the_label_is_keep_or_a_stop_duration() {
         let parse_label = |value: &str| {
             let mut app = App::with_defaults(AppId::new("/a"));
             app.labels.insert(LABEL_ON_PARTITION.into(), value.into());
@@ -211,17 +217,17 @@ mod tests {
         /// would be stopped immediately, or if the decision belongs to the masters.
         #[test]
         fn restarts_respect_grace_backoff_and_stop_time(
-            should_run: bool, acknowledged: bool, went_down: bool, leased: bool,
+            should_run: bool, acknowledged: bool, was_shut_down: bool, leased: bool,
             not_before_ms in 0u64..1_000_000,
             stop_after_ms in proptest::option::of(0u64..1_000_000),
-            without_ms in 0u64..1_000_000,
+            disconnected_at_ms in 0u64..1_000_000,
         ) {
-            let exited = ExitedTask { should_run, acknowledged, stopped_by_shutdown: went_down, not_before_ms, ..ENDED };
+            let exited = ExitedTask { should_run, acknowledged, stopped_by_shutdown: was_shut_down, not_before_ms, ..EXITED };
             let policy = policy(leased, stop_after_ms);
-            if let Some(at) = restart_at(&policy, &exited, without_ms) {
-                prop_assert!(should_run && !acknowledged && !went_down && !leased);
-                prop_assert!(at >= without_ms + DISCONNECTED_GRACE_MS && at >= not_before_ms);
-                prop_assert!(stop_at(&policy, without_ms).is_none_or(|stop| at < stop));
+            if let Some(at) = restart_at(&policy, &exited, disconnected_at_ms) {
+                prop_assert!(should_run && !acknowledged && !was_shut_down && !leased);
+                prop_assert!(at >= disconnected_at_ms + DISCONNECTED_GRACE_MS && at >= not_before_ms);
+                prop_assert!(stop_at(&policy, disconnected_at_ms).is_none_or(|stop| at < stop));
             }
         }
     }

@@ -318,7 +318,7 @@ impl Parameters {
 pub fn validate_ignored_option(option: &(String, String)) -> Result<(), ParameterError> {
     let (key, value) = (option.0.trim_start_matches('-'), option.1.trim());
     let number = |value: &str| value.parse::<i64>().is_ok();
-    let (understood, expected) = match key {
+    let (is_accepted, expected) = match key {
         "m" | "memory" | "memory-reservation" => (bytes(value).is_some(), "use a size like 512m"),
         "c" | "cpu-shares" | "memory-swappiness" | "stop-timeout" => {
             (number(value), "use a number")
@@ -331,7 +331,7 @@ pub fn validate_ignored_option(option: &(String, String)) -> Result<(), Paramete
         "stop-signal" => (is_signal(value), "use a name like SIGTERM"),
         _ => (true, ""),
     };
-    match understood {
+    match is_accepted {
         true => Ok(()),
         false => Err(ParameterError::Value { key: key.into(), value: value.into(), expected }),
     }
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn known_options_are_understood() {
+    fn supported_options_are_parsed() {
         let got = parse(&[
             ("env", "A=b=c"),
             ("hostname", "web"),
@@ -402,7 +402,7 @@ mod tests {
 
     #[test]
     fn new_definitions_reject_invalid_values_of_ignored_options() {
-        for (key, value, understood) in [
+        for (key, value, is_accepted) in [
             ("stop-signal", "TERM", true),
             ("stop-signal", "sigusr1", true),
             ("stop-signal", "15", true),
@@ -418,14 +418,17 @@ mod tests {
             ("cpu-shares", "many", false),
         ] {
             let result = validate_ignored_option(&(key.into(), value.into()));
-            assert_eq!(result.is_ok(), understood, "{key}={value}");
-            assert!(parse(&[(key, value)]).is_ok(), "{key}={value} of an app that is there");
+            assert_eq!(result.is_ok(), is_accepted, "{key}={value}");
+            assert!(
+                parse(&[(key, value)]).is_ok(),
+                "{key}={value} is accepted for an existing app"
+            );
         }
     }
 
     #[test]
-    fn others_are_refused_by_name() {
-        let port = parse(&[("publish", "80:80")]).expect_err("elsewhere").to_string();
+    fn unsupported_options_are_rejected_by_name() {
+        let port = parse(&[("publish", "80:80")]).expect_err("unsupported").to_string();
         assert!(port.contains("portMappings"), "{port}");
         let error = parse(&[("volume", "data:/var/lib/x")]).expect_err("named").to_string();
         assert!(error.contains("persistent"), "{error}");

@@ -1,6 +1,6 @@
 //! Computes how each probe result changes a task's health.
 //!
-//! This module implements only the counting rules of Marathon's health checks (its contract,
+//! This module implements only the counting rules of health checks (Marathon's contract,
 //! section 5.2). The agent schedules and runs the probes and acts on the result.
 
 use crate::model::HealthCheck;
@@ -50,9 +50,9 @@ pub fn observe(
     health: CheckHealth,
     check: &HealthCheck,
     running_ms: u64,
-    probed: ProbeOutcome,
+    outcome: ProbeOutcome,
 ) -> HealthUpdate {
-    match probed {
+    match outcome {
         ProbeOutcome::Ignored => HealthUpdate { health, kill: false },
         ProbeOutcome::Success => HealthUpdate {
             health: CheckHealth { alive: Some(true), consecutive_failures: 0, had_success: true },
@@ -111,8 +111,8 @@ mod tests {
     ) -> Vec<(Option<bool>, u32, bool)> {
         let mut health = start;
         let mut results = Vec::new();
-        for &(running_ms, probed) in probes {
-            let observed = observe(health, check, running_ms, probed);
+        for &(running_ms, outcome) in probes {
+            let observed = observe(health, check, running_ms, outcome);
             health = observed.health;
             results.push((health.alive, health.consecutive_failures, observed.kill));
         }

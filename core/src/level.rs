@@ -37,7 +37,7 @@ pub const JOBS: u32 = 4;
 pub const LARGE_INPUT: u32 = 5;
 /// A password change ends the user's login sessions, and a new login replaces the oldest.
 pub const LOGINS: u32 = 5;
-/// The cluster has settings, and records which nodes have dropped out.
+/// The cluster has settings, and records which nodes temporarily lost their connection.
 pub const SETTINGS: u32 = 5;
 /// Queued runs follow changes of their job, only a run uses up a repeat, skipped starts are listed,
 /// and a parent's new run cancels its earlier success.

@@ -14,8 +14,9 @@ pub(crate) fn current(state: &State, record: &AppRecord) -> (Time, u32) {
     (app.version, desired)
 }
 
-/// Handles a request for `requested` instances of a version whose desired count is `desired`. Returns
-/// the instances that would be reused with their data, and the number of new instances to add.
+/// Handles a request for `requested` instances of a version whose desired count is `desired`.
+/// Returns the instances that would be reused with their data, and the number of new instances to
+/// add.
 pub(crate) fn addable(
     state: &State,
     record: &AppRecord,
@@ -23,26 +24,28 @@ pub(crate) fn addable(
     desired: u32,
     requested: usize,
 ) -> (Vec<InstanceId>, usize) {
-    let alike = |i: &&Instance| record.same_config(i.assigned_version(), version);
+    let has_same_config = |i: &&Instance| record.same_config(i.assigned_version(), version);
     // The replacement of a misplaced instance is added before that instance is stopped.
     let is_active = |i: &&Instance| {
         !state.is_inactive(&i.id) && i.task.as_ref().is_none_or(|task| task.misplaced.is_none())
     };
     let all = state.instances_of(&record.app.id);
     let running = all.filter(|i| i.goal == Goal::Running).filter(is_active);
-    let headroom = (desired as usize).saturating_sub(running.filter(alike).count()).min(requested);
+    let headroom =
+        (desired as usize).saturating_sub(running.filter(has_same_config).count()).min(requested);
     // A new version may have volumes that the stable version lacks.
     let app = record.at_version(version).unwrap_or(&record.app);
-    let mut woken = parked(state, app, headroom);
+    let mut reusable = parked(state, app, headroom);
     // A change that also scales the app down does so only after its rollout.
     let stable_count =
         state.staged_rollout(&record.app.id).map_or(0, |rollout| rollout.stable_instances);
     let max_instances = app.instances.max(record.app.instances).max(stable_count);
-    let additional = new_instance_capacity(state, app, max_instances).min(headroom - woken.len());
+    let additional =
+        new_instance_capacity(state, app, max_instances).min(headroom - reusable.len());
     let reused = reusable_retained(state, app, additional);
     let new_count = additional - reused.len();
-    woken.extend(reused);
-    (woken, new_count)
+    reusable.extend(reused);
+    (reusable, new_count)
 }
 
 /// Returns how many instances of an app's current version would be added now.
@@ -60,8 +63,8 @@ pub(crate) fn addable_stable(state: &State, app_id: &AppId) -> u32 {
 }
 
 fn count(state: &State, record: &AppRecord, (version, desired): (Time, u32)) -> u32 {
-    let (woken, new_count) = addable(state, record, version, desired, desired as usize);
-    u32::try_from(woken.len() + new_count).unwrap_or(desired)
+    let (reusable, new_count) = addable(state, record, version, desired, desired as usize);
+    u32::try_from(reusable.len() + new_count).unwrap_or(desired)
 }
 
 /// Returns up to `count` parked instances whose volumes the app can reuse. Instances on reachable
@@ -78,20 +81,20 @@ fn parked(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
     parked.into_iter().take(count).map(|i| i.id.clone()).collect()
 }
 
-/// Returns how many entirely new instances an app may get. An app with volumes has at most `max_instances`
-/// instances in total, including stopping instances, which are reused once they have stopped.
-/// Instances of a version without volumes do not count.
+/// Returns how many entirely new instances an app may get. An app with volumes has at most
+/// `max_instances` instances in total, including stopping instances, which are reused once they
+/// have stopped. Instances of a version without volumes do not count.
 fn new_instance_capacity(state: &State, app: &App, max_instances: u32) -> usize {
     if !app.is_resident() {
         return usize::MAX;
     }
     let record = state.apps.get(&app.id);
-    let volumes = |i: &Instance| {
+    let has_volumes = |i: &Instance| {
         let instance_app = record.and_then(|record| record.at_version(i.assigned_version()));
         instance_app.is_none_or(App::is_resident)
     };
     let counts = |i: &&Instance| match i.goal {
-        Goal::Running => volumes(i),
+        Goal::Running => has_volumes(i),
         Goal::Stopped => i.reservation.as_ref().is_some_and(|r| r.fits(app)),
         Goal::Decommissioned => false,
     };

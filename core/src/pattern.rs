@@ -21,7 +21,7 @@ impl Pattern {
     /// # Errors
     /// Returns a one-line description of why the pattern is invalid.
     pub fn new(pattern: &str) -> Result<Self, String> {
-        compile(&ascii_classes(&without_quotes(pattern))).map(Self)
+        compile(&ascii_classes(&escape_quoted(pattern))).map(Self)
     }
 
     /// Returns whether the whole value matches, or `None` if the backtracking limit is exceeded.
@@ -32,7 +32,7 @@ impl Pattern {
 
 /// Whether masters below [`crate::level::LARGE_INPUT`] cannot compile a valid pattern.
 pub fn needs_ascii_classes(pattern: &str) -> bool {
-    compile(&without_quotes(pattern)).is_err() && Pattern::new(pattern).is_ok()
+    compile(&escape_quoted(pattern)).is_err() && Pattern::new(pattern).is_ok()
 }
 
 fn compile(pattern: &str) -> Result<Regex, String> {
@@ -64,7 +64,7 @@ fn ascii_classes(pattern: &str) -> String {
 }
 
 /// Escapes the text between `\Q` and `\E`, so that it is matched literally.
-fn without_quotes(pattern: &str) -> String {
+fn escape_quoted(pattern: &str) -> String {
     let mut out = String::new();
     let mut rest = pattern;
     while let Some((before, quoted)) = rest.split_once(r"\Q") {
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_of_java_are_understood() {
+    fn java_patterns_are_supported() {
         for (pattern, value, matches) in [
             ("pi-[0-9]+", "pi-12", true),
             ("pi", "pi-12", false),
@@ -112,14 +112,14 @@ mod tests {
             let compiled = Pattern::new(pattern).expect(pattern);
             assert_eq!(compiled.matches(value), Some(matches), "{pattern} {value}");
         }
-        for broken in ["(", "[a", "a{999999}{999999}"] {
-            let problem = Pattern::new(broken).expect_err(broken);
+        for invalid in ["(", "[a", "a{999999}{999999}"] {
+            let problem = Pattern::new(invalid).expect_err(invalid);
             assert!(!problem.is_empty() && !problem.contains('\n'), "{problem:?}");
         }
     }
 
     #[test]
-    fn a_pattern_that_never_ends_is_no_match() {
+    fn catastrophic_backtracking_does_not_match() {
         let pattern = Pattern::new(r"(?=(a+)+b)\1").expect("compiles");
         assert_ne!(pattern.matches(&"a".repeat(60)), Some(true));
     }

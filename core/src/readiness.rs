@@ -14,12 +14,12 @@ impl State {
     /// Returns whether any task of an app's current configuration counts as healthy.
     pub(crate) fn has_healthy_task(&self, app_id: &AppId) -> bool {
         let Some(record) = self.apps.get(app_id) else { return false };
-        let proves = |instance: &Instance| {
+        let is_healthy = |instance: &Instance| {
             let Some(task) = &instance.task else { return false };
             record.is_current(instance.assigned_version())
                 && record.app.is_ready(task)
                 && self.proven_at(&record.app, task).is_some_and(|at| at <= self.now)
         };
-        self.instances_of(app_id).any(proves)
+        self.instances_of(app_id).any(is_healthy)
     }
 }

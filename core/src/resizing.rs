@@ -14,7 +14,7 @@ impl State {
         let Some(record) = self.apps.get(app_id) else { return Vec::new() };
         let app = &record.app;
         let outdated = |i: &&Instance| i.goal == Goal::Running && !self.is_current(i);
-        let mut placed = self.placed_under(app);
+        let mut placed = self.current_placements(app);
         let mut used: BTreeMap<&AgentId, Usage> = BTreeMap::new();
         let mut results = Vec::new();
         for instance in self.instances_of(app_id).filter(outdated) {
@@ -65,7 +65,7 @@ impl State {
     }
 
     /// Returns the placements of the tasks that have the app's current configuration.
-    fn placed_under(&self, app: &App) -> Vec<TaskPlacement> {
+    fn current_placements(&self, app: &App) -> Vec<TaskPlacement> {
         let current = |i: &&Instance| self.is_current(i);
         let tasks = self.instances_of(&app.id).filter(current).filter_map(|i| i.task.as_ref());
         tasks.map(|task| self.place_of(task)).collect()

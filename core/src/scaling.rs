@@ -84,7 +84,7 @@ pub struct ScaleDecision {
 pub struct LoadHistory {
     samples: VecDeque<LoadSample>,
     /// When the app became idle.
-    quiet_since: Option<Time>,
+    idle_since: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -108,17 +108,18 @@ impl LoadHistory {
         let (need, reason) = need(policy, load);
         self.record(now, need, load.complete);
         // An app that reports pending work, such as a queue, is not idle even without requests.
-        let is_quiet = load.complete && !load.busy && load.metric == 0.0 && load.running > 0;
-        self.quiet_since = self.quiet_since.filter(|_| is_quiet).or(is_quiet.then_some(now));
+        let is_idle = load.complete && !load.busy && load.metric == 0.0 && load.running > 0;
+        self.idle_since = self.idle_since.filter(|_| is_idle).or(is_idle.then_some(now));
         // An app that a user stopped must not be started automatically.
         if instances == 0 {
             return None;
         }
         let scaling = |count: u32| ScaleDecision { instances: count, reason: reason.clone() };
-        let quiet_ms = self.quiet_since.map(|since| now.since_ms(since));
-        if let Some(idle_ms) = policy.idle_ms.filter(|idle| quiet_ms.is_some_and(|ms| ms >= *idle))
+        let idle_for_ms = self.idle_since.map(|since| now.since_ms(since));
+        if let Some(idle_ms) =
+            policy.idle_ms.filter(|idle| idle_for_ms.is_some_and(|ms| ms >= *idle))
         {
-            self.quiet_since = None;
+            self.idle_since = None;
             let reason = format!("no requests for {} s", idle_ms / 1000);
             return Some(ScaleDecision { instances: 0, reason });
         }
@@ -126,14 +127,14 @@ impl LoadHistory {
             let reason = format!("below the minimum of {} instances", policy.min);
             return Some(ScaleDecision { instances: policy.min, reason });
         }
-        let desired = self.rising(instances).map(|need| count(need / TOLERANCE));
+        let desired = self.scale_up_need(instances).map(|need| count(need / TOLERANCE));
         if let Some(desired) =
             desired.map(|desired| desired.min(policy.max)).filter(|desired| *desired > instances)
         {
             return Some(scaling(desired));
         }
-        let enough = count(self.peak_need(now)?).clamp(policy.min, policy.max);
-        (enough < instances).then(|| scaling(enough))
+        let sufficient = count(self.peak_need(now)?).clamp(policy.min, policy.max);
+        (sufficient < instances).then(|| scaling(sufficient))
     }
 
     fn record(&mut self, at: Time, need: f64, complete: bool) {
@@ -152,7 +153,7 @@ impl LoadHistory {
     }
 
     /// Returns the needed instance count if the load exceeds what `instances` should handle.
-    fn rising(&self, instances: u32) -> Option<f64> {
+    fn scale_up_need(&self, instances: u32) -> Option<f64> {
         let (last, before) = (self.samples.back()?, self.samples.iter().nth_back(1));
         let limit = f64::from(instances) * SURGE;
         if last.need > limit && before.is_some_and(|before| before.need > limit) {
@@ -254,20 +255,20 @@ mod tests {
     use super::*;
 
     /// A simulated app that scales without delay and is sampled every second.
-    struct World {
-        past: LoadHistory,
+    struct Simulation {
+        history: LoadHistory,
         policy: Policy,
         now: Time,
         instances: u32,
         changes: Vec<(u64, u32)>,
     }
 
-    impl World {
-        fn new(targets: &[(Measure, f64)]) -> World {
+    impl Simulation {
+        fn new(targets: &[(Measure, f64)]) -> Simulation {
             let (targets, metric, idle_ms) = (targets.to_vec(), None, None);
             let policy = Policy { min: 1, max: 10, targets, metric, idle_ms };
-            World {
-                past: LoadHistory::default(),
+            Simulation {
+                history: LoadHistory::default(),
                 policy,
                 now: Time(0),
                 instances: 1,
@@ -278,7 +279,7 @@ mod tests {
         fn second(&mut self, load: Load) {
             self.now = self.now.plus_ms(1000);
             let load = Load { running: self.instances, ..load };
-            if let Some(next) = self.past.next(&self.policy, self.now, self.instances, &load) {
+            if let Some(next) = self.history.next(&self.policy, self.now, self.instances, &load) {
                 assert_ne!(next.instances, self.instances, "{}", next.reason);
                 self.instances = next.instances;
                 self.changes.push((self.now.0 / 1000, next.instances));
@@ -294,7 +295,7 @@ mod tests {
 
     #[test]
     fn a_step_up_is_followed_at_once_and_a_step_down_after_a_minute() {
-        let mut sim = World::new(&[(Measure::Rate, 100.0)]);
+        let mut sim = Simulation::new(&[(Measure::Rate, 100.0)]);
         sim.rate(100, |_| 0.0);
         sim.rate(100, |_| 500.0);
         assert_eq!(sim.changes, [(102, 5)]);
@@ -305,8 +306,8 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_wave_does_not_make_it_flap() {
-        let mut sim = World::new(&[(Measure::Rate, 100.0)]);
+    fn slowly_oscillating_load_does_not_cause_flapping() {
+        let mut sim = Simulation::new(&[(Measure::Rate, 100.0)]);
         // One hour of load with a ten-minute period.
         sim.rate(3600, |second| 250.0 + 200.0 * (second / 600.0 * std::f64::consts::TAU).sin());
         let reversals = sim
@@ -315,14 +316,14 @@ mod tests {
             .filter(|window| (window[0].1 < window[1].1) != (window[1].1 < window[2].1));
         assert!(reversals.count() <= 12, "{:?}", sim.changes);
         // The load fluctuates around the capacity of two instances.
-        let mut sim = World::new(&[(Measure::Rate, 100.0)]);
+        let mut sim = Simulation::new(&[(Measure::Rate, 100.0)]);
         sim.rate(3600, |second| if (second as u64).is_multiple_of(3) { 235.0 } else { 185.0 });
         assert!(sim.changes.len() <= 2, "{:?}", sim.changes);
     }
 
     #[test]
     fn incomplete_samples_never_scale_down() {
-        let mut sim = World::new(&[(Measure::Rate, 100.0)]);
+        let mut sim = Simulation::new(&[(Measure::Rate, 100.0)]);
         sim.rate(10, |_| 500.0);
         for _ in 0..600 {
             sim.second(Load::default());
@@ -334,7 +335,7 @@ mod tests {
 
     #[test]
     fn the_highest_need_counts_and_limits_hold() {
-        let mut sim = World::new(&[(Measure::Rate, 100.0), (Measure::Cpu, 50.0)]);
+        let mut sim = Simulation::new(&[(Measure::Rate, 100.0), (Measure::Cpu, 50.0)]);
         for _ in 0..5 {
             let load = Load { rate: 100.0, cpu_percent: 200.0, complete: true, ..Load::default() };
             sim.second(load);
@@ -353,7 +354,7 @@ mod tests {
 
     #[test]
     fn latency_scales_up_and_down_gradually() {
-        let mut sim = World::new(&[(Measure::Latency, 100.0)]);
+        let mut sim = Simulation::new(&[(Measure::Latency, 100.0)]);
         let load = |latency_ms| Load { latency_ms, complete: true, ..Load::default() };
         (0..3).for_each(|_| sim.second(load(900.0)));
         assert!(sim.instances >= 2);
@@ -368,7 +369,7 @@ mod tests {
 
     #[test]
     fn scales_to_zero_only_when_certainly_idle() {
-        let mut sim = World::new(&[(Measure::Rate, 100.0)]);
+        let mut sim = Simulation::new(&[(Measure::Rate, 100.0)]);
         sim.policy.idle_ms = Some(5_000);
         let quiet = Load { complete: true, ..Load::default() };
         // Three cases: overlapping long requests, an unresponsive node, and a non-empty queue.
@@ -385,7 +386,7 @@ mod tests {
 
     #[test]
     fn custom_metrics_scale_like_built_in_ones() {
-        let mut sim = World::new(&[]);
+        let mut sim = Simulation::new(&[]);
         let (path, name) = ("/metrics".to_string(), "queue".to_string());
         sim.policy.metric = Some(Metric { path, name, shared: false, target: 10.0 });
         let load = |metric, complete| Load { metric, complete, ..Load::default() };

@@ -31,8 +31,8 @@ const LABEL_LIST: &str = "MARATHON_APP_LABELS";
 /// The maximum length of an argument or a `NAME=value` string that Linux accepts with 4 KiB pages.
 pub(crate) const EXEC_STRING_BYTES_MAX: usize = 128 * 1024 - 1;
 
-/// Builds a task's environment, sorted by name. User variables override Marathon's (section 6.1 of
-/// its contract). Secrets are omitted because their values are not known here; see
+/// Builds a task's environment, sorted by name. User variables override Marathon's (Marathon's
+/// contract, section 6.1). Secrets are omitted because their values are not known here; see
 /// [`App::task_secrets`].
 pub fn environment(app: &App, instance: &Instance, task: &Task) -> Vec<(String, String)> {
     if let Some(run) = instance.owner.run() {
@@ -102,18 +102,18 @@ fn port_variables(app: &App, task: &Task) -> Vec<(String, String)> {
     let mut set = |name: String, value: u16| variables.push((name, value.to_string()));
     let ports = ports(app, task);
     for (index, port) in ports.iter().enumerate() {
-        set(format!("PORT{index}"), port.shown());
+        set(format!("PORT{index}"), port.visible_port());
     }
     for port in &ports {
-        let requested = if port.requested == 0 { port.shown() } else { port.requested };
-        set(format!("PORT_{requested}"), port.shown());
+        let requested = if port.requested == 0 { port.visible_port() } else { port.requested };
+        set(format!("PORT_{requested}"), port.visible_port());
         if let Some(name) = port.name {
-            set(format!("PORT_{}", name.to_uppercase()), port.shown());
+            set(format!("PORT_{}", name.to_uppercase()), port.visible_port());
         }
     }
     if let Some(first) = ports.first() {
-        let all: Vec<String> = ports.iter().map(|port| port.shown().to_string()).collect();
-        variables.push(("PORT".into(), first.shown().to_string()));
+        let all: Vec<String> = ports.iter().map(|port| port.visible_port().to_string()).collect();
+        variables.push(("PORT".into(), first.visible_port().to_string()));
         variables.push(("PORTS".into(), all.join(",")));
     }
     variables
@@ -126,13 +126,13 @@ struct TaskPort<'a> {
     requested: u16,
     host: Option<u16>,
     /// The port on which the task listens.
-    inside: u16,
+    listen_port: u16,
 }
 
 impl TaskPort<'_> {
     /// The number that the task sees: the host port, if there is one.
-    fn shown(&self) -> u16 {
-        self.host.unwrap_or(self.inside)
+    fn visible_port(&self) -> u16 {
+        self.host.unwrap_or(self.listen_port)
     }
 }
 
@@ -144,7 +144,7 @@ fn ports<'a>(app: &'a App, task: &Task) -> Vec<TaskPort<'a>> {
             name: definition.name.as_deref(),
             requested: definition.port,
             host: Some(host),
-            inside: host,
+            listen_port: host,
         };
         return app.port_definitions.iter().zip(host_ports).map(to_port).collect();
     }
@@ -155,7 +155,7 @@ fn ports<'a>(app: &'a App, task: &Task) -> Vec<TaskPort<'a>> {
             port => port,
         };
         let (name, requested) = (mapping.name.as_deref(), mapping.container_port);
-        TaskPort { name, requested, host, inside: container_port }
+        TaskPort { name, requested, host, listen_port: container_port }
     };
     // Nothing else listens in a container's network namespace, so any port is free if none is
     // requested.
@@ -168,7 +168,7 @@ fn readiness(app: &App, task: &Task) -> Vec<ReadinessProbe> {
     let ports = ports(app, task);
     let probe = |check: &ReadinessCheck| {
         let port = ports.iter().find(|port| port.name == Some(check.port_name.as_str()))?;
-        Some(ReadinessProbe { check: check.clone(), port: port.shown() })
+        Some(ReadinessProbe { check: check.clone(), port: port.visible_port() })
     };
     app.readiness_checks.iter().filter_map(probe).collect()
 }
@@ -305,7 +305,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         secrets: app.task_secrets(),
         disconnect: DisconnectPolicy { after_end: exit_policy(instance), ..disconnect_policy(app) },
         devices: devices(app, task),
-        check_ports: ports(app, task).into_iter().map(|port| port.inside).collect(),
+        check_ports: ports(app, task).into_iter().map(|port| port.listen_port).collect(),
         probe_early: crate::labels::policy(app).0.is_some(),
         subnet: None,
     }

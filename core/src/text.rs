@@ -25,13 +25,13 @@ pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 }
 
 fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let big: fn([u8; 2]) -> u16 = u16::from_be_bytes;
+    let big_endian: fn([u8; 2]) -> u16 = u16::from_be_bytes;
     let little_endian: fn([u8; 2]) -> u16 = u16::from_le_bytes;
     match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, little_endian),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, big),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, big_endian),
         // UTF-16 without a byte-order mark is detected by its leading ASCII character.
-        [0, second, ..] if *second != 0 => utf16(bytes, big),
+        [0, second, ..] if *second != 0 => utf16(bytes, big_endian),
         [first, 0, ..] if *first != 0 => utf16(bytes, little_endian),
         _ => {
             let bytes = bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes);
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_to_save_a_text_gives_the_same() {
+    fn all_supported_encodings_decode_to_the_same_text() {
         let text = "{\"id\": \"grüße \u{1f353}\"}\r\n";
         let mut saved = vec![text.as_bytes().to_vec(), [UTF8_BOM, text.as_bytes()].concat()];
         for bom in [false, true] {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_are_named_with_their_line() {
+    fn unsupported_encodings_report_the_line() {
         for bytes in [&b"a\nb = \"gr\xfc\xdfe\""[..], b"\xff\xfea\0\n\0\x00\xd8", b"\xff\xfe\n\0a"]
         {
             assert_eq!(read(bytes), Err(NotText::Encoding { line: 2 }), "{bytes:?}");

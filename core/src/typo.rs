@@ -9,10 +9,10 @@ pub fn closest_match<'a>(
     candidates: impl IntoIterator<Item = &'a str>,
 ) -> Option<&'a str> {
     let input = input.to_lowercase();
-    let slips = |candidates: &str| strsim::osa_distance(&input, &candidates.to_lowercase());
-    let distances = candidates.into_iter().map(|candidates| (slips(candidates), candidates));
-    let (slips, candidates) = distances.min_by_key(|(slips, _)| *slips)?;
-    (slips <= EDIT_DISTANCE_MAX && slips * 2 < candidates.chars().count()).then_some(candidates)
+    let distance = |name: &str| strsim::osa_distance(&input, &name.to_lowercase());
+    let distances = candidates.into_iter().map(|name| (distance(name), name));
+    let (distance, closest) = distances.min_by_key(|(distance, _)| *distance)?;
+    (distance <= EDIT_DISTANCE_MAX && distance * 2 < closest.chars().count()).then_some(closest)
 }
 
 #[cfg(test)]

@@ -98,17 +98,13 @@ struct Gateway {
 }
 
 impl Gateway {
-    fn new(
-        run_dir: &Path,
-        knowledge: Option<HandoverState>,
-        predecessor: Option<UnixStream>,
-    ) -> Self {
+    fn new(run_dir: &Path, state: Option<HandoverState>, predecessor: Option<UnixStream>) -> Self {
         let (dns, services) = (Arc::new(Dns::default()), Services::new(run_dir));
         let (received_table, assembler) = <_>::default();
         let certificates = BTreeMap::new();
         let mut gateway =
             Self { dns, services, received_table, assembler, certificates, predecessor };
-        if let Some(HandoverState { table, number, network: node, certificates }) = knowledge {
+        if let Some(HandoverState { table, number, network: node, certificates }) = state {
             gateway.set_certificates(certificates);
             gateway.services.sources.send_modify(|sources| sources.node = node);
             gateway.set_table(table, number);
@@ -136,8 +132,8 @@ impl Gateway {
     /// Applies a message from the agent and forwards it to the previous gateway.
     async fn handle_message(&mut self, message: ToGateway) {
         if let Some(predecessor) = &mut self.predecessor {
-            let passing = timeout(PREDECESSOR_WRITE_TIMEOUT, write_frame(predecessor, &message));
-            if !matches!(passing.await, Ok(Ok(()))) {
+            let forwarding = timeout(PREDECESSOR_WRITE_TIMEOUT, write_frame(predecessor, &message));
+            if !matches!(forwarding.await, Ok(Ok(()))) {
                 self.predecessor = None;
             }
         }
@@ -164,20 +160,20 @@ impl Gateway {
     }
 }
 
-async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result<()> {
+async fn serve(run_dir: &Path, socket: &Path, inherited: Inherited) -> io::Result<()> {
     let listener = listen(socket)?;
     let socket_metadata = fs::metadata(socket)?;
-    let Inherited { sockets, state: knowledge, stream } = heritage;
+    let Inherited { sockets, state, stream } = inherited;
     let predecessor = stream.and_then(|stream| {
         stream.set_nonblocking(true).ok()?;
         UnixStream::from_std(stream).ok()
     });
-    let mut gateway = Gateway::new(run_dir, knowledge, predecessor);
+    let mut gateway = Gateway::new(run_dir, state, predecessor);
     let mut listeners = Listeners::new(gateway.dns.clone(), sockets);
     let (events_tx, mut events) = mpsc::channel(16);
     let mut agent: Option<Arc<Peer>> = None;
     let mut peers = 0_u32;
-    let mut alone_since = Instant::now();
+    let mut last_disconnect = Instant::now();
     let mut ticks = interval(BIND_RETRY_DELAY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let successor = loop {
@@ -191,10 +187,10 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
                 peers += 1;
                 tokio::spawn(read_peer(stream, events_tx.clone()));
             }
-            Some(events) = events.recv() => match events {
+            Some(event) = events.recv() => match event {
                 PeerEvent::Disconnected => {
                     peers -= 1;
-                    alone_since = Instant::now();
+                    last_disconnect = Instant::now();
                 }
                 PeerEvent::Frame(ToGateway::DnsListeners(desired), peer) => {
                     listeners.set_addresses(desired);
@@ -218,12 +214,12 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
                     listeners.close();
                     break None;
                 }
-                PeerEvent::Frame(events @ (ToGateway::Traffic | ToGateway::Counts), peer) => {
-                    let with_log = events == ToGateway::Traffic;
+                PeerEvent::Frame(frame @ (ToGateway::Traffic | ToGateway::Counts), peer) => {
+                    let with_log = frame == ToGateway::Traffic;
                     let traffic = Box::new(gateway.services.traffic(with_log));
                     peer.send(&FromGateway::Traffic(traffic)).await;
                 }
-                PeerEvent::Frame(events, _) => gateway.handle_message(events).await,
+                PeerEvent::Frame(frame, _) => gateway.handle_message(frame).await,
             },
             Ok(()) = gateway.services.occupied.changed() => {
                 let occupied = gateway.services.occupied.borrow_and_update().clone();
@@ -248,7 +244,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
                 if listeners.bind_missing() && let Some(agent) = &agent {
                     agent.send(&listeners.status()).await;
                 }
-                if peers == 0 && alone_since.elapsed() > IDLE_EXIT_TIMEOUT && !has_tasks(run_dir) {
+                if peers == 0 && last_disconnect.elapsed() > IDLE_EXIT_TIMEOUT && !has_tasks(run_dir) {
                     break None;
                 }
             }
@@ -378,17 +374,21 @@ mod tests {
         };
         for update in ServiceUpdate::between(None, &table(&["a"])) {
             let update = ServiceUpdate { number: 7, ..update };
-            write_frame(&mut agent, &ToGateway::Services(update)).await.expect("it listens");
+            write_frame(&mut agent, &ToGateway::Services(update))
+                .await
+                .expect("the gateway is listening");
         }
-        write_frame(&mut agent, &ToGateway::DnsListeners(Vec::new())).await.expect("it listens");
+        write_frame(&mut agent, &ToGateway::DnsListeners(Vec::new()))
+            .await
+            .expect("the gateway is listening");
         // Messages are handled in order, so this response means that the table was applied.
-        read_frame::<FromGateway>(&mut agent).await.expect("an answer");
+        read_frame::<FromGateway>(&mut agent).await.expect("a response");
         let path = socket.clone();
         let takeover = tokio::task::spawn_blocking(move || handover::take_over(&path)).await;
-        let Inherited { state: knowledge, stream, .. } =
-            takeover.expect("it ends").expect("it hands over");
-        let knowledge = knowledge.expect("what it knew");
-        assert_eq!((knowledge.table, knowledge.number), (table(&["a"]), 7));
+        let Inherited { state, stream, .. } =
+            takeover.expect("the task completes").expect("the handover succeeds");
+        let state = state.expect("the gateway's state");
+        assert_eq!((state.table, state.number), (table(&["a"]), 7));
         assert!(stream.is_some(), "the previous gateway expects further updates");
         serving.abort();
     }

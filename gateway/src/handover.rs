@@ -1,7 +1,7 @@
 //! Passes listening sockets from a gateway to its successor, so that no request is lost during a
 //! restart.
 
-use bramble_protocol::codec::{self, CodecError, FRAME_HEAD_BYTES};
+use bramble_protocol::codec::{self, CodecError, FRAME_HEADER_BYTES};
 use bramble_protocol::gateway::{FromGateway, HandoverState, ToGateway};
 use nix::cmsg_space;
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
@@ -59,18 +59,18 @@ pub(crate) fn take_over(socket: &Path) -> Result<Inherited, HandoverError> {
     let pair = |address| Some(Sockets { address, udp: sockets.next()?, tcp: sockets.next()? });
     let sockets = addresses.into_iter().map_while(pair).collect();
     // Older versions send nothing after the sockets.
-    let knowledge = match read(&mut stream) {
-        Ok(FromGateway::HandoverState(knowledge)) => Some(*knowledge),
+    let state = match read(&mut stream) {
+        Ok(FromGateway::HandoverState(state)) => Some(*state),
         _ => None,
     };
-    let stream = knowledge.is_some().then_some(stream);
-    Ok(Inherited { sockets, state: knowledge, stream })
+    let stream = state.is_some().then_some(stream);
+    Ok(Inherited { sockets, state, stream })
 }
 
 fn read(stream: &mut UnixStream) -> Result<FromGateway, HandoverError> {
-    let mut head = [0; FRAME_HEAD_BYTES];
-    stream.read_exact(&mut head)?;
-    let mut body = vec![0; codec::body_length(&head)?];
+    let mut header = [0; FRAME_HEADER_BYTES];
+    stream.read_exact(&mut header)?;
+    let mut body = vec![0; codec::body_length(&header)?];
     stream.read_exact(&mut body)?;
     Ok(codec::from_bytes(&body)?)
 }
@@ -80,10 +80,10 @@ fn receive(stream: &UnixStream, count: usize) -> Result<Vec<OwnedFd>, HandoverEr
         return Ok(Vec::new());
     }
     let mut byte = [0; 1];
-    let mut parts = [IoSliceMut::new(&mut byte)];
-    let mut space = cmsg_space!([RawFd; SOCKETS_MAX]);
+    let mut buffers = [IoSliceMut::new(&mut byte)];
+    let mut cmsg_buffer = cmsg_space!([RawFd; SOCKETS_MAX]);
     let flags = MsgFlags::MSG_CMSG_CLOEXEC;
-    let message = recvmsg::<()>(stream.as_raw_fd(), &mut parts, Some(&mut space), flags);
+    let message = recvmsg::<()>(stream.as_raw_fd(), &mut buffers, Some(&mut cmsg_buffer), flags);
     let message = message.map_err(io::Error::from)?;
     let mut sockets = Vec::new();
     for part in message.cmsgs().map_err(io::Error::from)? {
@@ -105,7 +105,7 @@ fn receive(stream: &UnixStream, count: usize) -> Result<Vec<OwnedFd>, HandoverEr
 pub(crate) fn hand_over(
     mut stream: &UnixStream,
     sockets: &[Sockets],
-    knowledge: HandoverState,
+    state: HandoverState,
 ) -> Result<(), HandoverError> {
     let sockets = &sockets[..sockets.len().min(SOCKETS_MAX / 2)];
     let addresses = sockets.iter().map(|sockets| sockets.address).collect();
@@ -114,10 +114,10 @@ pub(crate) fn hand_over(
         sockets.iter().flat_map(|pair| [pair.udp.as_raw_fd(), pair.tcp.as_raw_fd()]).collect();
     if !all.is_empty() {
         let control_messages = [ControlMessage::ScmRights(&all)];
-        let parts = [IoSlice::new(&[0])];
-        sendmsg::<()>(stream.as_raw_fd(), &parts, &control_messages, MsgFlags::empty(), None)
+        let buffers = [IoSlice::new(&[0])];
+        sendmsg::<()>(stream.as_raw_fd(), &buffers, &control_messages, MsgFlags::empty(), None)
             .map_err(io::Error::from)?;
     }
-    stream.write_all(&codec::to_frame(&FromGateway::HandoverState(Box::new(knowledge)))?)?;
+    stream.write_all(&codec::to_frame(&FromGateway::HandoverState(Box::new(state)))?)?;
     Ok(())
 }

@@ -47,29 +47,29 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), DurableError> {
     let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
     fs::create_dir_all(parent)
         .map_err(|source| DurableError::CreateDirectory { path: parent.to_path_buf(), source })?;
-    let aside = parent.join(format!(".{}.new", name.to_string_lossy()));
-    let result = write_temporary(&aside, bytes);
+    let temp_path = parent.join(format!(".{}.new", name.to_string_lossy()));
+    let result = write_temporary(&temp_path, bytes);
     if let Err(source) = result {
         // Report the write error, not a cleanup error. The next attempt overwrites any leftover
         // file.
-        let _ = fs::remove_file(&aside);
-        return Err(DurableError::Write { path: aside, source });
+        let _ = fs::remove_file(&temp_path);
+        return Err(DurableError::Write { path: temp_path, source });
     }
-    fs::rename(&aside, path)
+    fs::rename(&temp_path, path)
         .and_then(|()| File::open(parent)?.sync_all())
         .map_err(|source| DurableError::Rename { path: path.to_path_buf(), source })
 }
 
-fn write_temporary(aside: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_temporary(temp_path: &Path, bytes: &[u8]) -> io::Result<()> {
     // Remove any file left by a crash: it may have different permissions, and `mode` only applies
     // to new files.
-    match fs::remove_file(aside) {
+    match fs::remove_file(temp_path) {
         Ok(()) => {}
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         Err(e) => return Err(e),
     }
     let mut file =
-        OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(aside)?;
+        OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(temp_path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }

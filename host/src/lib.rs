@@ -15,6 +15,6 @@ pub use memory::trim_memory;
 pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, set_aside};
 pub use reserve::Reserve;
 pub use seal::{SealError, SealingKey};
-pub use spare_copy::SpareCopy;
+pub use spare_copy::BackupCopy;
 pub use store_panic::{OpeningStore, restart_on_unreadable_store};
 pub use watermark::{WatermarkFile, record_checksum};

@@ -50,19 +50,19 @@ pub fn remove_derived_files(store: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Moves a damaged directory to `aside`, or deletes it if `aside` already exists.
+/// Moves a damaged directory to `destination`, or deletes it if `destination` already exists.
 ///
 /// # Errors
 /// When the directory cannot be moved or deleted.
-pub fn set_aside(damaged: &Path, aside: &Path) -> io::Result<()> {
+pub fn set_aside(damaged: &Path, destination: &Path) -> io::Result<()> {
     if !damaged.exists() {
         return Ok(());
     }
-    if aside.exists() {
+    if destination.exists() {
         fs::remove_dir_all(damaged)?;
     } else {
-        aside.parent().map(fs::create_dir_all).transpose()?;
-        fs::rename(damaged, aside)?;
+        destination.parent().map(fs::create_dir_all).transpose()?;
+        fs::rename(damaged, destination)?;
     }
     damaged.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
@@ -75,12 +75,12 @@ fn wait_until_closed(path: &Path) -> io::Result<()> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file?,
     };
-    let until = Instant::now() + CLOSE_TIMEOUT;
+    let deadline = Instant::now() + CLOSE_TIMEOUT;
     loop {
         file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             // Release the lock immediately, so that sled can acquire it.
             Ok(_free) => return Ok(()),
-            Err((file, Errno::EWOULDBLOCK)) if Instant::now() < until => file,
+            Err((file, Errno::EWOULDBLOCK)) if Instant::now() < deadline => file,
             Err((_, Errno::EWOULDBLOCK)) => {
                 return Err(io::Error::new(
                     io::ErrorKind::WouldBlock,

@@ -55,9 +55,9 @@ impl Reserve {
         {
             self.take_free_space();
         }
-        let plenty =
+        let has_enough_space =
             || self.free().is_some_and(|free| free / FREE_SPACE_FACTOR > self.ballast_bytes);
-        if self.remaining_ballast_bytes() < self.ballast_bytes && plenty() {
+        if self.remaining_ballast_bytes() < self.ballast_bytes && has_enough_space() {
             // On a file system that cannot reserve space, the file stays empty.
             let created = File::create(&self.ballast);
             let _empty =

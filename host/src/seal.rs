@@ -81,8 +81,8 @@ impl SealingKey {
         SealingKey(LessSafeKey::new(UnboundKey::from(key)))
     }
 
-    /// Encrypts `plaintext` for `context` with a random 96-bit nonce, which allows billions of values
-    /// before a nonce repeats.
+    /// Encrypts `plaintext` for `context` with a random 96-bit nonce, which allows billions of
+    /// values before a nonce repeats.
     ///
     /// # Errors
     /// When the system provides no randomness.
@@ -141,8 +141,8 @@ mod tests {
 
     #[test]
     fn decryption_requires_the_same_key_and_context() {
-        let key = SealingKey::new(&SealingKey::generate().expect("draws")).expect("a key");
-        let other = SealingKey::new(&SealingKey::generate().expect("draws")).expect("a key");
+        let key = SealingKey::new(&SealingKey::generate().expect("generates")).expect("a key");
+        let other = SealingKey::new(&SealingKey::generate().expect("generates")).expect("a key");
         let sealed = key.seal(&["secret", "db"], b"open sesame").expect("seals");
         assert!(!sealed.0.windows(4).any(|part| part == b"open"), "not in the clear");
         let opened = key.open(&["secret", "db"], &sealed).expect("opens");
@@ -154,9 +154,9 @@ mod tests {
         let resealed = key.seal(&["secret", "db"], b"open sesame").expect("seals");
         assert_ne!(resealed, sealed, "another nonce");
         for at in [0, 5, sealed.0.len() - 1] {
-            let mut bent = sealed.clone();
-            bent.0[at] ^= 1;
-            assert!(key.open(&["secret", "db"], &bent).is_err(), "byte {at}");
+            let mut tampered = sealed.clone();
+            tampered.0[at] ^= 1;
+            assert!(key.open(&["secret", "db"], &tampered).is_err(), "byte {at}");
         }
         for len in [0, 1, 12, 20] {
             assert!(key.open(&["secret", "db"], &Sealed(sealed.0[..len].to_vec())).is_err());

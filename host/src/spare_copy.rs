@@ -9,12 +9,12 @@ const CHECKSUM_BYTES: usize = 32;
 
 /// The spare copy of one file, stored as `NAME.copy` and prefixed with the SHA-256 of its content.
 #[derive(Clone, Debug)]
-pub struct SpareCopy {
+pub struct BackupCopy {
     original: PathBuf,
     copy: PathBuf,
 }
 
-impl SpareCopy {
+impl BackupCopy {
     pub fn of(original: PathBuf) -> Self {
         let mut copy = original.clone().into_os_string();
         copy.push(".copy");
@@ -38,7 +38,7 @@ impl SpareCopy {
         self.restore_if(|_, _| true);
     }
 
-    /// Like [`SpareCopy::restore`], for a file whose readers cannot detect corruption. Corruption
+    /// Like [`BackupCopy::restore`], for a file whose readers cannot detect corruption. Corruption
     /// overwrites bytes in place or truncates the file. Any other difference is treated as an
     /// update that was not copied yet.
     pub fn repair(&self) {
@@ -77,7 +77,7 @@ mod tests {
     fn damage_is_repaired_and_an_update_is_kept() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("index");
-        let spare = SpareCopy::of(path.clone());
+        let spare = BackupCopy::of(path.clone());
         fs::write(&path, "[one]").unwrap();
         spare.save();
         for (contents, expected) in

@@ -21,7 +21,7 @@ use std::path::Path;
 /// record.
 const SLOT_BYTES: usize = 4096;
 const SLOTS: usize = 2;
-const HEAD_BYTES: usize = 8 + 8 + 2;
+const HEADER_BYTES: usize = 8 + 8 + 2;
 
 /// Returns the checksum of one key and value. A store's checksum is the sum over all its records,
 /// so it can be updated incrementally.
@@ -71,7 +71,7 @@ impl WatermarkFile {
     pub fn write(&mut self, record: &impl Serialize) -> io::Result<()> {
         let record = codec::to_bytes(record).map_err(io::Error::other)?;
         let length = u16::try_from(record.len()).ok();
-        let length = length.filter(|_| record.len() <= SLOT_BYTES - HEAD_BYTES);
+        let length = length.filter(|_| record.len() <= SLOT_BYTES - HEADER_BYTES);
         let length = length.ok_or(io::ErrorKind::InvalidInput)?.to_be_bytes();
         let sequence = self.sequence + 1;
         let number = sequence.to_be_bytes();
@@ -116,7 +116,7 @@ mod tests {
             assert_eq!(read().as_deref(), Some(record));
         }
         let mut bytes = fs::read(&path).unwrap();
-        bytes[SLOT_BYTES + HEAD_BYTES + 1] ^= 1;
+        bytes[SLOT_BYTES + HEADER_BYTES + 1] ^= 1;
         fs::write(&path, &bytes).unwrap();
         assert_eq!(read().as_deref(), Some("two"));
         fs::write(&path, &bytes[..5]).unwrap();

@@ -96,7 +96,7 @@ impl Acme {
 
     /// Returns the certificates that gateways serve, with the last order error for each host.
     pub fn certificates(&self) -> Vec<HostCertificate> {
-        let present = self.dispatcher.certificates().subscribe().borrow().clone();
+        let certificates = self.dispatcher.certificates().subscribe().borrow().clone();
         let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let to_view = |(host, (origin, pem)): (&String, &(Origin, Secret))| {
             let (origin, secret) = match origin {
@@ -113,7 +113,7 @@ impl Acme {
                 problem: failures.get(host).map(|failure| failure.reason.clone()),
             }
         };
-        present.iter().filter(|(host, _)| *host != API_HOST).map(to_view).collect()
+        certificates.iter().filter(|(host, _)| *host != API_HOST).map(to_view).collect()
     }
 
     /// Orders missing certificates and renews expiring certificates until `stop` is cancelled.
@@ -121,15 +121,15 @@ impl Acme {
         let Some(server) = &self.server else { return };
         self.failures.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let order_loop = async {
-            let mut present = self.dispatcher.certificates().subscribe();
+            let mut certificates = self.dispatcher.certificates().subscribe();
             loop {
-                let current = present.borrow_and_update().clone();
+                let current = certificates.borrow_and_update().clone();
                 let wait = match self.next(&current) {
                     NextAction::Order(host) => {
                         if let Some(certificate) = self.try_order(server, &host).await {
                             // Wait until the certificate is in use, or it would be ordered again.
-                            let published = present.wait_for(|present| {
-                                present.get(&host).is_some_and(|(_, served_certificate)| {
+                            let published = certificates.wait_for(|certificates| {
+                                certificates.get(&host).is_some_and(|(_, served_certificate)| {
                                     *served_certificate == certificate
                                 })
                             });
@@ -140,7 +140,7 @@ impl Acme {
                     NextAction::Wait(wait) => wait,
                 };
                 tokio::select! {
-                    changed = present.changed() => if changed.is_err() { return },
+                    changed = certificates.changed() => if changed.is_err() { return },
                     () = sleep(wait) => {}
                 }
             }
@@ -152,12 +152,12 @@ impl Acme {
         self.dispatcher.clear_challenge();
     }
 
-    fn next(&self, present: &BTreeMap<String, (Origin, Secret)>) -> NextAction {
+    fn next(&self, certificates: &BTreeMap<String, (Origin, Secret)>) -> NextAction {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        failures.retain(|host, _| present.contains_key(host));
+        failures.retain(|host, _| certificates.contains_key(host));
         let now = i64::try_from(self.store.now().0 / 1000).unwrap_or_default();
         let mut next_poll = POLL_INTERVAL;
-        for (host, (origin, certificate)) in present {
+        for (host, (origin, certificate)) in certificates {
             let renewal = match origin {
                 Origin::Cluster if can_be_certified(host) => Duration::ZERO,
                 Origin::Secret(_) | Origin::Cluster => continue,
@@ -176,7 +176,7 @@ impl Acme {
     async fn try_order(&self, server: &AcmeServer, host: &str) -> Option<Secret> {
         let ordered = timeout(ORDER_TIMEOUT, self.order(server, host)).await;
         self.dispatcher.clear_challenge();
-        let done = match ordered {
+        let outcome = match ordered {
             Ok(Ok(certificate)) => {
                 let name = acme_certificate_secret(host);
                 let result = self.vault.put(&name, &certificate).await;
@@ -186,7 +186,7 @@ impl Acme {
             Err(_) => Err(OrderError::Timeout),
         };
         let mut failures_by_host = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        let error = match done {
+        let error = match outcome {
             Ok(certificate) => {
                 tracing::info!(host, "ACME certificate issued");
                 failures_by_host.remove(host);
@@ -195,9 +195,9 @@ impl Acme {
             Err(error) => error,
         };
         let failures = failures_by_host.get(host).map_or(0, |before| before.failures);
-        let pause = BACKOFF_MIN.saturating_mul(5_u32.saturating_pow(failures)).min(BACKOFF_MAX);
-        tracing::warn!(host, %error, seconds = pause.as_secs(), "failed to order ACME certificate, will retry");
-        let retry_at = Instant::now() + pause;
+        let backoff = BACKOFF_MIN.saturating_mul(5_u32.saturating_pow(failures)).min(BACKOFF_MAX);
+        tracing::warn!(host, %error, seconds = backoff.as_secs(), "failed to order ACME certificate, will retry");
+        let retry_at = Instant::now() + backoff;
         let failure = OrderFailure { reason: error.to_string(), failures: failures + 1, retry_at };
         failures_by_host.insert(host.into(), failure);
         None
@@ -244,8 +244,8 @@ impl Acme {
                 return Ok(builder.from_credentials(stored.account).await?);
             }
         }
-        let mail = server.email.as_ref().map(|mail| format!("mailto:{mail}"));
-        let contact: Vec<&str> = mail.iter().map(String::as_str).collect();
+        let email = server.email.as_ref().map(|email| format!("mailto:{email}"));
+        let contact: Vec<&str> = email.iter().map(String::as_str).collect();
         // Configuring a server implies accepting its terms of service, as the setting's
         // documentation states.
         let new = NewAccount {
@@ -303,14 +303,14 @@ async fn challenge_error(mut order: instant_acme::Order) -> String {
 mod tests {
     #[test]
     fn only_dns_names_are_certified() {
-        for (host, can) in [
+        for (host, expected) in [
             ("shop.example.com", true),
             ("shop", false),
             ("*.example.com", false),
             ("10.0.0.1", false),
             ("::1", false),
         ] {
-            assert_eq!(super::can_be_certified(host), can, "{host}");
+            assert_eq!(super::can_be_certified(host), expected, "{host}");
         }
     }
 }

@@ -111,7 +111,7 @@ impl Artifacts {
             _ => fs::create_dir_all(&incoming)?,
         }
         fs::create_dir_all(&files)?;
-        let used = AtomicU64::new(counted_below(&files)?);
+        let used = AtomicU64::new(charged_bytes_in(&files)?);
         Ok(Self { files, incoming, used, next: AtomicU64::new(0), tree: Mutex::new(()) })
     }
 
@@ -156,11 +156,11 @@ impl Artifacts {
     pub fn remove(&self, path: &ArtifactPath) -> Result<(), ArtifactError> {
         let _tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
         let file_path = self.file_path(path);
-        let length = existing(&file_path).ok_or_else(|| ArtifactError::Unknown(path.clone()))?;
+        let length = file_length(&file_path).ok_or_else(|| ArtifactError::Unknown(path.clone()))?;
         fs::remove_file(&file_path).map_err(io_error("remove"))?;
-        self.release(counted(length));
-        let above = file_path.ancestors().skip(1).take_while(|above| *above != self.files);
-        for directory in above {
+        self.release(charged_bytes(length));
+        let ancestors_in_store = file_path.ancestors().skip(1).take_while(|dir| *dir != self.files);
+        for directory in ancestors_in_store {
             // Stop at the first directory that is not empty.
             if fs::remove_dir(directory).is_err() {
                 break;
@@ -199,10 +199,10 @@ impl Artifacts {
             _ => ArtifactError::Io { doing: "store", source: error },
         };
         fs::create_dir_all(parent).map_err(map_conflict)?;
-        let replaced = existing(&destination);
+        let replaced = file_length(&destination);
         fs::rename(from, &destination).map_err(map_conflict)?;
         File::open(parent).and_then(|dir| dir.sync_all()).map_err(io_error("store"))?;
-        self.release(replaced.map_or(0, counted));
+        self.release(replaced.map_or(0, charged_bytes));
         Ok(replaced.is_some())
     }
 }
@@ -226,7 +226,7 @@ impl Incoming {
         if after > ARTIFACT_BYTES_MAX {
             return Err(ArtifactError::TooLarge);
         }
-        self.store.reserve(counted(after) - counted(self.bytes))?;
+        self.store.reserve(charged_bytes(after) - charged_bytes(self.bytes))?;
         self.bytes = after;
         let Some(file) = &mut self.file else { return Ok(()) };
         file.write_all(chunk).await.map_err(io_error("write"))
@@ -255,23 +255,23 @@ impl Incoming {
 impl Drop for Incoming {
     fn drop(&mut self) {
         if !self.committed {
-            self.store.release(counted(self.bytes));
+            self.store.release(charged_bytes(self.bytes));
             // If this fails, the file is removed at the next startup.
             let _ = fs::remove_file(&self.path);
         }
     }
 }
 
-fn counted(length: u64) -> u64 {
+fn charged_bytes(length: u64) -> u64 {
     length.max(FILE_BYTES_MIN)
 }
 
 /// Returns the length of the file at `path`, if it exists.
-fn existing(path: &Path) -> Option<u64> {
+fn file_length(path: &Path) -> Option<u64> {
     fs::metadata(path).ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len())
 }
 
-fn counted_below(dir: &Path) -> io::Result<u64> {
+fn charged_bytes_in(dir: &Path) -> io::Result<u64> {
     let mut total = 0;
     let mut pending = vec![dir.to_path_buf()];
     while let Some(dir) = pending.pop() {
@@ -279,7 +279,7 @@ fn counted_below(dir: &Path) -> io::Result<u64> {
             let entry = entry?;
             match entry.metadata()? {
                 metadata if metadata.is_dir() => pending.push(entry.path()),
-                metadata => total += counted(metadata.len()),
+                metadata => total += charged_bytes(metadata.len()),
             }
         }
     }
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_stay_inside() {
+    fn paths_cannot_escape_the_store() {
         for valid in ["a", "a/b.tgz", "a b/ü", "x..y"] {
             assert!(ArtifactPath::parse(valid).is_ok(), "{valid}");
         }

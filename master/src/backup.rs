@@ -132,12 +132,12 @@ impl Backups {
     /// This master cannot decrypt the data key, or is shutting down.
     pub fn make(&self) -> Result<Vec<u8>, BackupError> {
         let snapshot = self.consensus.export_snapshot()?;
-        let image = StateSnapshot::decode(&snapshot)?;
-        let state = image.state();
+        let decoded = StateSnapshot::decode(&snapshot)?;
+        let state = decoded.state();
         let cluster = state.cluster.as_ref().ok_or(BackupError::NotBootstrapped)?;
         let (ca, token) = (self.ca.ca()?, self.ca.token()?);
-        let shared = self.vault.share()?;
-        let key_id = shared.as_ref().map(|(id, _)| id);
+        let data_key = self.vault.share()?;
+        let key_id = data_key.as_ref().map(|(id, _)| id);
         if key_id != state.data_key.as_ref().map(|stored| &stored.id) {
             return Err(BackupError::DataKeyChanged);
         }
@@ -149,7 +149,7 @@ impl Backups {
             ca_key: Some(ca.private_key()),
             ca_certificate: ca.certificate().to_vec(),
             join_token: Some(Secret::new(token.to_string().into_bytes())),
-            data_key: shared.map(|(_, key)| key),
+            data_key: data_key.map(|(_, key)| key),
             snapshot,
         };
         file::write(&backup)

@@ -6,7 +6,7 @@
 //! because two voters with the same key would vote twice.
 
 use bramble_core::model::NodeId;
-use bramble_net::Dismissal;
+use bramble_net::CloseReason;
 use bramble_protocol::native::CloneView;
 use bytes::Bytes;
 use quinn::Connection;
@@ -63,7 +63,7 @@ impl Callers {
     }
 
     /// Closes every link of a node.
-    pub fn disconnect(&self, node: &NodeId, rejection: Dismissal) {
+    pub fn disconnect(&self, node: &NodeId, rejection: CloseReason) {
         let removed = self.links().remove(node).unwrap_or_default();
         removed.iter().for_each(|caller| rejection.close(&caller.connection));
     }

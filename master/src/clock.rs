@@ -92,8 +92,8 @@ struct Inner {
 
 impl Inner {
     fn now(&self) -> Time {
-        let passed = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
-        Time(self.base.0.saturating_add(passed))
+        let elapsed_ms = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        Time(self.base.0.saturating_add(elapsed_ms))
     }
 
     fn rebase(&mut self, base: Time) {
@@ -206,118 +206,120 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
-    const RIGHT: Time = Time(EARLIEST_VALID_TIME.0 + YEAR_MS);
+    const CORRECT_TIME: Time = Time(EARLIEST_VALID_TIME.0 + YEAR_MS);
 
     /// Returns a wall clock that the test can set.
     fn settable(at: Time) -> (Arc<AtomicU64>, WallClock) {
-        let hand = Arc::new(AtomicU64::new(at.0));
-        let millis = hand.clone();
-        (hand, WallClock::new(move || Time(millis.load(Ordering::SeqCst))))
+        let wall_ms = Arc::new(AtomicU64::new(at.0));
+        let millis = wall_ms.clone();
+        (wall_ms, WallClock::new(move || Time(millis.load(Ordering::SeqCst))))
     }
 
-    async fn pass(seconds: u64) {
+    async fn advance_seconds(seconds: u64) {
         tokio::time::advance(Duration::from_secs(seconds)).await;
     }
 
     #[tokio::test(start_paused = true)]
     async fn wall_clock_jumps_do_not_affect_cluster_time() {
-        let (hand, wall) = settable(RIGHT);
+        let (wall_ms, wall) = settable(CORRECT_TIME);
         let clock = ClusterClock::new(wall, Time(0));
         clock.become_leader();
-        for jump in [RIGHT.0 + 73 * YEAR_MS, 0, EARLIEST_VALID_TIME.0, RIGHT.0 - 1, u64::MAX] {
+        for jump in
+            [CORRECT_TIME.0 + 73 * YEAR_MS, 0, EARLIEST_VALID_TIME.0, CORRECT_TIME.0 - 1, u64::MAX]
+        {
             let before = clock.now();
-            hand.store(jump, Ordering::SeqCst);
+            wall_ms.store(jump, Ordering::SeqCst);
             assert_eq!(clock.now(), before, "{jump}");
-            pass(5).await;
+            advance_seconds(5).await;
             assert_eq!(clock.now(), before.plus_ms(5_000), "{jump}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn cluster_time_ahead_of_the_wall_clock_keeps_advancing() {
-        let future = RIGHT.plus_ms(73 * YEAR_MS);
-        for wall in [RIGHT, Time(0), future.plus_ms(1)] {
+        let future = CORRECT_TIME.plus_ms(73 * YEAR_MS);
+        for wall in [CORRECT_TIME, Time(0), future.plus_ms(1)] {
             let clock = ClusterClock::new(settable(wall).1, future);
             clock.become_leader();
             let initial = clock.now();
             assert_eq!(initial, future.max(wall));
-            pass(60).await;
-            assert_eq!(clock.now(), initial.plus_ms(60_000), "it stands still at {wall:?}");
+            advance_seconds(60).await;
+            assert_eq!(clock.now(), initial.plus_ms(60_000), "time stopped at {wall:?}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_is_set_late_moves_time_once() {
-        let (hand, wall) = settable(Time(1000));
+        let (wall_ms, wall) = settable(Time(1000));
         let clock = ClusterClock::new(wall, Time(0));
         clock.become_leader();
-        pass(30).await;
-        assert_eq!(clock.now(), Time(31_000), "without a clock time passes all the same");
-        hand.store(RIGHT.0, Ordering::SeqCst);
-        assert_eq!(clock.now(), RIGHT);
-        hand.store(RIGHT.0 + YEAR_MS, Ordering::SeqCst);
-        assert_eq!(clock.now(), RIGHT, "the second time is a jump like any other");
+        advance_seconds(30).await;
+        assert_eq!(clock.now(), Time(31_000), "time advances while the wall clock is unset");
+        wall_ms.store(CORRECT_TIME.0, Ordering::SeqCst);
+        assert_eq!(clock.now(), CORRECT_TIME);
+        wall_ms.store(CORRECT_TIME.0 + YEAR_MS, Ordering::SeqCst);
+        assert_eq!(clock.now(), CORRECT_TIME, "later wall clock jumps are ignored");
         // An unset clock is still adopted once it is set, even if the log contained a later time.
-        let (hand, wall) = settable(Time(1000));
-        let clock = ClusterClock::new(wall, RIGHT);
+        let (wall_ms, wall) = settable(Time(1000));
+        let clock = ClusterClock::new(wall, CORRECT_TIME);
         clock.become_leader();
-        hand.store(RIGHT.0 + YEAR_MS, Ordering::SeqCst);
-        assert_eq!(clock.now(), RIGHT.plus_ms(YEAR_MS));
+        wall_ms.store(CORRECT_TIME.0 + YEAR_MS, Ordering::SeqCst);
+        assert_eq!(clock.now(), CORRECT_TIME.plus_ms(YEAR_MS));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_follower_learns_the_time_and_keeps_it_when_it_leads() {
         let cases = [
-            ("decades ahead", RIGHT.plus_ms(73 * YEAR_MS), 0),
+            ("decades ahead", CORRECT_TIME.plus_ms(73 * YEAR_MS), 0),
             ("behind", Time(EARLIEST_VALID_TIME.0), 0),
             ("not set", Time(0), 0),
-            ("ahead by a little", RIGHT.plus_ms(3_600_000), 3_600_000),
+            ("ahead by a little", CORRECT_TIME.plus_ms(3_600_000), 3_600_000),
         ];
         for (name, at, ahead) in cases {
             let clock = ClusterClock::new(settable(at).1, Time(7));
             clock.follow(Time(7));
-            clock.observe(RIGHT);
-            pass(10).await;
-            clock.follow(RIGHT);
-            assert_eq!(clock.now(), RIGHT.plus_ms(10_000), "{name}: as the leader's goes on");
+            clock.observe(CORRECT_TIME);
+            advance_seconds(10).await;
+            clock.follow(CORRECT_TIME);
+            assert_eq!(clock.now(), CORRECT_TIME.plus_ms(10_000), "{name}: follows the leader");
             clock.become_leader();
-            let expected = RIGHT.plus_ms(10_000.max(ahead));
+            let expected = CORRECT_TIME.plus_ms(10_000.max(ahead));
             assert_eq!(clock.now(), expected, "{name}");
-            pass(10).await;
+            advance_seconds(10).await;
             assert_eq!(clock.now(), expected.plus_ms(10_000), "{name}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn dates_follow_a_clock_that_was_right() {
-        let (hand, wall) = settable(Time(1000));
+    async fn dates_follow_a_trusted_wall_clock() {
+        let (wall_ms, wall) = settable(Time(1000));
         let clock = ClusterClock::new(wall.clone(), Time(0));
         clock.become_leader();
         assert_eq!(clock.date(), Time(1000));
-        for date in [RIGHT, RIGHT.plus_ms(YEAR_MS), RIGHT.plus_ms(5)] {
-            hand.store(date.0, Ordering::SeqCst);
-            assert_eq!(clock.date(), date, "it is set, and set again");
+        for date in [CORRECT_TIME, CORRECT_TIME.plus_ms(YEAR_MS), CORRECT_TIME.plus_ms(5)] {
+            wall_ms.store(date.0, Ordering::SeqCst);
+            assert_eq!(clock.date(), date, "the date follows every correction");
         }
         // A former follower does not trust its own wall clock if that is far off.
-        for (at, believed) in [(YEAR_MS, false), (3_600_000, true)] {
-            let (_, wall) = settable(RIGHT.plus_ms(at));
+        for (at, trusted) in [(YEAR_MS, false), (3_600_000, true)] {
+            let (_, wall) = settable(CORRECT_TIME.plus_ms(at));
             let clock = ClusterClock::new(wall, Time(0));
-            clock.follow(RIGHT);
+            clock.follow(CORRECT_TIME);
             clock.become_leader();
-            assert_eq!(clock.date() == RIGHT.plus_ms(at), believed, "{at}");
+            assert_eq!(clock.date() == CORRECT_TIME.plus_ms(at), trusted, "{at}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn applied_entries_are_never_in_the_future() {
-        let clock = ClusterClock::new(settable(RIGHT).1, Time(0));
-        clock.observe(RIGHT.plus_ms(YEAR_MS));
-        assert_eq!(clock.now(), RIGHT.plus_ms(YEAR_MS));
-        clock.observe(RIGHT);
-        pass(1).await;
-        assert_eq!(clock.now(), RIGHT.plus_ms(YEAR_MS + 1000));
+        let clock = ClusterClock::new(settable(CORRECT_TIME).1, Time(0));
+        clock.observe(CORRECT_TIME.plus_ms(YEAR_MS));
+        assert_eq!(clock.now(), CORRECT_TIME.plus_ms(YEAR_MS));
+        clock.observe(CORRECT_TIME);
+        advance_seconds(1).await;
+        assert_eq!(clock.now(), CORRECT_TIME.plus_ms(YEAR_MS + 1000));
         clock.observe(Time(u64::MAX));
-        pass(1).await;
-        assert_eq!(clock.now(), Time(u64::MAX), "the end of time is no overflow");
+        advance_seconds(1).await;
+        assert_eq!(clock.now(), Time(u64::MAX), "time saturates instead of overflowing");
     }
 }

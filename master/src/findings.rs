@@ -34,10 +34,10 @@ pub struct QueueEntry {
 impl QueueEntry {
     /// Records that an instance fits none of the `offers`.
     pub fn refuse(&mut self, unplaced: &Unplaced, offers: &[Offer], now: Time) {
-        let looked_at = offers.len() as u64;
-        self.processed_offers += looked_at;
-        self.unused_offers += looked_at;
-        if looked_at > 0 {
+        let offer_count = offers.len() as u64;
+        self.processed_offers += offer_count;
+        self.unused_offers += offer_count;
+        if offer_count > 0 {
             self.last_unused_at = Some(now);
         }
         for (reason, count) in first_reasons(&unplaced.per_agent) {
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offer_is_declined_by_its_first_reason_alone() {
+    fn a_declined_offer_counts_only_towards_its_first_reason() {
         let cpus = Reason::InsufficientCpus { need_milli: 2, free_milli: 1 };
         let memory = Reason::InsufficientMemory { need_bytes: 2, free_bytes: 1 };
         let unplaced = Unplaced {
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn no_offer_is_no_unused_offer() {
+    fn nothing_is_recorded_without_offers() {
         let unplaced = Unplaced {
             instance_id: InstanceId::new("i"),
             app_id: AppId::new("/a"),

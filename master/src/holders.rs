@@ -36,14 +36,14 @@ impl ImageLocations {
 
     /// Returns the agents that have an image with this name and one of these digests.
     pub fn of_digests(&self, reference: &str, digests: &[String]) -> Vec<AgentId> {
-        let is_it = |image: &HeldImage| {
+        let is_match = |image: &HeldImage| {
             image.reference == reference
                 && image.digests.iter().any(|candidate| digests.contains(candidate))
         };
         let locations = self.held();
         locations
             .iter()
-            .filter(|(_, images)| images.iter().any(is_it))
+            .filter(|(_, images)| images.iter().any(is_match))
             .map(|(id, _)| id.clone())
             .collect()
     }
@@ -51,7 +51,7 @@ impl ImageLocations {
     /// Returns the other agents that have an image, newest image first. Ties are ordered
     /// differently for each requesting agent.
     pub fn of(&self, reference: &str, digest: Option<&str>, requester: &AgentId) -> Vec<AgentId> {
-        let is_it = |image: &HeldImage| {
+        let is_match = |image: &HeldImage| {
             image.reference == reference
                 || digest
                     .is_some_and(|digest| image.digests.iter().any(|candidate| candidate == digest))
@@ -61,8 +61,8 @@ impl ImageLocations {
             .iter()
             .filter(|(agent_id, _)| *agent_id != requester)
             .filter_map(|(agent_id, images)| {
-                let latest = images.iter().filter(|image| is_it(image));
-                latest.map(|image| image.created_unix_s).max().map(|at| (at, agent_id))
+                let matching = images.iter().filter(|image| is_match(image));
+                matching.map(|image| image.created_unix_s).max().map(|at| (at, agent_id))
             })
             .collect();
         // Start after the requesting agent to spread the load across the holders.

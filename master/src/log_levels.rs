@@ -69,7 +69,7 @@ pub trait LogLevels: Send + Sync {
     /// Returns the most verbose level in this build. More verbose levels are compiled out.
     fn max_level(&self) -> LogLevel;
 
-    /// Sets a logger's level, either permanently or for the duration `duration`.
+    /// Sets a logger's level, either permanently or for `duration`.
     ///
     /// # Errors
     /// [`LogLevelsError::Full`] if more than [`LOGGERS_MAX`] loggers would have an explicit level.

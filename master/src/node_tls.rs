@@ -56,7 +56,7 @@ pub struct ApiTls {
 
 /// The current TLS configuration and the inputs it was built from.
 pub struct CachedTlsConfig {
-    from: (u64, Vec<String>, u64),
+    cache_key: (u64, Vec<String>, u64),
     config: Arc<ServerConfig>,
 }
 
@@ -69,19 +69,20 @@ impl ApiTls {
             let version = state.secrets.get(HTTPS_CA_SECRET)?.version;
             Some((version, self.vault.open(state, HTTPS_CA_SECRET)))
         })?;
-        let from = (version, names_of(&self.name, own_addresses()), now / DAY_MS / RENEW_DAYS);
+        let cache_key =
+            (version, names_of(&self.name, local_addresses()), now / DAY_MS / RENEW_DAYS);
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(cached) = cached.as_ref().filter(|cached| cached.from == from) {
+        if let Some(cached) = cached.as_ref().filter(|cached| cached.cache_key == cache_key) {
             return Some(cached.config.clone());
         }
         let seconds = i64::try_from(now / 1000).unwrap_or_default();
         let issued =
-            HttpsCa::open(&ca_secret.ok()??).and_then(|ca| ca.issue_for_api(&from.1, seconds));
+            HttpsCa::open(&ca_secret.ok()??).and_then(|ca| ca.issue_for_api(&cache_key.1, seconds));
         let issued = issued.inspect_err(
             |error| tracing::warn!(%error, "failed to issue HTTPS certificate for the API"),
         );
         let config = web_server_with(issued.ok()?.expose()).ok()?;
-        *cached = Some(CachedTlsConfig { from, config: config.clone() });
+        *cached = Some(CachedTlsConfig { cache_key, config: config.clone() });
         Some(config)
     }
 }
@@ -94,7 +95,7 @@ pub fn names_of(name: &str, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<
     names.chain(addresses.into_iter().map(|ip| ip.to_string())).collect()
 }
 
-fn own_addresses() -> Vec<IpAddr> {
+fn local_addresses() -> Vec<IpAddr> {
     let addresses = getifaddrs().into_iter().flatten().filter_map(|interface| {
         let address = interface.address?;
         let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));

@@ -83,13 +83,13 @@ impl OfferBook {
     /// predates it.
     pub fn put(&self, offer: Offer) {
         {
-            let mut seats = self.agents();
-            let Some(seat) = seats.get_mut(&offer.agent_id) else { return };
-            if offer.generation < seat.floor {
+            let mut agents = self.agents();
+            let Some(entry) = agents.get_mut(&offer.agent_id) else { return };
+            if offer.generation < entry.floor {
                 return;
             }
-            seat.pending.retain(|p| p.index > offer.generation);
-            seat.offer = Some(offer);
+            entry.pending.retain(|p| p.index > offer.generation);
+            entry.offer = Some(offer);
         }
         self.changed.send_modify(|n| *n += 1);
     }
@@ -100,10 +100,10 @@ impl OfferBook {
         if self.trusting {
             return;
         }
-        if let Some(seat) = self.agents().get_mut(agent_id) {
-            let generation = seat.offer.as_ref().map_or(0, |o| o.generation);
+        if let Some(entry) = self.agents().get_mut(agent_id) {
+            let generation = entry.offer.as_ref().map_or(0, |o| o.generation);
             if pending.index > generation {
-                seat.pending.push(pending);
+                entry.pending.push(pending);
             }
         }
     }
@@ -152,7 +152,7 @@ mod tests {
         }
     }
 
-    fn spent(index: u64, cpus_milli: u64) -> Pending {
+    fn placement(index: u64, cpus_milli: u64) -> Pending {
         let resources = Resources { cpus_milli, ..Resources::default() };
         Pending { index, resources, ports: vec![2], devices: vec![] }
     }
@@ -167,14 +167,14 @@ mod tests {
         offers.put(offer(1000, 4));
         assert!(offers.current().is_empty(), "an offer from before the session");
         offers.put(offer(1000, 5));
-        offers.record_placement(&agent, spent(6, 300));
-        let now = &offers.current()[0];
-        assert_eq!(now.free.cpus_milli, 700);
-        assert_eq!(now.ports.len(), 2);
+        offers.record_placement(&agent, placement(6, 300));
+        let current = &offers.current()[0];
+        assert_eq!(current.free.cpus_milli, 700);
+        assert_eq!(current.ports.len(), 2);
         offers.put(offer(700, 6));
         assert_eq!(offers.current()[0].free.cpus_milli, 700);
-        offers.record_placement(&agent, spent(6, 300));
-        assert_eq!(offers.current()[0].free.cpus_milli, 700, "the offer already knows index 6");
+        offers.record_placement(&agent, placement(6, 300));
+        assert_eq!(offers.current()[0].free.cpus_milli, 700, "the offer already includes index 6");
         offers.close(&agent);
         assert!(offers.current().is_empty());
     }

@@ -19,7 +19,7 @@ use crate::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
 use crate::vault::Vault;
 use bramble_core::command::{Command, Requester};
 use bramble_core::model::{AgentId, AppId, NodeId, State};
-use bramble_net::{Dismissal, Links, NodeKey};
+use bramble_net::{CloseReason, Links, NodeKey};
 use bramble_protocol::message::StreamRequest;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
@@ -39,7 +39,7 @@ pub struct RelayConfig<'a> {
     pub local_state: LocalStateSource,
     pub levels: Arc<dyn LogLevels>,
     /// Set if the cluster has rejected this node.
-    pub dismissal: watch::Receiver<Option<Dismissal>>,
+    pub dismissal: watch::Receiver<Option<CloseReason>>,
     pub tls: TlsSource,
 }
 
@@ -54,7 +54,7 @@ impl Relay {
     pub fn start(config: RelayConfig<'_>) -> Relay {
         let store = Arc::new(Store::new(State::default()));
         let no_master = Arc::new(NoMaster);
-        let abdicate: StepDown = Arc::new(|| {});
+        let step_down: StepDown = Arc::new(|| {});
         let api = Api {
             node_id: config.key.node_id(),
             store: store.clone(),
@@ -71,7 +71,7 @@ impl Relay {
             gate: no_master,
             local_state: Some(config.local_state),
             has_state: false,
-            step_down: abdicate,
+            step_down,
             backup: Arc::new(|| Err(BackupError::NoMaster)),
             levels: config.levels,
             administration: None,

@@ -141,7 +141,7 @@ impl Master {
         let leadership = consensus.leadership();
         let directory = config.links.directory().clone();
         let offers = Arc::new(OfferBook::default());
-        let view = Arc::new(LoopDiagnostics::default());
+        let diagnostics = Arc::new(LoopDiagnostics::default());
         let vault = Arc::new(Vault::new(&key, store.clone(), propose.clone()));
         let authority = Arc::new(Authority {
             store: store.clone(),
@@ -214,7 +214,7 @@ impl Master {
             store: store.clone(),
             propose: propose.clone(),
             offers: offers.clone(),
-            diagnostics: view.clone(),
+            diagnostics: diagnostics.clone(),
             streams: dispatcher.clone(),
             node_id: local_id.clone(),
             membership,
@@ -251,9 +251,9 @@ impl Master {
             vault: vault.clone(),
             ca: authority.clone(),
         });
-        let automatic = AutomaticBackups::of(&config.data_dir, &key);
+        let automatic_backups = AutomaticBackups::of(&config.data_dir, &key);
         let tasks = vec![
-            tokio::spawn(automatic.run(backups.clone(), store.clone(), stop.clone())),
+            tokio::spawn(automatic_backups.run(backups.clone(), store.clone(), stop.clone())),
             tokio::spawn(events::relay(hub.clone(), store.events(), stop.clone())),
             tokio::spawn(leader_loops.run(stop.clone())),
             tokio::spawn(revocation.run(stop.clone())),
@@ -280,7 +280,7 @@ impl Master {
             store,
             propose,
             streams: dispatcher.clone(),
-            queue: view,
+            queue: diagnostics,
             offers,
             events: hub,
             vault,
@@ -532,27 +532,27 @@ impl LeaderLoops {
     }
 
     fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 7] {
-        let (dispatcher, timeout, cancelled) =
+        let (dispatcher, timeout, liveness_stop) =
             (self.dispatcher.clone(), self.agent_timeout, term.clone());
-        let copies = self.dispatcher.clone().copy_images(term.clone());
-        let (authority, provided) = (self.ca.clone(), term.clone());
+        let replication = self.dispatcher.clone().copy_images(term.clone());
+        let (authority, keys_stop) = (self.ca.clone(), term.clone());
         let (hub, store) = (self.hub.clone(), self.control.store.clone());
-        let (acme, ordering) = (self.acme.clone(), term.clone());
+        let (acme, acme_stop) = (self.acme.clone(), term.clone());
         let webhook = self.webhook.clone().run(term.clone());
         [
             ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
             (
                 "agent liveness",
-                tokio::spawn(async move { dispatcher.watch(timeout, cancelled).await }),
+                tokio::spawn(async move { dispatcher.watch(timeout, liveness_stop).await }),
             ),
             ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
             (
                 "CA maintenance",
-                tokio::spawn(async move { authority.maintain_keys(provided).await }),
+                tokio::spawn(async move { authority.maintain_keys(keys_stop).await }),
             ),
-            ("image replication", tokio::spawn(copies)),
+            ("image replication", tokio::spawn(replication)),
             ("webhook", tokio::spawn(webhook)),
-            ("ACME orders", tokio::spawn(async move { acme.run(ordering).await })),
+            ("ACME orders", tokio::spawn(async move { acme.run(acme_stop).await })),
         ]
     }
 }

@@ -75,7 +75,7 @@ impl NewDataKey {
     /// # Errors
     /// The system's random number generator failed.
     pub fn seal(&self, purpose: &str, value: &Secret) -> Result<Sealed, VaultError> {
-        let context = own_context(&self.id, purpose);
+        let context = internal_context(&self.id, purpose);
         self.key.seal(&context, value.expose()).map_err(VaultError::Seal)
     }
 }
@@ -128,7 +128,7 @@ impl Vault {
         value: &Secret,
     ) -> Result<(String, Sealed), VaultError> {
         let data_key = self.data_key().await?;
-        let context = own_context(&data_key.id, purpose);
+        let context = internal_context(&data_key.id, purpose);
         let sealed = data_key.key.seal(&context, value.expose()).map_err(VaultError::Seal)?;
         Ok((data_key.id, sealed))
     }
@@ -139,7 +139,7 @@ impl Vault {
     /// Same as [`Vault::open`].
     pub fn unseal(&self, purpose: &str, sealed: &Sealed) -> Result<Secret, VaultError> {
         let data_key = self.current()?.ok_or(VaultError::NoCopy)?;
-        let context = own_context(&data_key.id, purpose);
+        let context = internal_context(&data_key.id, purpose);
         data_key.key.open(&context, sealed).map_err(VaultError::Secret)
     }
 
@@ -179,13 +179,13 @@ impl Vault {
     pub fn reseal(
         &self,
         state: &State,
-        drawn: &NewDataKey,
+        new_key: &NewDataKey,
     ) -> Result<BTreeMap<String, (u64, Sealed)>, VaultError> {
         let mut resealed = BTreeMap::new();
         for (name, record) in &state.secrets {
             let Some(value) = self.open(state, name)? else { continue };
-            let context = secret_context(&drawn.id, name);
-            let sealed = drawn.key.seal(&context, value.expose()).map_err(VaultError::Seal)?;
+            let context = secret_context(&new_key.id, name);
+            let sealed = new_key.key.seal(&context, value.expose()).map_err(VaultError::Seal)?;
             resealed.insert(name.clone(), (record.version, sealed));
         }
         Ok(resealed)
@@ -261,7 +261,7 @@ fn copy_context<'a>(id: &'a str, node_id: &'a NodeId) -> [&'a str; 3] {
     ["data key", id, node_id.as_str()]
 }
 
-fn own_context<'a>(key_id: &'a str, purpose: &'a str) -> [&'a str; 3] {
+fn internal_context<'a>(key_id: &'a str, purpose: &'a str) -> [&'a str; 3] {
     ["of the cluster", key_id, purpose]
 }
 
@@ -281,13 +281,13 @@ mod tests {
         let vault = || Vault::new(&key, node.store.clone(), node.memory.clone());
         vault().put("a", &Secret::new(b"x".to_vec())).await.expect("puts");
         let open = |vault: &Vault, name: &str| node.store.read(|state| vault.open(state, name));
-        let opened = open(&vault(), "a").expect("opens").expect("is there");
+        let opened = open(&vault(), "a").expect("opens").expect("exists");
         assert_eq!(opened.expose(), b"x");
         assert!(open(&vault(), "b").expect("opens").is_none());
-        let stranger = NodeKey::generate().expect("a key");
-        let stranger = Vault::new(&stranger, node.store.clone(), node.memory.clone());
-        assert!(matches!(open(&stranger, "a"), Err(VaultError::NoCopy)));
-        let result = stranger.put("b", &Secret::new(b"y".to_vec())).await;
+        let other_node = NodeKey::generate().expect("a key");
+        let other_node = Vault::new(&other_node, node.store.clone(), node.memory.clone());
+        assert!(matches!(open(&other_node, "a"), Err(VaultError::NoCopy)));
+        let result = other_node.put("b", &Secret::new(b"y".to_vec())).await;
         assert!(matches!(result, Err(VaultError::NoCopy)));
     }
 

@@ -62,9 +62,9 @@ impl Webhook {
         loop {
             let mut due = self.due(&mut tracked);
             // The remaining alerts follow in the next passes.
-            let (text, count) = text_of(due.iter().map(line));
+            let (text, count) = join_lines(due.iter().map(format_alert));
             due.truncate(count);
-            let pause = match due.is_empty() || self.post(&client, url, text, &due).await {
+            let delay = match due.is_empty() || self.post(&client, url, text, &due).await {
                 true => {
                     due.into_iter()
                         .for_each(|alert| drop(tracked.entry(alert).and_modify(|k| k.1 = true)));
@@ -74,7 +74,7 @@ impl Webhook {
             };
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = sleep(pause) => {}
+                () = sleep(delay) => {}
             }
         }
     }
@@ -84,9 +84,9 @@ impl Webhook {
         let offers = self.offers.current().into_iter();
         let vitals = offers.map(|offer| (offer.agent_id, offer.vitals)).collect();
         let now = self.store.now();
-        let present = self.store.read(|state| active_alerts(state, &vitals, now));
-        tracked.retain(|alert, _| present.contains(alert));
-        for alert in present {
+        let active = self.store.read(|state| active_alerts(state, &vitals, now));
+        tracked.retain(|alert, _| active.contains(alert));
+        for alert in active {
             tracked.entry(alert).or_insert((Instant::now(), false));
         }
         // A failed job does not resolve itself, so it is reported immediately.
@@ -124,13 +124,13 @@ fn is_retryable(status: StatusCode) -> bool {
         || [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
 }
 
-fn line(alert: &Alert) -> String {
+fn format_alert(alert: &Alert) -> String {
     format!("{}: {} ({})", alert.subject.name(), alert.describe(), alert.remedy())
 }
 
 /// Joins as many lines as fit into one request, and returns their number. A first line that is too
 /// long by itself is truncated.
-fn text_of(lines: impl Iterator<Item = String>) -> (String, usize) {
+fn join_lines(lines: impl Iterator<Item = String>) -> (String, usize) {
     let (mut text, mut count) = (String::new(), 0);
     for line in lines {
         let joined = if count == 0 { line } else { format!("{text}\n{line}") };
@@ -150,9 +150,9 @@ mod tests {
 
     #[test]
     fn long_texts_are_split_between_alerts() {
-        let (text, count) = text_of(std::iter::repeat_n("x".repeat(99), 50));
+        let (text, count) = join_lines(std::iter::repeat_n("x".repeat(99), 50));
         assert_eq!((text.len(), count), (1999, 20));
-        let (text, count) = text_of(["🍇".repeat(1500), "next".into()].into_iter());
+        let (text, count) = join_lines(["🍇".repeat(1500), "next".into()].into_iter());
         assert_eq!((text.encode_utf16().count(), count), (TEXT_UNITS_MAX, 1));
     }
 

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 /// The first line of every bootstrap file, followed by the format version.
-const HEAD: &str = "bramble founding file, version ";
+const HEADER: &str = "bramble founding file, version ";
 const VERSION: &str = "1";
 /// Maximum number of bytes read. A bootstrap file has about 1.5 KB.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
@@ -38,7 +38,7 @@ pub enum BootstrapFileError {
         #[source]
         source: io::Error,
     },
-    #[error("{} is not a bootstrap file: it does not start with \"{HEAD}{VERSION}\"; {FIX}",
+    #[error("{} is not a bootstrap file: it does not start with \"{HEADER}{VERSION}\"; {FIX}",
         path.display())]
     NotABootstrapFile { path: PathBuf },
     #[error("bootstrap file {} has version {version}, but this bramble supports only version \
@@ -87,7 +87,7 @@ impl BootstrapFile {
     pub fn render(&self) -> Secret {
         let name = &self.name;
         let mut text = format!(
-            "{HEAD}{VERSION}\n\n\
+            "{HEADER}{VERSION}\n\n\
              This file founds the cluster \"{name}\". It holds the cluster's master key: whoever\n\
              has it can make nodes of that cluster. Give it to exactly ONE node:\n\n    \
              bramble up --founding FILE\n\n\
@@ -126,16 +126,16 @@ impl BootstrapFile {
     }
 
     fn parse(path: &Path, bytes: &[u8]) -> Result<BootstrapFile, BootstrapFileError> {
-        let damaged =
+        let corrupt =
             |detail: &str| BootstrapFileError::Corrupt { path: path.into(), what: detail.into() };
         let wrong_format = || BootstrapFileError::NotABootstrapFile { path: path.into() };
-        let head = bytes.get(..HEAD.len()).ok_or_else(wrong_format)?;
-        if head != HEAD.as_bytes() {
+        let header = bytes.get(..HEADER.len()).ok_or_else(wrong_format)?;
+        if header != HEADER.as_bytes() {
             return Err(wrong_format());
         }
-        let text = std::str::from_utf8(bytes).map_err(|_| damaged("it is not valid UTF-8"))?;
+        let text = std::str::from_utf8(bytes).map_err(|_| corrupt("it is not valid UTF-8"))?;
         let mut lines = text.lines();
-        let version = lines.next().and_then(|line| line.strip_prefix(HEAD)).unwrap_or_default();
+        let version = lines.next().and_then(|line| line.strip_prefix(HEADER)).unwrap_or_default();
         if version.trim() != VERSION {
             let version = version.trim().to_string();
             return Err(BootstrapFileError::Version { path: path.into(), version });
@@ -146,28 +146,28 @@ impl BootstrapFile {
             let found = fields.iter().find(|(key, _)| *key == field_name);
             found
                 .map(|(_, value)| *value)
-                .ok_or_else(|| damaged(&format!("it has no {field_name}")))
+                .ok_or_else(|| corrupt(&format!("it has no {field_name}")))
         };
         let mut values = FIELDS.map(|_| String::new());
         for (value, field_name) in values.iter_mut().zip(FIELDS) {
             *value = field(field_name)?.to_string();
         }
         if checksum(&values) != field(CHECKSUM)? {
-            return Err(damaged("its checksum does not match"));
+            return Err(corrupt("its checksum does not match"));
         }
         // The checksum matches, so any later error means that the file was generated incorrectly.
         let [name, cluster_id, token, certificate, key] = values;
-        let unhexed = |text: &str, detail: &str| hex::decode(text).map_err(|_| damaged(detail));
-        let certificate = unhexed(&certificate, "its certificate is not valid hex")?;
-        let key = Secret::new(unhexed(&key, "its key is not valid hex")?);
+        let decode_hex = |text: &str, detail: &str| hex::decode(text).map_err(|_| corrupt(detail));
+        let certificate = decode_hex(&certificate, "its certificate is not valid hex")?;
+        let key = Secret::new(decode_hex(&key, "its key is not valid hex")?);
         let ca = ClusterCa::from_parts(&key, certificate)
-            .map_err(|error| damaged(&format!("its CA is invalid ({error})")))?;
+            .map_err(|error| corrupt(&format!("its CA is invalid ({error})")))?;
         let token: JoinToken =
-            token.parse().map_err(|e| damaged(&format!("its token is invalid: {e}")))?;
+            token.parse().map_err(|e| corrupt(&format!("its token is invalid: {e}")))?;
         let id_matches = ca.cluster_id().ok().as_deref() == Some(cluster_id.as_str());
-        let hashed = <[u8; 32]>::from(Sha256::digest(ca.certificate()));
-        if !id_matches || token.ca_sha256 != hashed || !is_valid_name(&name) {
-            return Err(damaged("its fields are inconsistent"));
+        let ca_sha256 = <[u8; 32]>::from(Sha256::digest(ca.certificate()));
+        if !id_matches || token.ca_sha256 != ca_sha256 || !is_valid_name(&name) {
+            return Err(corrupt("its fields are inconsistent"));
         }
         Ok(BootstrapFile { name, cluster_id, ca, token })
     }
@@ -175,8 +175,8 @@ impl BootstrapFile {
 
 fn is_valid_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    let first = name.chars().next().is_some_and(|c| c.is_ascii_alphanumeric());
-    first && name.len() <= NAME_BYTES_MAX && name.chars().all(is_allowed)
+    let has_valid_start = name.chars().next().is_some_and(|c| c.is_ascii_alphanumeric());
+    has_valid_start && name.len() <= NAME_BYTES_MAX && name.chars().all(is_allowed)
 }
 
 /// Hashes the values rather than the text, so that a file stays valid if an editor changes its line

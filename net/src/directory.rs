@@ -145,10 +145,10 @@ impl Directory {
         let mut inner = self.book();
         let before = inner.nodes.len();
         inner.nodes.retain(|id, _| !removed.contains(id));
-        let fewer = inner.nodes.len() < before;
+        let changed = inner.nodes.len() < before;
         inner.removed = removed;
         drop(inner);
-        if fewer {
+        if changed {
             self.changed.send_modify(|n| *n += 1);
         }
     }
@@ -162,11 +162,16 @@ impl Directory {
     pub fn addresses(&self, node_id: &NodeId) -> Vec<SocketAddr> {
         let inner = self.book();
         let observed = inner.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses);
-        let mut all: Vec<SocketAddr> = observed.copied().collect();
-        all.extend(
-            inner.seeds.iter().filter(|seed| !all.contains(seed)).copied().collect::<Vec<_>>(),
+        let mut addresses: Vec<SocketAddr> = observed.copied().collect();
+        addresses.extend(
+            inner
+                .seeds
+                .iter()
+                .filter(|seed| !addresses.contains(seed))
+                .copied()
+                .collect::<Vec<_>>(),
         );
-        all
+        addresses
     }
 
     /// Returns the addresses at which a node was seen or reported, without the seeds.
@@ -179,16 +184,16 @@ impl Directory {
     /// addresses, then the seeds.
     pub fn masters(&self) -> Vec<(Option<NodeId>, SocketAddr)> {
         let inner = self.book();
-        let mut all: Vec<(Option<NodeId>, SocketAddr)> = Vec::new();
+        let mut masters: Vec<(Option<NodeId>, SocketAddr)> = Vec::new();
         for rank in 0..ADDRESSES_MAX {
             for (node_id, entry) in &inner.nodes {
                 let at = entry.addresses.get(rank).filter(|_| entry.role != NodeRole::Agent);
-                all.extend(at.map(|address| (Some(node_id.clone()), *address)));
+                masters.extend(at.map(|address| (Some(node_id.clone()), *address)));
             }
         }
-        let seeds = inner.seeds.iter().filter(|seed| !all.iter().any(|(_, a)| a == *seed));
-        all.extend(seeds.map(|seed| (None, *seed)).collect::<Vec<_>>());
-        all
+        let seeds = inner.seeds.iter().filter(|seed| !masters.iter().any(|(_, a)| a == *seed));
+        masters.extend(seeds.map(|seed| (None, *seed)).collect::<Vec<_>>());
+        masters
     }
 
     /// Returns all known nodes, ordered by ID.
@@ -207,19 +212,19 @@ impl Directory {
     pub fn gossip(&self, to: &NodeId) -> Vec<NodeObservation> {
         let same_host =
             self.observed_addresses(to).first().is_some_and(|address| address.ip().is_loopback());
-        let mut all = self.observations();
-        for observation in &mut all {
+        let mut observations = self.observations();
+        for observation in &mut observations {
             observation.addresses.retain(|address| same_host || !is_host_local(address));
         }
-        all.retain(|observation| !observation.addresses.is_empty());
-        all
+        observations.retain(|observation| !observation.addresses.is_empty());
+        observations
     }
 
     /// Returns the masters from [`Directory::gossip`].
     pub fn master_gossip(&self, to: &NodeId) -> Vec<NodeObservation> {
-        let mut all = self.gossip(to);
-        all.retain(|observation| observation.role != NodeRole::Agent);
-        all
+        let mut observations = self.gossip(to);
+        observations.retain(|observation| observation.role != NodeRole::Agent);
+        observations
     }
 
     /// Returns a receiver that is notified whenever an address or a node is added or removed.
@@ -328,10 +333,10 @@ mod tests {
         let directory = Directory::default();
         let mut changes = directory.changes();
         directory.record(&node("a"), NodeRole::Full, at(1));
-        assert!(changes.has_changed().expect("it lives"));
+        assert!(changes.has_changed().expect("the sender is alive"));
         changes.mark_unchanged();
         directory.record(&node("a"), NodeRole::Full, at(1));
-        assert!(!changes.has_changed().expect("it lives"), "nothing new");
+        assert!(!changes.has_changed().expect("the sender is alive"), "nothing new");
         let observation = |addresses: Vec<SocketAddr>| NodeObservation {
             node_id: node("a"),
             role: NodeRole::Full,

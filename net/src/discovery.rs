@@ -125,7 +125,7 @@ impl Discovery {
             Ok(local_addr) => drop(tokio::spawn(watch_address_changes(local_addr, daemon.clone()))),
             Err(error) => tracing::debug!(%error, "failed to watch for address changes"),
         }
-        let (saying, announced_at) = watch::channel(None);
+        let (announced_tx, announced_at) = watch::channel(None);
         let discovery = Discovery { daemon, announced_at, ipv4_only: local_addr.is_ipv4() };
         let mut skipped = vec![
             IfKind::LoopbackV4,
@@ -140,14 +140,14 @@ impl Discovery {
             .map_err(DiscoveryError::Start)?;
         let events =
             retry_while_busy(|| discovery.daemon.monitor()).await.map_err(DiscoveryError::Start)?;
-        tokio::spawn(monitor_daemon(events, saying));
+        tokio::spawn(monitor_daemon(events, announced_tx));
         Ok(discovery)
     }
 
     /// Announces this node with all its current and future addresses until the guard is dropped.
     ///
     /// # Errors
-    /// When the text does not fit in a DNS record or the daemon has stopped.
+    /// When the TXT data does not fit in a DNS record or the daemon has stopped.
     pub async fn announce(
         &self,
         announcement: Announcement,
@@ -155,13 +155,13 @@ impl Discovery {
         let name = instance_name(&announcement);
         let failed = |source| DiscoveryError::Announce { name: name.clone(), source };
         let host = format!("bramble-{}.local.", id_digits(&announcement.node_id));
-        let text = [
+        let txt_records = [
             ("cluster", announcement.cluster.as_str()),
             ("id", announcement.node_id.as_str()),
             ("role", role_text(announcement.role)),
         ];
         let service =
-            ServiceInfo::new(SERVICE_TYPE, &name, &host, "", announcement.port, &text[..])
+            ServiceInfo::new(SERVICE_TYPE, &name, &host, "", announcement.port, &txt_records[..])
                 .map_err(failed)?;
         self.register(service).await.map_err(failed)
     }
@@ -261,18 +261,18 @@ async fn watch_address_changes(
     mut watcher: AddressWatcher<impl Fn(&str) -> bool>,
     daemon: ServiceDaemon,
 ) {
-    let mut calm = true;
+    let mut is_idle = true;
     loop {
-        let every = if calm { POLL_INTERVAL_S } else { FAST_POLL_INTERVAL_S };
-        if retry_while_busy(|| daemon.set_ip_check_interval(every)).await.is_err() {
+        let interval_s = if is_idle { POLL_INTERVAL_S } else { FAST_POLL_INTERVAL_S };
+        if retry_while_busy(|| daemon.set_ip_check_interval(interval_s)).await.is_err() {
             return;
         }
-        let changed = match calm {
+        let changed = match is_idle {
             true => watcher.changed().await,
             false => match tokio::time::timeout(FAST_POLL_DURATION, watcher.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => {
-                    calm = true;
+                    is_idle = true;
                     continue;
                 }
             },
@@ -286,7 +286,7 @@ async fn watch_address_changes(
             .await;
             return;
         }
-        calm = false;
+        is_idle = false;
         // With an empty list, this call only makes the daemon pick up new addresses immediately.
         // Its next check drops the removed addresses.
         if retry_while_busy(|| daemon.enable_interface(Vec::<IfKind>::new())).await.is_err() {
@@ -307,7 +307,10 @@ async fn retry_while_busy<T>(mut call: impl FnMut() -> Result<T, Error>) -> Resu
 }
 
 /// Handles the daemon's events. Only the first error is logged as a warning.
-async fn monitor_daemon(events: Receiver<DaemonEvent>, saying: watch::Sender<Option<Instant>>) {
+async fn monitor_daemon(
+    events: Receiver<DaemonEvent>,
+    announced_tx: watch::Sender<Option<Instant>>,
+) {
     let mut warned = false;
     while let Ok(event) = events.recv_async().await {
         match event {
@@ -322,7 +325,7 @@ async fn monitor_daemon(events: Receiver<DaemonEvent>, saying: watch::Sender<Opt
                 tracing::info!(from, to, "changed the announced name because another node uses it");
             }
             DaemonEvent::Announce(name, _) if bootstrap_candidates::is_candidacy(&name) => {
-                saying.send_if_modified(|since| {
+                announced_tx.send_if_modified(|since| {
                     let first = since.is_none();
                     since.get_or_insert_with(Instant::now);
                     first

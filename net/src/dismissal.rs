@@ -4,7 +4,7 @@ use quinn::{Connection, ConnectionError, VarInt};
 
 /// The reason sent to a peer when its link is closed permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dismissal {
+pub enum CloseReason {
     /// The node is not a member of the cluster any more.
     Removed,
     /// Another process with the same key is running.
@@ -20,30 +20,30 @@ const CODE_CLONED: u32 = 72;
 const CODE_REJECTED: u32 = 1;
 const REASON_REJECTED: &[u8] = b"this node was removed from the cluster";
 
-impl Dismissal {
+impl CloseReason {
     fn code(self) -> u32 {
         match self {
-            Dismissal::Removed => CODE_REMOVED,
-            Dismissal::Cloned => CODE_CLONED,
+            CloseReason::Removed => CODE_REMOVED,
+            CloseReason::Cloned => CODE_CLONED,
         }
     }
 
     /// Returns the text that is sent with the code.
     pub fn reason(self) -> &'static str {
         match self {
-            Dismissal::Removed => "this node was removed from the cluster",
-            Dismissal::Cloned => "another machine runs with this node's key (a cloned disk?)",
+            CloseReason::Removed => "this node was removed from the cluster",
+            CloseReason::Cloned => "another machine runs with this node's key (a cloned disk?)",
         }
     }
 
     /// Returns the reason followed by advice for the node's operator.
     pub fn message(self) -> String {
         let advice = match self {
-            Dismissal::Removed => {
+            CloseReason::Removed => {
                 "to rejoin, run `bramble reset-identity` on this node and join with the \
                  current token"
             }
-            Dismissal::Cloned => "run `bramble reset-identity` to give it a new identity",
+            CloseReason::Cloned => "run `bramble reset-identity` to give it a new identity",
         };
         format!("{}; {advice}", self.reason())
     }
@@ -59,16 +59,16 @@ impl Dismissal {
         connection.close(VarInt::from_u32(CODE_REJECTED), REASON_REJECTED);
     }
 
-    /// Returns whether a link was closed with [`Dismissal::reject_unconfirmed`].
+    /// Returns whether a link was closed with [`CloseReason::reject_unconfirmed`].
     pub fn is_unconfirmed_rejection(error: &ConnectionError) -> bool {
         let ConnectionError::ApplicationClosed(close) = error else { return false };
         close.error_code == VarInt::from_u32(CODE_REJECTED) && close.reason == REASON_REJECTED
     }
 
     /// Returns the dismissal that closed a link, if any.
-    pub fn of(error: &ConnectionError) -> Option<Dismissal> {
+    pub fn of(error: &ConnectionError) -> Option<CloseReason> {
         let ConnectionError::ApplicationClosed(close) = error else { return None };
-        [Dismissal::Removed, Dismissal::Cloned]
+        [CloseReason::Removed, CloseReason::Cloned]
             .into_iter()
             .find(|rejection| close.error_code == VarInt::from_u32(rejection.code()))
     }
@@ -87,15 +87,15 @@ mod tests {
     #[test]
     fn a_dismissal_is_distinguished_from_an_unconfirmed_rejection() {
         let rows = [
-            (closed(CODE_REMOVED, b"any words"), Some(Dismissal::Removed), false),
-            (closed(CODE_CLONED, b""), Some(Dismissal::Cloned), false),
+            (closed(CODE_REMOVED, b"any words"), Some(CloseReason::Removed), false),
+            (closed(CODE_CLONED, b""), Some(CloseReason::Cloned), false),
             (closed(CODE_REJECTED, b"this node was removed from the cluster"), None, true),
             (closed(CODE_REJECTED, b"this node does not answer that"), None, false),
             (ConnectionError::TimedOut, None, false),
         ];
         for (error, dismissal, is_unconfirmed) in rows {
-            assert_eq!(Dismissal::of(&error), dismissal, "{error:?}");
-            assert_eq!(Dismissal::is_unconfirmed_rejection(&error), is_unconfirmed, "{error:?}");
+            assert_eq!(CloseReason::of(&error), dismissal, "{error:?}");
+            assert_eq!(CloseReason::is_unconfirmed_rejection(&error), is_unconfirmed, "{error:?}");
         }
     }
 }

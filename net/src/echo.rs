@@ -14,7 +14,7 @@ const ECHO_V4: (u8, u8) = (8, 0);
 const ECHO_V6: (u8, u8) = (128, 129);
 /// Size of an IPv4 header without options. Raw IPv4 sockets return the header before the ICMP
 /// message.
-const IPV4_HEAD_BYTES: usize = 20;
+const IPV4_HEADER_BYTES: usize = 20;
 /// Size of an echo message without a payload.
 const ECHO_BYTES: usize = 8;
 /// Size of the receive buffer.
@@ -40,8 +40,8 @@ pub(super) async fn ping(address: IpAddr) {
 }
 
 async fn echo(address: IpAddr) -> io::Result<()> {
-    let (domain, protocol, (request_type, reply_type), head) = match address {
-        IpAddr::V4(_) => (Domain::IPV4, Protocol::ICMPV4, ECHO_V4, IPV4_HEAD_BYTES),
+    let (domain, protocol, (request_type, reply_type), header_bytes) = match address {
+        IpAddr::V4(_) => (Domain::IPV4, Protocol::ICMPV4, ECHO_V4, IPV4_HEADER_BYTES),
         IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6, ECHO_V6, 0),
     };
     let socket = Socket::new(domain, Type::RAW.nonblocking(), Some(protocol))?;
@@ -56,7 +56,7 @@ async fn echo(address: IpAddr) -> io::Result<()> {
     loop {
         let length = socket.recv(&mut buffer).await?;
         let packet = &buffer[..length];
-        if let Some([kind, _, _, _, high, low, ..]) = packet.get(head..)
+        if let Some([kind, _, _, _, high, low, ..]) = packet.get(header_bytes..)
             && *kind == reply_type
             && [*high, *low] == id.to_be_bytes()
         {
@@ -97,7 +97,7 @@ mod tests {
     async fn open_and_closed_ports_both_prove_that_the_host_is_up() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("binds");
         let address = listener.local_addr().expect("bound");
-        timeout(Duration::from_secs(5), tcp(address)).await.expect("taken");
+        timeout(Duration::from_secs(5), tcp(address)).await.expect("accepted");
         drop(listener);
         timeout(Duration::from_secs(5), tcp(address)).await.expect("refused");
     }
@@ -109,7 +109,7 @@ mod tests {
             return;
         }
         for loopback in [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)] {
-            timeout(Duration::from_secs(5), ping(loopback)).await.expect("an answer");
+            timeout(Duration::from_secs(5), ping(loopback)).await.expect("a response");
         }
     }
 }

@@ -5,7 +5,7 @@
 
 mod trust_store;
 
-use super::dismissal::Dismissal;
+use super::dismissal::CloseReason;
 use super::pki::certificate::{CertificateError, Peer, peer_of};
 use super::pki::identity::{Identity, IdentityError};
 use super::port::Port;
@@ -174,7 +174,7 @@ pub struct Endpoint {
     ready: Mutex<mpsc::Receiver<Link>>,
     acceptor: JoinHandle<()>,
     incarnation: u64,
-    dismissal: watch::Sender<Option<Dismissal>>,
+    dismissal: watch::Sender<Option<CloseReason>>,
     /// The CAs and keys that this endpoint trusts in addition to its own CA.
     trust_store: RwLock<NodeTrustStore>,
     /// Held while the trust store or the identity is updated and saved, because both the node's
@@ -256,13 +256,13 @@ impl Endpoint {
 
     /// Returns a receiver for the reason why the cluster rejected this node. The value is `None`
     /// while the node is accepted.
-    pub fn dismissal(&self) -> watch::Receiver<Option<Dismissal>> {
+    pub fn dismissal(&self) -> watch::Receiver<Option<CloseReason>> {
         self.dismissal.subscribe()
     }
 
     /// Records whether the cluster has dismissed this node; `None` means that it is accepted. A new
     /// dismissal is logged once, regardless of which component learns of it first.
-    pub fn set_dismissal(&self, new_dismissal: Option<Dismissal>) {
+    pub fn set_dismissal(&self, new_dismissal: Option<CloseReason>) {
         let changed = self
             .dismissal
             .send_if_modified(|current| std::mem::replace(current, new_dismissal) != new_dismissal);
@@ -282,8 +282,8 @@ impl Endpoint {
         self.quic.local_addr()
     }
 
-    /// Connects to `addr`. With `expect`, the peer must be that node. The peer may still close the
-    /// link immediately if it does not accept this node.
+    /// Connects to `addr`. With `expected_node`, the peer must be that node. The peer may still
+    /// close the link immediately if it does not accept this node.
     ///
     /// # Errors
     /// When the peer is unreachable, belongs to another cluster, is not the expected node, or has a
@@ -292,18 +292,18 @@ impl Endpoint {
         &self,
         addr: SocketAddr,
         alpn: Alpn,
-        expect: Option<&NodeId>,
+        expected_node: Option<&NodeId>,
     ) -> Result<Link, EndpointError> {
-        let dialler = self.identity.read().expect("no holder of this lock panics").clone();
-        let dialler = dialler.ok_or(EndpointError::NoIdentity)?;
+        let configs = self.identity.read().expect("the lock is not poisoned").clone();
+        let configs = configs.ok_or(EndpointError::NoIdentity)?;
         let config = match alpn {
-            Alpn::Agent => dialler.agent.clone(),
-            Alpn::Raft => dialler.raft.clone(),
-            Alpn::Api => dialler.api.clone(),
-            Alpn::Peer => dialler.peer.clone(),
-            Alpn::Join => self.client_config(None, alpn, own_ca(&dialler.identity))?,
+            Alpn::Agent => configs.agent.clone(),
+            Alpn::Raft => configs.raft.clone(),
+            Alpn::Api => configs.api.clone(),
+            Alpn::Peer => configs.peer.clone(),
+            Alpn::Join => self.client_config(None, alpn, own_ca(&configs.identity))?,
         };
-        self.dial(addr, alpn, config, expect).await
+        self.dial(addr, alpn, config, expected_node).await
     }
 
     /// Connects in order to join, trusting the CA whose certificate has this SHA-256 digest.
@@ -344,7 +344,7 @@ impl Endpoint {
         addr: SocketAddr,
         alpn: Alpn,
         config: quinn::ClientConfig,
-        expect: Option<&NodeId>,
+        expected_node: Option<&NodeId>,
     ) -> Result<Link, EndpointError> {
         let connecting = self
             .quic
@@ -355,7 +355,7 @@ impl Endpoint {
             .map_err(|_| EndpointError::TimedOut { addr })?
             .map_err(|source| EndpointError::Handshake { addr, source })?;
         let peer = authenticated_peer(&connection)?.ok_or(EndpointError::NoCertificate { addr })?;
-        if let Some(expected) = expect.filter(|expected| **expected != peer.node_id) {
+        if let Some(expected) = expected_node.filter(|expected| **expected != peer.node_id) {
             connection.close(VarInt::from_u32(CLOSE_OTHER_NODE), b"another node was expected");
             let expected = expected.clone();
             return Err(EndpointError::OtherNode { addr, found: peer.node_id, expected });
@@ -435,8 +435,8 @@ async fn accept_link(
     let close = |code, reason: &str| connection.close(VarInt::from_u32(code), reason.as_bytes());
     let alpn = negotiated_protocol(&connection).ok_or(EndpointError::NoProtocol { addr })?;
     let mut join_permit = None;
-    let behind = authenticated_peer(&connection)?;
-    let peer = match (alpn, behind) {
+    let authenticated = authenticated_peer(&connection)?;
+    let peer = match (alpn, authenticated) {
         (Alpn::Join, _) => {
             join_permit = Some(joins.try_acquire_owned().map_err(|_| {
                 close(CLOSE_BUSY, "too many joiners");

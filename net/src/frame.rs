@@ -1,8 +1,8 @@
 //! Reads and writes length-prefixed frames on a byte stream, in the codec's format.
 
 use bramble_protocol::codec::{
-    CodecError, FRAME_BYTES_MAX, FRAME_CONTINUED, FRAME_HEAD_BYTES, FRAME_VERSION, body_length,
-    frame_head, from_bytes, to_bytes, to_frame,
+    CodecError, FRAME_BYTES_MAX, FRAME_CONTINUED, FRAME_HEADER_BYTES, FRAME_VERSION, body_length,
+    frame_header, from_bytes, to_bytes, to_frame,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -51,9 +51,9 @@ pub async fn read_frame_within<T: DeserializeOwned>(
     reader: &mut (impl AsyncRead + Unpin + ?Sized),
     limit: usize,
 ) -> Result<Option<T>, FrameError> {
-    let Some(head) = read_head(reader).await? else { return Ok(None) };
+    let Some(header) = read_header(reader).await? else { return Ok(None) };
     let mut body = Vec::new();
-    read_body(reader, &head, limit, &mut body).await?;
+    read_body(reader, &header, limit, &mut body).await?;
     from_bytes(&body).map(Some).map_err(FrameError::Codec)
 }
 
@@ -65,43 +65,43 @@ pub async fn read_chunked<T: DeserializeOwned>(
     reader: &mut (impl AsyncRead + Unpin + ?Sized),
 ) -> Result<Option<T>, FrameError> {
     let mut body = Vec::new();
-    while let Some([a, b, c, d, version]) = read_head(reader).await? {
+    while let Some([a, b, c, d, version]) = read_header(reader).await? {
         let continued = version == FRAME_CONTINUED;
-        let head = [a, b, c, d, if continued { FRAME_VERSION } else { version }];
-        read_body(reader, &head, FRAME_BYTES_MAX, &mut body).await?;
+        let header = [a, b, c, d, if continued { FRAME_VERSION } else { version }];
+        read_body(reader, &header, FRAME_BYTES_MAX, &mut body).await?;
         if !continued {
             return from_bytes(&body).map(Some).map_err(FrameError::Codec);
         }
     }
     match body.len() {
         0 => Ok(None),
-        got => Err(FrameError::Truncated { got, want: got + FRAME_HEAD_BYTES }),
+        got => Err(FrameError::Truncated { got, want: got + FRAME_HEADER_BYTES }),
     }
 }
 
-async fn read_head(
+async fn read_header(
     reader: &mut (impl AsyncRead + Unpin + ?Sized),
-) -> Result<Option<[u8; FRAME_HEAD_BYTES]>, FrameError> {
-    let mut head = [0; FRAME_HEAD_BYTES];
+) -> Result<Option<[u8; FRAME_HEADER_BYTES]>, FrameError> {
+    let mut header = [0; FRAME_HEADER_BYTES];
     let mut got = 0;
-    while got < head.len() {
-        match reader.read(&mut head[got..]).await.map_err(FrameError::Read)? {
+    while got < header.len() {
+        match reader.read(&mut header[got..]).await.map_err(FrameError::Read)? {
             0 if got == 0 => return Ok(None),
-            0 => return Err(FrameError::Truncated { got, want: head.len() }),
+            0 => return Err(FrameError::Truncated { got, want: header.len() }),
             count => got += count,
         }
     }
-    Ok(Some(head))
+    Ok(Some(header))
 }
 
 /// Appends the body of the frame with this header to `body`.
 async fn read_body(
     reader: &mut (impl AsyncRead + Unpin + ?Sized),
-    head: &[u8; FRAME_HEAD_BYTES],
+    header: &[u8; FRAME_HEADER_BYTES],
     limit: usize,
     body: &mut Vec<u8>,
 ) -> Result<(), FrameError> {
-    let length = body_length(head).map_err(FrameError::Codec)?;
+    let length = body_length(header).map_err(FrameError::Codec)?;
     if length > limit {
         return Err(FrameError::OverLimit { bytes: length, limit });
     }
@@ -130,7 +130,7 @@ pub async fn write_chunked<T: Serialize>(
     let mut chunks = body.chunks(if fits { FRAME_BYTES_MAX } else { CHUNK_BYTES }).peekable();
     while let Some(chunk) = chunks.next() {
         let version = if chunks.peek().is_some() { FRAME_CONTINUED } else { FRAME_VERSION };
-        let frame = [&frame_head(chunk.len(), version), chunk].concat();
+        let frame = [&frame_header(chunk.len(), version), chunk].concat();
         writer.write_all(&frame).await.map_err(FrameError::Write)?;
     }
     Ok(())
@@ -161,7 +161,7 @@ mod tests {
         let mut reader = wire.as_slice();
         // Older nodes read a small message as an ordinary frame.
         assert_eq!(read_frame(&mut reader).await.expect("read"), Some("small".to_string()));
-        let mut truncated = &reader[..FRAME_HEAD_BYTES + CHUNK_BYTES];
+        let mut truncated = &reader[..FRAME_HEADER_BYTES + CHUNK_BYTES];
         let partial = read_chunked::<String>(&mut truncated).await;
         assert!(matches!(partial, Err(FrameError::Truncated { .. })), "{partial:?}");
         assert!(read_chunked(&mut reader).await.expect("read") == Some(large));

@@ -183,7 +183,7 @@ pub trait Admit: Send + Sync {
 pub async fn join(
     addr: SocketAddr,
     token: &JoinToken,
-    applicant: JoiningNode<'_>,
+    joining_node: JoiningNode<'_>,
 ) -> Result<JoinResult, JoinError> {
     let local: SocketAddr = match addr {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -191,7 +191,7 @@ pub async fn join(
     };
     let endpoint = Endpoint::bind(local, None).map_err(JoinError::Connect)?;
     let outcome =
-        tokio::time::timeout(JOIN_TIMEOUT, send_join_request(&endpoint, addr, token, applicant))
+        tokio::time::timeout(JOIN_TIMEOUT, send_join_request(&endpoint, addr, token, joining_node))
             .await;
     endpoint.close().await;
     outcome.map_err(|_| JoinError::TimedOut)?
@@ -201,9 +201,9 @@ async fn send_join_request(
     endpoint: &Endpoint,
     addr: SocketAddr,
     token: &JoinToken,
-    applicant: JoiningNode<'_>,
+    joining_node: JoiningNode<'_>,
 ) -> Result<JoinResult, JoinError> {
-    let JoiningNode { key, name, default_name, role } = applicant;
+    let JoiningNode { key, name, default_name, role } = joining_node;
     // Returns only after the chain was verified with the CA whose hash is in the token.
     let link = endpoint.connect_to_join(addr, token.ca_sha256).await.map_err(JoinError::Connect)?;
     let ca = peer_certificates(&link.connection)
@@ -316,8 +316,9 @@ fn name_error(name: &str) -> Option<String> {
             name.len()
         ));
     }
-    let odd = name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | '.'));
-    odd.map(|c| {
+    let invalid =
+        name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | '.'));
+    invalid.map(|c| {
         format!("a node name may contain only letters, digits, '-', '_' and '.', not {c:?}")
     })
 }

@@ -29,7 +29,7 @@ pub use discovery::{
     Announcement, AnnouncementGuard, BootstrapCandidate, BootstrapCandidates, Browse,
     DiscoveredNode, Discovery, DiscoveryError, SERVICE_TYPE,
 };
-pub use dismissal::Dismissal;
+pub use dismissal::CloseReason;
 pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, issued_by};
 pub use forward::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
 pub use frame::{

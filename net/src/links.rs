@@ -4,7 +4,7 @@
 //! separate task dials and all waiting callers share the result.
 
 use super::directory::Directory;
-use super::dismissal::Dismissal;
+use super::dismissal::CloseReason;
 use super::endpoint::{Alpn, Endpoint, EndpointError};
 use super::frame::{FrameError, read_frame, write_frame};
 use bramble_core::model::NodeId;
@@ -49,7 +49,7 @@ pub enum LinkError {
     #[error("node {0} closed the stream without a response")]
     NoResponse(NodeId),
     #[error("node {node} closed the link: {}", dismissal.reason())]
-    Dismissal { node: NodeId, dismissal: Dismissal },
+    CloseReason { node: NodeId, dismissal: CloseReason },
 }
 
 /// The outgoing links of one endpoint, by node and protocol.
@@ -68,7 +68,7 @@ enum Slot {
     Idle,
     Dialling,
     Up(Connection),
-    Down { since: Instant, book: u64, error: LinkError },
+    Down { since: Instant, directory_version: u64, error: LinkError },
 }
 
 /// A link whose node was seen at another address.
@@ -104,8 +104,8 @@ impl Links {
         let slot = self.slot(node, alpn);
         let mut receiver = slot.subscribe();
         loop {
-            let now = receiver.borrow_and_update().clone();
-            match now {
+            let state = receiver.borrow_and_update().clone();
+            match state {
                 Slot::Up(link) => match link.close_reason() {
                     None => return Ok(link),
                     Some(reason) => {
@@ -114,7 +114,7 @@ impl Links {
                     }
                 },
                 Slot::Dialling => {}
-                Slot::Down { since, book: directory_version, error } => {
+                Slot::Down { since, directory_version, error } => {
                     let changed = *self.directory.changes().borrow() != directory_version;
                     if !changed && since.elapsed() < RETRY_DELAY {
                         return Err(error);
@@ -139,16 +139,16 @@ impl Links {
         slot: &SharedSlot,
         reason: &ConnectionError,
     ) -> Result<(), LinkError> {
-        let Some(dismissal) = Dismissal::of(reason) else { return Ok(()) };
+        let Some(dismissal) = CloseReason::of(reason) else { return Ok(()) };
         self.endpoint.set_dismissal(Some(dismissal));
-        slot.send_if_modified(|now| {
-            let is_closed = matches!(now, Slot::Up(link) if link.close_reason().is_some());
+        slot.send_if_modified(|state| {
+            let is_closed = matches!(state, Slot::Up(link) if link.close_reason().is_some());
             if is_closed {
-                *now = Slot::Idle;
+                *state = Slot::Idle;
             }
             is_closed
         });
-        Err(LinkError::Dismissal { node: node.clone(), dismissal })
+        Err(LinkError::CloseReason { node: node.clone(), dismissal })
     }
 
     /// Opens a stream to `node`.
@@ -183,24 +183,24 @@ impl Links {
         let streams = match link.open_bi().await {
             Ok(streams) => Ok(streams),
             // The cached link may have been dead, so retry unless it was closed with a dismissal.
-            Err(error) if Dismissal::of(&error).is_none() => self.open(node, alpn).await,
+            Err(error) if CloseReason::of(&error).is_none() => self.open(node, alpn).await,
             Err(source) => Err(LinkError::Stream { node: node.clone(), source }),
         };
-        let close_reason = || link.close_reason().as_ref().and_then(Dismissal::of);
-        let spoken = |error| match close_reason() {
-            Some(dismissal) => LinkError::Dismissal { node: node.clone(), dismissal },
+        let close_reason = || link.close_reason().as_ref().and_then(CloseReason::of);
+        let prefer_dismissal = |error| match close_reason() {
+            Some(dismissal) => LinkError::CloseReason { node: node.clone(), dismissal },
             None => error,
         };
-        let (mut send, mut receive) = streams.map_err(spoken)?;
+        let (mut send, mut receive) = streams.map_err(prefer_dismissal)?;
         let failed = |error: FrameError| {
-            spoken(LinkError::Frame { node: node.clone(), reason: error.to_string() })
+            prefer_dismissal(LinkError::Frame { node: node.clone(), reason: error.to_string() })
         };
         write_frame(&mut send, request).await.map_err(failed)?;
         // Ignore a failure here, because reading the response returns a more useful error.
         let _ = send.finish();
         let response = read_frame(&mut receive).await.map_err(failed)?;
         consume_end(&mut receive);
-        response.ok_or_else(|| spoken(LinkError::NoResponse(node.clone())))
+        response.ok_or_else(|| prefer_dismissal(LinkError::NoResponse(node.clone())))
     }
 
     /// Runs a loop that closes links to a node's previous address. Such links receive no packets
@@ -212,7 +212,7 @@ impl Links {
         loop {
             let (moved_links, open_ids) = self.suspect_links();
             suspects.retain(|(id, _), _| open_ids.contains(id));
-            let mut doubted = false;
+            let mut has_suspects = false;
             for (link, new_address) in &moved_links {
                 let received = link.stats().udp_rx.datagrams;
                 let now = Instant::now();
@@ -238,9 +238,9 @@ impl Links {
                         b"nothing is heard here, and the node was seen elsewhere",
                     );
                 }
-                doubted |= !suspect.is_alive;
+                has_suspects |= !suspect.is_alive;
             }
-            let changed = match !doubted {
+            let changed = match !has_suspects {
                 true => changes.changed().await,
                 false => match tokio::time::timeout(POLL_INTERVAL, changes.changed()).await {
                     Ok(changed) => changed,
@@ -304,14 +304,14 @@ impl Links {
 
     /// Starts connecting, unless an attempt is already in progress.
     fn dial(&self, node: &NodeId, alpn: Alpn, slot: &SharedSlot) {
-        let started = slot.send_if_modified(|now| {
-            let idle = match now {
+        let started = slot.send_if_modified(|state| {
+            let idle = match state {
                 Slot::Dialling => false,
                 Slot::Up(link) => link.close_reason().is_some(),
                 Slot::Idle | Slot::Down { .. } => true,
             };
             if idle {
-                *now = Slot::Dialling;
+                *state = Slot::Dialling;
             }
             idle
         });
@@ -328,7 +328,7 @@ impl Links {
                     directory.record(&node, role, link.remote_address());
                     Slot::Up(link)
                 }
-                Err(error) => Slot::Down { since: Instant::now(), book: directory_version, error },
+                Err(error) => Slot::Down { since: Instant::now(), directory_version, error },
             });
         });
     }

@@ -33,7 +33,8 @@ pub enum NodeProbeResult {
     #[serde(rename = "MachineOnly")]
     HostOnly,
     /// Neither the node nor its host responds.
-    Silent,
+    #[serde(rename = "Silent")]
+    NoResponse,
     /// None of the node's addresses is known.
     Unknown,
 }
@@ -66,7 +67,7 @@ pub async fn probe(
         // The host check always takes its full timeout, so the handshakes have had just as long.
         responses = responses => match responses.into_iter().any(|responses| responses) {
             true => NodeProbeResult::HostOnly,
-            false => NodeProbeResult::Silent,
+            false => NodeProbeResult::NoResponse,
         },
     }
 }
@@ -124,38 +125,39 @@ mod tests {
     use crate::pki::identity::{Identity, NodeKey};
     use bramble_core::model::NodeRole;
 
-    fn side(ca: &ClusterCa) -> (Endpoint, NodeId) {
+    fn test_node(ca: &ClusterCa) -> (Endpoint, NodeId) {
         let key = NodeKey::generate().expect("a key");
         let node = key.node_id();
         let certificate = ca.issue(key.public_key(), &node, NodeRole::Agent).expect("issues");
-        let identity = Identity::new(key, certificate, ca.certificate().to_vec()).expect("fits");
+        let identity =
+            Identity::new(key, certificate, ca.certificate().to_vec()).expect("a valid identity");
         let bind_address = (Ipv4Addr::LOCALHOST, 0).into();
         (Endpoint::bind(bind_address, Some(identity)).expect("binds"), node)
     }
 
     #[tokio::test]
     async fn a_running_node_is_distinguished_from_a_running_host() {
-        let ca = ClusterCa::generate("c").expect("mints");
-        let ((local, _), (remote, node)) = (side(&ca), side(&ca));
+        let ca = ClusterCa::generate("c").expect("generates");
+        let ((local, _), (remote, node)) = (test_node(&ca), test_node(&ca));
         let address = remote.local_addr().expect("bound");
         assert_eq!(probe(&local, &node, &[]).await, NodeProbeResult::Unknown);
         assert_eq!(probe(&local, &node, &[address]).await, NodeProbeResult::Reachable);
-        let mute = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("binds");
-        let mute_address = mute.local_addr().expect("bound");
-        assert_eq!(probe(&local, &node, &[mute_address]).await, NodeProbeResult::HostOnly);
+        let silent_socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("binds");
+        let silent_address = silent_socket.local_addr().expect("bound");
+        assert_eq!(probe(&local, &node, &[silent_address]).await, NodeProbeResult::HostOnly);
         assert_eq!(
-            probe(&local, &node, &[mute_address, address]).await,
+            probe(&local, &node, &[silent_address, address]).await,
             NodeProbeResult::Reachable
         );
-        let (other, _) = side(&ca);
+        let (other, _) = test_node(&ca);
         let other_address = other.local_addr().expect("bound");
         assert_eq!(
             probe(&local, &node, &[other_address]).await,
             NodeProbeResult::HostOnly,
             "another node"
         );
-        drop(mute);
-        assert_eq!(probe(&local, &node, &[mute_address]).await, NodeProbeResult::HostOnly);
+        drop(silent_socket);
+        assert_eq!(probe(&local, &node, &[silent_address]).await, NodeProbeResult::HostOnly);
     }
 }
 

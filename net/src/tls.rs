@@ -161,7 +161,7 @@ impl ServerCertVerifier for ServerVerifier {
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match &self.trust {
-            Trust::Nodes(believed) => believed.verify(end_entity)?,
+            Trust::Nodes(trust_store) => trust_store.verify(end_entity)?,
             Trust::Digest(digest) => {
                 let ca = intermediates
                     .iter()
@@ -291,11 +291,11 @@ pub(super) fn client_config(
 /// When the identity is invalid.
 pub(super) fn server_config(
     identity: &Identity,
-    believed: Arc<NodeTrustStore>,
+    trust_store: Arc<NodeTrustStore>,
     alpns: &[&[u8]],
 ) -> Result<Arc<quinn::crypto::rustls::QuicServerConfig>, TlsError> {
     let provider = provider();
-    let verifier = Arc::new(ClientVerifier { trust_store: believed, provider: provider.clone() });
+    let verifier = Arc::new(ClientVerifier { trust_store, provider: provider.clone() });
     let mut config = rustls::ServerConfig::builder_with_details(provider, Arc::new(FixedClock))
         .with_protocol_versions(&[&TLS13])
         .map_err(TlsError::Configure)?

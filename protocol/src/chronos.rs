@@ -168,7 +168,7 @@ fn files(submitted: &Map<String, Value>) -> (Value, Value) {
 
 /// Fills in a container with all fields that Chronos outputs.
 fn container(source: &Value) -> Value {
-    let mut all = json!({
+    let mut container = json!({
         "type": "DOCKER",
         "network": "HOST",
         "networkInfos": [],
@@ -177,9 +177,9 @@ fn container(source: &Value) -> Value {
         "parameters": [],
     });
     for (key, value) in source.as_object().into_iter().flatten() {
-        all[key] = value.clone();
+        container[key] = value.clone();
     }
-    all
+    container
 }
 
 /// A job in `jobs/summary`.

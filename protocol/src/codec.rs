@@ -16,7 +16,7 @@ pub const FRAME_CONTINUED: u8 = 2;
 /// Maximum size of a frame body in bytes.
 pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Size of the frame header, which holds the length and the version.
-pub const FRAME_HEAD_BYTES: usize = 5;
+pub const FRAME_HEADER_BYTES: usize = 5;
 
 /// Maximum nesting depth of lists and maps.
 const DEPTH_MAX: usize = 128;
@@ -67,17 +67,17 @@ pub fn to_frame<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     if body.len() > FRAME_BYTES_MAX {
         return Err(CodecError::TooLarge { bytes: body.len() });
     }
-    Ok([&frame_head(body.len(), FRAME_VERSION), body.as_slice()].concat())
+    Ok([&frame_header(body.len(), FRAME_VERSION), body.as_slice()].concat())
 }
 
 /// Builds the header for a body of `length` bytes, which must not exceed [`FRAME_BYTES_MAX`].
-pub fn frame_head(length: usize, version: u8) -> [u8; FRAME_HEAD_BYTES] {
+pub fn frame_header(length: usize, version: u8) -> [u8; FRAME_HEADER_BYTES] {
     let [a, b, c, d] = (length as u32).to_be_bytes();
     [a, b, c, d, version]
 }
 
 /// Validates a frame header and returns the length of the body.
-pub fn body_length(head: &[u8; FRAME_HEAD_BYTES]) -> Result<usize, CodecError> {
+pub fn body_length(head: &[u8; FRAME_HEADER_BYTES]) -> Result<usize, CodecError> {
     let length = u32::from_be_bytes([head[0], head[1], head[2], head[3]]) as usize;
     if head[4] != FRAME_VERSION {
         return Err(CodecError::Version(head[4]));
@@ -95,15 +95,16 @@ mod tests {
     #[test]
     fn a_frame_round_trips() {
         let frame = to_frame(&vec!["a".to_string()]).expect("encodes");
-        let head: [u8; FRAME_HEAD_BYTES] = frame[..FRAME_HEAD_BYTES].try_into().expect("5 bytes");
-        let length = body_length(&head).expect("head is good");
-        assert_eq!(length, frame.len() - FRAME_HEAD_BYTES);
-        let decoded: Vec<String> = from_bytes(&frame[FRAME_HEAD_BYTES..]).expect("decodes");
+        let head: [u8; FRAME_HEADER_BYTES] =
+            frame[..FRAME_HEADER_BYTES].try_into().expect("5 bytes");
+        let length = body_length(&head).expect("the header is valid");
+        assert_eq!(length, frame.len() - FRAME_HEADER_BYTES);
+        let decoded: Vec<String> = from_bytes(&frame[FRAME_HEADER_BYTES..]).expect("decodes");
         assert_eq!(decoded, ["a"]);
     }
 
     #[test]
-    fn bad_heads_are_refused() {
+    fn invalid_headers_are_rejected() {
         assert!(matches!(body_length(&[0, 0, 0, 1, 9]), Err(CodecError::Version(9))));
         assert!(matches!(
             body_length(&[0xff, 0, 0, 0, FRAME_VERSION]),

@@ -55,7 +55,7 @@ pub enum ToMaster {
     Resync,
     /// The data of these volumes has been removed.
     VolumesRemoved(Vec<VolumeId>),
-    /// Requests a lease for this agent's tasks. `asked_ms` is the time of the request on the
+    /// Requests a lease for this agent's tasks. `requested_ms` is the time of the request on the
     /// agent's clock.
     Renew {
         #[serde(rename = "asked_ms")]
@@ -88,7 +88,7 @@ pub enum ToAgent {
     /// is never removed.
     RemoveVolumes(Vec<VolumeId>),
     /// Response to [`ToMaster::Renew`], sent only after the leader has confirmed its leadership
-    /// since the request. Leased tasks may run until `asked_ms + ttl_ms` on the agent's clock.
+    /// since the request. Leased tasks may run until `requested_ms + ttl_ms` on the agent's clock.
     Lease {
         #[serde(rename = "asked_ms")]
         requested_ms: u64,
@@ -172,14 +172,15 @@ impl CertificateUpdate {
     /// Computes the difference between two certificate sets, split into messages of bounded size.
     pub fn between(
         before: Option<&BTreeMap<String, Secret>>,
-        now: &BTreeMap<String, Secret>,
+        after: &BTreeMap<String, Secret>,
     ) -> Vec<CertificateUpdate> {
         let previous = |host: &str| before.and_then(|before| before.get(host));
-        let changed = now.iter().filter(|(host, certificate)| previous(host) != Some(*certificate));
+        let changed =
+            after.iter().filter(|(host, certificate)| previous(host) != Some(*certificate));
         let changed: Vec<(String, Secret)> =
             changed.map(|(host, certificate)| (host.clone(), certificate.clone())).collect();
         let removed =
-            before.into_iter().flat_map(BTreeMap::keys).filter(|host| !now.contains_key(*host));
+            before.into_iter().flat_map(BTreeMap::keys).filter(|host| !after.contains_key(*host));
         let mut updates = vec![CertificateUpdate {
             reset: before.is_none(),
             put: BTreeMap::new(),
@@ -217,9 +218,9 @@ impl ServiceUpdateAssembler {
 impl ServiceUpdate {
     /// Computes the difference between two tables, split into messages of bounded size. Returns no
     /// messages if the tables are equal.
-    pub fn between(before: Option<&ServiceTable>, now: &ServiceTable) -> Vec<ServiceUpdate> {
+    pub fn between(before: Option<&ServiceTable>, after: &ServiceTable) -> Vec<ServiceUpdate> {
         let empty = ServiceTable::default();
-        let (anew, before) = (before.is_none(), before.unwrap_or(&empty));
+        let (is_full, before) = (before.is_none(), before.unwrap_or(&empty));
         // Services that did not change are shared between both tables.
         let is_unchanged = |id: &AppId, service: &Arc<Service>| {
             before
@@ -228,31 +229,36 @@ impl ServiceUpdate {
                 .is_some_and(|previous| Arc::ptr_eq(previous, service) || previous == service)
         };
         let mut updates = vec![ServiceUpdate {
-            reset: anew,
+            reset: is_full,
             remove: before
                 .services
                 .keys()
-                .filter(|id| !now.services.contains_key(*id))
+                .filter(|id| !after.services.contains_key(*id))
                 .cloned()
                 .collect(),
-            nodes: (anew || before.nodes != now.nodes).then(|| now.nodes.clone()),
+            nodes: (is_full || before.nodes != after.nodes).then(|| after.nodes.clone()),
             put: BTreeMap::new(),
             ..ServiceUpdate::default()
         }];
         let mut tasks = 0;
-        for (id, service) in now.services.iter().filter(|(id, service)| !is_unchanged(id, service))
+        for (id, service) in
+            after.services.iter().filter(|(id, service)| !is_unchanged(id, service))
         {
             if tasks > UPDATE_TASKS_MAX {
                 (tasks, updates) = (0, [updates, vec![ServiceUpdate::default()]].concat());
             }
             tasks += 1 + service.backends.len();
-            updates.last_mut().expect("there is one").put.insert(id.clone(), service.clone());
+            updates
+                .last_mut()
+                .expect("updates is never empty")
+                .put
+                .insert(id.clone(), service.clone());
         }
         updates.retain(|update| *update != ServiceUpdate::default());
-        if updates.is_empty() && before.proof != now.proof {
+        if updates.is_empty() && before.proof != after.proof {
             updates.push(ServiceUpdate::default());
         }
-        updates.iter_mut().for_each(|update| update.proof.clone_from(&now.proof));
+        updates.iter_mut().for_each(|update| update.proof.clone_from(&after.proof));
         if let Some((_, before)) = updates.split_last_mut() {
             before.iter_mut().for_each(|update| update.more = true);
         }
@@ -346,7 +352,8 @@ pub enum StreamRequest {
     ListImages,
     /// The reply is followed by one `Vec<VolumeSummary>` frame.
     ListVolumes,
-    /// Checks whether another node is reachable. The reply is followed by one `net::Probed` frame.
+    /// Checks whether another node is reachable. The reply is followed by one `NodeProbeResult`
+    /// frame.
     Probe(NodeObservation),
     /// A request about the system image from which the node runs; the reply is followed by one
     /// [`OsReply`] frame.
@@ -373,7 +380,7 @@ pub enum StreamRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OsRequest {
     Slots,
-    /// Boots the spare slot once. If `alone` is set, no client will confirm the new slot, so the
+    /// Boots the spare slot once. With `self_confirm`, no client will confirm the new slot, so the
     /// node confirms it after reconnecting to the cluster. The node then accepts tasks again,
     /// unless an operator had `drained` it.
     Try {
@@ -495,7 +502,7 @@ mod tests {
 
     #[test]
     fn service_tables_are_replicated_by_deltas() {
-        let (mut replica, mut follower) = (table(3, 1, 7), ServiceUpdateAssembler::default());
+        let (mut replica, mut assembler) = (table(3, 1, 7), ServiceUpdateAssembler::default());
         let mut last = None;
         let mut extended = table(20, 2, 1);
         extended
@@ -514,8 +521,8 @@ mod tests {
             assert_eq!(updates.len(), messages);
             assert!(ServiceUpdate::between(Some(&table), &table).is_empty());
             for (number, updates) in updates.into_iter().enumerate() {
-                match follower.push(&replica, updates) {
-                    Some(now) => replica = now,
+                match assembler.push(&replica, updates) {
+                    Some(assembled) => replica = assembled,
                     None => assert!(number + 1 < messages),
                 }
             }

@@ -65,13 +65,14 @@ fn task_list(node: &Node, path: &str) -> String {
 }
 
 /// Starts HAProxy with the current configuration, taking over from the previous process.
-fn proxy(node: &Node, before: Option<&Server>) -> Server {
+fn start_proxy(node: &Node, previous: Option<&Server>) -> Server {
     let file = node.root().join("haproxy.cfg");
-    std::fs::write(&file, configuration(&task_list(node, "/v2/tasks"))).expect("it is written");
+    std::fs::write(&file, configuration(&task_list(node, "/v2/tasks")))
+        .expect("the file is written");
     let mut command = Server::command(node, "haproxy");
     command.args(["-db", "-f"]).arg(&file);
-    if let Some(before) = before {
-        command.arg("-sf").arg(before.pid().to_string());
+    if let Some(previous) = previous {
+        command.arg("-sf").arg(previous.pid().to_string());
     }
     let log = node.root().join("haproxy.log");
     Server::start(node, command, &log, &format!("http://localhost:{ALIVE_PORT}/alive"))
@@ -88,7 +89,7 @@ fn page(node: &Node, port: u16) -> Option<String> {
 /// Waits until HAProxy serves exactly the `expected` pages, then asserts that every request returns
 /// one of them.
 pub fn assert_served_by(node: &Node, port: u16, expected: &BTreeSet<String>) {
-    eventually(&format!("answers of {expected:?} on {port}"), || {
+    eventually(&format!("responses {expected:?} on {port}"), || {
         let pages: Option<BTreeSet<_>> =
             (0..expected.len() * 2).map(|_| page(node, port)).collect();
         (pages? == *expected).then_some(())
@@ -132,21 +133,21 @@ fn requests_reach_every_instance_and_follow_scaling() {
         format!("shop_web\t9080\t{addresses}\n")
     );
 
-    let first = proxy(&node, None);
+    let first = start_proxy(&node, None);
     assert_served_by(&node, 9080, &initial_ports);
 
     let scaled_ports = host_ports(&scale(&node, "shop/web", 3));
-    let second = proxy(&node, Some(&first));
+    let second = start_proxy(&node, Some(&first));
     assert_served_by(&node, 9080, &scaled_ports);
 
     let remaining = host_ports(&scale(&node, "shop/web", 1));
-    let third = proxy(&node, Some(&second));
+    let third = start_proxy(&node, Some(&second));
     assert_served_by(&node, 9080, &remaining);
 
     // No instance: the line stays in the list, and HAProxy has no server for the port.
     scale(&node, "shop/web", 0);
     assert!(task_list(&node, "/v2/tasks").contains("shop_web\t9080\t\n"));
-    let _fourth = proxy(&node, Some(&third));
+    let _fourth = start_proxy(&node, Some(&third));
     eventually("no backend for the port", || page(&node, 9080).is_none().then_some(()));
 }
 
@@ -165,7 +166,7 @@ fn requests_reach_bridged_containers() {
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     let tasks = node.running("bridged", 2);
     let expected = host_ports(&tasks).iter().map(|port| format!("{ADDRESS} {port}")).collect();
-    let _proxy = proxy(&node, None);
+    let _proxy = start_proxy(&node, None);
     assert_served_by(&node, 9081, &expected);
 }
 
@@ -184,7 +185,7 @@ fn the_haproxy_command_keeps_haproxy_up_to_date() {
     let (file, pid) = (file.display().to_string(), pid.display().to_string());
     let reload = format!("haproxy -D -f {file} -p {pid} -sf $(cat {pid} 2>/dev/null)");
     let run_dir = node.run_dir().display().to_string();
-    let mut watching = node
+    let mut watcher = node
         .inside(&bramble().display().to_string())
         .args(["haproxy", "--watch", "--file", &file, "--reload", &reload, "--run-dir", &run_dir])
         .spawn()
@@ -192,8 +193,8 @@ fn the_haproxy_command_keeps_haproxy_up_to_date() {
     assert_served_by(&node, 9082, &initial_ports);
     let scaled_ports = host_ports(&scale(&node, "shop/web", 3));
     assert_served_by(&node, 9082, &scaled_ports);
-    watching.kill().expect("it ran");
-    watching.wait().expect("it ended");
+    watcher.kill().expect("the process is running");
+    watcher.wait().expect("the process exits");
     let kill_command = format!("kill $(cat {pid})");
     assert!(node.inside("sh").args(["-c", &kill_command]).status().expect("sh runs").success());
 }

@@ -50,10 +50,10 @@ impl Balancer {
     /// Starts the balancer, which then follows the node's events.
     pub fn start(node: &Node) -> Self {
         let script = node.root().join("pids.lua");
-        std::fs::write(&script, PIDS).expect("it is written");
+        std::fs::write(&script, PIDS).expect("the file is written");
         let file = node.root().join("marathon-lb.cfg");
         let mut applied = configuration(&script, &[]);
-        std::fs::write(&file, &applied).expect("it is written");
+        std::fs::write(&file, &applied).expect("the file is written");
         let mut version = 0;
         let mut command = Server::command(node, "haproxy");
         command.args(["-W", "-f"]).arg(&file);
@@ -63,9 +63,9 @@ impl Balancer {
         let mut command = Server::command(node, "curl");
         command.args(["-sSfN", "-H", "Accept: text/event-stream", EVENTS]).stdout(Stdio::piped());
         let mut events = command.spawn().expect("curl starts");
-        let lines = BufReader::new(events.stdout.take().expect("it has an output")).lines();
+        let lines = BufReader::new(events.stdout.take().expect("stdout is piped")).lines();
         let network = node.network_pid();
-        let first = Pid::from_raw(proxy.pid() as i32);
+        let haproxy_pid = Pid::from_raw(proxy.pid() as i32);
         let follower = std::thread::spawn(move || {
             for _ in lines.map_while(Result::ok).filter(|line| line.starts_with("data:")) {
                 let desired = configuration(&script, &apps(network));
@@ -73,8 +73,8 @@ impl Balancer {
                     version += 1;
                     let socket = file.with_extension(version.to_string());
                     let text = format!("{desired}global\n  stats socket {}\n", socket.display());
-                    std::fs::write(&file, text).expect("it is written");
-                    reload(first, &socket);
+                    std::fs::write(&file, text).expect("the file is written");
+                    reload(haproxy_pid, &socket);
                     applied = desired;
                 }
             }
@@ -94,12 +94,12 @@ impl Drop for Balancer {
 
 /// Makes HAProxy start a worker with the current configuration. It takes over the ports while the
 /// previous worker drains. `socket` is a path that only the current configuration uses.
-fn reload(first: Pid, socket: &Path) {
+fn reload(haproxy_pid: Pid, socket: &Path) {
     let mut last_signal: Option<Instant> = None;
     eventually("HAProxy with its new configuration", || {
         // HAProxy ignores the signal while it is starting.
         if last_signal.is_none_or(|last_signal| last_signal.elapsed() > STARTUP_TIME) {
-            kill(first, Signal::SIGUSR2).expect("HAProxy runs");
+            kill(haproxy_pid, Signal::SIGUSR2).expect("HAProxy runs");
             last_signal = Some(Instant::now());
         }
         socket.exists().then_some(())
@@ -108,7 +108,7 @@ fn reload(first: Pid, socket: &Path) {
 
 fn apps(network: u32) -> Vec<Value> {
     let response = request(network, ("GET", "/v2/apps?embed=apps.tasks"), None, EVENTUALLY_TIMEOUT);
-    let response = response.expect("the node answers").expect(200).json();
+    let response = response.expect("the node responds").expect(200).json();
     response["apps"].as_array().expect("a list of apps").clone()
 }
 
@@ -149,10 +149,10 @@ fn configuration(script: &Path, apps: &[Value]) -> String {
             continue;
         }
         let _ = writeln!(text, "listen {group}_{port}\n  bind 127.0.0.1:{port}");
-        for (task, relieved) in all {
+        for (task, is_draining) in all {
             let (host, port) = (task["host"].as_str().expect("a host"), &task["ports"][0]);
             let name = host.replace('.', "_");
-            let state = if relieved { " disabled" } else { "" };
+            let state = if is_draining { " disabled" } else { "" };
             let _ = writeln!(text, "  server {name}_{port} {host}:{port} check{state}");
         }
     }

@@ -25,7 +25,7 @@ fn prometheus_scrapes_what_it_discovers() {
                 exec busybox httpd -f -p $PORT0 -h www"});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     let file = node.root().join("prometheus.yml");
-    std::fs::write(&file, CONFIGURATION).expect("it is written");
+    std::fs::write(&file, CONFIGURATION).expect("the file is written");
     let mut command = Server::command(&node, "prometheus");
     command
         .arg("--web.listen-address=127.0.0.1:9090")
@@ -62,22 +62,22 @@ fn dashboard_and_alerts_use_exported_metrics() {
         assert!(metrics.contains(value), "no {value} in {metrics}");
     }
     let all = node.root().join("all");
-    std::fs::write(&all, &metrics).expect("it is written");
+    std::fs::write(&all, &metrics).expect("the file is written");
     // The legacy names from Marathon do not follow Prometheus conventions.
-    let classic = |line: &&str| {
+    let is_legacy = |line: &&str| {
         ["marathon_", "bramble_agents_", "bramble_log_"].iter().any(|name| line.contains(name))
     };
     let native_metrics: String =
-        metrics.lines().filter(|line| !classic(line)).map(|line| format!("{line}\n")).collect();
+        metrics.lines().filter(|line| !is_legacy(line)).map(|line| format!("{line}\n")).collect();
     let file = node.root().join("own");
-    std::fs::write(&file, native_metrics).expect("it is written");
+    std::fs::write(&file, native_metrics).expect("the file is written");
     let mut lint = Command::new("promtool");
-    lint.args(["check", "metrics"]).stdin(std::fs::File::open(&file).expect("it is there"));
+    lint.args(["check", "metrics"]).stdin(std::fs::File::open(&file).expect("the file exists"));
     succeed(lint);
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut names = Command::new("python3");
-    names.arg(tests.join("conformance/monitoring/check.py")).arg(&all);
-    println!("{}", succeed(names));
+    let mut check_names = Command::new("python3");
+    check_names.arg(tests.join("conformance/monitoring/check.py")).arg(&all);
+    println!("{}", succeed(check_names));
     let examples = tests.join("../examples/monitoring");
     for args in [
         &["test", "rules", "alerts_test.yml"][..],

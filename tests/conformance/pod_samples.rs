@@ -73,7 +73,7 @@ fn containers_of_a_pod_share_its_volume_as_in_mesos() {
         (node.get("/v2/pods/ephemeral-volume-pod::status")["status"] == "STABLE").then_some(())
     });
     // The container with an image writes, the one without an image reads, each with its own path.
-    eventually("the time of the first container in the second", || {
+    eventually("the second container logs the first one's timestamp", || {
         let logs = node.bramble(&["logs", "ephemeral-volume-pod/ct2"]);
         String::from_utf8_lossy(&logs.stdout).contains("the current time is").then_some(())
     });

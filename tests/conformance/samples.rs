@@ -10,10 +10,10 @@ use std::path::Path;
 
 /// Not apps: groups and an array of apps.
 const OTHER_KINDS: [&str; 3] = ["old-group-0.8", "sys-sleep-group", "raml-apps-create"];
-/// An example from the documentation, with fields that exclude each other.
-const REFUSED: &str = "raml-app-full";
+/// An example from the documentation that is rejected because of mutually exclusive fields.
+const INVALID_SAMPLE: &str = "raml-app-full";
 /// Fields that the cluster adds to an app, or changes by itself.
-const ADDED: [&str; 9] = [
+const SERVER_FIELDS: [&str; 9] = [
     "version",
     "versionInfo",
     "deployments",
@@ -28,7 +28,7 @@ const ADDED: [&str; 9] = [
 fn samples() -> BTreeMap<String, String> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
     let directory = directory.join("../master/src/normalize/fixtures/samples");
-    let entries = std::fs::read_dir(directory).expect("the samples lie in the tree");
+    let entries = std::fs::read_dir(directory).expect("the samples directory exists");
     let paths = entries.map(|entry| entry.expect("the samples can be read").path());
     let json = paths.filter(|path| path.extension().is_some_and(|kind| kind == "json"));
     json.map(|path| {
@@ -49,11 +49,11 @@ fn apps() -> BTreeMap<String, String> {
 fn definition(node: &Node, id: &str) -> Value {
     let mut app = node.get(&format!("/v2/apps{id}"))["app"].clone();
     let fields = app.as_object_mut().expect("an app");
-    fields.retain(|key, _| !ADDED.contains(&key.as_str()));
+    fields.retain(|key, _| !SERVER_FIELDS.contains(&key.as_str()));
     app
 }
 
-/// Delete an app and wait for the end of its deployments.
+/// Deletes an app and waits for its deployments to finish.
 fn delete(node: &Node, id: &str) {
     node.api("DELETE", &format!("/v2/apps{id}?force=true"), None).expect(200);
     node.deployed();
@@ -123,7 +123,7 @@ fn every_app_round_trips_in_canonical_form() {
     let node = Node::start();
     for (name, text) in apps() {
         let response = node.api("POST", "/v2/apps", Some(&text));
-        if name == REFUSED {
+        if name == INVALID_SAMPLE {
             let error = response.expect(422).json();
             assert_eq!(error["message"], "Object is not valid", "{error}");
             assert!(error["details"].as_array().is_some_and(|all| !all.is_empty()), "{error}");
@@ -175,12 +175,12 @@ fn an_array_of_apps_is_one_deployment() {
 }
 
 /// Ids of all apps of a group and of the groups below it.
-fn members(group: &Value, ids: &mut Vec<String>) {
+fn collect_app_ids(group: &Value, ids: &mut Vec<String>) {
     for app in group["apps"].as_array().into_iter().flatten() {
         ids.push(app["id"].as_str().expect("an id").to_string());
     }
     for inner in group["groups"].as_array().into_iter().flatten() {
-        members(inner, ids);
+        collect_app_ids(inner, ids);
     }
 }
 
@@ -206,7 +206,7 @@ fn groups_are_created_with_all_their_members() {
         let location = format!("http://localhost:8080/v2/groups{id}");
         assert_eq!(response.header("location"), Some(location.as_str()), "{name}");
         let mut ids = Vec::new();
-        members(&node.get(&format!("/v2/groups{id}")), &mut ids);
+        collect_app_ids(&node.get(&format!("/v2/groups{id}")), &mut ids);
         ids.sort();
         assert_eq!(ids, expected, "{name}");
         node.api("POST", "/v2/groups", Some(text)).expect(409);
@@ -214,11 +214,11 @@ fn groups_are_created_with_all_their_members() {
 }
 
 /// Returns the same app, small enough for any host and with a command that is available.
-fn stand_in(text: &str) -> Value {
+fn with_substitute_command(text: &str) -> Value {
     let mut app: Value = serde_json::from_str(text).expect("a sample is JSON");
     let fields = app.as_object_mut().expect("an app");
-    for unreachable in ["uris", "fetch", "acceptedResourceRoles", "healthChecks"] {
-        fields.remove(unreachable);
+    for unavailable_field in ["uris", "fetch", "acceptedResourceRoles", "healthChecks"] {
+        fields.remove(unavailable_field);
     }
     fields.remove("readinessChecks");
     fields.insert("cpus".into(), json!(0.05));
@@ -228,7 +228,7 @@ fn stand_in(text: &str) -> Value {
         fields.insert("cmd".into(), json!("exec sleep 1000"));
     }
     if let Some(container) = fields.get_mut("container") {
-        // Paths of the host need `--allow-host-volumes`.
+        // Host paths require `--allow-host-volumes`.
         container["volumes"] = json!([]);
         if let Some(docker) = container.get_mut("docker") {
             docker["image"] = json!("bramble-test/sleeper:1");
@@ -248,8 +248,8 @@ fn every_app_runs_with_a_substitute_command() {
     let archive = image.save(node.root());
     let output = node.bramble(&["load", &archive.display().to_string()]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    for (name, text) in apps().into_iter().filter(|(name, _)| name != REFUSED) {
-        let app = stand_in(&text);
+    for (name, text) in apps().into_iter().filter(|(name, _)| name != INVALID_SAMPLE) {
+        let app = with_substitute_command(&text);
         let response = node.api("POST", "/v2/apps", Some(&app.to_string()));
         assert_eq!(response.status, 201, "{name}: {response:?}");
         let id = response.json()["id"].as_str().expect("an id").to_string();

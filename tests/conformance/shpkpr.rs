@@ -30,7 +30,7 @@ fn deploy(tool: &Client, node: &Node, version: &str) {
         "HAPROXY_VHOST=shop.example",
     ]);
     command.arg(format!("DOCKER_REPOTAG=bramble-test/shop:{version}"));
-    // The tool prints on its standard output what it waited for.
+    // The tool reports its progress on stdout, so include that in the failure message.
     let output = command.output().expect("it runs");
     let combined = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{version}: {}", String::from_utf8_lossy(&combined));
@@ -82,7 +82,7 @@ fn shpkpr_replaces_an_app_and_no_request_fails() {
     let clients: Vec<_> = (0..CLIENTS).map(|_| client(&node, port, &responses)).collect();
     let read_responses = || std::fs::read_to_string(&responses).unwrap_or_default();
     let wait_for_version = |version: &str| {
-        eventually(&format!("an answer of version {version}"), || {
+        eventually(&format!("a response from version {version}"), || {
             read_responses().lines().any(|line| line == version).then_some(())
         });
     };
@@ -91,10 +91,10 @@ fn shpkpr_replaces_an_app_and_no_request_fails() {
     node.deployed();
     assert_eq!(apps(&node), ["/shop/web-green"]);
     wait_for_version("two");
-    std::fs::write(node.root().join("end"), "").expect("it is written");
+    std::fs::write(node.root().join("end"), "").expect("the file is written");
     for mut client in clients {
         assert!(
-            client.wait().expect("it ends").success(),
+            client.wait().expect("the process exits").success(),
             "a request failed:\n{}",
             read_responses()
         );

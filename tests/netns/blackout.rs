@@ -2,25 +2,25 @@
 
 use crate::cluster::{Cluster, hosts, sleep_app};
 use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{OBSERVATION_PERIOD, throughout};
 use std::time::Instant;
 
 #[test]
 fn every_task_runs_exactly_once_after_a_blackout() {
-    if !can_set_up("a blackout") {
+    if !can_set_up_lab("a blackout") {
         return;
     }
     let mut cluster = Cluster::form(3, 3);
     let clients = cluster.lab.clients(2);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("back", "77021", 12));
     cluster.wait_for_sleepers("77021", 12);
-    for host in cluster.lab.everyone() {
+    for host in cluster.lab.all_hosts() {
         cluster.lab.power_off(host);
     }
     assert!(cluster.sleepers("77021").is_empty());
     let start = Instant::now();
-    for host in cluster.lab.everyone() {
+    for host in cluster.lab.all_hosts() {
         cluster.lab.power_on(host);
     }
     cluster.wait_healthy();
@@ -37,7 +37,7 @@ fn every_task_runs_exactly_once_after_a_blackout() {
 
 #[test]
 fn every_address_changes_at_once() {
-    if !can_set_up("renumbering") {
+    if !can_set_up_lab("renumbering") {
         return;
     }
     // The first network interface has the same, fixed address on every host.
@@ -64,7 +64,7 @@ fn every_address_changes_at_once() {
 /// The hardest case: one of five masters is dead when all addresses change.
 #[test]
 fn every_address_changes_while_a_master_is_dead() {
-    if !can_set_up("renumbering without one of five") {
+    if !can_set_up_lab("renumbering without one of five") {
         return;
     }
     let hosts = hosts(5, 0).into_iter().map(|host| host.nat()).collect();

@@ -5,7 +5,7 @@
 //! the file.
 
 use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{
     EVENTUALLY_TIMEOUT, OBSERVATION_PERIOD, bramble, eventually, throughout, within,
 };
@@ -40,7 +40,7 @@ impl BootstrapLab {
         let output = output.expect("it runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let created: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-        let text = |key: &str| created[key].as_str().expect("a text").to_string();
+        let text = |key: &str| created[key].as_str().expect("a string").to_string();
         let (id, token, file) = (text("cluster"), text("token"), text("foundingFile").into());
         Self { cluster, id, token, file, start: Instant::now() }
     }
@@ -48,7 +48,8 @@ impl BootstrapLab {
     /// Copies the bootstrap file to a host.
     fn copy(&self, host: usize) -> PathBuf {
         let path = self.cluster.lab.node(host).root().join("boot/any.name");
-        std::fs::create_dir_all(path.parent().expect("it has one")).expect("a directory");
+        std::fs::create_dir_all(path.parent().expect("the path has a parent"))
+            .expect("a directory");
         std::fs::copy(&self.file, &path).expect("copied");
         path
     }
@@ -61,11 +62,11 @@ impl BootstrapLab {
     /// Starts a host with the bootstrap file, and returns the file's path.
     fn start_with_file(&mut self, host: usize) -> PathBuf {
         let path = self.copy(host);
-        self.start_again_with(host, &path);
+        self.start_with_file_at(host, &path);
         path
     }
 
-    fn start_again_with(&mut self, host: usize, file: &std::path::Path) {
+    fn start_with_file_at(&mut self, host: usize, file: &std::path::Path) {
         let file = file.display().to_string();
         self.cluster.lab.node_mut(host).spawn_with(&["--founding", &file]);
     }
@@ -82,7 +83,7 @@ impl BootstrapLab {
 
     /// Returns the total number of bootstraps on all hosts.
     fn bootstrap_count(&self) -> usize {
-        let all = self.cluster.lab.everyone();
+        let all = self.cluster.lab.all_hosts();
         all.map(|host| self.cluster.lab.node(host).log().matches(BOOTSTRAP_MESSAGE).count()).sum()
     }
 
@@ -100,8 +101,8 @@ impl BootstrapLab {
 
     /// Waits until every host reports the same leader and sees all hosts connected.
     fn wait_for_one_cluster(&self) {
-        let all = self.cluster.lab.everyone();
-        self.cluster.wait_for("one cluster of all", || {
+        let all = self.cluster.lab.all_hosts();
+        self.cluster.wait_for("all hosts form one cluster", || {
             let leader = self.cluster.leader_seen_by(0)?;
             let converged = all.clone().all(|host| {
                 self.cluster.leader_seen_by(host) == Some(leader)
@@ -119,7 +120,7 @@ impl BootstrapLab {
 
 #[test]
 fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_first() {
-    if !can_set_up("the founder first") {
+    if !can_set_up_lab("the founder first") {
         return;
     }
     let mut eight = BootstrapLab::new(8);
@@ -134,7 +135,7 @@ fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_first() {
 
 #[test]
 fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_last() {
-    if !can_set_up("the founder last") {
+    if !can_set_up_lab("the founder last") {
         return;
     }
     let mut eight = BootstrapLab::new(8);
@@ -151,35 +152,35 @@ fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_last() {
     let script = format!("mount --bind {boot} {boot} && mount -o remount,bind,ro {boot}");
     let mounted = eight.cluster.lab.node(7).inside("sh").args(["-c", &script]).status();
     assert!(mounted.expect("sh runs").success(), "{script}");
-    eight.start_again_with(7, &file);
+    eight.start_with_file_at(7, &file);
     eight.wait_for_one_cluster();
     assert_eq!(eight.bootstrap_count(), 1);
     assert!(file.exists() && eight.has_logged(7, "failed to delete used bootstrap file"));
     assert!(eight.cluster.lab.node(7).data_dir().join("founding-used").exists());
     // Passing the file again has no effect.
     eight.cluster.lab.kill(7);
-    eight.start_again_with(7, &file);
+    eight.start_with_file_at(7, &file);
     eight.wait_for_one_cluster();
     assert_eq!(eight.bootstrap_count(), 1);
 }
 
 #[test]
 fn eight_nodes_survive_a_crash_right_after_bootstrap() {
-    if !can_set_up("a founder that dies") {
+    if !can_set_up_lab("a founder that dies") {
         return;
     }
     let mut eight = BootstrapLab::new(8);
     // Start the nodes, including the bootstrap node, in a random order with pauses.
-    let mut draw = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut drawn = |bound: usize| {
-        draw ^= draw << 13;
-        draw ^= draw >> 7;
-        draw ^= draw << 17;
-        (draw % bound as u64) as usize
+    let mut rng_state = 0x9e37_79b9_7f4a_7c15_u64;
+    let mut random_below = |bound: usize| {
+        rng_state ^= rng_state << 13;
+        rng_state ^= rng_state >> 7;
+        rng_state ^= rng_state << 17;
+        (rng_state % bound as u64) as usize
     };
     let mut order: Vec<usize> = (0..8).collect();
-    (1..8).rev().for_each(|n| order.swap(n, drawn(n + 1)));
-    let bootstrap_host = drawn(8);
+    (1..8).rev().for_each(|n| order.swap(n, random_below(n + 1)));
+    let bootstrap_host = random_below(8);
     println!("order {order:?}, founder {bootstrap_host}");
     let mut file = PathBuf::new();
     for host in order {
@@ -188,7 +189,7 @@ fn eight_nodes_survive_a_crash_right_after_bootstrap() {
             false => eight.start_with_token(host),
         }
         // This sleep randomizes the start times; it does not wait for an event.
-        std::thread::sleep(Duration::from_millis(drawn(GAP_MS_MAX) as u64));
+        std::thread::sleep(Duration::from_millis(random_below(GAP_MS_MAX) as u64));
     }
     // Kill the node before others discover it: none has joined, and the file may or may not still
     // exist.
@@ -197,7 +198,7 @@ fn eight_nodes_survive_a_crash_right_after_bootstrap() {
     throughout(OBSERVATION_PERIOD, "no host has a cluster of its own", || {
         (0..8).filter(|host| *host != bootstrap_host).all(|host| !eight.serves_api(host))
     });
-    eight.start_again_with(bootstrap_host, &file);
+    eight.start_with_file_at(bootstrap_host, &file);
     eight.wait_for_one_cluster();
     assert!(!file.exists(), "a used bootstrap file is removed");
     let others = (0..8).filter(|host| *host != bootstrap_host);
@@ -206,7 +207,7 @@ fn eight_nodes_survive_a_crash_right_after_bootstrap() {
 
 #[test]
 fn only_one_node_with_the_same_file_bootstraps() {
-    if !can_set_up("a founding file given twice") {
+    if !can_set_up_lab("a founding file given twice") {
         return;
     }
     let mut lab = BootstrapLab::new(4);
@@ -234,7 +235,7 @@ fn only_one_node_with_the_same_file_bootstraps() {
 
 #[test]
 fn a_reflashed_bootstrap_node_rejoins_its_cluster() {
-    if !can_set_up("a card written anew") {
+    if !can_set_up_lab("a card written anew") {
         return;
     }
     let mut lab = BootstrapLab::new(3);
@@ -247,11 +248,11 @@ fn a_reflashed_bootstrap_node_rejoins_its_cluster() {
     std::fs::remove_dir_all(data).expect("removed");
     lab.cluster.lab.boot(0);
     let file = lab.start_with_file(0);
-    within(EVENTUALLY_TIMEOUT, "the founder back", || {
+    within(EVENTUALLY_TIMEOUT, "the bootstrap node rejoins", || {
         // While the cluster still counts the old node as connected, it may reject a new node with
         // the same name, which then exits. Restart it, as a service manager would.
         if !lab.cluster.lab.node_mut(0).is_up() {
-            lab.start_again_with(0, &file);
+            lab.start_with_file_at(0, &file);
         }
         (lab.cluster_of(0)? == lab.id && !file.exists()).then_some(())
     });
@@ -261,7 +262,7 @@ fn a_reflashed_bootstrap_node_rejoins_its_cluster() {
 
 #[test]
 fn partitioned_bootstrap_nodes_merge_when_the_partition_heals() {
-    if !can_set_up("founders apart") {
+    if !can_set_up_lab("founders apart") {
         return;
     }
     let mut lab = BootstrapLab::new(2);
@@ -278,18 +279,18 @@ fn partitioned_bootstrap_nodes_merge_when_the_partition_heals() {
 
 #[test]
 fn a_waiting_node_bootstraps_when_the_preferred_node_disappears() {
-    if !can_set_up("a founder that is gone") {
+    if !can_set_up_lab("a founder that is gone") {
         return;
     }
     let mut lab = BootstrapLab::new(2);
     (0..2).for_each(|host| drop(lab.start_with_file(host)));
-    let waiting_host = lab.cluster.wait_for("one that waits", || {
+    let waiting_host = lab.cluster.wait_for("a node that defers bootstrapping", || {
         (0..2).find(|host| lab.has_logged(*host, "has priority; waiting to join it"))
     });
     assert_eq!(lab.bootstrap_count(), 0);
     // Cut the power, so that the node cannot announce its shutdown.
     lab.cluster.lab.power_off(1 - waiting_host);
-    lab.cluster.wait_for("a cluster of the other", || lab.cluster_of(waiting_host));
+    lab.cluster.wait_for("the waiting node bootstraps", || lab.cluster_of(waiting_host));
     lab.cluster.lab.boot(1 - waiting_host);
     lab.start_with_file(1 - waiting_host);
     lab.wait_for_one_cluster();

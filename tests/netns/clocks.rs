@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, hosts, sleep_app};
 use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Seconds that bramble adds to the wall clock.
@@ -11,7 +11,7 @@ const SEVENTY_YEARS_S: u64 = 70 * 365 * 24 * 3600;
 
 #[test]
 fn clocks_decades_apart_form_elect_and_run() {
-    if !can_set_up("wrong clocks") {
+    if !can_set_up_lab("wrong clocks") {
         return;
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
@@ -25,12 +25,12 @@ fn clocks_decades_apart_form_elect_and_run() {
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("timeless", "77031", 4));
     cluster.wait_for_sleepers("77031", 4);
     // Kill each leader in turn, whatever its clock shows, and restart it with a different time.
-    for age in [30 * SEVENTY_YEARS_S, 0, 7] {
+    for offset_s in [30 * SEVENTY_YEARS_S, 0, 7] {
         let leader = cluster.leader();
         cluster.lab.kill(leader);
         let since = clients.now();
         clients.until_writable(since);
-        cluster.lab.node_mut(leader).set_env(OFFSET, &age.to_string());
+        cluster.lab.node_mut(leader).set_env(OFFSET, &offset_s.to_string());
         cluster.lab.start([leader]);
         cluster.wait_healthy();
     }

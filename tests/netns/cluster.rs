@@ -44,7 +44,7 @@ impl Cluster {
 
     /// Starts the first host, then the others, and waits until they have joined.
     pub fn start_all(&mut self) {
-        self.start_some(self.lab.everyone().end);
+        self.start_some(self.lab.all_hosts().end);
     }
 
     /// Like [`Cluster::start_all`], for the first `count` hosts.
@@ -53,7 +53,7 @@ impl Cluster {
         self.lab.start([0]);
         let token = self.token();
         for host in 1..count {
-            // Only at the first start: later ones need no token.
+            // The token is needed only for the first start.
             self.lab.node_mut(host).spawn_with(&["--token", &token]);
         }
         self.wait_joined(count);
@@ -79,7 +79,7 @@ impl Cluster {
     pub fn leader_seen_by(&self, host: usize) -> Option<usize> {
         let leader = self.try_get(host, "/v2/leader")?["leader"].as_str()?.to_string();
         let leader_host = leader.rsplit_once(':').map_or(leader.as_str(), |(host, _)| host);
-        self.lab.everyone().find(|host| {
+        self.lab.all_hosts().find(|host| {
             self.lab.node(*host).name == leader_host || self.lab.address(*host) == leader_host
         })
     }
@@ -123,7 +123,7 @@ impl Cluster {
         (0..self.masters).filter_map(of).max().expect("leaders are logged")
     }
 
-    /// The number of connected agents, as a host shows it.
+    /// Returns the number of connected agents according to this host.
     pub fn connected(&self, host: usize) -> Option<usize> {
         let agents = self.try_get(host, "/v1/bramble/agents")?;
         Some(agents.as_array()?.iter().filter(|agent| is_connected(agent)).count())
@@ -131,7 +131,7 @@ impl Cluster {
 
     /// Wait until there is one leader, every master votes and every host is connected.
     pub fn wait_healthy(&self) {
-        self.wait_joined(self.lab.everyone().len());
+        self.wait_joined(self.lab.all_hosts().len());
     }
 
     fn wait_joined(&self, all: usize) {
@@ -181,12 +181,12 @@ impl Cluster {
             });
             (host, pids)
         };
-        self.lab.everyone().map(of).filter(|(_, pids)| !pids.is_empty()).collect()
+        self.lab.all_hosts().map(of).filter(|(_, pids)| !pids.is_empty()).collect()
     }
 
     /// Waits until exactly `count` `sleep MARK` processes run, and returns them by host.
     pub fn wait_for_sleepers(&self, marker: &str, count: usize) -> BTreeMap<usize, Vec<i32>> {
-        self.wait_for(&format!("{count} times sleep {marker}"), || {
+        self.wait_for(&format!("{count} `sleep {marker}` processes"), || {
             let found = self.sleepers(marker);
             (found.values().map(Vec::len).sum::<usize>() == count).then_some(found)
         })

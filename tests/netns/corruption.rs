@@ -5,7 +5,7 @@
 
 use crate::cluster::{Cluster, hosts, sleep_app};
 use crate::stateful::database;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{BusyboxImage, Node, eventually};
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
@@ -72,7 +72,7 @@ fn damage(path: &Path, kind: Damage, rng: &mut StdRng) -> usize {
     at
 }
 
-fn populated(masters: usize, marker: &str) -> Cluster {
+fn populated_cluster(masters: usize, marker: &str) -> Cluster {
     let cluster = Cluster::form_with_hosts(hosts(masters, 0), masters);
     let node = cluster.lab.node(0);
     assert!(node.bramble_with_input(&["secret", "put", "password"], b"secret").status.success());
@@ -138,7 +138,7 @@ fn restart_and_heal(cluster: &mut Cluster, victim: usize) -> Outcome {
 fn sweep(masters: usize, marker: &str, default_cases: usize) -> BTreeMap<Outcome, usize> {
     let cases = std::env::var("BRAMBLE_CORRUPTION_CASES")
         .map_or(default_cases, |n| n.parse().expect("a number"));
-    let mut cluster = populated(masters, marker);
+    let mut cluster = populated_cluster(masters, marker);
     let tasks = cluster.wait_for_sleepers(marker, masters + 1);
     let mut rng = StdRng::seed_from_u64(masters as u64);
     let (mut outcomes, mut pending) = (BTreeMap::new(), Vec::new());
@@ -152,7 +152,7 @@ fn sweep(masters: usize, marker: &str, default_cases: usize) -> BTreeMap<Outcome
         });
         cluster.lab.node_mut(victim).stop(Signal::SIGTERM);
         let data_dir = cluster.lab.node(victim).data_dir();
-        // Every other case is for a database; the others go through all files.
+        // Even cases damage a database; odd cases cycle through all state files.
         let path = match case % 4 {
             0 => data_dir.join(LOG),
             2 => data_dir.join(LEDGER),
@@ -196,14 +196,14 @@ fn sweep(masters: usize, marker: &str, default_cases: usize) -> BTreeMap<Outcome
 
 #[test]
 fn a_single_master_reports_damage_and_is_restored() {
-    if can_set_up("corruption") {
+    if can_set_up_lab("corruption") {
         assert!(sweep(1, "77111", 24).contains_key(&Outcome::ReportedAndRestored));
     }
 }
 
 #[test]
 fn one_of_three_masters_is_repaired_by_the_others() {
-    if can_set_up("corruption") {
+    if can_set_up_lab("corruption") {
         assert!(sweep(3, "77112", 12).contains_key(&Outcome::RepairedFromPeers));
     }
 }
@@ -213,10 +213,10 @@ fn a_store_on_which_sled_panics_is_set_aside() {
     // A log of 2 MiB with one zeroed block: "tried to serialize Uninitialized".
     const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/netns/format/sled-panic.tar.xz");
     const MARK: &str = "77115";
-    if !can_set_up("corruption") {
+    if !can_set_up_lab("corruption") {
         return;
     }
-    let mut cluster = populated(1, MARK);
+    let mut cluster = populated_cluster(1, MARK);
     let tasks = cluster.wait_for_sleepers(MARK, 2);
     for (file, outcome) in [(LOG, Outcome::ReportedAndRestored), (LEDGER, Outcome::RepairedLocally)]
     {
@@ -235,7 +235,7 @@ fn a_store_on_which_sled_panics_is_set_aside() {
 
 #[test]
 fn a_damaged_master_does_not_make_a_quorum() {
-    if !can_set_up("corruption") {
+    if !can_set_up_lab("corruption") {
         return;
     }
     let mut cluster = Cluster::form(3, 0);
@@ -258,7 +258,7 @@ fn a_damaged_master_does_not_make_a_quorum() {
 #[test]
 fn after_a_power_cut_a_damaged_ledger_is_rebuilt_and_volumes_stay() {
     const MARK: &str = "77114";
-    if !can_set_up("corruption") {
+    if !can_set_up_lab("corruption") {
         return;
     }
     let mut cluster = Cluster::form_with_hosts(hosts(1, 1), 1);

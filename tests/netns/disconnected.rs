@@ -1,12 +1,12 @@
 //! A disconnected node still reports its own tasks.
 
 use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use serde_json::json;
 
 #[test]
 fn a_disconnected_node_serves_its_task_states_and_logs() {
-    if !can_set_up("a disconnected node") {
+    if !can_set_up_lab("a disconnected node") {
         return;
     }
     let cluster = Cluster::form(3, 1);
@@ -28,7 +28,7 @@ fn a_disconnected_node_serves_its_task_states_and_logs() {
         });
     }
     // A master that knows the cluster's state, and an agent that knows only its own tasks.
-    let follower = (0..3).find(|host| *host != cluster.leader()).expect("two follow");
+    let follower = (0..3).find(|host| *host != cluster.leader()).expect("there are two followers");
     for host in [follower, 3] {
         cluster.lab.cut(host);
     }

@@ -1,14 +1,14 @@
 //! Every node resolves the DNS names of apps.
 
 use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use serde_json::json;
 use std::time::Instant;
 
 /// Resolves a name with a host's DNS server.
-fn resolve(cluster: &Cluster, asker: usize, server: usize, name: &str) -> Vec<String> {
+fn resolve(cluster: &Cluster, client_host: usize, server: usize, name: &str) -> Vec<String> {
     let server = cluster.lab.address(server);
-    let mut client = cluster.lab.node(asker).inside("busybox");
+    let mut client = cluster.lab.node(client_host).inside("busybox");
     let output = client.args(["nslookup", "-type=a", name, server]).output().expect("busybox runs");
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let addresses =
@@ -21,7 +21,7 @@ fn resolve(cluster: &Cluster, asker: usize, server: usize, name: &str) -> Vec<St
 
 #[test]
 fn every_node_resolves_app_names() {
-    if !can_set_up("names") {
+    if !can_set_up_lab("names") {
         return;
     }
     let mut cluster = Cluster::form(1, 2);

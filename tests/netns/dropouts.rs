@@ -1,7 +1,7 @@
 //! Nodes whose network fails for a moment keep their tasks, and a job never runs twice.
 
 use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::throughout;
 use nix::sys::signal::Signal;
 use serde_json::json;
@@ -30,7 +30,7 @@ fn survives_a_dropout(cluster: &Cluster, host: usize, marker: &str) {
 #[test]
 fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
     const MARK: &str = "77121";
-    if !can_set_up("dropout tolerance") {
+    if !can_set_up_lab("dropout tolerance") {
         return;
     }
     let cluster = Cluster::form(1, 2);
@@ -50,7 +50,7 @@ fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
 fn a_node_that_dropped_out_gets_more_time_but_not_one_that_rebooted() {
     const MARK: &str = "77122";
     const RECORDED: &str = "returned from a network dropout";
-    if !can_set_up("repeated dropouts") {
+    if !can_set_up_lab("repeated dropouts") {
         return;
     }
     let mut cluster = Cluster::form(1, 2);
@@ -72,7 +72,7 @@ fn a_node_that_dropped_out_gets_more_time_but_not_one_that_rebooted() {
 #[test]
 fn a_run_without_a_master_ends_before_the_next_one_starts() {
     const MARK: &str = "77123";
-    if !can_set_up("a disconnected run") {
+    if !can_set_up_lab("a disconnected run") {
         return;
     }
     let mut cluster = Cluster::form(1, 2);

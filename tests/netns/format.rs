@@ -1,24 +1,25 @@
-//! Data directories and backups of earlier releases open completely, and the cluster keeps working.
+//! Data directories and backups from earlier releases load without data loss, and the cluster keeps
+//! working.
 //!
 //! `format/N.tar.xz` holds the data directories of two masters as that release left them: format 1
-//! is commit 00f5759, format 2 is commit 73be8eb. Format 2 adds users, jobs and a backup. To write
-//! the archive of the release that `BRAMBLE_PREVIOUS` names, run the test of format 2 with
+//! is commit 00f5759, format 2 is commit 73be8eb. Format 2 adds users, jobs and a backup. To create
+//! an archive, set `BRAMBLE_PREVIOUS` to the release's binary and run the format 2 test with
 //! `BRAMBLE_FORMAT=FILE`.
 
 use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{BusyboxImage, eventually, previous};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Output};
 use tempfile::TempDir;
 
-/// The second master does not vote: with two votes, both would be needed.
+/// The second master is a learner, because two voters would both be needed for a quorum.
 const MASTERS: usize = 2;
 const VOTERS: usize = 1;
 const PASSWORD: &str = "correct horse";
 const IMAGE: &str = "shop/menu:1";
-/// Small log entries, enough for a snapshot.
+/// The number of small log entries to write, enough to trigger a snapshot.
 const ENTRIES: usize = 5200;
 /// The file in the archive that holds the API token of the user `joe`.
 const TOKEN_FILE: &str = "token";
@@ -32,7 +33,7 @@ fn unpack(format: u32) -> TempDir {
     files
 }
 
-fn succeeded(output: Output) -> String {
+fn stdout_of(output: Output) -> String {
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -43,7 +44,7 @@ fn tar(arguments: &[&str], directory: &Path) {
 }
 
 /// An app whose task writes its secret to a file in a volume.
-fn store() -> Value {
+fn stateful_app() -> Value {
     json!({
         "id": "store", "cpus": 0.1, "mem": 16, "instances": 1,
         "cmd": "echo \"$PW\" >> data/said; sleep 100000",
@@ -54,7 +55,7 @@ fn store() -> Value {
     })
 }
 
-fn fill(cluster: &Cluster) {
+fn populate(cluster: &Cluster) {
     let node = cluster.lab.node(0);
     let output = node.bramble_with_input(&["secret", "put", "prod/password"], PASSWORD.as_bytes());
     assert!(output.status.success(), "{output:?}");
@@ -65,7 +66,7 @@ fn fill(cluster: &Cluster) {
         "upgradeStrategy": {"minimumHealthCapacity": 0.5, "maximumOverCapacity": 0.5},
     });
     let shop = json!({
-        "id": "shop", "dependencies": [], "apps": [store(), menu],
+        "id": "shop", "dependencies": [], "apps": [stateful_app(), menu],
         "groups": [{"id": "later", "apps": [
             {"id": "rests", "cmd": "sleep 100000", "cpus": 0.1, "mem": 16, "instances": 0}]}],
     });
@@ -91,25 +92,25 @@ fn fill(cluster: &Cluster) {
 }
 
 /// Adds what format 1 lacks, and writes the token and a backup to `files`.
-fn fill_users_and_jobs(cluster: &Cluster, files: &Path) {
+fn populate_users_and_jobs(cluster: &Cluster, files: &Path) {
     let node = cluster.lab.node(0);
     for (name, role) in [("ann", "admin"), ("joe", "operate:/shop")] {
-        succeeded(node.bramble_with_input(&["user", "add", name, role], PASSWORD.as_bytes()));
+        stdout_of(node.bramble_with_input(&["user", "add", name, role], PASSWORD.as_bytes()));
     }
-    let token = succeeded(node.bramble(&["user", "token", "joe", "ci"]));
+    let token = stdout_of(node.bramble(&["user", "token", "joe", "ci"]));
     std::fs::write(files.join(TOKEN_FILE), token.trim()).expect("the token can be written");
     let export = json!({"command": "true", "mem": 16, "schedule": "R/2099-01-01T00:00:00Z/P1D"});
     cluster.write(&[0], "PUT", "/v1/bramble/jobs/export", &export.to_string());
     let report = json!({"command": "echo reported", "mem": 16, "parents": ["export"]});
     cluster.write(&[0], "PUT", "/v1/bramble/jobs/report", &report.to_string());
-    succeeded(node.bramble(&["job", "run", "export"]));
+    stdout_of(node.bramble(&["job", "run", "export"]));
     eventually("a run of the dependent job", || {
         (node.get("/v1/bramble/jobs/report")["successes"] == 1).then_some(())
     });
     std::fs::write(files.join(PASSPHRASE_FILE), PASSWORD).expect("the passphrase can be written");
     let mut backup = node.command(&["backup"]);
     backup.arg(files.join(BACKUP_FILE)).arg("--passphrase-file").arg(files.join(PASSPHRASE_FILE));
-    succeeded(backup.output().expect("bramble backup runs"));
+    stdout_of(backup.output().expect("bramble backup runs"));
 }
 
 fn check_users_and_jobs(cluster: &Cluster, files: &Path) {
@@ -118,7 +119,7 @@ fn check_users_and_jobs(cluster: &Cluster, files: &Path) {
     let whoami = |credentials: &[&str]| {
         let mut curl = node.inside("curl");
         curl.arg("-sSf").args(credentials).arg("http://127.0.0.1:8080/v1/bramble/whoami");
-        succeeded(curl.output().expect("curl runs"))
+        stdout_of(curl.output().expect("curl runs"))
     };
     let ann = whoami(&["-u", &format!("ann:{PASSWORD}")]);
     assert!(ann.contains("\"ann\"") && ann.contains("admin"), "{ann}");
@@ -131,19 +132,19 @@ fn check_users_and_jobs(cluster: &Cluster, files: &Path) {
 }
 
 fn check_definitions(cluster: &Cluster) {
-    let see = |path: &str| eventually(path, || cluster.try_get(0, path));
-    let app = |id: &str| see(&format!("/v2/apps/{id}"))["app"].clone();
+    let wait_for_get = |path: &str| eventually(path, || cluster.try_get(0, path));
+    let app = |id: &str| wait_for_get(&format!("/v2/apps/{id}"))["app"].clone();
     let menu = app("shop/menu");
     assert_eq!(menu["instances"], 2);
     assert_eq!(menu["labels"]["HAPROXY_GROUP"], "external");
     assert_eq!(menu["container"]["docker"]["image"], IMAGE);
     assert_eq!(menu["upgradeStrategy"]["maximumOverCapacity"], 0.5);
-    let versions = see("/v2/apps/shop/menu/versions");
+    let versions = wait_for_get("/v2/apps/shop/menu/versions");
     assert_eq!(versions["versions"].as_array().map(Vec::len), Some(2), "{versions}");
     assert_eq!(app("shop/later/rests")["instances"], 0);
-    assert_eq!(see("/v2/groups/shop")["apps"].as_array().map(Vec::len), Some(2));
-    assert_eq!(see("/v2/pods/pair")["containers"][0]["name"], "one");
-    let secrets = see("/v1/bramble/secrets").to_string();
+    assert_eq!(wait_for_get("/v2/groups/shop")["apps"].as_array().map(Vec::len), Some(2));
+    assert_eq!(wait_for_get("/v2/pods/pair")["containers"][0]["name"], "one");
+    let secrets = wait_for_get("/v1/bramble/secrets").to_string();
     assert!(secrets.contains("prod/password") && secrets.contains("many/9"), "{secrets}");
 }
 
@@ -157,7 +158,7 @@ fn check_tasks(cluster: &Cluster) {
     node.running("shop/store", 1);
     let volumes = node.get("/v1/bramble/volumes");
     assert_eq!(volumes.as_array().map(Vec::len), Some(1), "{volumes}");
-    let stdout = eventually("a second line of the app with data", || {
+    let stdout = eventually("a second line in the stateful app's volume", || {
         let output = node.bramble(&["exec", "shop/store", "--", "cat", "data/said"]);
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         (stdout.lines().count() >= 2).then_some(stdout)
@@ -166,19 +167,19 @@ fn check_tasks(cluster: &Cluster) {
 }
 
 fn write_release_fixture(to: &str) {
-    let binary = previous().expect("BRAMBLE_PREVIOUS names the version whose format it is");
+    let binary = previous().expect("BRAMBLE_PREVIOUS is set to the release's binary");
     let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
-    for host in cluster.lab.everyone() {
+    for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).set_program(&binary);
     }
     cluster.start_all();
-    fill(&cluster);
+    populate(&cluster);
     let all = tempfile::tempdir().expect("a directory can be made");
-    fill_users_and_jobs(&cluster, all.path());
-    for host in cluster.lab.everyone() {
+    populate_users_and_jobs(&cluster, all.path());
+    for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).down();
     }
-    for host in cluster.lab.everyone() {
+    for host in cluster.lab.all_hosts() {
         let name = cluster.lab.node(host).name.clone();
         let data = cluster.lab.node(host).data_dir();
         std::fs::create_dir(all.path().join(&name)).expect("it is new");
@@ -192,18 +193,18 @@ fn write_release_fixture(to: &str) {
 /// Starts a cluster on the data directories in `files`.
 fn start_on(files: &Path) -> Cluster {
     let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
-    for host in cluster.lab.everyone() {
+    for host in cluster.lab.all_hosts() {
         let node = cluster.lab.node(host);
         std::fs::rename(files.join(&node.name), node.data_dir()).expect("on one file system");
     }
-    cluster.lab.start(cluster.lab.everyone());
+    cluster.lab.start(cluster.lab.all_hosts());
     cluster.wait_healthy();
     cluster
 }
 
 #[test]
 fn data_directories_of_format_1_open() {
-    if !can_set_up("format 1") {
+    if !can_set_up_lab("format 1") {
         return;
     }
     let cluster = start_on(unpack(1).path());
@@ -213,7 +214,7 @@ fn data_directories_of_format_1_open() {
 
 #[test]
 fn data_directories_of_format_2_open() {
-    if !can_set_up("format 2") {
+    if !can_set_up_lab("format 2") {
         return;
     }
     if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
@@ -228,7 +229,7 @@ fn data_directories_of_format_2_open() {
 
 #[test]
 fn a_backup_of_format_2_is_restored() {
-    if !can_set_up("a backup of format 2") {
+    if !can_set_up_lab("a backup of format 2") {
         return;
     }
     let files = unpack(2);
@@ -237,7 +238,7 @@ fn a_backup_of_format_2_is_restored() {
     let mut restore = node.command(&["restore", "--yes", "--name", &node.name]);
     restore.arg(files.path().join(BACKUP_FILE)).arg("--data-dir").arg(node.data_dir());
     restore.arg("--passphrase-file").arg(files.path().join(PASSPHRASE_FILE));
-    succeeded(restore.output().expect("bramble restore runs"));
+    stdout_of(restore.output().expect("bramble restore runs"));
     cluster.lab.start([0]);
     cluster.leader();
     check_definitions(&cluster);

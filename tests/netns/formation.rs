@@ -1,11 +1,11 @@
 //! Nodes form a cluster without any configured address.
 
 use crate::cluster::{Cluster, hosts, sleep_app};
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 
 #[test]
 fn three_nodes_with_one_token_form_a_cluster_of_three_voters() {
-    if !can_set_up("forming") {
+    if !can_set_up_lab("cluster formation") {
         return;
     }
     // As in virtual machines, the first network interface of each host has the same address and

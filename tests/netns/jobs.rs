@@ -1,14 +1,14 @@
 //! Jobs during the loss of leaders and nodes.
 
 use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 /// The maximum number of runs between two polls of the history, which drops older runs.
-const HISTORY: usize = 50;
+const HISTORY_RUNS_MAX: usize = 50;
 
 /// The IDs of the observed runs, by due time.
 #[derive(Default)]
@@ -18,9 +18,9 @@ impl ObservedRuns {
     /// Records the runs in the job's history, and returns the number of finished runs.
     fn record(&mut self, job: &Value) -> Option<u64> {
         let runs = job["runs"].as_array()?;
-        assert!(runs.len() < HISTORY + 20, "{} runs", runs.len());
+        assert!(runs.len() < HISTORY_RUNS_MAX + 20, "{} runs", runs.len());
         for run in runs {
-            let text = |key: &str| run[key].as_str().expect("a text").to_string();
+            let text = |key: &str| run[key].as_str().expect("a string").to_string();
             self.0.entry(text("due")).or_default().insert(text("id"));
         }
         Some(job["successes"].as_u64()? + job["errors"].as_u64()?)
@@ -28,12 +28,12 @@ impl ObservedRuns {
 }
 
 #[test]
-fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
-    if !can_set_up("jobs without their leaders") {
+fn each_due_time_starts_one_run_despite_leader_failovers() {
+    if !can_set_up_lab("jobs without their leaders") {
         return;
     }
     let mut cluster = Cluster::form(3, 1);
-    let all: Vec<usize> = cluster.lab.everyone().collect();
+    let all: Vec<usize> = cluster.lab.all_hosts().collect();
     // The schedule is finite, so that all runs can be counted.
     let job = json!({"schedule": "R60//PT1S", "missed": "all", "concurrent": true, "retries": 0,
         "command": "true", "cpus": 0.01, "mem": 8, "disk": 1});
@@ -60,13 +60,13 @@ fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
     cluster.wait_for("all runs", || (finished_runs(&cluster)? >= 60).then_some(()));
     let job = cluster.try_get(0, "/v1/bramble/jobs/tick").expect("the job");
     assert_eq!((&job["successes"], &job["skipped"]), (&json!(60), &json!(0)), "{job}");
-    let twice: Vec<_> = observed.0.iter().filter(|(_, runs)| runs.len() != 1).collect();
-    assert!(twice.is_empty(), "started more than once: {twice:?}");
+    let duplicates: Vec<_> = observed.0.iter().filter(|(_, runs)| runs.len() != 1).collect();
+    assert!(duplicates.is_empty(), "started more than once: {duplicates:?}");
 }
 
 #[test]
 fn job_run_survives_a_master_restart_and_a_power_cut_leaves_an_unknown_outcome() {
-    if !can_set_up("a run without power") {
+    if !can_set_up_lab("a run without power") {
         return;
     }
     let mut cluster = Cluster::form(1, 1);
@@ -94,7 +94,7 @@ fn job_run_survives_a_master_restart_and_a_power_cut_leaves_an_unknown_outcome()
     cluster.lab.start([0]);
     let stderr_lines: Vec<String> = stderr_lines.collect();
     assert!(stderr_lines.iter().any(|line| line.contains("--wrong")), "{stderr_lines:?}");
-    assert_eq!(second.wait().expect("it ends").code(), Some(1));
+    assert_eq!(second.wait().expect("the process exits").code(), Some(1));
     wait_for_runs(&cluster, json!(["failed", "unknown"]));
     assert!(cluster.sleepers("77091").is_empty());
 }

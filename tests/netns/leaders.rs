@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, REQUEST_TIMEOUT, sleep_app};
 use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::throughout;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn others(cluster: &Cluster, excluded: usize) -> Vec<usize> {
 
 #[test]
 fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
-    if !can_set_up("a killed leader") {
+    if !can_set_up_lab("a killed leader") {
         return;
     }
     let mut cluster = Cluster::form(3, 0);
@@ -53,7 +53,7 @@ fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
 
 #[test]
 fn a_leader_without_a_quorum_reports_no_leader() {
-    if !can_set_up("a leader without a quorum") {
+    if !can_set_up_lab("a leader without a quorum") {
         return;
     }
     let mut cluster = Cluster::form(3, 0);
@@ -81,7 +81,7 @@ fn a_leader_without_a_quorum_reports_no_leader() {
 
 #[test]
 fn a_leader_that_is_cut_off_steps_down() {
-    if !can_set_up("a leader cut off") {
+    if !can_set_up_lab("a leader cut off") {
         return;
     }
     let cluster = Cluster::form(3, 0);
@@ -112,7 +112,7 @@ fn a_leader_that_is_cut_off_steps_down() {
 
 #[test]
 fn a_leader_behind_a_one_way_partition_is_replaced() {
-    if !can_set_up("one-way cuts") {
+    if !can_set_up_lab("one-way cuts") {
         return;
     }
     let cluster = Cluster::form(3, 0);
@@ -138,7 +138,7 @@ fn a_leader_behind_a_one_way_partition_is_replaced() {
 
 #[test]
 fn slow_links_do_not_cause_repeated_elections() {
-    if !can_set_up("slow links") {
+    if !can_set_up_lab("slow links") {
         return;
     }
     let cluster = Cluster::form(3, 0);

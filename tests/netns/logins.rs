@@ -1,14 +1,14 @@
 //! Credentials work, and stop working, on every kind of node.
 
 use crate::cluster::{Cluster, sleep_app};
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{has_tools, succeed};
 use std::process::Stdio;
 
 #[test]
 fn a_new_token_works_at_once_and_its_streams_end_with_it() {
     const MARK: &str = "77131";
-    if !can_set_up("tokens") || !has_tools("tokens", &["curl"]) {
+    if !can_set_up_lab("tokens") || !has_tools("tokens", &["curl"]) {
         return;
     }
     let cluster = Cluster::form(3, 1);

@@ -1,13 +1,13 @@
 //! Nodes that are removed, cloned, or have a duplicate name.
 
 use crate::cluster::{Cluster, REQUEST_TIMEOUT, hosts, sleep_app};
-use bramble_tests::lab::{Host, Lab, can_set_up};
+use bramble_tests::lab::{Host, Lab, can_set_up_lab};
 use bramble_tests::{EVENTUALLY_TIMEOUT, OBSERVATION_PERIOD, throughout, within};
 use std::path::Path;
 use std::process::Command;
 
-/// Apps that are created before other masters join; each adds two entries to the log.
-const HISTORY: usize = 400;
+/// The number of apps created before other masters join. Each adds two entries to the log.
+const EXISTING_APPS: usize = 400;
 /// The maximum number of data key copies per master: the first, plus one if the leader changed
 /// meanwhile.
 const COPIES_MAX: usize = 2;
@@ -35,7 +35,7 @@ impl Cluster {
         });
     }
 
-    /// The id of the agent with this name, as a host shows it.
+    /// Returns the id of the agent with this name, according to this host.
     fn agent_id(&self, host: usize, name: &str) -> String {
         let agents = self.try_get(host, "/v1/bramble/agents").expect("agents");
         let mut agents = agents.as_array().expect("a list").iter();
@@ -46,7 +46,7 @@ impl Cluster {
 
 #[test]
 fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
-    if !can_set_up("a removed agent") {
+    if !can_set_up_lab("a removed agent") {
         return;
     }
     let mut cluster = Cluster::form(1, 2);
@@ -59,7 +59,7 @@ fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     assert!(sleepers.contains_key(&removed), "{sleepers:?}");
     let before = cluster.token();
 
-    // Any node accepts the command, another agent as well.
+    // Any node accepts the command, including another agent.
     let stdout = cluster.run_ok(2, &["rm-node", "agent1", "--yes"]);
     assert!(stdout.contains("agent1") && stdout.contains("token"), "{stdout}");
     cluster.wait_for("four tasks, none on the removed node", || {
@@ -92,31 +92,31 @@ fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     assert_eq!(cluster.connected(0), Some(2));
     cluster.lab.kill(removed);
     cluster.lab.node_mut(removed).spawn_with(&["--token", &token]);
-    cluster.wait_for("it is back", || (cluster.connected(0)? == 3).then_some(()));
+    cluster.wait_for("the node reconnects", || (cluster.connected(0)? == 3).then_some(()));
 }
 
 #[test]
 fn removing_a_master_rotates_the_keys() {
-    if !can_set_up("a removed master") {
+    if !can_set_up_lab("a removed master") {
         return;
     }
     let mut cluster = Cluster::form(3, 2);
-    let (asleep, awake) = (cluster.lab.named("agent1"), cluster.lab.named("agent2"));
+    let (offline_agent, online_agent) = (cluster.lab.named("agent1"), cluster.lab.named("agent2"));
     let secret = r#"{"value":"open sesame"}"#;
     cluster.write(&[0], "PUT", "/v1/bramble/secrets/door", secret);
     let before = cluster.token();
-    cluster.lab.power_off(asleep);
+    cluster.lab.power_off(offline_agent);
 
     // Remove the leader itself: another master must lead first.
     let leader = cluster.leader();
-    let rest: Vec<usize> = (0..3).filter(|host| *host != leader).collect();
+    let other_masters: Vec<usize> = (0..3).filter(|host| *host != leader).collect();
     let name = cluster.lab.node(leader).name.clone();
-    let stdout = cluster.run_ok(awake, &["rm-node", &name, "--yes"]);
+    let stdout = cluster.run_ok(online_agent, &["rm-node", &name, "--yes"]);
     assert!(stdout.contains("CA"), "{stdout}");
-    cluster.leader_among(&rest);
+    cluster.leader_among(&other_masters);
     // The token contains a hash of the CA.
     let token = cluster.wait_for("another CA", || {
-        let output = cluster.lab.node(rest[0]).bramble(&["token"]);
+        let output = cluster.lab.node(other_masters[0]).bramble(&["token"]);
         let token = String::from_utf8_lossy(&output.stdout).trim().to_string();
         let ca = |token: &str| token.split('-').nth(2).map(str::to_string);
         (output.status.success() && ca(&token) != ca(&before)).then_some(token)
@@ -124,14 +124,14 @@ fn removing_a_master_rotates_the_keys() {
     cluster.wait_for("status reports the removal on the master", || {
         cluster.status(leader).contains("removed from the cluster").then_some(())
     });
-    let masters = cluster.run_ok(awake, &["masters"]);
+    let masters = cluster.run_ok(online_agent, &["masters"]);
     assert!(!masters.contains(&name) && masters.contains(" yes "), "{masters}");
 
     // Apps still get secrets; the removed master can neither lead nor change anything.
     let app = r#"{"id":"opens","cmd":"test \"$DOOR\" = 'open sesame' && exec sleep 77102",
         "cpus":0.05,"mem":16,"env":{"DOOR":{"secret":"door"}},
         "secrets":{"door":{"source":"door"}}}"#;
-    cluster.write(&rest, "POST", "/v2/apps", app);
+    cluster.write(&other_masters, "POST", "/v2/apps", app);
     cluster.wait_for_sleepers("77102", 1);
     let response = cluster.lab.node(leader).request(
         "PUT",
@@ -139,10 +139,10 @@ fn removing_a_master_rotates_the_keys() {
         Some(r#"{"mem":20}"#),
         REQUEST_TIMEOUT,
     );
-    let response = response.expect("an answer");
+    let response = response.expect("a response");
     let reports_removal =
         response.status == 503 && response.body.contains("no changes were made: this node was");
-    assert!(reports_removal, "a removed master took a change, or lost it: {response:?}");
+    assert!(reports_removal, "a removed master did not reject the write: {response:?}");
 
     // After a restart, every master rejects the node again, and it logs that once.
     cluster.lab.kill(leader);
@@ -169,31 +169,31 @@ fn removing_a_master_rotates_the_keys() {
             };
             log.matches(message).count() == 2
                 && !log.contains("no session with the leader, retrying error=this node was removed")
-                && rest.iter().all(|host| log_count(host) <= 2)
+                && other_masters.iter().all(|host| log_count(host) <= 2)
         },
     );
 
     // An agent that was off all the time comes back with its old key; then all nodes restart from
     // their disks.
-    cluster.lab.power_on(asleep);
+    cluster.lab.power_on(offline_agent);
     cluster.wait_for("the powered-off agent is back", || {
-        (cluster.connected(rest[0])? == 4).then_some(())
+        (cluster.connected(other_masters[0])? == 4).then_some(())
     });
-    for host in [rest[0], rest[1], asleep, awake] {
+    for host in [other_masters[0], other_masters[1], offline_agent, online_agent] {
         cluster.lab.kill(host);
         cluster.lab.start([host]);
     }
-    cluster.leader_among(&rest);
-    cluster.wait_for("all are back", || (cluster.connected(rest[0])? == 4).then_some(()));
-    assert_eq!(cluster.run_ok(rest[0], &["token"]).trim(), token);
+    cluster.leader_among(&other_masters);
+    cluster.wait_for("all are back", || (cluster.connected(other_masters[0])? == 4).then_some(()));
+    assert_eq!(cluster.run_ok(other_masters[0], &["token"]).trim(), token);
 }
 
 #[test]
 fn removing_the_only_voter_hands_over_to_the_learner() {
-    if !can_set_up("one of two masters removed") {
+    if !can_set_up_lab("one of two masters removed") {
         return;
     }
-    // One voter of two masters: with an even number, the other one is a learner.
+    // The number of voters is kept odd, so the second master is a learner.
     let cluster = Cluster::form_with_hosts(hosts(2, 0), 1);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("stays", "77103", 1));
     cluster.wait_for_sleepers("77103", 1);
@@ -215,13 +215,13 @@ fn removing_the_only_voter_hands_over_to_the_learner() {
 
 #[test]
 fn a_new_master_catches_up_on_a_long_log() {
-    if !can_set_up("a long history") {
+    if !can_set_up_lab("a long history") {
         return;
     }
     let mut cluster = Cluster::of(hosts(3, 0), 1);
     cluster.lab.start([0]);
     let token = cluster.token();
-    for n in 0..HISTORY {
+    for n in 0..EXISTING_APPS {
         let app = format!(r#"{{"id":"many/app{n}","cmd":"true","instances":0}}"#);
         cluster.write(&[0], "POST", "/v2/apps", &app);
     }
@@ -235,7 +235,7 @@ fn a_new_master_catches_up_on_a_long_log() {
     for host in 1..3 {
         cluster.wait_for("all apps", || {
             let apps = cluster.try_get(host, "/v2/apps")?;
-            (apps["apps"].as_array()?.len() == HISTORY).then_some(())
+            (apps["apps"].as_array()?.len() == EXISTING_APPS).then_some(())
         });
         // A master requests its copy of the data key once, instead of repeatedly until it arrives.
         let copies = cluster
@@ -248,7 +248,7 @@ fn a_new_master_catches_up_on_a_long_log() {
     }
 }
 
-/// Copy a disk onto another.
+/// Clones a node's data directory.
 fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-aT").args([from, to]).status();
     assert!(copied.expect("cp runs").success());
@@ -256,18 +256,18 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn cloned_disks_and_duplicate_names_are_detected() {
-    if !can_set_up("a copied disk") {
+    if !can_set_up_lab("a copied disk") {
         return;
     }
     let mut plans = hosts(1, 1);
     plans.push(Host::new("copy", "agent"));
     plans.push(Host::new("agent1", "agent"));
     let mut cluster = Cluster { lab: Lab::new(plans), masters: 1 };
-    let (first, second, namesake) = (1, 2, 3);
+    let (first, second, duplicate_name) = (1, 2, 3);
     cluster.lab.start([0]);
     let token = cluster.token();
     cluster.lab.node_mut(first).spawn_with(&["--token", &token]);
-    cluster.wait_for("both are there", || (cluster.connected(0)? == 2).then_some(()));
+    cluster.wait_for("two nodes are connected", || (cluster.connected(0)? == 2).then_some(()));
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("kept", "77103", 4));
     cluster.wait_for_sleepers("77103", 4);
     let id = cluster.agent_id(0, "agent1");
@@ -289,13 +289,13 @@ fn cloned_disks_and_duplicate_names_are_detected() {
     });
     cluster.run_ok(second, &reset);
     cluster.lab.node_mut(second).spawn_with(&["--token", &token]);
-    cluster.wait_for("three are there", || (cluster.connected(0)? == 3).then_some(()));
+    cluster.wait_for("three nodes are connected", || (cluster.connected(0)? == 3).then_some(()));
 
     // Another node is configured with a name that is already taken.
-    cluster.lab.node_mut(namesake).spawn_with(&["--token", &token]);
-    cluster.wait_for_log(namesake, "agent1");
-    cluster.wait_for("a refusal that says what to do", || {
-        let log = cluster.lab.node(namesake).log();
+    cluster.lab.node_mut(duplicate_name).spawn_with(&["--token", &token]);
+    cluster.wait_for_log(duplicate_name, "agent1");
+    cluster.wait_for("an error that suggests --name", || {
+        let log = cluster.lab.node(duplicate_name).log();
         log.contains("--name").then_some(())
     });
     assert_eq!(cluster.connected(0), Some(3));

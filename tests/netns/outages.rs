@@ -2,19 +2,19 @@
 
 use crate::cluster::{Cluster, sleep_app};
 use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{OBSERVATION_PERIOD, throughout};
 use std::time::Instant;
 
 #[test]
 fn tasks_of_an_agent_without_power_run_elsewhere() {
-    if !can_set_up("an agent without power") {
+    if !can_set_up_lab("an agent without power") {
         return;
     }
     let mut cluster = Cluster::form(3, 3);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("moves", "77011", 12));
     let before = cluster.wait_for_sleepers("77011", 12);
-    let victim = *before.keys().rfind(|host| **host >= 3).expect("an agent has some");
+    let victim = *before.keys().rfind(|host| **host >= 3).expect("an agent has tasks");
     let start = Instant::now();
     cluster.lab.power_off(victim);
     let after = cluster.wait_for_sleepers("77011", 12);
@@ -31,13 +31,13 @@ fn tasks_of_an_agent_without_power_run_elsewhere() {
 
 #[test]
 fn no_task_runs_twice_after_a_partitioned_agent_returns() {
-    if !can_set_up("an agent cut off") {
+    if !can_set_up_lab("an agent cut off") {
         return;
     }
     let cluster = Cluster::form(3, 3);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("once", "77012", 8));
     let before = cluster.wait_for_sleepers("77012", 8);
-    let victim = *before.keys().rfind(|host| **host >= 3).expect("an agent has some");
+    let victim = *before.keys().rfind(|host| **host >= 3).expect("an agent has tasks");
     let victim_tasks = before[&victim].len();
     cluster.lab.cut(victim);
     // The tasks are replaced elsewhere, but the originals keep running on the unreachable agent.
@@ -53,7 +53,7 @@ fn no_task_runs_twice_after_a_partitioned_agent_returns() {
 
 #[test]
 fn tasks_survive_the_loss_and_return_of_all_masters() {
-    if !can_set_up("no masters") {
+    if !can_set_up_lab("no masters") {
         return;
     }
     let mut cluster = Cluster::form(3, 2);
@@ -64,11 +64,11 @@ fn tasks_survive_the_loss_and_return_of_all_masters() {
         cluster.lab.kill(master);
     }
     // If a task crashes meanwhile, its agent starts it again without a master.
-    let agent = *before.keys().rfind(|host| **host >= 3).expect("an agent has some");
+    let agent = *before.keys().rfind(|host| **host >= 3).expect("an agent has tasks");
     let crashed = before[&agent][0];
     let pid = nix::unistd::Pid::from_raw(crashed);
-    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("it lives");
-    let meanwhile = cluster.wait_for("the crashed task restarts", || {
+    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("the process is alive");
+    let after_restart = cluster.wait_for("the crashed task restarts", || {
         let now = cluster.sleepers("77013");
         let agent_tasks = now.get(&agent)?;
         (agent_tasks.len() == before[&agent].len() && !agent_tasks.contains(&crashed))
@@ -79,5 +79,5 @@ fn tasks_survive_the_loss_and_return_of_all_masters() {
     let since = clients.now();
     clients.until_writable(since);
     assert_consistent(&cluster, clients);
-    assert_eq!(cluster.sleepers("77013"), meanwhile, "the same processes");
+    assert_eq!(cluster.sleepers("77013"), after_restart, "the same processes");
 }

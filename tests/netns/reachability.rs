@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use bramble_tests::BusyboxImage;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ fn running(cluster: &Cluster, app: &str, count: usize) -> Vec<Value> {
 
 #[test]
 fn tasks_are_reachable_at_their_host_address_without_dns() {
-    if !can_set_up("reaching tasks") {
+    if !can_set_up_lab("reaching tasks") {
         return;
     }
     let cluster = Cluster::form(1, 2);
@@ -36,15 +36,15 @@ fn tasks_are_reachable_at_their_host_address_without_dns() {
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     let tasks = running(&cluster, "web", 3);
     let addresses: BTreeSet<&str> =
-        cluster.lab.everyone().map(|h| cluster.lab.address(h)).collect();
+        cluster.lab.all_hosts().map(|h| cluster.lab.address(h)).collect();
     let hosts: BTreeSet<&str> = tasks.iter().filter_map(|task| task["host"].as_str()).collect();
     assert_eq!(hosts, addresses);
     for task in &tasks {
         let host = task["host"].as_str().expect("a host");
         assert_eq!(task["ipAddresses"][0]["ipAddress"], host);
-        for from in cluster.lab.everyone() {
+        for from in cluster.lab.all_hosts() {
             let address = format!("{host}:{}", task["ports"][0]);
-            let reported_host = cluster.wait_for(&format!("an answer of {address}"), || {
+            let reported_host = cluster.wait_for(&format!("a response from {address}"), || {
                 fetch(&cluster, from, &address).ok()
             });
             assert_eq!(reported_host, host, "the task's $HOST");
@@ -80,7 +80,7 @@ fn tasks_are_reachable_at_their_host_address_without_dns() {
 /// In VirtualBox, the default route of every node has the same NAT address.
 #[test]
 fn the_first_node_advertises_the_shared_network_once_another_has_joined() {
-    if !can_set_up("nodes behind NAT") {
+    if !can_set_up_lab("nodes behind NAT") {
         return;
     }
     let hosts = crate::cluster::hosts(1, 1).into_iter().map(|host| host.nat()).collect();
@@ -96,7 +96,7 @@ fn the_first_node_advertises_the_shared_network_once_another_has_joined() {
 
 #[test]
 fn container_addresses_do_not_collide_across_nodes() {
-    if !can_set_up("containers of two machines") {
+    if !can_set_up_lab("containers of two machines") {
         return;
     }
     let cluster = Cluster::form(1, 1);
@@ -117,8 +117,15 @@ fn container_addresses_do_not_collide_across_nodes() {
     };
     let (first, second) = (container_address("one"), container_address("two"));
     assert_ne!(first, second);
-    assert_eq!(cluster.wait_for("its own", || fetch(&cluster, 0, &first).ok()), "one");
-    assert_eq!(cluster.wait_for("its own", || fetch(&cluster, 1, &second).ok()), "two");
+    assert_eq!(
+        cluster.wait_for("a response from the local container", || fetch(&cluster, 0, &first).ok()),
+        "one"
+    );
+    assert_eq!(
+        cluster
+            .wait_for("a response from the local container", || fetch(&cluster, 1, &second).ok()),
+        "two"
+    );
     let result = fetch(&cluster, 0, &second);
     assert!(result.is_err(), "{result:?}");
 }
@@ -126,7 +133,7 @@ fn container_addresses_do_not_collide_across_nodes() {
 /// A node that was off while an image tag was reloaded runs the new image.
 #[test]
 fn a_tag_resolves_to_the_latest_load_on_every_node() {
-    if !can_set_up("images of one name") {
+    if !can_set_up_lab("images of one name") {
         return;
     }
     let mut cluster = Cluster::form(1, 2);
@@ -142,10 +149,10 @@ fn a_tag_resolves_to_the_latest_load_on_every_node() {
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     running(&cluster, "says", 3);
     cluster.lab.power_off(2);
-    cluster.wait_for("it is missed", || (cluster.connected(0)? == 2).then_some(()));
+    cluster.wait_for("the node is disconnected", || (cluster.connected(0)? == 2).then_some(()));
     load(&cluster, "second");
     cluster.lab.power_on(2);
-    cluster.wait_for("it is back", || (cluster.connected(0)? == 3).then_some(()));
+    cluster.wait_for("the node reconnects", || (cluster.connected(0)? == 3).then_some(()));
     cluster.write(&[0], "POST", "/v2/apps/says/restart?force=true", "");
     cluster.wait_for("every node runs the second image", || {
         let tasks = cluster.try_get(0, "/v2/apps/says/tasks")?["tasks"].as_array()?.clone();
@@ -161,7 +168,7 @@ fn a_tag_resolves_to_the_latest_load_on_every_node() {
 /// Raft restarts when the second master joins, which clients of the first master must not notice.
 #[test]
 fn streams_and_image_loads_survive_a_joining_master() {
-    if !can_set_up("streams through a join") {
+    if !can_set_up_lab("streams through a join") {
         return;
     }
     let mut cluster = Cluster::of(crate::cluster::hosts(3, 0), 3);
@@ -191,8 +198,8 @@ fn streams_and_image_loads_survive_a_joining_master() {
     let before = lines().len();
     cluster
         .wait_for("more ticks on the same stream", || (lines().len() > before + 5).then_some(()));
-    assert!(follow.try_wait().expect("is a child").is_none(), "it goes on");
-    follow.kill().expect("ends");
+    assert!(follow.try_wait().expect("is a child").is_none(), "the log stream is still open");
+    follow.kill().expect("kills");
     follow.wait().expect("ended");
     let ticks: Vec<String> = (1..).map(|n| format!("tick {n}")).take(before).collect();
     assert_eq!(lines()[..before], ticks, "no line is missing or duplicated");

@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::traffic::{Clients, app};
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{has_tools, succeed, within};
 use serde_json::{Value, json};
 use std::process::Stdio;
@@ -11,7 +11,7 @@ use std::time::Duration;
 #[test]
 fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
     let test = "autoscaling";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
         return;
     }
     let cluster = Cluster::form(1, 3);
@@ -31,7 +31,7 @@ fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
     // About 40 requests per second: the gateway on each node gets two kinds of routed request.
     let clients = Clients::start(&cluster, 3);
     healthy(4);
-    let why = cluster.try_get(0, "/v1/bramble/why/web").expect("an answer");
+    let why = cluster.try_get(0, "/v1/bramble/why/web").expect("a response");
     let reason = why["scaled"].as_str().expect("a reason");
     assert!(reason.contains("requests/s (target 10 per instance)"), "{reason}");
     assert_eq!(clients.stop("grown"), 0);
@@ -43,7 +43,7 @@ fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
         (app["app"]["instances"].as_u64()? < 4).then_some(())
     });
     assert_eq!(clients.stop("shrunk"), 0);
-    let history = cluster.try_get(0, "/v1/bramble/history/web").expect("an answer");
+    let history = cluster.try_get(0, "/v1/bramble/history/web").expect("a response");
     assert!(history.to_string().contains("scaled itself: "), "{history}");
 }
 
@@ -92,7 +92,7 @@ print(f"{len(failed)} failed of {count}, the longest took {longest:.3f} s, the f
 #[test]
 fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     let test = "from zero and back";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
         return;
     }
     let cluster = Cluster::form(1, 2);
@@ -105,8 +105,8 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     app.as_object_mut().expect("an app").remove("healthChecks");
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     let instances = || cluster.try_get(0, "/v2/apps/web")?["app"]["instances"].as_u64();
-    let sleeps = || cluster.wait_for("no instance", || (instances()? == 0).then_some(()));
-    sleeps();
+    let wait_for_zero = || cluster.wait_for("no instance", || (instances()? == 0).then_some(()));
+    wait_for_zero();
     cluster.wait_for("no task", || {
         (cluster.try_get(0, "/v2/apps/web")?["app"]["tasksRunning"] == 0).then_some(())
     });
@@ -116,7 +116,7 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     let started = std::time::Instant::now();
     cluster.wait_for("enough instances", || (instances()? >= 5).then_some(()));
     println!("500 requests/s: enough instances after {:?}", started.elapsed());
-    let output = load.expect("python runs").wait_with_output().expect("it ends");
+    let output = load.expect("python runs").wait_with_output().expect("the process exits");
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     println!("{stdout}");
     assert!(stdout.starts_with("0 failed"), "{stdout}");
@@ -125,7 +125,7 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     labels["BRAMBLE_AUTOSCALE_IDLE"] = "1s".into();
     cluster.write(&[0], "PUT", "/v2/apps/web", &json!({"labels": labels}).to_string());
     for _ in 0..5 {
-        sleeps();
+        wait_for_zero();
         let load =
             cluster.lab.node(2).inside("python3").args(["-c", LOAD, &address, "20", "1"]).output();
         let stdout = String::from_utf8_lossy(&load.expect("python runs").stdout).into_owned();
@@ -148,7 +148,7 @@ class Web(http.server.BaseHTTPRequestHandler):
 http.server.ThreadingHTTPServer(("", int(sys.argv[1])), Web).serve_forever()
 "#;
 
-fn warming(id: &str, port: u16, labels: &Value) -> Value {
+fn slow_start_app(id: &str, port: u16, labels: &Value) -> Value {
     json!({"id": id, "cmd": format!("exec python3 -c '{SLOW_START_SERVER}' $PORT0"), "cpus": 0.2, "mem": 32,
         "labels": labels, "portDefinitions": [{"port": port}]})
 }
@@ -163,12 +163,12 @@ fn wait_for_instances(cluster: &Cluster, id: &str, desired: u32) {
 #[test]
 fn the_first_request_waits_until_the_app_is_ready() {
     let test = "an app that warms up";
-    if !can_set_up(test) || !has_tools(test, &["python3", "curl"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3", "curl"]) {
         return;
     }
     let cluster = Cluster::form(1, 1);
     let labels = json!({"BRAMBLE_AUTOSCALE_IDLE": "1s", "HAPROXY_0_VHOST": "web.lan"});
-    let mut app = warming("web", 9000, &labels);
+    let mut app = slow_start_app("web", 9000, &labels);
     // Only early probes can mark the task healthy, and a single counted failure would kill it.
     app["healthChecks"] = json!([{"protocol": "MESOS_HTTP", "path": "/", "delaySeconds": 3600,
         "gracePeriodSeconds": 0, "maxConsecutiveFailures": 1}]);
@@ -183,21 +183,22 @@ fn the_first_request_waits_until_the_app_is_ready() {
         curl.args(["-sSf", "--noproxy", "*", "-H", "Host: web.lan", &url]);
         assert_eq!(succeed(curl), "queue 30");
     }
-    let history = cluster.try_get(0, "/v1/bramble/history/web").expect("an answer").to_string();
+    let history = cluster.try_get(0, "/v1/bramble/history/web").expect("a response").to_string();
     assert_eq!(history.matches("a request arrived").count(), 2, "{history}");
 }
 
 #[test]
 fn an_idle_app_is_stopped_by_scaling_but_not_by_redeploying() {
     let test = "changes of an app that sleeps";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
         return;
     }
     let cluster = Cluster::form(1, 1);
-    let mut app = warming("/shop/web", 9000, &json!({"BRAMBLE_AUTOSCALE_IDLE": "1s"}));
+    let mut app = slow_start_app("/shop/web", 9000, &json!({"BRAMBLE_AUTOSCALE_IDLE": "1s"}));
     let put = |path: &str, body: &Value| cluster.write(&[0], "PUT", path, &body.to_string());
-    let why =
-        || cluster.try_get(0, "/v1/bramble/why/shop/web").expect("an answer")["scaled"].to_string();
+    let why = || {
+        cluster.try_get(0, "/v1/bramble/why/shop/web").expect("a response")["scaled"].to_string()
+    };
     let app_path = "/v2/apps/shop/web?partialUpdate=false";
     for (path, stop) in [
         ("/v2/apps/shop/web", json!({"instances": 0})),
@@ -222,14 +223,14 @@ fn an_idle_app_is_stopped_by_scaling_but_not_by_redeploying() {
 #[test]
 fn apps_follow_their_metric_their_cpu_and_requests_that_hang() {
     let test = "other targets";
-    if !can_set_up(test) || !has_tools(test, &["python3", "curl"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3", "curl"]) {
         return;
     }
     let cluster = Cluster::form(1, 1);
     let app = |id: &str, port, target: &str, value: &str| {
         let labels = json!({"BRAMBLE_AUTOSCALE_MAX": "2", format!("BRAMBLE_AUTOSCALE_{target}"): value,
             "HAPROXY_0_VHOST": format!("{id}.lan")});
-        warming(id, port, &labels)
+        slow_start_app(id, port, &labels)
     };
     let mut busy = app("busy", 9000, "CPU", "20%");
     (busy["cmd"], busy["cpus"]) = ("while :; do :; done".into(), json!(0.05));
@@ -245,12 +246,12 @@ fn apps_follow_their_metric_their_cpu_and_requests_that_hang() {
     let mut curl = cluster.lab.node(0).inside("curl");
     let url = format!("http://{}/hang", cluster.lab.address(1));
     curl.args(["-s", "--noproxy", "*", "--retry", "5", "-H", "Host: slow.lan", &url]);
-    let mut hangs = curl.stdout(Stdio::null()).spawn().expect("curl runs");
+    let mut hanging_request = curl.stdout(Stdio::null()).spawn().expect("curl runs");
     wait_for_instances(&cluster, "slow", 2);
-    hangs.kill().and_then(|()| hangs.wait()).expect("it ends");
+    hanging_request.kill().and_then(|()| hanging_request.wait()).expect("the process exits");
 
     wait_for_instances(&cluster, "busy", 2);
     wait_for_instances(&cluster, "mute", 1);
-    let why = cluster.try_get(0, "/v1/bramble/why/mute").expect("an answer").to_string();
+    let why = cluster.try_get(0, "/v1/bramble/why/mute").expect("a response").to_string();
     assert!(why.contains("/hang: no response within"), "{why}");
 }

@@ -1,12 +1,12 @@
 //! Service ports on every node.
 
 use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{has_tools, succeed};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// Connect to a port and print what the server says: ADDRESS PORT tcp|udp [SOURCE].
+/// A client that prints the server's reply; usage: ADDRESS PORT tcp|udp [SOURCE].
 const CLIENT: &str = r#"
 import socket, sys
 address, port, kind, *source = sys.argv[1:]
@@ -38,7 +38,7 @@ Tcp(("", port), Answer).serve_forever()
 "#;
 
 /// Returns the server's reply to a client on a host, or an empty string if the connection fails.
-fn said(cluster: &Cluster, client: usize, arguments: &[&str]) -> String {
+fn server_reply(cluster: &Cluster, client: usize, arguments: &[&str]) -> String {
     let mut command = cluster.lab.node(client).inside("python3");
     let output = command.args(["-c", CLIENT]).args(arguments).output().expect("python runs");
     String::from_utf8_lossy(&output.stdout).trim().to_string()
@@ -54,7 +54,7 @@ fn app(id: &str, port: u16, labels: Value) -> Value {
 #[test]
 fn every_node_routes_to_the_tasks_of_an_app() {
     let test = "service ports";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
         return;
     }
     let mut cluster = Cluster::form(1, 2);
@@ -64,14 +64,14 @@ fn every_node_routes_to_the_tasks_of_an_app() {
     }
     let address = |host: usize| cluster.lab.address(host).to_string();
     let agents = BTreeSet::from([address(1), address(2)]);
-    let server = |said: &str| said.split(' ').next().unwrap_or_default().to_string();
+    let server = |reply: &str| reply.split(' ').next().unwrap_or_default().to_string();
     for kind in ["tcp", "udp"] {
         // From another host, from the node itself, and over IPv6.
         for at in [address(0), address(1), address(2), "127.0.0.1".into(), "::1".into()] {
             let mut servers = BTreeSet::new();
             cluster.wait_for(&format!("both tasks at {at}, {kind}"), || {
-                let said = said(&cluster, 0, &[&at, "80", kind]);
-                servers.extend(Some(server(&said)).filter(|server| !server.is_empty()));
+                let reply = server_reply(&cluster, 0, &[&at, "80", kind]);
+                servers.extend(Some(server(&reply)).filter(|server| !server.is_empty()));
                 (servers == agents).then_some(())
             });
         }
@@ -83,48 +83,48 @@ fn every_node_routes_to_the_tasks_of_an_app() {
     assert!(rules.contains("numgen random mod 2"), "{rules}");
 
     // A cluster-internal port. The task learns the client's address from the PROXY protocol.
-    let stranger = format!("{}.200", address(0).rsplit_once('.').expect("IPv4").0);
-    let add = ["addr", "add", &format!("{stranger}/24"), "dev", "eth0"];
+    let outside_address = format!("{}.200", address(0).rsplit_once('.').expect("IPv4").0);
+    let add = ["addr", "add", &format!("{outside_address}/24"), "dev", "eth0"];
     let added = cluster.lab.node(0).inside("ip").args(add).status().expect("ip runs");
     assert!(added.success(), "{add:?}");
     let local_address = address(0);
     cluster.wait_for("the port of the database", || {
-        let said = said(&cluster, 0, &[&address(1), "5432", "tcp", &local_address]);
-        said.contains(&format!("PROXY TCP4 {local_address} {} ", address(1))).then_some(())
+        let reply = server_reply(&cluster, 0, &[&address(1), "5432", "tcp", &local_address]);
+        reply.contains(&format!("PROXY TCP4 {local_address} {} ", address(1))).then_some(())
     });
-    assert_eq!(said(&cluster, 0, &[&address(1), "5432", "tcp", &stranger]), "");
-    assert_ne!(said(&cluster, 0, &[&address(1), "80", "tcp", &stranger]), "");
+    assert_eq!(server_reply(&cluster, 0, &[&address(1), "5432", "tcp", &outside_address]), "");
+    assert_ne!(server_reply(&cluster, 0, &[&address(1), "80", "tcp", &outside_address]), "");
 
     // A host process that binds the port takes precedence on its node only.
     let server = SERVER.replace('\'', "\"");
     let mut process = cluster.lab.node(1).inside("python3");
     let mut process = process.args(["-c", &server, "mine", "80"]).spawn().expect("python runs");
-    cluster.wait_for("the program's own answer", || {
-        said(&cluster, 0, &[&address(1), "80", "tcp"]).starts_with("mine").then_some(())
+    cluster.wait_for("a response from the host process", || {
+        server_reply(&cluster, 0, &[&address(1), "80", "tcp"]).starts_with("mine").then_some(())
     });
-    assert!(!said(&cluster, 0, &[&address(2), "80", "tcp"]).starts_with("mine"));
-    process.kill().expect("it ran");
-    process.wait().expect("it ended");
+    assert!(!server_reply(&cluster, 0, &[&address(2), "80", "tcp"]).starts_with("mine"));
+    process.kill().expect("the process is running");
+    process.wait().expect("the process exits");
     cluster.wait_for("the app again", || {
-        let said = said(&cluster, 0, &[&address(1), "80", "tcp"]);
-        (!said.is_empty() && !said.starts_with("mine")).then_some(())
+        let reply = server_reply(&cluster, 0, &[&address(1), "80", "tcp"]);
+        (!reply.is_empty() && !reply.starts_with("mine")).then_some(())
     });
 
     // The ports keep working while bramble is down.
     cluster.lab.kill(1);
-    assert_ne!(said(&cluster, 0, &[cluster.lab.address(1), "80", "tcp"]), "");
+    assert_ne!(server_reply(&cluster, 0, &[cluster.lab.address(1), "80", "tcp"]), "");
 }
 
 #[test]
 fn service_ports_come_back_when_the_rules_are_removed() {
     let test = "removed rules";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
         return;
     }
     let cluster = Cluster::form(1, 2);
     cluster.write(&[0], "POST", "/v2/apps", &app("/web", 80, json!({})).to_string());
     let at = cluster.lab.address(0).to_string();
-    let responds = |kind: &str| !said(&cluster, 1, &[&at, "80", kind]).is_empty();
+    let responds = |kind: &str| !server_reply(&cluster, 1, &[&at, "80", kind]).is_empty();
     cluster.wait_for("the app", || (responds("tcp") && responds("udp")).then_some(()));
     // Firewall rulesets typically start with this command.
     let flushed = cluster.lab.node(0).inside("nft").args(["flush", "ruleset"]).status();
@@ -135,7 +135,7 @@ fn service_ports_come_back_when_the_rules_are_removed() {
 #[test]
 fn a_port_that_the_firewall_opens_is_served() {
     let test = "default-deny firewall";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
         return;
     }
     let cluster = Cluster::form(1, 2);
@@ -145,7 +145,8 @@ fn a_port_that_the_firewall_opens_is_served() {
         cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     }
     let at = cluster.lab.address(0).to_string();
-    let responds = |port: &str, kind: &str| !said(&cluster, 1, &[&at, port, kind]).is_empty();
+    let responds =
+        |port: &str, kind: &str| !server_reply(&cluster, 1, &[&at, port, kind]).is_empty();
     cluster.wait_for("both apps", || {
         (responds("10080", "tcp") && responds("10081", "tcp")).then_some(())
     });
@@ -164,7 +165,7 @@ fn a_port_that_the_firewall_opens_is_served() {
 #[test]
 fn restrictions_of_a_route_hold_at_its_service_port() {
     let test = "restricted service ports";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
         return;
     }
     // The last host is a client outside the cluster.
@@ -182,8 +183,9 @@ fn restrictions_of_a_route_hold_at_its_service_port() {
         let definition = app(&format!("/a{port}"), port, labels.clone());
         cluster.write(&[0], "POST", "/v2/apps", &definition.to_string());
         for kind in ["tcp", "udp"] {
-            let serves =
-                |client| !said(&cluster, client, &[node, &port.to_string(), kind]).is_empty();
+            let serves = |client| {
+                !server_reply(&cluster, client, &[node, &port.to_string(), kind]).is_empty()
+            };
             cluster.wait_for("another node is served", || serves(1).then_some(()));
             assert_eq!(serves(3), is_open, "{kind} with {labels}");
         }
@@ -202,7 +204,7 @@ fn service_ports_skip_a_node_that_only_responds_to_pings() {
 
 fn a_blocked_node_is_skipped(blocked: &str) {
     let test = "an unreachable backend";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
         return;
     }
     let cluster = Cluster::form(1, 2);
@@ -224,7 +226,7 @@ fn a_blocked_node_is_skipped(blocked: &str) {
             .contains("master1 cannot reach the tasks on agent2")
             .then_some(())
     });
-    let fetch_response = || said(&cluster, 1, &[cluster.lab.address(0), "9000", "tcp"]);
+    let fetch_response = || server_reply(&cluster, 1, &[cluster.lab.address(0), "9000", "tcp"]);
     // The task may be running before its server listens.
     cluster.wait_for("agent1 serves", || {
         fetch_response().starts_with(cluster.lab.address(1)).then_some(())

@@ -1,6 +1,6 @@
 //! Tests of the lab itself: injected faults really affect the hosts.
 
-use bramble_tests::lab::{Host, Lab, can_set_up};
+use bramble_tests::lab::{Host, Lab, can_set_up_lab};
 use bramble_tests::{Leftovers, eventually};
 
 /// Returns whether `to` replies to a single ping from `from`.
@@ -12,7 +12,7 @@ fn reaches(lab: &Lab, from: usize, to: usize) -> bool {
 
 #[test]
 fn the_lab_controls_links_addresses_and_power() {
-    if !can_set_up("the lab") {
+    if !can_set_up_lab("the lab") {
         return;
     }
     let mut lab = Lab::new(["a", "b", "c"].map(|name| Host::new(name, "up").nat()).to_vec());
@@ -47,8 +47,8 @@ fn the_lab_controls_links_addresses_and_power() {
 }
 
 #[test]
-fn nothing_of_a_node_is_left_when_its_power_is_cut() {
-    if !can_set_up("power") {
+fn a_power_cut_leaves_no_resources_behind() {
+    if !can_set_up_lab("power") {
         return;
     }
     let mut lab = Lab::new(vec![Host::new("alone", "up")]);

@@ -1,7 +1,7 @@
 //! Apps with persistent volumes keep running without a master, and never start on empty data.
 
 use crate::cluster::{Cluster, hosts, sleep_app};
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{BusyboxImage, eventually, throughout};
 use nix::sys::signal::Signal;
 use serde_json::json;
@@ -32,7 +32,7 @@ fn two_nodes(marker: &str) -> Cluster {
 #[test]
 fn a_database_runs_and_boots_without_a_quorum() {
     const MARK: &str = "77101";
-    if !can_set_up("a database without a quorum") {
+    if !can_set_up_lab("a database without a quorum") {
         return;
     }
     let mut cluster = two_nodes(MARK);
@@ -76,7 +76,7 @@ fn a_database_runs_and_boots_without_a_quorum() {
 #[test]
 fn a_missing_volume_is_not_replaced_by_an_empty_one() {
     const MARK: &str = "77102";
-    if !can_set_up("a missing volume") {
+    if !can_set_up_lab("a missing volume") {
         return;
     }
     let mut cluster = two_nodes(MARK);
@@ -101,7 +101,7 @@ fn a_missing_volume_is_not_replaced_by_an_empty_one() {
 #[test]
 fn a_loaded_image_survives_its_node() {
     const IMAGE: &str = "shop/menu:1";
-    if !can_set_up("copies of images") {
+    if !can_set_up_lab("copies of images") {
         return;
     }
     let mut cluster = Cluster::form(1, 2);
@@ -124,7 +124,7 @@ fn a_loaded_image_survives_its_node() {
 #[test]
 fn masters_that_recover_has_removed_stop_when_they_return() {
     const MARK: &str = "77104";
-    if !can_set_up("returning masters") {
+    if !can_set_up_lab("returning masters") {
         return;
     }
     let mut cluster = Cluster::form(3, 0);

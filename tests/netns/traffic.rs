@@ -1,7 +1,7 @@
 //! Clients send requests to every node while the backends change.
 
 use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{bramble, has_tools};
 use serde_json::{Value, json};
 use std::process::{Child, Stdio};
@@ -95,22 +95,22 @@ pub struct Clients(Child);
 
 impl Clients {
     pub fn start(cluster: &Cluster, host: usize) -> Clients {
-        let addresses = cluster.lab.everyone().map(|host| cluster.lab.address(host).to_string());
+        let addresses = cluster.lab.all_hosts().map(|host| cluster.lab.address(host).to_string());
         Self::of(cluster, host, "10", &addresses.collect::<Vec<_>>())
     }
 
-    pub fn of(cluster: &Cluster, host: usize, longest: &str, addresses: &[String]) -> Clients {
+    pub fn of(cluster: &Cluster, host: usize, timeout_s: &str, addresses: &[String]) -> Clients {
         let mut client = cluster.lab.node(host).inside("python3");
-        let client = client.args(["-c", CLIENT, longest]).args(addresses);
+        let client = client.args(["-c", CLIENT, timeout_s]).args(addresses);
         let client = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         Clients(client.expect("python runs"))
     }
 
     /// Prints the failed requests and returns their number.
-    pub fn stop(self, while_what: &str) -> usize {
-        let output = self.0.wait_with_output().expect("it ends");
+    pub fn stop(self, phase: &str) -> usize {
+        let output = self.0.wait_with_output().expect("the process exits");
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-        println!("{while_what}: {stdout}");
+        println!("{phase}: {stdout}");
         let failed = stdout.split(" failed").next().and_then(|stdout| stdout.rsplit(' ').next());
         failed.and_then(|failed| failed.parse().ok()).expect("a number")
     }
@@ -119,15 +119,15 @@ impl Clients {
 #[test]
 fn no_request_is_lost_while_everything_changes() {
     let test = "traffic";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
         return;
     }
     let mut cluster = Cluster::form(3, 3);
-    let all: Vec<usize> = cluster.lab.everyone().collect();
+    let all: Vec<usize> = cluster.lab.all_hosts().collect();
     let deploy = |cluster: &Cluster, instances, version: &str| {
         let path = "/v2/apps/web?force=true&partialUpdate=false";
         cluster.write(&all, "PUT", path, &app(instances, version).to_string());
-        cluster.wait_for("the deployment's end", || {
+        cluster.wait_for("the deployment finishes", || {
             let app = all.iter().find_map(|host| cluster.try_get(*host, "/v2/apps/web"))?;
             let app = &app["app"];
             let all_healthy = app["tasksHealthy"] == instances && app["tasksRunning"] == instances;
@@ -137,7 +137,7 @@ fn no_request_is_lost_while_everything_changes() {
     deploy(&cluster, 4, "1");
     // Every gateway knows the tasks.
     for host in &all {
-        cluster.wait_for("an answer", || {
+        cluster.wait_for("a response", || {
             let mut curl = cluster.lab.node(0).inside("python3");
             let url = format!("http://{}:9000", cluster.lab.address(*host));
             let script = "import sys, urllib.request as r; r.urlopen(sys.argv[1], timeout=3)";
@@ -162,7 +162,7 @@ fn no_request_is_lost_while_everything_changes() {
         let agent = cluster.lab.node(4).name.clone();
         let path = format!("/v1/bramble/agents/{agent}/drain");
         cluster.write(&all, "POST", &path, "{}");
-        cluster.wait_for("an empty machine", || {
+        cluster.wait_for("a drained node", || {
             let drain = all.iter().find_map(|host| cluster.try_get(*host, &path))?;
             (drain["state"] == "drained").then_some(())
         });
@@ -192,7 +192,7 @@ fn no_request_is_lost_while_everything_changes() {
 #[test]
 fn a_gateway_skips_a_node_that_only_it_cannot_reach() {
     let test = "an unreachable node";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
         return;
     }
     let cluster = Cluster::form(1, 3);

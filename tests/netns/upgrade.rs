@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, hosts, sleep_app};
 use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up;
+use bramble_tests::lab::can_set_up_lab;
 use bramble_tests::{bramble, previous, report_skipped};
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -18,7 +18,7 @@ const MARK: &str = "77051";
 
 #[test]
 fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
-    if !can_set_up("an upgrade") {
+    if !can_set_up_lab("an upgrade") {
         return;
     }
     let Some(previous) = previous() else {
@@ -28,7 +28,7 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
         );
     };
     let mut cluster = Cluster::of(hosts(MASTERS, AGENTS), MASTERS);
-    for host in cluster.lab.everyone() {
+    for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).set_program(&previous);
     }
     cluster.start_all();
@@ -36,25 +36,25 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("stays", MARK, INSTANCES));
     let before = cluster.wait_for_sleepers(MARK, INSTANCES);
     // Masters first, as release notes say; the leader is one of them.
-    for host in cluster.lab.everyone() {
+    for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).stop(Signal::SIGTERM);
         cluster.lab.node_mut(host).set_program(&bramble());
         cluster.lab.node_mut(host).set_env("BRAMBLE_UPDATE_GRACE", "1s");
         cluster.lab.start([host]);
         cluster.wait_healthy();
         clients.wait_for_requests(MORE_REQUESTS);
-        // Old and new nodes understand new tasks, whichever master leads.
+        // Old and new nodes can run new tasks, whichever master is the leader.
         let mixed = sleep_app(&format!("mixed{host}"), &format!("{MARK}{host}"), 1);
         cluster.write(&[host], "POST", "/v2/apps", &mixed);
         cluster.wait_for_sleepers(&format!("{MARK}{host}"), 1);
     }
     // New features are enabled once all nodes support them, including for existing tasks.
-    cluster.wait_for("tasks at addresses", || {
+    cluster.wait_for("tasks report their host's address", || {
         let tasks = cluster.try_get(0, "/v2/apps/stays/tasks")?["tasks"].as_array()?.clone();
-        let reached = |task: &Value| {
-            cluster.lab.everyone().any(|host| task["host"] == cluster.lab.address(host))
+        let has_host_address = |task: &Value| {
+            cluster.lab.all_hosts().any(|host| task["host"] == cluster.lab.address(host))
         };
-        (tasks.len() == INSTANCES && tasks.iter().all(reached)).then_some(())
+        (tasks.len() == INSTANCES && tasks.iter().all(has_host_address)).then_some(())
     });
     assert_eq!(cluster.sleepers(MARK), before, "the same processes all along");
     // Laptops keep the old client for longer than nodes keep the old server.

@@ -1,7 +1,7 @@
 //! A browser on another host uses the web UI while masters fail and return.
 
 use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::{Host, can_set_up};
+use bramble_tests::lab::{Host, can_set_up_lab};
 use bramble_tests::{Client, has_tools};
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
@@ -9,7 +9,7 @@ use std::process::Stdio;
 #[test]
 fn the_web_ui_survives_master_failures() {
     let test = "the web UI of a cluster";
-    if !can_set_up(test) || !has_tools(test, &["chromium"]) {
+    if !can_set_up_lab(test) || !has_tools(test, &["chromium"]) {
         return;
     }
     let Some(client) = Client::browser(test) else { return };
@@ -49,5 +49,5 @@ fn the_web_ui_survives_master_failures() {
         // The script may have exited.
         let _ = writeln!(input, "done");
     }
-    assert!(browser.wait().expect("it ends").success(), "see above");
+    assert!(browser.wait().expect("the process exits").success(), "the browser script failed");
 }

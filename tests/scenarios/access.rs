@@ -15,7 +15,7 @@ fn tasks_and_other_local_users_are_rejected() {
     let line = format!("curl -s -w ' %{{http_code}}\\n' {APPS_URL}; exec sleep 1000");
     let app = json!({"id": "asks", "cmd": line, "cpus": 0.1, "mem": 16});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
-    let response = eventually("the answer to the task", || {
+    let response = eventually("the API's response to the task", || {
         let log = node.bramble(&["logs", "--stdout", "asks"]);
         Some(String::from_utf8_lossy(&log.stdout).into_owned()).filter(|log| log.ends_with('\n'))
     });
@@ -46,7 +46,7 @@ fn why_names_the_owner_of_a_port() {
             let why = node.bramble(&["why", id]);
             String::from_utf8_lossy(&why.stdout).contains(text).then_some(())
         });
-        assert!(node.tasks(id).is_empty(), "nothing was started to fail");
+        assert!(node.tasks(id).is_empty(), "no task should have been started");
     };
     app("own", 8080);
     why("own", "port 8080 is used by bramble");

@@ -26,17 +26,17 @@ fn servers(node: &Node, directory: &Path) -> [Server; 2] {
         "certificate": directory.join("server.pem"), "privateKey": directory.join("key.pem"),
         "httpPort": 80, "tlsPort": 443, "certificateValidityPeriod": VALID_S}});
     let file = directory.join("pebble.json");
-    fs::write(&file, config.to_string()).expect("it is written");
-    let mut names = Server::command(node, "pebble-challtestsrv");
-    names.args(["-defaultIPv4", "127.0.0.1", "-defaultIPv6", "", "-dns01", "127.0.0.1:8053"]);
-    names.args(["-http01", "", "-https01", "", "-tlsalpn01", ""]);
+    fs::write(&file, config.to_string()).expect("the file is written");
+    let mut dns_server = Server::command(node, "pebble-challtestsrv");
+    dns_server.args(["-defaultIPv4", "127.0.0.1", "-defaultIPv6", "", "-dns01", "127.0.0.1:8053"]);
+    dns_server.args(["-http01", "", "-https01", "", "-tlsalpn01", ""]);
     let mut pebble = Server::command(node, "pebble");
     pebble.arg("-config").arg(&file).args(["-dnsserver", "127.0.0.1:8053"]);
     // By default, Pebble sleeps for several seconds before each validation.
     pebble.env("PEBBLE_VA_NOSLEEP", "1");
     let start = |command, name: &str, url| Server::start(node, command, &directory.join(name), url);
     [
-        start(names, "names.log", "http://127.0.0.1:8055/"),
+        start(dns_server, "names.log", "http://127.0.0.1:8055/"),
         start(pebble, "pebble.log", "https://localhost:14000/dir"),
     ]
 }
@@ -70,8 +70,8 @@ fn hosts_get_certificates_from_an_acme_server() {
     };
     // The ACME server cannot reach the second host.
     let mut curl = node.inside("curl");
-    let nowhere = json!({"host": "away.example.com.", "addresses": ["192.0.2.1"]});
-    curl.args(["-sSf", "-d", &nowhere.to_string(), "http://127.0.0.1:8055/add-a"]);
+    let unreachable_record = json!({"host": "away.example.com.", "addresses": ["192.0.2.1"]});
+    curl.args(["-sSf", "-d", &unreachable_record.to_string(), "http://127.0.0.1:8055/add-a"]);
     succeed(curl);
     app("/shop", "shop.example.com");
     app("/away", "away.example.com");
@@ -81,8 +81,8 @@ fn hosts_get_certificates_from_an_acme_server() {
     });
     let mut curl = node.inside("curl");
     curl.args(["-sSfk", "https://localhost:15000/roots/0"]);
-    fs::write(directory.join("root.pem"), succeed(curl)).expect("it is written");
-    eventually("an answer with it", || {
+    fs::write(directory.join("root.pem"), succeed(curl)).expect("the file is written");
+    eventually("a response with the issued certificate", || {
         let mut curl = node.inside("curl");
         curl.args(["-sSf", "--resolve", "shop.example.com:443:127.0.0.1", "--cacert"]);
         curl.arg(directory.join("root.pem")).arg("https://shop.example.com/");

@@ -4,7 +4,7 @@ use bramble_tests::{Node, can_run_containers, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-fn good(node: &Node, arguments: &[&str]) -> String {
+fn run_ok(node: &Node, arguments: &[&str]) -> String {
     let output = node.bramble(arguments);
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -14,7 +14,7 @@ fn host(node: &Node, app: &str) -> Value {
     node.running(app, 1).remove(0)["host"].clone()
 }
 
-fn until_on(node: &Node, app: &str, name: &str) {
+fn wait_until_running_on(node: &Node, app: &str, name: &str) {
     eventually(&format!("{app} on {name}\n{}", node.log()), || {
         let tasks = node.tasks(app);
         let on_node = tasks.iter().all(|t| t["host"] == name && t["state"] == "TASK_RUNNING");
@@ -34,21 +34,26 @@ fn attributes_set_while_running_place_and_move_tasks() {
     }
     let mut node = Node::builder().arg("--attributes").arg("rack:r0;disk:ssd").start();
     let name = node.name.clone();
-    let second = node.joined_by(&node, "second", "127.0.0.1:7443", &["--quic", "127.0.0.1:0"]);
+    let second =
+        node.add_joined_agent(&node, "second", "127.0.0.1:7443", &["--quic", "127.0.0.1:0"]);
     node.api("POST", "/v2/apps", Some(RACKED)).expect(201);
     eventually("a reason", || {
-        let stdout = good(&node, &["why", "racked"]);
+        let stdout = run_ok(&node, &["why", "racked"]);
         stdout.contains("constraint [rack IS r1] is not satisfied").then_some(())
     });
-    let stdout = good(&node, &["agents", "set", &second.name, "rack=r1"]);
+    let stdout = run_ok(&node, &["agents", "set", &second.name, "rack=r1"]);
     assert!(stdout.contains("rack=r1"), "{stdout}");
     assert_eq!(host(&node, "racked"), "second");
     let first = node.tasks("racked")[0]["id"].clone();
 
-    good(&node, &["agents", "set", &name, "rack=r1", "room=attic"]);
-    assert_eq!(node.tasks("racked")[0]["id"], first, "nothing stands wrong");
-    good(&node, &["agents", "unset", "second", "rack"]);
-    until_on(&node, "racked", &name);
+    run_ok(&node, &["agents", "set", &name, "rack=r1", "room=attic"]);
+    assert_eq!(
+        node.tasks("racked")[0]["id"],
+        first,
+        "the constraint still holds, so the task must not move"
+    );
+    run_ok(&node, &["agents", "unset", "second", "rack"]);
+    wait_until_running_on(&node, "racked", &name);
 
     // The attributes survive a restart and override the node's flags.
     node.stop(Signal::SIGKILL);
@@ -58,7 +63,7 @@ fn attributes_set_while_running_place_and_move_tasks() {
     for (name, value) in [("disk", "ssd"), ("rack", "r1"), ("room", "attic")] {
         assert_eq!(attributes[name], value, "{attributes}");
     }
-    until_on(&node, "racked", &name);
+    wait_until_running_on(&node, "racked", &name);
     let unknown = node.bramble(&["agents", "set", "nobody", "a=b"]);
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("Agent 'nobody' does not exist"));
     let path = format!("/v1/bramble/agents/{name}");
@@ -87,11 +92,11 @@ fn roles_set_while_running_are_matched() {
     assert_eq!(unused["offer"]["resources"][0]["role"], "*");
     let summary = &item["processedOffersSummary"]["rejectSummaryLastOffers"][0];
     assert_eq!((&summary["reason"], &summary["declined"]), (&json!("UnfulfilledRole"), &json!(1)));
-    let why = good(&node, &["why", "edge"]);
+    let why = run_ok(&node, &["why", "edge"]);
     assert!(why.contains("the app accepts edge, the agent offers *"), "{why}");
     assert!(why.contains(r#"add "*" to acceptedResourceRoles"#), "{why}");
 
-    let table = good(&node, &["agents", "set", &name, "--role", "edge"]);
+    let table = run_ok(&node, &["agents", "set", &name, "--role", "edge"]);
     assert!(table.contains("edge"), "{table}");
     assert_eq!(host(&node, "edge"), name.as_str());
     // Other apps cannot use the agent, and show the reason.
@@ -104,10 +109,10 @@ fn roles_set_while_running_are_matched() {
             && unused["offer"]["resources"][0]["role"] == "edge")
             .then_some(())
     });
-    good(&node, &["agents", "unset", &name, "--roles"]);
+    run_ok(&node, &["agents", "unset", &name, "--roles"]);
     assert_eq!(host(&node, "other"), name.as_str());
     // No other node is eligible, so the task keeps running here instead of being stopped.
     assert_eq!(host(&node, "edge"), name.as_str());
-    let why = good(&node, &["why", "edge"]);
+    let why = run_ok(&node, &["why", "edge"]);
     assert!(why.contains("will move when another node is available"), "{why}");
 }

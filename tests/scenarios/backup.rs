@@ -32,18 +32,18 @@ fn restore(node: &Node, file: &Path, passphrase: &Path, yes: bool) -> Output {
     command.output().expect("bramble restore runs")
 }
 
-fn refused(output: &Output, reason: &str) {
+fn assert_fails_with(output: &Output, reason: &str) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && stderr.contains(reason), "{reason:?}: {stderr}");
 }
 
-fn good(output: &Output) -> String {
+fn stdout_of(output: &Output) -> String {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// Wait until a task has written this text.
-fn wrote(node: &Node, task: &str, text: &str) {
+fn wait_for_output(node: &Node, task: &str, text: &str) {
     eventually(&format!("{text} of {task}"), || {
         let output = node.bramble(&["logs", task]);
         String::from_utf8_lossy(&output.stdout).contains(text).then_some(())
@@ -56,7 +56,7 @@ fn a_cluster_is_restored_from_a_backup() {
         return;
     }
     let mut node = Node::start();
-    let second = node.joined_by(&node, "second", "127.0.0.1:7443", &[]);
+    let second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
     put(&node, "password", PASSWORD.as_bytes());
     let cmd = "printf %s \"$PW\" | sha256sum; exec sleep 100000";
     let digest = sha256(PASSWORD.as_bytes());
@@ -65,8 +65,8 @@ fn a_cluster_is_restored_from_a_backup() {
     }
     let (local_tasks, remote_tasks) =
         (ids(&node.running("here", 1)), ids(&node.running("there", 1)));
-    wrote(&node, &remote_tasks[0], &digest);
-    let token = good(&node.bramble(&["token"]));
+    wait_for_output(&node, &remote_tasks[0], &digest);
+    let token = stdout_of(&node.bramble(&["token"]));
 
     let file = node.root().join("cluster.backup");
     let path = file.display().to_string();
@@ -74,52 +74,59 @@ fn a_cluster_is_restored_from_a_backup() {
         (node.root().join("right"), node.root().join("wrong"));
     std::fs::write(&passphrase_file, "correct horse\n").expect("writes");
     std::fs::write(&wrong_passphrase_file, "battery staple\n").expect("writes");
-    refused(&node.bramble(&["backup", &path]), "--passphrase-file FILE");
+    assert_fails_with(&node.bramble(&["backup", &path]), "--passphrase-file FILE");
     let nowhere = node.root().join("nowhere");
-    let astray = nowhere.join("b").display().to_string();
-    refused(&node.bramble(&["backup", &astray, "--unencrypted"]), "is not a directory");
+    let path_in_missing_dir = nowhere.join("b").display().to_string();
+    assert_fails_with(
+        &node.bramble(&["backup", &path_in_missing_dir, "--unencrypted"]),
+        "is not a directory",
+    );
     assert!(!nowhere.exists());
     let url = ["--url", "http://127.0.0.1:8080", "backup", &path, "--unencrypted"];
-    refused(&node.bramble(&url), "only served on the local socket");
+    assert_fails_with(&node.bramble(&url), "only served on the local socket");
     assert!(!file.exists());
     let passphrase_path = passphrase_file.display().to_string();
-    let stdout = good(&node.bramble(&["backup", &path, "--passphrase-file", &passphrase_path]));
+    let stdout =
+        stdout_of(&node.bramble(&["backup", &path, "--passphrase-file", &passphrase_path]));
     assert!(stdout.contains(": cluster "), "{stdout}");
     assert_eq!(std::fs::metadata(&file).expect("there").permissions().mode() & 0o777, 0o600);
     let unencrypted = node.root().join("plain.backup");
     let output = node.bramble(&["backup", &unencrypted.display().to_string(), "--unencrypted"]);
-    good(&output);
+    stdout_of(&output);
     assert!(String::from_utf8_lossy(&output.stderr).contains("not encrypted"));
     node.api("POST", "/v2/apps", Some(&app("later", "second", "sleep 1000"))).expect(201);
     node.running("later", 1);
 
     let running = restore(&node, &file, &passphrase_file, true);
-    refused(&running, "is not empty: it contains");
-    good(&node.down());
+    assert_fails_with(&running, "is not empty: it contains");
+    stdout_of(&node.down());
     std::fs::rename(node.data_dir(), node.root().join("lost")).expect("moves");
-    refused(&restore(&node, &file, &passphrase_file, false), "rerun with --yes");
-    refused(&restore(&node, &file, &wrong_passphrase_file, true), "wrong passphrase");
-    let stdout = good(&restore(&node, &file, &passphrase_file, true));
+    assert_fails_with(&restore(&node, &file, &passphrase_file, false), "rerun with --yes");
+    assert_fails_with(&restore(&node, &file, &wrong_passphrase_file, true), "wrong passphrase");
+    let stdout = stdout_of(&restore(&node, &file, &passphrase_file, true));
     assert!(stdout.contains("agents that can reconnect automatically: second"), "{stdout}");
     assert!(stdout.contains("if a master was removed (rm-node) after"), "{stdout}");
     assert!(stdout.contains("`bramble reset-identity --yes`"), "{stdout}");
     assert!(stdout.contains(&format!("(wipe them before they rejoin): {}", node.name)), "{stdout}");
-    refused(&restore(&node, &file, &passphrase_file, true), "it contains identity, master");
+    assert_fails_with(
+        &restore(&node, &file, &passphrase_file, true),
+        "it contains identity, master",
+    );
 
     node.up();
-    assert_eq!(good(&node.bramble(&["token"])), token);
+    assert_eq!(stdout_of(&node.bramble(&["token"])), token);
     node.until_connected("second", true);
-    // The tasks on the agent were never touched; those of the lost machine start on this one.
+    // The tasks on the agent were never touched; those of the lost node start on this one.
     assert_eq!(ids(&node.running("there", 1)), remote_tasks);
     let new_tasks = eventually(&format!("another task\n{}", node.log()), || {
         let tasks = node.tasks("here");
         let running = tasks.iter().any(|task| task["state"] == "TASK_RUNNING");
         (tasks.len() == 1 && running && ids(&tasks) != local_tasks).then(|| ids(&tasks))
     });
-    wrote(&node, &new_tasks[0], &digest);
+    wait_for_output(&node, &new_tasks[0], &digest);
     node.api("GET", "/v2/apps/later", None).expect(404);
     node.api("POST", "/v2/apps", Some(&app("new", "second", cmd))).expect(201);
-    wrote(&node, &ids(&node.running("new", 1))[0], &digest);
+    wait_for_output(&node, &ids(&node.running("new", 1))[0], &digest);
     drop(second);
 }
 
@@ -135,14 +142,14 @@ fn recover_is_rejected_when_it_does_not_apply() {
         command.arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
         command.output().expect("bramble recover runs")
     };
-    refused(&recover(&node, &["--yes"]), "nothing to recover");
-    good(&node.down());
-    refused(&recover(&node, &[]), "rerun with --yes");
-    refused(&recover(&node, &["--yes"]), "already the only master");
+    assert_fails_with(&recover(&node, &["--yes"]), "nothing to recover");
+    stdout_of(&node.down());
+    assert_fails_with(&recover(&node, &[]), "rerun with --yes");
+    assert_fails_with(&recover(&node, &["--yes"]), "already the only master");
     let absent = ["--yes", "--data-dir", "/nonexistent"];
     let mut command = node.inside(&bramble().display().to_string());
     let output = command.arg("recover").args(absent).output().expect("runs");
-    refused(&output, "does not belong to a cluster node");
+    assert_fails_with(&output, "does not belong to a cluster node");
     node.up();
 }
 
@@ -156,7 +163,7 @@ struct ExtraMaster {
 
 impl ExtraMaster {
     fn start(node: &Node, name: &str, number: u16) -> ExtraMaster {
-        let token = good(&node.bramble(&["token"]));
+        let token = stdout_of(&node.bramble(&["token"]));
         let root = node.root().join(name);
         std::fs::create_dir_all(&root).expect("a directory");
         let data = root.join("data");
@@ -168,11 +175,11 @@ impl ExtraMaster {
         master
     }
 
-    /// Wait until this master has the app and the secret. It can show the token when it has the
+    /// Wait until this master has the app and the secret. Serving the token proves that it has the
     /// data key.
     fn wait_until_synced(&mut self, node: &Node, token: &str) {
         let (port, root) = (8080 + self.number, node.root().join(&self.name));
-        eventually(&format!("{} knows all", self.name), || {
+        eventually(&format!("{} has replicated the state", self.name), || {
             if self.process.try_wait().ok().flatten().is_some() {
                 // Restart it like a service manager: the cluster may still have been adding the
                 // previous master.
@@ -231,7 +238,7 @@ fn the_last_of_three_masters_recovers_the_cluster() {
     put(&node, "password", PASSWORD.as_bytes());
     let mut second = ExtraMaster::start(&node, "second", 1);
     let mut third = ExtraMaster::start(&node, "third", 2);
-    // Masters without an agent are in the list of machines, too.
+    // Masters without an agent are in the list of nodes, too.
     let hosts = node.get("/v1/bramble/os");
     for master in ["second", "third"] {
         let entry = hosts.as_array().expect("a list").iter().find(|entry| entry["host"] == master);
@@ -249,19 +256,20 @@ fn the_last_of_three_masters_recovers_the_cluster() {
     let root = node.root().join("third");
     let mut command = node.inside(&bramble().display().to_string());
     command.args(["recover", "--yes", "--data-dir"]).arg(&third.data);
-    let message = good(&command.arg("--run-dir").arg(root.join("run")).output().expect("runs"));
+    let message =
+        stdout_of(&command.arg("--run-dir").arg(root.join("run")).output().expect("runs"));
     assert!(message.contains("second") && message.contains(&node.name), "{message}");
-    assert!(third.process.wait().expect("it ended").success());
+    assert!(third.process.wait().expect("the process exits").success());
     third.process = ExtraMaster::command(&node, &root, "third", 2, None).spawn().expect("starts");
-    eventually("the survivor leads with all it knew", || {
+    eventually("the survivor is the leader and has kept its state", || {
         let status = get_json(&node, 8082, "/v1/bramble/status")?;
         let retained = get_json(&node, 8082, "/v2/apps/kept")?;
         (status["elected"] == true && retained["app"]["id"] == "/kept").then_some(())
     });
-    let secrets = get_json(&node, 8082, "/v1/bramble/secrets").expect("an answer");
+    let secrets = get_json(&node, 8082, "/v1/bramble/secrets").expect("a response");
     assert_eq!(secrets["secrets"][0]["name"], "password");
     let app = json!({"id": "new", "cmd": "true", "cpus": 0.1, "mem": 16, "instances": 0});
     let mut curl = node.inside("curl");
     curl.args(["-sSf", "-H", "Content-Type: application/json", "-d", &app.to_string()]);
-    good(&curl.arg("http://127.0.0.1:8082/v2/apps").output().expect("curl runs"));
+    stdout_of(&curl.arg("http://127.0.0.1:8082/v2/apps").output().expect("curl runs"));
 }

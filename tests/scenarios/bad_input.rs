@@ -76,7 +76,7 @@ fn a_100_megabyte_body_is_rejected() {
         .spawn()
         .expect("curl starts");
     let mut input = child.stdin.take().expect("an input");
-    let feeder = std::thread::spawn(move || {
+    let writer = std::thread::spawn(move || {
         let chunk = vec![b' '; 1 << 20];
         // This test expects that the server closes the connection before everything is sent.
         for _ in 0..100 {
@@ -86,10 +86,10 @@ fn a_100_megabyte_body_is_rejected() {
         }
     });
     let output = child.wait_with_output().expect("curl ends");
-    feeder.join().expect("the feeder ends");
+    writer.join().expect("the feeder ends");
     let text = String::from_utf8_lossy(&output.stdout).to_string();
     assert!(text.contains(" 413 "), "{text}");
-    // The node did not keep the body in memory, and it goes on.
+    // The node did not buffer the body, and it still responds.
     let after = peak();
     assert!(after < before + 30_000, "{before} kB before, {after} kB after");
     node.get("/v2/apps");
@@ -136,7 +136,10 @@ fn an_unschedulable_app_reports_the_missing_resource() {
     let output = node.bramble_with_input(&["deploy", "-", "--wait"], app.as_bytes());
     assert_eq!(output.status.code(), Some(1));
     let reasons = String::from_utf8_lossy(&output.stderr).to_string();
-    assert!(reasons.contains("cpus") && reasons.contains('9'), "how much is short: {reasons}");
+    assert!(
+        reasons.contains("cpus") && reasons.contains('9'),
+        "the shortfall is reported: {reasons}"
+    );
 }
 
 #[test]
@@ -145,10 +148,10 @@ fn a_port_that_something_else_listens_on_is_not_offered() {
         return;
     }
     let mut node = Node::builder().prepare();
-    let mut squatter = node.inside("busybox");
-    squatter.args(["nc", "-l", "-p", "31000"]).stdin(Stdio::piped());
-    let mut squatter = squatter.spawn().expect("nc starts");
-    eventually("the squatter listens", || {
+    let mut port_holder = node.inside("busybox");
+    port_holder.args(["nc", "-l", "-p", "31000"]).stdin(Stdio::piped());
+    let mut port_holder = port_holder.spawn().expect("nc starts");
+    eventually("the other process listens", || {
         let sockets = node.inside("cat").args(["/proc/net/tcp", "/proc/net/tcp6"]).output().ok()?;
         String::from_utf8_lossy(&sockets.stdout).contains(":7918 ").then_some(())
     });
@@ -164,8 +167,8 @@ fn a_port_that_something_else_listens_on_is_not_offered() {
     let queue = node.get("/v2/queue?embed=lastUnusedOffers");
     let reason = &queue["queue"][0]["lastUnusedOffers"][0]["reason"];
     assert_eq!(*reason, json!(["InsufficientPorts"]));
-    squatter.kill().expect("it lives");
-    squatter.wait().expect("it ends");
+    port_holder.kill().expect("the process is alive");
+    port_holder.wait().expect("the process exits");
     node.running("pinned", 1);
 }
 
@@ -193,7 +196,7 @@ fn a_port_or_directory_in_use_is_reported() {
     assert!(!third.status.success());
     let stderr = String::from_utf8_lossy(&third.stderr).to_string();
     assert!(stderr.contains("8080"), "{stderr}");
-    assert!(!other_dir.join("identity").exists(), "a refused start made keys");
+    assert!(!other_dir.join("identity").exists(), "a failed start created keys");
     node.get("/v2/info");
 }
 
@@ -249,7 +252,7 @@ fn a_full_disk_refuses_writes_and_recovers() {
     );
     assert_eq!(node.get("/v2/apps")["apps"].as_array().map(Vec::len), Some(0));
     std::fs::remove_file(&filler).expect("removed");
-    eventually("room again", || {
+    eventually("writes succeed again", || {
         (node.api("POST", "/v2/apps", Some(app)).status == 201).then_some(())
     });
     drop(node);
@@ -299,7 +302,7 @@ fn remote_clients_are_rejected_without_open_api() {
             builder = builder.arg(argument);
         }
         let node = builder.start();
-        // Another address of the same machine, which is not loopback.
+        // Another address of the same host, which is not loopback.
         let added = node.inside("ip").args(["addr", "add", "10.77.0.1/32", "dev", "lo"]).status();
         assert!(added.expect("ip runs").success());
         let url = "http://10.77.0.1:8080/v2/apps";

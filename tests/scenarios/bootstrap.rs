@@ -56,9 +56,9 @@ fn an_unusable_bootstrap_file_stops_the_node_and_the_error_gives_the_fix() {
         }
         let created = ["identity/node.crt", "master"];
         let created = created.map(|name| node.data_dir().join(name).exists());
-        assert_eq!(created, [false; 2], "{path:?} began something");
+        assert_eq!(created, [false; 2], "{path:?} left state behind");
     }
-    assert_eq!(std::fs::read_to_string(&file).expect("text"), valid, "and the good one is whole");
+    assert_eq!(std::fs::read_to_string(&file).expect("text"), valid, "the valid file is unchanged");
 }
 
 #[test]
@@ -81,8 +81,8 @@ fn a_cluster_member_ignores_bootstrap_files() {
     }
     assert!(file.exists() && node.log().contains("belongs to another cluster"), "{}", node.log());
 
-    // A foreign token only shows that it names another CA, and the cluster's own CA may have been
-    // replaced.
+    // A token for another CA causes only a warning, because the cluster's own CA may have been
+    // rotated.
     node.spawn_with(&["--token", &foreign_token]);
     bramble_tests::eventually("the node", || {
         (node.try_api("GET", "/v2/leader", None)?.status == 200).then_some(())

@@ -43,16 +43,17 @@ impl TlsServer {
     }
 
     fn set_response(&self, response: &str) {
-        self.0.lock().expect("no test panics with it").response = response.into();
+        self.0.lock().expect("the lock is not poisoned").response = response.into();
     }
 
     /// The requests since the last call.
     fn take_requests(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().expect("no test panics with it").requests)
+        std::mem::take(&mut self.0.lock().expect("the lock is not poisoned").requests)
     }
 }
 
-/// A socket stays in the network in which it was made; so a thread enters that network to make it.
+/// Binds a listener from a thread that enters the node's network namespace. A socket stays in the
+/// namespace in which it was created.
 fn listen_in_netns(node: &Node) -> TcpListener {
     let network = File::open(format!("/proc/{}/ns/net", node.network_pid())).expect("a namespace");
     let thread = std::thread::spawn(move || {
@@ -87,7 +88,7 @@ fn serve(stream: TcpStream, config: Arc<ServerConfig>, state: &Mutex<ServerState
     }
     let path = String::from_utf8_lossy(&head).split(' ').nth(1).unwrap_or_default().to_string();
     let response = {
-        let mut state = state.lock().expect("no test panics with it");
+        let mut state = state.lock().expect("the lock is not poisoned");
         state.requests.push(path);
         state.response.clone()
     };
@@ -143,7 +144,7 @@ fn https_checks_accept_any_certificate_and_do_not_follow_redirects() {
         let cause = result["lastFailureCause"].as_str().unwrap_or_default();
         assert!(cause.contains("500"), "{result}");
     }
-    assert_eq!(node.tasks("secure").len(), 1, "0 failures never kill");
+    assert_eq!(node.tasks("secure").len(), 1, "maxConsecutiveFailures 0 never kills");
 }
 
 /// A second agent beside a node, in its network.
@@ -164,8 +165,8 @@ fn second_agent(node: &Node) -> Child {
     agent
 }
 
-/// The file to which the check of a task on the second agent writes.
-fn probes(node: &Node, task: &Value) -> PathBuf {
+/// Returns the file that a task's health check appends to on the second agent.
+fn probe_log_path(node: &Node, task: &Value) -> PathBuf {
     let sandboxes = node.root().join("second/data/sandboxes");
     sandboxes.join(task["id"].as_str().expect("an id")).join("probes")
 }
@@ -173,7 +174,7 @@ fn probes(node: &Node, task: &Value) -> PathBuf {
 fn wait_for_probes(file: &Path, additional: usize) {
     let count = || std::fs::read_to_string(file).unwrap_or_default().lines().count();
     let initial = count();
-    eventually("the check to go on", || (count() >= initial + additional).then_some(()));
+    eventually("the check to keep running", || (count() >= initial + additional).then_some(()));
 }
 
 #[test]
@@ -199,25 +200,25 @@ fn a_master_that_hangs_or_dies_fails_no_check() {
     };
     eventually("a healthy task", || healthy(&node));
     let task = node.running("checked", 1).remove(0);
-    let file = probes(&node, &task);
+    let file = probe_log_path(&node, &task);
 
     let master = Pid::from_raw(node.pid());
-    kill(master, Signal::SIGSTOP).expect("it lives");
+    kill(master, Signal::SIGSTOP).expect("the process is alive");
     wait_for_probes(&file, 8);
-    kill(master, Signal::SIGCONT).expect("it lives");
-    let after = eventually("the task as it was", || healthy(&node));
+    kill(master, Signal::SIGCONT).expect("the process is alive");
+    let after = eventually("the task is still healthy", || healthy(&node));
     assert!(after.iter().all(|r| r["lastFailure"].is_null()), "{after:?}");
 
     node.stop(Signal::SIGKILL);
     wait_for_probes(&file, 8);
     node.up();
-    let after = eventually("the task as it was", || healthy(&node));
+    let after = eventually("the task is still healthy", || healthy(&node));
     assert!(after.iter().all(|r| r["lastFailure"].is_null()), "{after:?}");
     let current = node.running("checked", 1).remove(0);
     assert_eq!((&current["id"], &current["startedAt"]), (&task["id"], &task["startedAt"]));
 
     node.api("DELETE", "/v2/apps/checked", None).expect(200);
     eventually("no task", || node.tasks("checked").is_empty().then_some(()));
-    kill(Pid::from_raw(agent.id() as i32), Signal::SIGTERM).expect("it lives");
-    eventually("the second agent's end", || agent.try_wait().ok().flatten());
+    kill(Pid::from_raw(agent.id() as i32), Signal::SIGTERM).expect("the process is alive");
+    eventually("the second agent exits", || agent.try_wait().ok().flatten());
 }

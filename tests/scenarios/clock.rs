@@ -22,7 +22,7 @@ fn version(node: &Node, id: &str) -> String {
 }
 
 /// Wait until the checked app has no deployment and is healthy.
-fn settled(node: &Node) {
+fn wait_until_settled(node: &Node) {
     eventually(&format!("a healthy app\n{}", node.log()), || {
         let app = app(node, "checked");
         let idle = node.get("/v2/deployments").as_array().is_some_and(|all| {
@@ -32,8 +32,9 @@ fn settled(node: &Node) {
     });
 }
 
-/// Wait for two more failures: the delay between launches passes in spite of the clock.
-fn backoff_passes(node: &Node) {
+/// Waits for two more failures, which shows that the launch backoff expires despite the wrong
+/// clock.
+fn wait_for_two_retries(node: &Node) {
     let failed = || app(node, "failing")["lastTaskFailure"]["taskId"].as_str().map(str::to_string);
     let mut last = failed();
     for round in 0..2 {
@@ -48,7 +49,7 @@ fn backoff_passes(node: &Node) {
 fn change(node: &Node, round: u32) -> String {
     let changed = CHECKED.replace("sleep 100000", &format!("sleep 10000{round}"));
     node.api("PUT", "/v2/apps/checked", Some(&changed)).expect(200);
-    settled(node);
+    wait_until_settled(node);
     version(node, "checked")
 }
 
@@ -62,20 +63,20 @@ fn a_cluster_survives_clock_jumps_of_decades() {
     node.up();
     node.api("POST", "/v2/apps", Some(CHECKED)).expect(201);
     node.api("POST", "/v2/apps", Some(FAILING)).expect(201);
-    settled(&node);
-    backoff_passes(&node);
+    wait_until_settled(&node);
+    wait_for_two_retries(&node);
     let mut versions = vec![version(&node, "checked")];
     assert!(versions[0].as_str() > "2095", "{versions:?}");
     versions.push(change(&node, 1));
 
-    // Back to a time before the first bramble, and then to the right time.
+    // Jump 30 years into the past, and then back to the correct time.
     for (round, offset) in [(2, -30 * YEAR_S), (4, 0)] {
         node.stop(Signal::SIGKILL);
         node.set_env(OFFSET, &offset.to_string());
         node.up();
-        settled(&node);
+        wait_until_settled(&node);
         versions.push(change(&node, round));
-        backoff_passes(&node);
+        wait_for_two_retries(&node);
         versions.push(change(&node, round + 1));
     }
     assert!(versions.is_sorted(), "{versions:?}");

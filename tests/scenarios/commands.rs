@@ -4,13 +4,13 @@ use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually};
 use serde_json::{Value, json};
 use std::process::{Output, Stdio};
 
-fn out(output: &Output) -> String {
+fn stdout_text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).to_string()
 }
 
-fn good(output: Output) -> String {
+fn expect_success(output: Output) -> String {
     assert!(output.status.success(), "{output:?}");
-    out(&output)
+    stdout_text(&output)
 }
 
 const WEB: &str = r#"{"id":"/shop/web","cmd":"echo to out; echo to err >&2; sleep 10000","cpus":0.1,"mem":16,"instances":1}"#;
@@ -24,27 +24,28 @@ fn an_app_from_deploy_to_rm() {
     let file = node.root().join("web.json");
     std::fs::write(&file, WEB).expect("written");
     let file = file.display().to_string();
-    assert_eq!(good(node.bramble(&["deploy", &file, "--wait"])), "done\n");
-    let apps = good(node.bramble(&["apps"]));
+    assert_eq!(expect_success(node.bramble(&["deploy", &file, "--wait"])), "done\n");
+    let apps = expect_success(node.bramble(&["apps"]));
     assert!(apps.starts_with("ID ") && apps.contains("/shop/web"), "{apps}");
-    let ps = good(node.bramble(&["ps"]));
+    let ps = expect_success(node.bramble(&["ps"]));
     assert!(ps.contains("/shop/web") && ps.contains("running"), "{ps}");
-    let json: Value = serde_json::from_str(&good(node.bramble(&["ps", "--json"]))).expect("JSON");
+    let json: Value =
+        serde_json::from_str(&expect_success(node.bramble(&["ps", "--json"]))).expect("JSON");
     let task = json["tasks"][0]["id"].as_str().expect("a task").to_string();
-    assert_eq!(good(node.bramble(&["logs", "/shop/web"])), "to out\n");
-    assert_eq!(good(node.bramble(&["logs", "--stderr", &task])), "to err\n");
+    assert_eq!(expect_success(node.bramble(&["logs", "/shop/web"])), "to out\n");
+    assert_eq!(expect_success(node.bramble(&["logs", "--stderr", &task])), "to err\n");
     // Deploying a changed file changes the app.
     std::fs::write(&file, WEB.replace("\"instances\":1", "\"instances\":2")).expect("written");
-    assert_eq!(good(node.bramble(&["deploy", &file, "--wait"])), "done\n");
+    assert_eq!(expect_success(node.bramble(&["deploy", &file, "--wait"])), "done\n");
     node.running("shop/web", 2);
-    assert_eq!(good(node.bramble(&["scale", "shop/web=1", "--wait"])), "done\n");
+    assert_eq!(expect_success(node.bramble(&["scale", "shop/web=1", "--wait"])), "done\n");
     node.running("shop/web", 1);
-    assert_eq!(good(node.bramble(&["restart", "shop/web", "--wait"])), "done\n");
-    let status = good(node.bramble(&["status"]));
+    assert_eq!(expect_success(node.bramble(&["restart", "shop/web", "--wait"])), "done\n");
+    let status = expect_success(node.bramble(&["status"]));
     assert!(status.contains(&node.name) && status.contains("connected"), "{status}");
-    let token = good(node.bramble(&["token"]));
+    let token = expect_success(node.bramble(&["token"]));
     assert!(token.starts_with("BRAMBLE-1-"), "{token}");
-    assert_eq!(good(node.bramble(&["rm", "shop/web", "--wait"])), "done\n");
+    assert_eq!(expect_success(node.bramble(&["rm", "shop/web", "--wait"])), "done\n");
     node.wait_clean();
 }
 
@@ -60,7 +61,7 @@ fn exec_passes_input_output_and_exit_code() {
         &["exec", "/shop/web", "--", "sh", "-c", "cat; echo err >&2; exit 3"],
         b"from here\n",
     );
-    assert_eq!(out(&output), "from here\n");
+    assert_eq!(stdout_text(&output), "from here\n");
     assert_eq!(String::from_utf8_lossy(&output.stderr), "err\n");
     assert_eq!(output.status.code(), Some(3));
     let missing = node.bramble(&["exec", "/shop/web", "--", "/no/such/program"]);
@@ -70,7 +71,7 @@ fn exec_passes_input_output_and_exit_code() {
         &["exec", "-t", "/shop/web", "--", "sh", "-c", "test -t 1 && echo tty"],
         b"",
     );
-    assert!(out(&tty).contains("tty"), "{tty:?}");
+    assert!(stdout_text(&tty).contains("tty"), "{tty:?}");
 }
 
 #[test]
@@ -80,10 +81,10 @@ fn exec_and_its_command_exit_together() {
     }
     let node = Node::start();
     node.bramble_with_input(&["deploy", "-", "--wait"], WEB.as_bytes());
-    // An input that stays open, as of a terminal, does not delay the end.
+    // An open stdin, such as a terminal, does not delay the exit.
     let mut open_stdin = node.command(&["exec", "-t", "/shop/web", "--", "sh", "-c", "exit 7"]);
     let mut open_stdin = open_stdin.stdin(Stdio::piped()).spawn().expect("starts");
-    let exit = eventually("the end of exec -t", || open_stdin.try_wait().ok().flatten());
+    let exit = eventually("exec -t exits", || open_stdin.try_wait().ok().flatten());
     assert_eq!(exit.code(), Some(7));
     // If the command does not read its input, its output and exit code still arrive.
     let mut unread_stdin =
@@ -93,19 +94,23 @@ fn exec_and_its_command_exit_together() {
     for _ in 0..5 {
         let output = unread_stdin.stdin(std::fs::File::open(&input).expect("opens")).output();
         let output = output.expect("it runs");
-        assert_eq!((out(&output).as_str(), output.status.code()), ("out\n", Some(5)), "{output:?}");
+        assert_eq!(
+            (stdout_text(&output).as_str(), output.status.code()),
+            ("out\n", Some(5)),
+            "{output:?}"
+        );
     }
-    // A command without output ends together with its client.
+    // A command that prints nothing is still terminated when its client exits.
     let mut sleeper = node.command(&["exec", "/shop/web", "--", "sleep", "54321"]);
     let mut sleeper = sleeper.stdin(Stdio::null()).spawn().expect("starts");
     let is_running = || {
         let all = ["exec", "/shop/web", "--", "sh", "-c", "cat /proc/[0-9]*/cmdline"];
-        out(&node.bramble(&all)).contains("54321")
+        stdout_text(&node.bramble(&all)).contains("54321")
     };
     eventually("the silent command", || is_running().then_some(()));
     sleeper.kill().expect("killed");
     sleeper.wait().expect("ended");
-    eventually("the silent command's end", || (!is_running()).then_some(()));
+    eventually("the silent command exits", || (!is_running()).then_some(()));
 }
 
 /// A command does what was requested or names the right command; an ambiguous name deletes nothing.
@@ -142,7 +147,7 @@ fn versions_images_and_groups_are_distinguished() {
     });
     assert!(hosts.contains("127.0.0.1\tmachine"), "{hosts}");
 
-    // A restart makes a version, but a rollback skips it.
+    // A restart creates a version, but a rollback skips it.
     run(&["restart", "shop/web", "--wait"]);
     run(&["rollback", "shop/web", "--wait"]);
     let app = node.get("/v2/apps/shop/web")["app"].clone();
@@ -158,7 +163,7 @@ fn versions_images_and_groups_are_distinguished() {
     let one_shot_app =
         r#"{"id":"once","cmd":"echo result 42","cpus":0.1,"mem":16,"backoffSeconds":300}"#;
     node.api("POST", "/v2/apps", Some(one_shot_app)).expect(201);
-    eventually("the log of a task that ended well", || {
+    eventually("the log of a finished task", || {
         let output = node.bramble(&["logs", "--stdout", "once"]);
         String::from_utf8_lossy(&output.stdout).contains("result 42").then_some(())
     });
@@ -206,7 +211,7 @@ fn a_failed_deploy_reports_the_reason() {
         assert!(stderr.contains(reason), "{app}: {stderr}");
     }
     // An app that cannot be deployed can be removed, although its deployment has not ended.
-    assert_eq!(good(node.bramble(&["rm", "huge", "--wait"])), "done\n");
+    assert_eq!(expect_success(node.bramble(&["rm", "huge", "--wait"])), "done\n");
 }
 
 #[test]
@@ -226,7 +231,7 @@ fn logs_follow() {
     });
     // `logs -f` ends when the task ends.
     node.api("DELETE", "/v2/apps/ticker", None).expect(200);
-    eventually("the end of logs -f", || child.try_wait().ok().flatten());
+    eventually("logs -f exits", || child.try_wait().ok().flatten());
 }
 
 #[test]
@@ -262,7 +267,7 @@ fn exit_codes_tell_scripts_what_happened() {
 }
 
 #[test]
-fn docker_habits_work() {
+fn docker_style_commands_work() {
     if !can_run_containers("Docker habits") {
         return;
     }

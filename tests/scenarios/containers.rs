@@ -37,8 +37,8 @@ fn an_oom_kill_is_reported_as_the_reason() {
     }
     let node = Node::start();
     // The shell grows a string in its own memory.
-    let eat = "x=0123456789abcdef; while :; do x=$x$x; done";
-    let failure = failure(&node, "eater", eat, json!({"mem": 16}));
+    let memory_hog = "x=0123456789abcdef; while :; do x=$x$x; done";
+    let failure = failure(&node, "eater", memory_hog, json!({"mem": 16}));
     assert_eq!(failure["state"], "TASK_FAILED");
     let message = failure["message"].as_str().expect("a message").to_lowercase();
     assert!(message.contains("memory"), "{failure}");
@@ -51,15 +51,17 @@ fn processes_are_limited() {
         return;
     }
     let node = Node::start();
-    // Each process is a copy of the shell that waits for a line: emulated machines start programs
-    // slowly.
+    // Each process is a forked shell that blocks on a read, because exec is slow on emulated hosts.
     let fork_script =
         "mkfifo f; exec 3<>f; i=0; while [ $i -lt 9000 ]; do read x <&3 & i=$((i+1)); done; wait";
     node.api("POST", "/v2/apps", Some(&app("many", fork_script, json!({"mem": 512, "cpus": 2}))))
         .expect(201);
     // Either the shell ends because it cannot fork, or it stays at the limit, but never above it.
-    let failure = eventually("the end of the shell that forks", || {
-        assert!(cgroup_processes(&node.cgroup_parent).len() < 5_000, "no limit holds");
+    let failure = eventually("the forking shell exits", || {
+        assert!(
+            cgroup_processes(&node.cgroup_parent).len() < 5_000,
+            "the pids limit is not enforced"
+        );
         node.get("/v2/apps/many")["app"].get("lastTaskFailure").cloned()
     });
     assert_eq!(failure["state"], "TASK_FAILED", "{failure}");
@@ -112,12 +114,12 @@ fn memory_and_processes_have_limits_in_the_kernel() {
     let pids = limit(&node, "pids", "pids.max", "pids.max").expect("a limit of processes");
     assert!(pids.parse::<u32>().is_ok(), "{pids}");
     // Missing on v1, which counts swap together with memory.
-    if let Some(handed_down) = limit(&node, "", "", "cgroup.controllers")
-        && handed_down.split(' ').any(|name| name == "memory")
+    if let Some(controllers) = limit(&node, "", "", "cgroup.controllers")
+        && controllers.split(' ').any(|name| name == "memory")
     {
         let swap = limit(&node, "", "", "memory.swap.max");
         assert_eq!(swap.as_deref(), Some("0"), "swap would soften the limit");
-        assert!(["cpu", "pids"].iter().all(|c| handed_down.contains(c)), "{handed_down}");
+        assert!(["cpu", "pids"].iter().all(|c| controllers.contains(c)), "{controllers}");
     }
 }
 
@@ -127,9 +129,9 @@ fn a_task_that_handles_sigterm_exits_before_the_grace_period() {
         return;
     }
     let node = Node::start();
-    let heed = "trap 'echo bye; exit 0' TERM; echo ready; while :; do sleep 0.1; done";
+    let trap_script = "trap 'echo bye; exit 0' TERM; echo ready; while :; do sleep 0.1; done";
     let overrides = json!({"taskKillGracePeriodSeconds": 300});
-    node.api("POST", "/v2/apps", Some(&app("heeds", heed, overrides))).expect(201);
+    node.api("POST", "/v2/apps", Some(&app("heeds", trap_script, overrides))).expect(201);
     let task = node.running("heeds", 1).remove(0)["id"].as_str().expect("id").to_string();
     eventually("the trap is set", || {
         let output = node.bramble(&["logs", &task]);
@@ -161,7 +163,7 @@ fn a_task_that_ignores_sigterm_is_killed_after_the_grace() {
     let started = Instant::now();
     node.api("DELETE", "/v2/apps/stubborn", None).expect(200);
     node.wait_clean();
-    assert!(started.elapsed() >= Duration::from_millis(1_900), "the grace was not given");
+    assert!(started.elapsed() >= Duration::from_millis(1_900), "the grace period was not honored");
 }
 
 #[test]
@@ -218,7 +220,7 @@ fn a_container_that_is_killed_is_replaced() {
     let first = node.running("sleeper", 1).remove(0);
     for pid in cgroup_processes(&node.cgroup_parent) {
         let pid = nix::unistd::Pid::from_raw(pid);
-        // One process may have ended because of another.
+        // The process may already have exited because another one was killed.
         let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL);
     }
     let second = eventually("another task in its place", || {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 const KMSG: &str = "1:11";
 
-fn put(root: &Path, files: &[(&str, &str)]) {
+fn write_files(root: &Path, files: &[(&str, &str)]) {
     for (path, content) in files {
         let path = root.join(path);
         fs::create_dir_all(path.parent().expect("below the root")).expect("made");
@@ -16,11 +16,11 @@ fn put(root: &Path, files: &[(&str, &str)]) {
     }
 }
 
-/// Plug a serial stick into a machine. It is prepared in another directory, so that no agent sees a
-/// part of it.
+/// Plug a USB serial adapter into a host. It is prepared in another directory, so that no agent
+/// sees it half-written.
 fn plug(sysfs: &Path) {
     let stick = sysfs.join("stick");
-    put(
+    write_files(
         &stick,
         &[
             ("idVendor", "10c4"),
@@ -40,11 +40,11 @@ fn unplug(sysfs: &Path) {
 }
 
 /// A node and an agent beside it, each with its own hardware.
-fn machines() -> (Node, JoinedAgent, [PathBuf; 2]) {
+fn two_nodes_with_sysfs() -> (Node, JoinedAgent, [PathBuf; 2]) {
     let prepared = Node::builder().prepare();
     let trees = ["one", "two"].map(|name| prepared.root().join(name));
     for tree in &trees {
-        put(tree, &[("class/thermal/thermal_zone0/temp", "48000")]);
+        write_files(tree, &[("class/thermal/thermal_zone0/temp", "48000")]);
     }
     let mut node = prepared;
     node.set_env("BRAMBLE_SYSFS", &trees[0].display().to_string());
@@ -52,11 +52,11 @@ fn machines() -> (Node, JoinedAgent, [PathBuf; 2]) {
     let settings = node.root().join("second.toml");
     fs::write(&settings, format!("sysfs = {:?}\n", trees[1])).expect("written");
     let settings = settings.display().to_string();
-    let second = node.joined_by(&node, "second", "127.0.0.1:7443", &["--config", &settings]);
+    let second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &["--config", &settings]);
     (node, second, trees)
 }
 
-fn good(node: &Node, arguments: &[&str]) -> String {
+fn run_ok(node: &Node, arguments: &[&str]) -> String {
     let output = node.bramble(arguments);
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -70,9 +70,9 @@ fn running_on(node: &Node, app: &str, host: &str) -> Value {
     })
 }
 
-fn why(node: &Node, app: &str, part: &str) {
+fn wait_for_reason(node: &Node, app: &str, part: &str) {
     eventually(&format!("{part} in why {app}"), || {
-        good(node, &["why", app]).contains(part).then_some(())
+        run_ok(node, &["why", app]).contains(part).then_some(())
     });
 }
 
@@ -81,18 +81,22 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     if !can_run_containers("devices") {
         return;
     }
-    let (node, second, [local_sysfs, remote_sysfs]) = machines();
+    let (node, second, [local_sysfs, remote_sysfs]) = two_nodes_with_sysfs();
     let zigbee = json!({"id": "zigbee", "cpus": 0.1, "mem": 16, "backoffSeconds": 0,
         "cmd": "[ $BRAMBLE_DEVICE_0 = /dev/zigbee ] && : > /dev/zigbee && exec sleep 100000",
         "user": "nobody",
         "labels": {"BRAMBLE_DEVICES": "usb:10C4:EA60=/dev/zigbee"}});
     node.api("POST", "/v2/apps", Some(&zigbee.to_string())).expect(201);
-    why(&node, "zigbee", "device usb:10c4:ea60 not found (connect usb:10c4:ea60 to this node)");
+    wait_for_reason(
+        &node,
+        "zigbee",
+        "device usb:10c4:ea60 not found (connect usb:10c4:ea60 to this node)",
+    );
 
     plug(&remote_sysfs);
     let task = running_on(&node, "zigbee", "second");
     let id = task["id"].as_str().expect("an id").to_string();
-    let device_table = good(&node, &["agents", "devices", "second"]);
+    let device_table = run_ok(&node, &["agents", "devices", "second"]);
     let row = device_table.lines().nth(1).unwrap_or_default();
     for part in ["second", "usb:10c4:ea60", "serial:AB01", &id] {
         assert!(row.contains(part), "{part} in {device_table}");
@@ -102,14 +106,14 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     let other_app = json!({"id": "other", "cpus": 0.1, "mem": 16, "cmd": "sleep 100000",
         "labels": {"BRAMBLE_DEVICES": "serial:AB01"}});
     node.api("POST", "/v2/apps", Some(&other_app.to_string())).expect(201);
-    why(&node, "other", "second: device serial:AB01 is in use by another task");
+    wait_for_reason(&node, "other", "second: device serial:AB01 is in use by another task");
     node.api("DELETE", "/v2/apps/other", None).expect(200);
     // A container has only the devices that its label names.
-    let listing = good(&node, &["exec", "zigbee", "--", "sh", "-c", "ls -l /dev"]);
+    let listing = run_ok(&node, &["exec", "zigbee", "--", "sh", "-c", "ls -l /dev"]);
     assert!(listing.contains("zigbee") && !listing.contains("ttyUSB0"), "{listing}");
 
     unplug(&remote_sysfs);
-    why(&node, "zigbee", "device usb:10c4:ea60 not found");
+    wait_for_reason(&node, "zigbee", "device usb:10c4:ea60 not found");
     plug(&local_sysfs);
     let moved_task = running_on(&node, "zigbee", &node.name);
     assert_ne!(moved_task["id"], id.as_str());
@@ -134,7 +138,7 @@ fn nodes_report_hardware_health() {
     if !can_run_containers("hardware") {
         return;
     }
-    let (node, _second, [local_sysfs, _]) = machines();
+    let (node, _second, [local_sysfs, _]) = two_nodes_with_sysfs();
     let throttled = "devices/platform/soc/soc:firmware/get_throttled";
     let hardware = || node.get(&format!("/v1/bramble/agents/{}", node.name));
     let agent = eventually("readings", || {
@@ -143,10 +147,10 @@ fn nodes_report_hardware_health() {
     });
     assert_eq!(agent["hardware"]["temperature"], 48);
     assert_eq!(agent["hardware"].get("undervoltage"), None);
-    let pages = agent["hardware"]["pageSize"].as_u64().expect("a number");
-    assert_eq!(agent["attributes"]["page_size"], pages.to_string());
+    let page_size = agent["hardware"]["pageSize"].as_u64().expect("a number");
+    assert_eq!(agent["attributes"]["page_size"], page_size.to_string());
 
-    put(
+    write_files(
         &local_sysfs,
         &[
             (throttled, "50005"),
@@ -154,14 +158,14 @@ fn nodes_report_hardware_health() {
             ("block/mmcblk0/device/life_time", "0x09 0x02"),
         ],
     );
-    let agent = eventually("trouble", || {
+    let agent = eventually("an undervoltage reading", || {
         let agent = hardware();
         let reported = agent["attributes"]["undervoltage"] == "yes";
         (reported && agent["hardware"]["undervoltage"] == "now").then_some(agent)
     });
     let readings = &agent["hardware"];
     assert_eq!((&readings["throttled"], &readings["diskWear"]), (&json!("now"), &json!(90)));
-    assert!(good(&node, &["agents"]).contains("82C"));
+    assert!(run_ok(&node, &["agents"]).contains("82C"));
     let output = node.bramble(&["doctor"]);
     assert_eq!(output.status.code(), Some(1));
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -173,12 +177,12 @@ fn nodes_report_hardware_health() {
         assert!(line.is_some_and(|line| line.starts_with(&prefix)), "{part} in {stdout}");
     }
     // Constraints can use the readings.
-    let strong = json!({"id": "strong", "cpus": 0.1, "mem": 16, "cmd": "sleep 100000",
+    let constrained_app = json!({"id": "strong", "cpus": 0.1, "mem": 16, "cmd": "sleep 100000",
         "constraints": [["undervoltage", "UNLIKE", "yes"]]});
-    node.api("POST", "/v2/apps", Some(&strong.to_string())).expect(201);
+    node.api("POST", "/v2/apps", Some(&constrained_app.to_string())).expect(201);
     running_on(&node, "strong", "second");
-    put(&local_sysfs, &[(throttled, "50000")]);
-    eventually("an end of the trouble", || {
+    write_files(&local_sysfs, &[(throttled, "50000")]);
+    eventually("the undervoltage clears", || {
         (hardware()["hardware"]["undervoltage"] == "earlier").then_some(())
     });
 }

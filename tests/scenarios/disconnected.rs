@@ -2,8 +2,8 @@
 //! and stop tasks that must not run without a master.
 
 use bramble_tests::{
-    JoinedAgent, Node, alive, can_run_containers, cgroup_processes, children_named, eventually,
-    throughout,
+    JoinedAgent, Node, alive, can_run_containers, cgroup_processes, eventually,
+    processes_with_argument, throughout,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// Longer than a lease, so that leases must be renewed.
 const LONGER_THAN_A_LEASE: Duration = Duration::from_secs(12);
 
-/// An app for any machine except the first, whose master will be killed.
+/// An app for any node except the first, whose master will be killed.
 fn app(first: &Node, id: &str, labels: Value) -> String {
     let constraints = json!([["hostname", "UNLIKE", first.name]]);
     json!({"id": id, "cmd": "sleep 100000", "cpus": 0.1, "mem": 16, "backoffSeconds": 1,
@@ -31,7 +31,7 @@ fn task_id(tasks: &[Value]) -> String {
 }
 
 fn join(first: &Node, name: &str) -> JoinedAgent {
-    first.joined_by(first, name, "127.0.0.1:7443", &[])
+    first.add_joined_agent(first, name, "127.0.0.1:7443", &[])
 }
 
 /// The processes of a task on an agent: the name of its cgroup is the task's id.
@@ -46,7 +46,7 @@ fn executors(agent: &JoinedAgent) -> Vec<i32> {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         String::from_utf8_lossy(&line).contains(&run_dir)
     };
-    children_named("executor").into_iter().filter(belongs_to_agent).collect()
+    processes_with_argument("executor").into_iter().filter(belongs_to_agent).collect()
 }
 
 fn kill_all(pids: &[i32]) {
@@ -62,7 +62,7 @@ fn log(first: &Node, agent: &JoinedAgent) -> String {
 
 /// Wait until a task runs again with processes that are not in `before`. New processes alone are
 /// not enough: they may belong to a start that fails.
-fn runs_again(first: &Node, agent: &JoinedAgent, task: &str, before: &[i32]) -> Vec<i32> {
+fn wait_for_restart(first: &Node, agent: &JoinedAgent, task: &str, before: &[i32]) -> Vec<i32> {
     eventually(&format!("{task} runs again\n{}", log(first, agent)), || {
         let agent_log = log(first, agent);
         let mut task_lines =
@@ -103,11 +103,11 @@ fn a_disconnected_agent_restarts_a_crashed_task_and_the_master_adopts_it() {
     let task = deploy(&first, "lonely", json!({}));
     let pids = processes(&remote, &task);
     first.stop(Signal::SIGKILL);
-    // At once: the agent has not yet noticed that there is no master.
+    // Kill the task immediately, before the agent notices that the master is gone.
     kill_all(&pids);
-    let pids = runs_again(&first, &remote, &task, &pids);
+    let pids = wait_for_restart(&first, &remote, &task, &pids);
     kill_all(&pids);
-    let pids = runs_again(&first, &remote, &task, &pids);
+    let pids = wait_for_restart(&first, &remote, &task, &pids);
     assert_tasks_survive_reconnect(&mut first, &remote, "lonely", &task, &pids);
     let running = first.running("lonely", 1);
     let reported = first.get("/v2/apps/lonely/tasks")["tasks"][0].clone();
@@ -132,16 +132,16 @@ fn after_a_power_cut_with_no_network_tasks_start_from_the_ledger() {
     remote.kill();
     let before = [executors(&remote), cgroup_processes(&remote.cgroup_parent)].concat();
     kill_all(&before);
-    eventually("the end of everything", || {
+    eventually("all processes exit", || {
         let remaining = [executors(&remote), cgroup_processes(&remote.cgroup_parent)].concat();
         remaining.is_empty().then_some(())
     });
     std::fs::remove_dir_all(&remote.run_dir).expect("the run dir can be removed");
     let start = Instant::now();
     remote.spawn();
-    let pids = runs_again(&first, &remote, &task, &before);
+    let pids = wait_for_restart(&first, &remote, &task, &before);
     eprintln!("cold boot to running: {:?}", start.elapsed());
-    // A task that must not run twice waits for a master, and a task that had ended stays so.
+    // A task that must not run twice waits for a master, and a stopped task stays stopped.
     assert!(processes(&remote, &singleton).is_empty() && processes(&remote, &stopped).is_empty());
     assert_tasks_survive_reconnect(&mut first, &remote, "lonely", &task, &pids);
     let replacement = eventually("the singleton as a new task", || {
@@ -171,7 +171,7 @@ fn singletons_and_apps_that_opt_in_stop_when_disconnected() {
         all.iter().all(|task| !processes(&remote, task).is_empty())
     });
     first.stop(Signal::SIGKILL);
-    eventually("the end of what does not run cut off", || {
+    eventually("tasks that need a master stop", || {
         (processes(&remote, &stopping).is_empty() && processes(&remote, &singleton).is_empty())
             .then_some(())
     });
@@ -209,7 +209,7 @@ fn a_singleton_never_runs_twice_though_its_agent_is_frozen() {
     assert_ne!(replacement, singleton);
     frozen.signal(Signal::SIGCONT);
     first.until_connected(&frozen.name, true);
-    eventually("nothing left on the one that was frozen", || {
+    eventually("no processes on the resumed agent", || {
         cgroup_processes(&frozen.cgroup_parent).is_empty().then_some(())
     });
     assert_eq!(task_id(&first.running("single", 1)), replacement);

@@ -1,7 +1,7 @@
 //! DNS names of apps, in containers and on the host, including while bramble is down.
 
 use bramble_tests::{
-    BusyboxImage, Node, bramble, can_run_containers, children_named, eventually, has_tools,
+    BusyboxImage, Node, bramble, can_run_containers, eventually, has_tools, processes_with_argument,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -12,7 +12,7 @@ const ADDRESS: &str = "10.97.0.1";
 /// A DNS client resends its query after this long.
 const RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(4);
 
-/// A node in a network: others reach its apps there.
+/// Starts a node with a LAN address at which other hosts can reach its apps.
 fn node() -> Node {
     let mut node = Node::builder().prepare();
     for arguments in [
@@ -49,8 +49,8 @@ fn has_address(output: &str) -> bool {
 
 fn gateways(node: &Node) -> Vec<i32> {
     let run_dir = node.run_dir().display().to_string();
-    let all = children_named("gateway");
-    children_named(&run_dir).into_iter().filter(|pid| all.contains(pid)).collect()
+    let all = processes_with_argument("gateway");
+    processes_with_argument(&run_dir).into_iter().filter(|pid| all.contains(pid)).collect()
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn apps_are_found_by_their_names() {
     assert!(has_address(&query(&node, "a", "web-prod.marathon.mesos", "127.0.0.1")));
     node.up();
     assert_eq!(gateways(&node), before, "the gateway was taken over");
-    eventually("the container's name server", || resolves_in_container(&node).then_some(()));
+    eventually("DNS in the container", || resolves_in_container(&node).then_some(()));
 
     // A different binary starts its own gateway, which inherits the sockets, so no query is lost.
     node.stop(Signal::SIGTERM);
@@ -120,13 +120,13 @@ fn apps_are_found_by_their_names() {
     eventually("another gateway", || (gateways(&node) != before).then_some(()));
     let started = std::time::Instant::now();
     assert!(has_address(&query(&node, "a", "web-prod.marathon.mesos", "127.0.0.1")));
-    assert!(started.elapsed() < RETRY_DELAY, "a question was lost: {:?}", started.elapsed());
-    eventually("the container's name server", || resolves_in_container(&node).then_some(()));
+    assert!(started.elapsed() < RETRY_DELAY, "a query was lost: {:?}", started.elapsed());
+    eventually("DNS in the container", || resolves_in_container(&node).then_some(()));
 
     // A killed gateway is replaced.
     let second = eventually("one gateway", || gateways(&node).try_into().ok());
     let [second]: [i32; 1] = second;
-    kill(Pid::from_raw(second), Signal::SIGKILL).expect("it ran");
+    kill(Pid::from_raw(second), Signal::SIGKILL).expect("the process is running");
     eventually("a third gateway", || resolves_in_container(&node).then_some(()));
 
     // An app that requests the DNS port gets it.
@@ -137,7 +137,7 @@ fn apps_are_found_by_their_names() {
             "cmd": "exec busybox nc -ll -p 53 -e echo mine", "portDefinitions": [{ "port": 53 }],
         }),
     );
-    eventually("the app's own answer", || {
+    eventually("a response from the app", || {
         let output = node.inside("busybox").args(["nc", "-w", "3", "127.0.0.1", "53"]).output();
         String::from_utf8_lossy(&output.expect("busybox runs").stdout)
             .contains("mine")

@@ -27,22 +27,22 @@ fn a_compose_file_and_a_line_of_docker_run() {
     let directory = node.root().join("blog");
     std::fs::create_dir(&directory).expect("a directory");
     let file = directory.join("compose.yaml");
-    std::fs::write(&file, COMPOSE).expect("it is written");
-    std::fs::write(directory.join(".env"), "WORD=hello\n").expect("it is written");
+    std::fs::write(&file, COMPOSE).expect("the file is written");
+    std::fs::write(directory.join(".env"), "WORD=hello\n").expect("the file is written");
     succeed(node.command(&["deploy", &file.display().to_string(), "--wait"]));
     let app = node.get("/v2/apps/blog/web");
     assert_eq!(app["app"]["env"]["GREETING"], "hello", "{app}");
     // `web` reaches `db` by its service name.
-    eventually("the answer of both", || {
+    eventually("a response from db via web", || {
         let mut curl = node.inside("curl");
         curl.args(["-sS", "-m", "3", "http://10.97.0.1:9000/"]);
         let output = curl.output().expect("it runs");
         String::from_utf8_lossy(&output.stdout).contains("from the database").then_some(())
     });
-    let run = ["run", "-d", "--name", "one", "-e", "A=b", "app", "sleep", "500"];
-    let stdout = succeed(node.command(&run));
+    let run_args = ["run", "-d", "--name", "one", "-e", "A=b", "app", "sleep", "500"];
+    let stdout = succeed(node.command(&run_args));
     assert!(stdout.contains("/one is running on"), "{stdout}");
-    let second_run = node.bramble(&run);
+    let second_run = node.bramble(&run_args);
     let stdout = String::from_utf8_lossy(&second_run.stderr).into_owned();
     assert!(!second_run.status.success() && stdout.contains("--name"), "{stdout}");
 }

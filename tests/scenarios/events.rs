@@ -57,7 +57,7 @@ impl Drop for Listener {
 }
 
 /// The type of an event, with the fields that distinguish it from others of its type.
-fn short(event: &Value) -> String {
+fn summarize(event: &Value) -> String {
     let details = ["taskStatus", "condition"].iter().filter_map(|key| event[*key].as_str());
     let action = event["currentStep"]["actions"][0]["action"].as_str();
     let kind = event["eventType"].as_str().expect("a type");
@@ -68,34 +68,34 @@ fn short(event: &Value) -> String {
     text
 }
 
-fn shorts(events: &[Value]) -> Vec<String> {
-    events.iter().map(short).collect()
+fn summarize_all(events: &[Value]) -> Vec<String> {
+    events.iter().map(summarize).collect()
 }
 
 /// The events of one instance, in order.
-fn of_instance(events: &[Value], instance: &str) -> Vec<String> {
+fn instance_events(events: &[Value], instance: &str) -> Vec<String> {
     let concerns_instance = |event: &&Value| {
         event["instanceId"] == instance
             || event["taskId"].as_str().is_some_and(|task| task.starts_with(instance))
     };
-    events.iter().filter(concerns_instance).map(short).collect()
+    events.iter().filter(concerns_instance).map(summarize).collect()
 }
 
-fn scheduled(events: &[Value]) -> String {
+fn scheduled_instance_id(events: &[Value]) -> String {
     let found = events.iter().find(|event| event["condition"] == "Scheduled");
     found.expect("a new instance")["instanceId"].as_str().expect("its id").to_string()
 }
 
-const LIFE: [&str; 5] = [
+const START_EVENTS: [&str; 5] = [
     "instance_changed Scheduled",
     "status_update TASK_STAGING",
     "instance_changed Staging",
     "status_update TASK_RUNNING",
     "instance_changed Running",
 ];
-const DEATH: [&str; 2] = ["status_update TASK_KILLED", "instance_changed Killed"];
+const KILL_EVENTS: [&str; 2] = ["status_update TASK_KILLED", "instance_changed Killed"];
 
-/// Leave out a state that may be too short for the agent to report it.
+/// Omits the starting state, which may be too brief for the agent to report.
 fn without_starting(events: Vec<String>) -> Vec<String> {
     let starting = ["status_update TASK_STARTING", "instance_changed Starting"];
     events.into_iter().filter(|event| !starting.contains(&event.as_str())).collect()
@@ -118,9 +118,9 @@ fn lifecycle_events_arrive_in_order() {
         "deployment_step_success StartApplication",
         "deployment_info ScaleApplication",
     ];
-    expected.extend(LIFE);
+    expected.extend(START_EVENTS);
     expected.extend(["deployment_step_success ScaleApplication", "deployment_success"]);
-    assert_eq!(without_starting(shorts(&created)), expected);
+    assert_eq!(without_starting(summarize_all(&created)), expected);
     let task = node.running("web", 1).remove(0);
     let running = created.iter().find(|e| e["taskStatus"] == "TASK_RUNNING").expect("it runs");
     for (field, task_field) in [
@@ -139,23 +139,27 @@ fn lifecycle_events_arrive_in_order() {
     node.api("PUT", "/v2/apps/web", Some(r#"{"instances":2}"#)).expect(200);
     let scaled = listener.deployment();
     let mut expected = vec!["api_post", "group_change_success", "deployment_info ScaleApplication"];
-    expected.extend(LIFE);
+    expected.extend(START_EVENTS);
     expected.extend(["deployment_step_success ScaleApplication", "deployment_success"]);
-    assert_eq!(without_starting(shorts(&scaled)), expected);
+    assert_eq!(without_starting(summarize_all(&scaled)), expected);
 
-    // The events of a killed task and of its replacement are mixed, but each in the right order.
+    // The events of a killed task and of its replacement are interleaved, but each sequence is in
+    // order.
     let victim = task["id"].as_str().expect("id");
     let old = victim.split("._app.").next().expect("an instance").to_string();
     node.api("DELETE", &format!("/v2/apps/web/tasks/{victim}"), None).expect(200);
     let mut killed = Vec::new();
-    while ![DEATH[1], LIFE[4]]
+    while ![KILL_EVENTS[1], START_EVENTS[4]]
         .iter()
-        .all(|last_event| killed.iter().any(|e| short(e) == *last_event))
+        .all(|last_event| killed.iter().any(|e| summarize(e) == *last_event))
     {
         killed.push(listener.next());
     }
-    assert_eq!(of_instance(&killed, &old), DEATH);
-    assert_eq!(without_starting(of_instance(&killed, &scheduled(&killed))), LIFE);
+    assert_eq!(instance_events(&killed, &old), KILL_EVENTS);
+    assert_eq!(
+        without_starting(instance_events(&killed, &scheduled_instance_id(&killed))),
+        START_EVENTS
+    );
 
     node.running("web", 2);
     node.api("DELETE", "/v2/apps/web", None).expect(200);
@@ -163,15 +167,15 @@ fn lifecycle_events_arrive_in_order() {
     let expected = [
         "group_change_success",
         "deployment_info StopApplication",
-        DEATH[0],
-        DEATH[1],
-        DEATH[0],
-        DEATH[1],
+        KILL_EVENTS[0],
+        KILL_EVENTS[1],
+        KILL_EVENTS[0],
+        KILL_EVENTS[1],
         "app_terminated",
         "deployment_step_success StopApplication",
         "deployment_success",
     ];
-    assert_eq!(shorts(&removed), expected);
+    assert_eq!(summarize_all(&removed), expected);
 }
 
 #[test]

@@ -49,14 +49,14 @@ fn every_archive_format_is_extracted_into_the_sandbox() {
         );
         node.api("POST", "/v2/apps", Some(&app)).expect(201);
         node.running(id, 1);
-        eventually(&format!("what the script of {file} says"), || {
+        eventually(&format!("the output of the script in {file}"), || {
             stdout(&node, id).contains("hello from ./bin/hello").then_some(())
         });
     }
 }
 
 #[test]
-fn a_file_has_its_name_and_mode_and_the_cache_outlives_the_server() {
+fn dest_path_and_mode_apply_and_the_cache_outlives_the_server() {
     if !can_run_containers("fetch cache") {
         return;
     }
@@ -81,14 +81,14 @@ fn a_failed_fetch_is_reported() {
     }
     let node = Node::start();
     let _server = serve(&node, &archives(&node));
-    let fetching = |id: &str, uri: &str| {
+    let deploy_with_uri = |id: &str, uri: &str| {
         let app = format!(
             r#"{{"id":"{id}","cmd":"sleep 10000","cpus":0.1,"mem":16,"fetch":[{{"uri":"{uri}"}}]}}"#
         );
         node.api("POST", "/v2/apps", Some(&app)).expect(201);
     };
     let uri = "http://127.0.0.1:9000/absent.tgz";
-    fetching("absent", uri);
+    deploy_with_uri("absent", uri);
     let failure = eventually("a failure", || {
         let app = node.get("/v2/apps/absent?embed=app.lastTaskFailure");
         let failure = app["app"]["lastTaskFailure"].clone();
@@ -99,7 +99,7 @@ fn a_failed_fetch_is_reported() {
     assert!(message.contains(uri) && message.contains("404"), "{message}");
     // No node allows host files, so a task that could only fail is not started.
     for (id, uri) in [("secret", "file:///etc/hostname"), ("bare", "/etc/hostname")] {
-        fetching(id, uri);
+        deploy_with_uri(id, uri);
         eventually("why it waits", || {
             let output = node.bramble(&["why", id]);
             String::from_utf8_lossy(&output.stdout).contains("--allow-host-volumes").then_some(())

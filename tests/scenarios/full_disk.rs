@@ -57,9 +57,9 @@ fn apps_and_the_node_can_be_stopped_on_a_full_disk_and_it_starts_again() {
     let down = node.down();
     assert!(down.status.success(), "{}", String::from_utf8_lossy(&down.stderr));
     node.wait_clean();
-    // Nobody freed any space: the node still starts and answers.
+    // Nobody freed any space: the node still starts and responds.
     node.up();
-    eventually("it answers", || node.try_api("GET", "/v2/apps/two", None).map(drop));
+    eventually("the node responds", || node.try_api("GET", "/v2/apps/two", None).map(drop));
 }
 
 #[test]

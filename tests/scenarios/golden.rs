@@ -43,7 +43,7 @@ fn every_classic_request_gets_its_classic_response() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR"));
     let fixtures = fixtures.join("../master/src/normalize/fixtures/classic");
     let mut count = 0;
-    for entry in std::fs::read_dir(fixtures).expect("the fixtures lie in the tree") {
+    for entry in std::fs::read_dir(fixtures).expect("the fixtures directory exists") {
         let path = entry.expect("the fixtures can be read").path();
         if path.extension().is_none_or(|extension| extension != "json") {
             continue;
@@ -59,14 +59,14 @@ fn every_classic_request_gets_its_classic_response() {
         let reply = response.json();
         let version = reply["version"].as_str().expect("a version");
         let id = reply["id"].as_str().expect("an id");
-        let (head, _) = response.body.rsplit_once(version).expect("the version stands in the body");
+        let (head, _) = response.body.rsplit_once(version).expect("the body contains the version");
         let expected = read(&path.with_extension("reply"));
         assert!(expected.trim_end().starts_with(head), "{}: {head}", path.display());
-        // Several fixtures are about the same app.
+        // Several fixtures use the same app id.
         node.api("DELETE", &format!("/v2/apps{id}?force=true"), None).expect(200);
         node.deployed();
     }
-    assert!(count >= 21, "only {count} requests were asked");
+    assert!(count >= 21, "only {count} requests were sent");
 }
 
 #[test]

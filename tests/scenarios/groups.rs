@@ -36,7 +36,7 @@ fn a_group_deploys_in_order_and_rolls_back() {
     let store = started(&node, "shop/db/store");
     for id in ["shop/web/front", "shop/web/back"] {
         // Equal only if both started in the same millisecond.
-        assert!(started(&node, id) >= store, "{id} began before what it depends on");
+        assert!(started(&node, id) >= store, "{id} started before its dependency");
     }
     let unchanged = node.running("shop/db/store", 1)[0]["id"].clone();
 
@@ -57,7 +57,11 @@ fn a_group_deploys_in_order_and_rolls_back() {
     node.deployed();
     assert_eq!(node.running("shop/web/front", 1).len(), 1);
     assert_eq!(node.running("shop/web/back", 1).len(), 1);
-    assert_eq!(node.running("shop/db/store", 1)[0]["id"], unchanged, "what did not change went on");
+    assert_eq!(
+        node.running("shop/db/store", 1)[0]["id"],
+        unchanged,
+        "the unchanged app kept its task"
+    );
 
     node.api("DELETE", "/v2/groups/shop", None).expect(200);
     node.deployed();
@@ -69,7 +73,7 @@ fn a_group_deploys_in_order_and_rolls_back() {
 #[test]
 fn a_thousand_apps_are_accepted_in_one_request() {
     let node = Node::start();
-    // No machine is large enough for them: this test is only about the master.
+    // No node is large enough for them: this test is only about the master.
     let apps: Vec<Value> = (0..1000)
         .map(|n| json!({ "id": format!("a{n}"), "cmd": "sleep 1000", "cpus": 10000 }))
         .collect();

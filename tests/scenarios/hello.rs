@@ -1,4 +1,4 @@
-//! The hello app: a real limit of 2 MiB, its output, its end after 30 s, and Marathon's backoff.
+//! The hello app: a real limit of 2 MiB, its output, its exit after 30 s, and Marathon's backoff.
 
 use bramble_tests::{Node, Response, can_run_containers, eventually};
 use std::fs;
@@ -52,7 +52,7 @@ fn hello_runs_under_two_mebibytes_and_is_restarted() {
 #[test]
 fn the_banner_example_works_anywhere_and_the_token_is_not_logged() {
     let node = Node::start();
-    let banner = eventually("the first words", || {
+    let banner = eventually("the startup banner", || {
         let banner = node.banner();
         banner.lines().any(|line| line.starts_with("try ")).then_some(banner)
     });
@@ -60,7 +60,10 @@ fn the_banner_example_works_anywhere_and_the_token_is_not_logged() {
         let output = node.inside("sh").args(["-c", line]).current_dir("/").output();
         Response::parse(&String::from_utf8_lossy(&output.expect("sh runs").stdout))
     };
-    let line = banner.lines().find_map(|line| line.strip_prefix("try ")).expect("it is there");
+    let line = banner
+        .lines()
+        .find_map(|line| line.strip_prefix("try "))
+        .expect("the banner has an example");
     assert_eq!(run(line).expect(201).json()["id"], "/hello");
     // Some programs try only IPv6 for `localhost`.
     for host in ["127.0.0.1", "[::1]"] {
@@ -69,7 +72,7 @@ fn the_banner_example_works_anywhere_and_the_token_is_not_logged() {
     let token = node.bramble(&["token"]).stdout;
     let token = String::from_utf8_lossy(&token).trim().to_string();
     assert!(token.starts_with("BRAMBLE-"), "{token}");
-    assert!(!(node.banner() + &node.log()).contains(&token), "logs tell the token");
+    assert!(!(node.banner() + &node.log()).contains(&token), "the token appears in the logs");
 }
 
 #[test]
@@ -80,7 +83,8 @@ fn failing_tasks_are_delayed_longer_and_longer() {
     let node = Node::start();
     let app = r#"{"id":"fails","cmd":"echo no good >&2; exit 7","mem":16,"cpus":0.1,"instances":1,"backoffSeconds":1,"backoffFactor":100,"maxLaunchDelaySeconds":3600}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
-    // After the first failure 1 s, after the second 100 s: the third run is far away.
+    // The backoff is 1 s after the first failure and 100 s after the second, so the third run stays
+    // queued.
     let item = eventually("a long delay in the queue", || {
         let queue = node.get("/v2/queue");
         let item = queue["queue"].as_array()?.first()?.clone();

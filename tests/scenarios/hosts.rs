@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 /// Covers a file of the host with an empty one in the node's mount namespace, and returns it.
-fn cover(node: &Node, path: &str) -> PathBuf {
+fn mask_host_file(node: &Node, path: &str) -> PathBuf {
     let file = node.root().join(path.replace('/', "_"));
     std::fs::write(&file, "").expect("a file can be written");
     let mut mount = node.inside("mount");
@@ -25,7 +25,7 @@ fn running_tasks_get_the_dns_servers_that_dhcp_delivers_later() {
         return;
     }
     let mut node = Node::builder().own_boot().prepare();
-    let resolv_conf = cover(&node, "/etc/resolv.conf");
+    let resolv_conf = mask_host_file(&node, "/etc/resolv.conf");
     node.up();
     node.load(&BusyboxImage::new("sleeper:1", &["sleep", "1000"]));
     let docker = json!({"type": "DOCKER", "docker": {"image": "sleeper:1", "network": "HOST"}});
@@ -51,8 +51,8 @@ fn a_join_name_is_resolved_in_the_background() {
         return;
     }
     let mut node = Node::builder().own_boot().prepare();
-    cover(&node, "/etc/resolv.conf");
-    let hosts = cover(&node, "/etc/hosts");
+    mask_host_file(&node, "/etc/resolv.conf");
+    let hosts = mask_host_file(&node, "/etc/hosts");
     node.up();
     node.stop(nix::sys::signal::Signal::SIGTERM);
     node.spawn_with(&["--join", "first.lan:7443"]);
@@ -109,7 +109,7 @@ fn executors_are_recognizable_in_process_lists() {
     let app = json!({"id": "idle", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     node.running("idle", 1);
-    let executors = bramble_tests::children_named("executor");
+    let executors = bramble_tests::processes_with_argument("executor");
     let belongs_to_node = |pid: &i32| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         text(&line).contains(&*node.run_dir().to_string_lossy())

@@ -126,7 +126,7 @@ fn image_settings_apply_as_in_docker() {
     }
 }
 
-/// The result is shown, but a task is not stopped because of it.
+/// The result of an image's health check is reported, but a failure does not stop the task.
 #[test]
 fn an_images_own_health_check_is_shown() {
     if !can_run_containers("health checks of images") {
@@ -161,19 +161,19 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
     let archive = web().save(node.root());
     let bytes = std::fs::read(&archive).expect("the archive was written");
     let count = || walk(&node.data_dir().join("images"));
-    // The API answers before the agent has opened its image store.
+    // The API responds before the agent has opened its image store.
     let before = eventually("the image store", || Some(count()).filter(|files| !files.is_empty()));
     let truncated = node.root().join("half.tar");
     std::fs::write(&truncated, &bytes[..bytes.len() / 2]).expect("written");
-    let lying = node.root().join("lying.tar");
+    let corrupt = node.root().join("lying.tar");
     let mut changed = bytes.clone();
     // One byte in the middle of the layer: the tar archive is complete, but the digest is wrong.
     let middle = changed.len() / 2;
     changed[middle] ^= 0xff;
-    std::fs::write(&lying, changed).expect("written");
+    std::fs::write(&corrupt, changed).expect("written");
     let text = node.root().join("text.tar");
     std::fs::write(&text, "this is no archive\n").expect("written");
-    for file in [truncated, lying, text] {
+    for file in [truncated, corrupt, text] {
         let output = node.bramble(&["load", &file.display().to_string()]);
         assert_eq!(output.status.code(), Some(1), "{}", file.display());
         let stderr = String::from_utf8_lossy(&output.stderr).to_string();
@@ -203,7 +203,7 @@ fn an_image_that_does_not_exist_is_named_as_the_reason() {
         return;
     }
     let node = Node::start();
-    // An address of this machine where no registry runs.
+    // An address of this host where no registry runs.
     let app = r#"{"id":"missing","cpus":0.1,"mem":16,"container":{"type":"DOCKER","docker":{"image":"localhost:1/no/such:thing"}}}"#;
     let output =
         node.bramble_with_input(&["deploy", "-", "--wait", "--timeout", "60"], app.as_bytes());

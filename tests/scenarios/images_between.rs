@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 /// Size of a file that makes the image large, so that a fetch takes some time.
 const LARGE_BYTES: usize = 48 * 1024 * 1024;
 
-fn second(node: &Node, name: &str) -> JoinedAgent {
-    node.joined_by(node, name, "127.0.0.1:7443", &[])
+fn join_agent(node: &Node, name: &str) -> JoinedAgent {
+    node.add_joined_agent(node, name, "127.0.0.1:7443", &[])
 }
 
-fn on(id: &str, image: &str, agent: &str) -> Value {
+fn app_on_agent(id: &str, image: &str, agent: &str) -> Value {
     json!({"id": id, "cpus": 0.1, "mem": 16, "constraints": [["hostname", "CLUSTER", agent]],
            "container": {"type": "DOCKER", "docker": {"image": image}}})
 }
@@ -54,13 +54,13 @@ fn an_image_loaded_on_one_node_runs_on_another() {
         return;
     }
     let node = Node::start();
-    let other = second(&node, "other");
-    // An address of this machine where no registry runs: only the other node has the image.
+    let other = join_agent(&node, "other");
+    // An address of this host where no registry runs: only the other node has the image.
     let name = "localhost:1/between/web:1";
     let command = ["sh", "-c", "echo it came over; exec sleep 1000"];
     load_into(&node, &BusyboxImage::new(name, &command), &node.name);
     assert_eq!(holders(&node, name), std::slice::from_ref(&node.name));
-    let app = on("there", name, &other.name);
+    let app = app_on_agent("there", name, &other.name);
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     assert_eq!(node.running("there", 1)[0]["host"], other.name.as_str());
     eventually("its output", || {
@@ -73,7 +73,7 @@ fn an_image_loaded_on_one_node_runs_on_another() {
     // In the other direction: the node's own agent fetches from the agent that joined.
     let reverse_image = "localhost:1/between/back:1";
     load_into(&node, &BusyboxImage::new(reverse_image, &["sleep", "1000"]), &other.name);
-    let app = on("back", reverse_image, &node.name);
+    let app = app_on_agent("back", reverse_image, &node.name);
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     assert_eq!(node.running("back", 1)[0]["host"], node.name.as_str());
     for app in ["there", "back"] {
@@ -96,10 +96,10 @@ fn a_fetch_fails_over_when_the_source_peer_is_killed() {
     drop(noise);
     // Load into the node's own agent first: the later copy on the other agent is then tried first.
     load_into(&node, &image, &node.name);
-    let killed = second(&node, "killed");
+    let killed = join_agent(&node, "killed");
     load_into(&node, &image, &killed.name);
-    let taking = second(&node, "taking");
-    let app = on("large", name, &taking.name);
+    let receiver = join_agent(&node, "taking");
+    let app = app_on_agent("large", name, &receiver.name);
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     let partial = node.root().join("taking/data/images/partial");
     eventually("a part of the image", || {
@@ -108,10 +108,12 @@ fn a_fetch_fails_over_when_the_source_peer_is_killed() {
         (bytes > 1_000_000).then_some(())
     });
     killed.signal(Signal::SIGKILL);
-    assert_eq!(node.running("large", 1)[0]["host"], taking.name.as_str());
-    let mut expected = vec![node.name.clone(), taking.name.clone()];
+    assert_eq!(node.running("large", 1)[0]["host"], receiver.name.as_str());
+    let mut expected = vec![node.name.clone(), receiver.name.clone()];
     expected.sort();
-    eventually("who is left holds it", || (holders(&node, name) == expected).then_some(()));
+    eventually("the remaining nodes have the image", || {
+        (holders(&node, name) == expected).then_some(())
+    });
     node.api("DELETE", "/v2/apps/large", None).expect(200);
     eventually("no task", || node.tasks("large").is_empty().then_some(()));
 }

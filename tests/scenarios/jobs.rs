@@ -24,7 +24,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn said(output: &Output) -> (Option<i32>, String, String) {
+fn code_and_output(output: &Output) -> (Option<i32>, String, String) {
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
@@ -35,7 +35,7 @@ fn a_single_run_has_its_output_and_its_exit_code() {
     }
     let node = Node::start();
     node.load(&BusyboxImage::new("tool", &["echo", "the image's own"]));
-    let run = |args: &[&str]| said(&node.bramble(&[&["run"], args].concat()));
+    let run = |args: &[&str]| code_and_output(&node.bramble(&[&["run"], args].concat()));
     let script = "echo out; echo err >&2; echo $WORD; exit 7";
     let (code, out, err) = run(&["--rm", "-e", "WORD=hello", "tool", "--", "sh", "-c", script]);
     assert_eq!((code, out.as_str(), err.as_str()), (Some(7), "out\nhello\n", "err\n"));
@@ -51,15 +51,15 @@ fn a_single_run_has_its_output_and_its_exit_code() {
 
     let mut command = node.command(&["run", "tool", "sleep", "1000"]);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
-    let sleeps = || {
+    let running_count = || {
         let all = node.get("/v1/bramble/jobs");
         all.as_array().expect("a list").iter().filter(|job| job["running"] == 1).count()
     };
-    eventually("the run", || (sleeps() == 1).then_some(()));
+    eventually("the run", || (running_count() == 1).then_some(()));
     kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).expect("it runs");
-    let (code, _, err) = said(&child.wait_with_output().expect("it ends"));
+    let (code, _, err) = code_and_output(&child.wait_with_output().expect("the process exits"));
     assert!(code == Some(130) && err.contains("stopped"), "{code:?} {err}");
-    eventually("its end", || (sleeps() == 0).then_some(()));
+    eventually("its end", || (running_count() == 0).then_some(()));
     node.wait_clean();
 }
 
@@ -75,7 +75,7 @@ fn jobs_are_listed_and_run_from_the_cli() {
         {"name": "backup", "command": "echo saved $CHRONOS_JOB_NAME", "arguments": ["all"],
             "schedule": "0 3 1 1 *", "scheduleTimeZone": "Europe/Berlin"},
     ]);
-    std::fs::write(&file, format!("\u{feff}{jobs}\r\n")).expect("it is written");
+    std::fs::write(&file, format!("\u{feff}{jobs}\r\n")).expect("the file is written");
     let created = succeed(node.command(&["deploy", &file.display().to_string()]));
     assert_eq!(created, "job backup\njob report\n");
     let list = succeed(node.command(&["jobs"]));
@@ -93,10 +93,10 @@ fn jobs_are_listed_and_run_from_the_cli() {
     assert_eq!(failed_runs.lines().count(), 1, "{failed_runs}");
 
     std::fs::write(&file, r#"{"name":"bad","command":"true","schedule":"0 0 30 2 *"}"#).unwrap();
-    let error = said(&node.bramble(&["deploy", &file.display().to_string()])).2;
+    let error = code_and_output(&node.bramble(&["deploy", &file.display().to_string()])).2;
     assert!(error.contains("never matches"), "{error}");
     succeed(node.command(&["job", "rm", "report"]));
-    let missing = said(&node.bramble(&["job", "run", "report"]));
+    let missing = code_and_output(&node.bramble(&["job", "run", "report"]));
     assert!(missing.0 == Some(1) && missing.2.contains("'report' not found"), "{missing:?}");
 
     // A failed run raises an alert.
@@ -133,7 +133,7 @@ fn pending_runs_are_explained_and_ctrl_c_stops_only_the_callers_run() {
         "weak",
         &json!({"command": "echo tried; exit 3", "retries": 1, "retryDelaySeconds": 1}),
     );
-    let (code, out, err) = said(&node.bramble(&["job", "run", "weak"]));
+    let (code, out, err) = code_and_output(&node.bramble(&["job", "run", "weak"]));
     assert_eq!((code, out.as_str()), (Some(3), "tried\ntried\n"), "{err}");
     assert!(err.contains("attempt 1 failed: Command exited with status 3"), "{err}");
 
@@ -145,8 +145,8 @@ fn pending_runs_are_explained_and_ctrl_c_stops_only_the_callers_run() {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     eventually("both runs", || (running() == 2).then_some(()));
     kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).expect("it runs");
-    assert_eq!(child.wait_with_output().expect("it ends").status.code(), Some(130));
-    eventually("the end of one", || (running() == 1).then_some(()));
+    assert_eq!(child.wait_with_output().expect("the process exits").status.code(), Some(130));
+    eventually("one run stops", || (running() == 1).then_some(()));
 
     succeed(node.command(&["job", "kill", "two"]));
     succeed(node.command(&["job", "kill", "huge"]));
@@ -161,8 +161,8 @@ fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
     let node = Node::start();
     let file = node.root().join("jobs.json");
     let deploy = |jobs: &Value| {
-        std::fs::write(&file, jobs.to_string()).expect("it is written");
-        said(&node.bramble(&["deploy", &file.display().to_string()]))
+        std::fs::write(&file, jobs.to_string()).expect("the file is written");
+        code_and_output(&node.bramble(&["deploy", &file.display().to_string()]))
     };
     let past_job =
         json!({"name": "past", "command": "true", "schedule": "R/2020-01-01T03:00:00Z/P1M"});
@@ -246,7 +246,7 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
         return;
     }
     let mut first = Node::start();
-    let agent = first.joined_by(&first, "second", "127.0.0.1:7443", &[]);
+    let agent = first.add_joined_agent(&first, "second", "127.0.0.1:7443", &[]);
     first.until_connected(&agent.name, true);
     let log = first.root().join(&agent.name).join("log");
     let log = || std::fs::read_to_string(&log).unwrap_or_default();
@@ -259,7 +259,7 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
         put(&first, name, &job);
         first.api("POST", &format!("/v1/bramble/jobs/{name}/runs"), None).expect(201);
         tasks.push(eventually("the run", || {
-            let run = job_of(&first, name);
+            let run = last_run(&first, name);
             (run["state"] == "running").then(|| run["task"].as_str().expect("an id").to_string())
         }));
     }
@@ -269,12 +269,12 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
     };
     let terminate = |task: &str| {
         // The first process of a container ignores the signal until it has set its trap.
-        let sleeps = |pid: &i32| {
+        let is_sleep = |pid: &i32| {
             std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "sleep\n")
         };
         let processes = eventually("its loop", || {
             let all = cgroup_processes(&format!("{}/{task}", agent.cgroup_parent));
-            all.iter().any(sleeps).then_some(all)
+            all.iter().any(is_sleep).then_some(all)
         });
         for pid in processes {
             let _ended = kill(Pid::from_raw(pid), Signal::SIGTERM);
@@ -291,7 +291,9 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
     });
     first.up();
     let wait_for_exit = |name: &str| {
-        eventually("its end", || Some(job_of(&first, name)).filter(|run| run["ended"].is_string()))
+        eventually("its end", || {
+            Some(last_run(&first, name)).filter(|run| run["ended"].is_string())
+        })
     };
     let (succeeded_run, failed_run) = (wait_for_exit("good"), wait_for_exit("bad"));
     assert_eq!(
@@ -308,7 +310,7 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
 }
 
 /// The last run of a job.
-fn job_of(node: &Node, name: &str) -> Value {
+fn last_run(node: &Node, name: &str) -> Value {
     job(node, name)["runs"][0].clone()
 }
 
@@ -343,7 +345,7 @@ fn jobs_are_shown_disabled_and_named_where_apps_are_expected() {
     node.succeeds(&["job", "enable", "slow"]);
     assert!(job(&node, "slow")["next"].is_string());
     for command in ["logs", "rm"] {
-        let (code, _, error) = said(&node.bramble(&[command, "slow"]));
+        let (code, _, error) = code_and_output(&node.bramble(&[command, "slow"]));
         assert!(code == Some(1) && error.contains("slow is a job"), "{command}: {error}");
     }
     for (file, expected) in [
@@ -354,8 +356,9 @@ fn jobs_are_shown_disabled_and_named_where_apps_are_expected() {
         ),
         (json!({"name": "x", "command": "true", "maxDisconnectSeconds": 9_000_000}), "7 days"),
     ] {
-        let (_, _, error) =
-            said(&node.bramble_with_input(&["deploy", "-"], file.to_string().as_bytes()));
+        let (_, _, error) = code_and_output(
+            &node.bramble_with_input(&["deploy", "-"], file.to_string().as_bytes()),
+        );
         assert!(error.contains(expected), "{error}");
     }
     assert!(node.api("GET", "/v1/jobs", None).expect(404).json().to_string().contains("Metronome"));

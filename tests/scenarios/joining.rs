@@ -1,4 +1,4 @@
-//! Another machine joins as an agent, with token and address, and then gets tasks.
+//! Another node joins as an agent, with token and address, and then gets tasks.
 
 use bramble_tests::{Node, bramble, can_run_containers, eventually};
 use serde_json::Value;
@@ -27,8 +27,9 @@ fn an_agent_joins_with_the_token_and_a_wrong_one_stays_out() {
     };
     let digits = if token.ends_with("00") { "11" } else { "00" };
     let wrong_token = format!("{}{digits}", &token[..token.len() - 2]);
-    let mut stranger = start("stranger", &wrong_token);
-    let status = eventually("the stranger's end", || stranger.try_wait().ok().flatten());
+    let mut rejected_agent = start("stranger", &wrong_token);
+    let status =
+        eventually("the rejected agent exits", || rejected_agent.try_wait().ok().flatten());
     assert!(!status.success());
     let mut second = start("second", &token);
     node.until_connected("second", true);
@@ -38,12 +39,12 @@ fn an_agent_joins_with_the_token_and_a_wrong_one_stays_out() {
     node.api("DELETE", "/v2/apps/there", None).expect(200);
     eventually("no task", || node.tasks("there").is_empty().then_some(()));
     let pid = nix::unistd::Pid::from_raw(second.id() as i32);
-    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("it lives");
-    eventually("the second agent's end", || second.try_wait().ok().flatten());
+    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("the process is alive");
+    eventually("the second agent exits", || second.try_wait().ok().flatten());
 }
 
 #[test]
-fn masters_of_one_machine_know_each_other_without_multicast() {
+fn masters_on_one_host_discover_each_other_without_multicast() {
     if !can_run_containers("three masters on one machine") {
         return;
     }
@@ -61,23 +62,24 @@ fn masters_of_one_machine_know_each_other_without_multicast() {
         command.spawn().expect("a node starts")
     };
     let mut others = [start("second", 8082), start("third", 8083)];
-    let see = |path: &str| -> Option<Value> {
+    let get_json = |path: &str| -> Option<Value> {
         let mut curl = node.inside("curl");
         curl.args(["-sS", "-m", "3", &format!("http://127.0.0.1:8082{path}")]);
         serde_json::from_slice(&curl.output().expect("curl runs").stdout).ok()
     };
     eventually("three masters with a vote", || {
-        let masters = see("/v1/bramble/masters")?;
+        let masters = get_json("/v1/bramble/masters")?;
         let masters = masters.as_array()?;
-        let votes = |master: &&Value| master["standing"] == "voter";
-        (masters.iter().filter(votes).count() == 3).then_some(())
+        let is_voter = |master: &&Value| master["standing"] == "voter";
+        (masters.iter().filter(is_voter).count() == 3).then_some(())
     });
     let send = |pid: i32, signal| {
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal).expect("it lives");
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal)
+            .expect("the process is alive");
     };
     send(node.pid(), nix::sys::signal::Signal::SIGKILL);
     eventually("another leader", || {
-        let masters = see("/v1/bramble/masters")?;
+        let masters = get_json("/v1/bramble/masters")?;
         let is_other_leader =
             |master: &&Value| master["leader"] == true && master["name"] != node.name;
         masters.as_array()?.iter().find(is_other_leader).map(drop)
@@ -95,13 +97,13 @@ fn a_node_that_cannot_run_is_not_admitted_first() {
     }
     let node = Node::start();
     // The run directory of a node that was killed.
-    let lodging = node.root().join("lodging");
-    std::fs::create_dir_all(lodging.join("tasks/web.1")).expect("made");
-    std::fs::write(lodging.join("node"), "another").expect("written");
+    let stale_run_dir = node.root().join("lodging");
+    std::fs::create_dir_all(stale_run_dir.join("tasks/web.1")).expect("made");
+    std::fs::write(stale_run_dir.join("node"), "another").expect("written");
     let token = String::from_utf8(node.bramble(&["token"]).stdout).expect("text");
     let mut command = node.inside(&bramble().display().to_string());
     command.args(["agent", "--name", "lodger", "--join", "127.0.0.1:7443", "--token"]);
-    command.arg(token.trim()).arg("--run-dir").arg(&lodging);
+    command.arg(token.trim()).arg("--run-dir").arg(&stale_run_dir);
     command.arg("--data-dir").arg(node.root().join("lodger"));
     command.args(["--quic", "127.0.0.1:0", "--http", "127.0.0.1:0"]);
     let output = command.output().expect("it runs");
@@ -116,10 +118,10 @@ fn a_node_that_cannot_run_is_not_admitted_first() {
     let listing = String::from_utf8(node.bramble(&["agents"]).stdout).expect("text");
     assert!(!listing.contains("lodger"), "{listing}");
     assert!(!node.root().join("lodger/identity/node.crt").exists());
-    assert!(lodging.join("tasks/web.1").exists());
+    assert!(stale_run_dir.join("tasks/web.1").exists());
 }
 
-/// Connect two nodes' networks with a cable, and give each node an address.
+/// Connects two nodes' network namespaces with a veth pair and gives each node an address.
 pub fn connect(a: &Node, b: &Node) {
     for (node, other, address) in [(a, b, "10.99.0.1/24"), (b, a, "10.99.0.2/24")] {
         if address.starts_with("10.99.0.1") {
@@ -156,8 +158,8 @@ fn an_agent_finds_its_cluster_with_nothing_but_the_token() {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().expect("starts");
     first.until_connected("far", true);
     let pid = nix::unistd::Pid::from_raw(agent.id() as i32);
-    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("it lives");
-    eventually("the far agent's end", || agent.try_wait().ok().flatten());
+    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("the process is alive");
+    eventually("the remote agent exits", || agent.try_wait().ok().flatten());
 }
 
 #[test]

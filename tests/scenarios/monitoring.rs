@@ -36,8 +36,8 @@ fn alerts_are_delivered_to_the_webhook() {
         Server::start(&node, receiver, &node.root().join("receiver.log"), "http://127.0.0.1:9099/");
     let big = r#"{"id": "/big", "cmd": "true", "cpus": 9999, "mem": 16}"#;
     node.api("POST", "/v2/apps", Some(big)).expect(201);
-    // The machine may have problems of its own, such as a full disk.
-    let payload: Value = eventually("news of the app", || {
+    // The host may have problems of its own, such as a full disk.
+    let payload: Value = eventually("an alert about the app", || {
         let text = std::fs::read_to_string(&received).ok()?;
         let all = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let concerns_app =
@@ -54,7 +54,7 @@ fn alerts_are_delivered_to_the_webhook() {
     let job = r#"{"command": "exit 1", "retries": 0}"#;
     node.api("PUT", "/v1/bramble/jobs/broken", Some(job)).expect(200);
     node.api("POST", "/v1/bramble/jobs/broken/runs", None).expect(201);
-    eventually("news of the job", || {
+    eventually("an alert about the job", || {
         let text = std::fs::read_to_string(&received).ok()?;
         text.contains("broken: the last run of this job failed").then_some(())
     });
@@ -93,7 +93,7 @@ fn commands_show_events_and_resource_usage() {
     eventually("the event", || {
         std::fs::read_to_string(&log).ok()?.contains("TASK_RUNNING").then_some(())
     });
-    events.kill().and_then(|()| events.wait()).expect("it ends");
+    events.kill().and_then(|()| events.wait()).expect("the process exits");
     let top: Value =
         serde_json::from_str(&succeed(node.command(&["top", "--json"]))).expect("JSON");
     let app = &top["apps"][0];
@@ -109,7 +109,8 @@ fn commands_show_events_and_resource_usage() {
 
     // A shell completes commands.
     let script = node.root().join("completion");
-    std::fs::write(&script, succeed(node.command(&["completion", "bash"]))).expect("it is written");
+    std::fs::write(&script, succeed(node.command(&["completion", "bash"])))
+        .expect("the file is written");
     let mut bash = Command::new("bash");
     let completion_script = "COMP_WORDS=(bramble dep); COMP_CWORD=1; _bramble bramble dep bramble; echo ${COMPREPLY[@]}";
     bash.arg("-c").arg(format!("source {}; {completion_script}", script.display()));

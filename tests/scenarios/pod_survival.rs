@@ -27,17 +27,18 @@ fn containers(node: &Node, before: &[String]) -> Vec<String> {
         let instances = status["instances"].as_array()?;
         let [instance] = instances.as_slice() else { return None };
         let containers: Vec<&Value> = instance["containers"].as_array()?.iter().collect();
-        let run = containers.len() == 2 && containers.iter().all(|c| c["status"] == "TASK_RUNNING");
+        let both_running =
+            containers.len() == 2 && containers.iter().all(|c| c["status"] == "TASK_RUNNING");
         let ids: Vec<String> = containers
             .iter()
             .filter_map(|c| c["containerId"].as_str())
             .map(str::to_string)
             .collect();
-        (run && ids.len() == 2 && ids.iter().all(|id| !before.contains(id))).then_some(ids)
+        (both_running && ids.len() == 2 && ids.iter().all(|id| !before.contains(id))).then_some(ids)
     })
 }
 
-fn started(node: &Node) -> Vec<String> {
+fn deploy_pod(node: &Node) -> Vec<String> {
     node.api("POST", "/v2/pods", Some(POD)).expect(201);
     containers(node, &[])
 }
@@ -49,7 +50,7 @@ fn executor_of(node: &Node, container: &str) -> i32 {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         String::from_utf8_lossy(&line).contains(&directory)
     };
-    let executors = bramble_tests::children_named("executor");
+    let executors = bramble_tests::processes_with_argument("executor");
     executors.into_iter().find(matches_task).expect("it has an executor")
 }
 
@@ -68,8 +69,8 @@ fn pods_survive_a_killed_bramble_and_are_adopted() {
         return;
     }
     let mut node = Node::start();
-    let before = started(&node);
-    // Only the last program of each container, not those that ran before it.
+    let before = deploy_pod(&node);
+    // Select only each container's final `sleep`, not the setup commands that run before it.
     let pids = eventually("both containers' last programs", || {
         let mut pids = cgroup_processes(&node.cgroup_parent);
         pids.retain(|pid| {
@@ -95,10 +96,11 @@ fn killing_an_executor_replaces_its_whole_pod() {
         return;
     }
     let node = Node::start();
-    let before = started(&node);
+    let before = deploy_pod(&node);
     let pids = cgroup_processes(&node.cgroup_parent);
-    kill(Pid::from_raw(executor_of(&node, &before[0])), Signal::SIGKILL).expect("it lives");
-    eventually("the end of both", || pids.iter().all(|pid| !alive(*pid)).then_some(()));
+    kill(Pid::from_raw(executor_of(&node, &before[0])), Signal::SIGKILL)
+        .expect("the process is alive");
+    eventually("both containers exit", || pids.iter().all(|pid| !alive(*pid)).then_some(()));
     containers(&node, &before);
     remove(&node);
 }
@@ -109,13 +111,14 @@ fn a_container_that_exits_while_bramble_is_down_stops_its_pod() {
         return;
     }
     let mut node = Node::start();
-    let before = started(&node);
+    let before = deploy_pod(&node);
     let pids = cgroup_processes(&node.cgroup_parent);
     node.stop(Signal::SIGKILL);
-    kill(Pid::from_raw(executor_of(&node, &before[1])), Signal::SIGKILL).expect("it lives");
+    kill(Pid::from_raw(executor_of(&node, &before[1])), Signal::SIGKILL)
+        .expect("the process is alive");
     node.up();
     containers(&node, &before);
-    eventually("the end of both", || pids.iter().all(|pid| !alive(*pid)).then_some(()));
+    eventually("both containers exit", || pids.iter().all(|pid| !alive(*pid)).then_some(()));
     remove(&node);
 }
 

@@ -44,19 +44,20 @@ fn status(node: &Node, id: &str) -> Value {
     node.get(&format!("/v2/pods/{id}::status"))
 }
 
-/// Wait until a pod is stable and its only instance is not `not`; returns the instance.
-fn stable(node: &Node, id: &str, not: &str) -> Value {
+/// Wait until a pod is stable and its only instance is not `previous_id`; returns the instance.
+fn wait_until_stable(node: &Node, id: &str, previous_id: &str) -> Value {
     let mut last = Value::Null;
-    eventually(&format!("pod {id} stands\n{}", node.log()), || {
+    eventually(&format!("pod {id} is stable\n{}", node.log()), || {
         last = status(node, id);
         let instance = last["instances"].as_array()?.first()?.clone();
         let is_single = last["instances"].as_array()?.len() == 1;
-        (last["status"] == "STABLE" && is_single && instance["id"] != not).then_some(instance)
+        (last["status"] == "STABLE" && is_single && instance["id"] != previous_id)
+            .then_some(instance)
     })
 }
 
 /// The output of a container, when it contains `expected`.
-fn printed(node: &Node, container: &str, expected: &str) -> String {
+fn wait_for_output(node: &Node, container: &str, expected: &str) -> String {
     eventually(&format!("{expected:?} from {container}"), || {
         let output = node.bramble(&["logs", container]);
         let text = String::from_utf8_lossy(&output.stdout).to_string();
@@ -65,7 +66,7 @@ fn printed(node: &Node, container: &str, expected: &str) -> String {
 }
 
 /// Fetches a web server's response from the node on which it runs.
-fn fetched(node: &Node, address: &str) -> Option<String> {
+fn http_get(node: &Node, address: &str) -> Option<String> {
     let mut curl: Command = node.inside("curl");
     let output = curl.args(["-s", "-m", "5", &format!("http://{address}/")]).output();
     let output = output.expect("curl runs");
@@ -81,17 +82,18 @@ fn containers_share_a_network_and_a_directory() {
     node.load(&BusyboxImage::new("pods-side", &["/bin/sleep", "1000"]));
     let created = node.api("POST", "/v2/pods", Some(&pair("one").to_string())).expect(201);
     assert!(created.header("marathon-deployment-id").is_some());
-    let first = stable(&node, "pair", "");
+    let first = wait_until_stable(&node, "pair", "");
     assert_eq!(first["containers"][0]["status"], "TASK_RUNNING", "{first}");
     assert_eq!(first["containers"][0]["conditions"][0]["value"], "true", "{first}");
     // The page came over localhost and from the shared directory, and the container knows its own
     // id.
-    let output = printed(&node, "pair/side", "as side");
+    let output = wait_for_output(&node, "pair/side", "as side");
     assert_eq!(output.matches("one").count(), 2, "{output}");
     let port = &first["containers"][0]["endpoints"][0]["allocatedHostPort"];
     assert!(port.as_u64().is_some_and(|port| port > 0), "{first}");
     let ip = first["networks"][0]["addresses"][0].as_str().expect("an address of its own");
-    let body = eventually("the pod's address answers", || fetched(&node, &format!("{ip}:8080")));
+    let body =
+        eventually("a response at the pod's address", || http_get(&node, &format!("{ip}:8080")));
     assert_eq!(body, "one\n");
     let exec_output =
         node.bramble(&["exec", "pair/side", "--", "sh", "-c", "echo $COLOUR; echo x > /see/x"]);
@@ -104,13 +106,13 @@ fn containers_share_a_network_and_a_directory() {
     let id = first["id"].as_str().expect("an id");
     let deleted = node.api("DELETE", &format!("/v2/pods/pair::instances/{id}"), None).expect(200);
     assert_eq!(deleted.json()["instanceId"], id);
-    let second = stable(&node, "pair", id);
+    let second = wait_until_stable(&node, "pair", id);
     assert_ne!(second["id"], first["id"]);
 
-    // Another definition makes another version, and new containers.
+    // A changed definition creates a new version and new containers.
     node.api("PUT", "/v2/pods/pair", Some(&pair("two").to_string())).expect(200);
-    let third = stable(&node, "pair", second["id"].as_str().expect("an id"));
-    printed(&node, third["containers"][1]["containerId"].as_str().expect("an id"), "two");
+    let third = wait_until_stable(&node, "pair", second["id"].as_str().expect("an id"));
+    wait_for_output(&node, third["containers"][1]["containerId"].as_str().expect("an id"), "two");
     let versions = node.get("/v2/pods/pair::versions");
     assert_eq!(versions.as_array().map(Vec::len), Some(2), "{versions}");
 
@@ -192,6 +194,6 @@ fn commands_support_pods() {
     assert!(run(&["why", "quiet"]).contains("no problems found"));
     assert_eq!(run(&["logs", "quiet"]), "", "the logs of all containers are empty");
     run(&["rm", "--wait", "quiet"]);
-    assert_eq!(run(&["pods"]).lines().count(), 1, "only the head is left");
+    assert_eq!(run(&["pods"]).lines().count(), 1, "only the header is left");
     node.wait_clean();
 }

@@ -4,7 +4,7 @@
 use bramble_tests::{Node, can_run_containers, eventually};
 use serde_json::{Value, json};
 
-/// A web server that answers 404 until `/ready` exists in its sandbox.
+/// A web server that returns 404 until `/ready` exists in its sandbox.
 fn app(id: &str, version: &str) -> Value {
     json!({
         "id": id,
@@ -36,8 +36,8 @@ fn a_deployment_waits_until_its_tasks_are_ready() {
     }
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&app("web", "one").to_string())).expect(201);
-    let task = node.running_amid("web", 1).remove(0);
-    let result = eventually("a first answer that says not ready", || {
+    let task = node.running_during_deployment("web", 1).remove(0);
+    let result = eventually("a first not-ready result", || {
         let deployment = deployments(&node).first().cloned()?;
         let result = deployment["currentActions"][0]["readinessCheckResults"][0].clone();
         (result["lastResponse"]["status"] == 404).then_some(result)
@@ -51,14 +51,14 @@ fn a_deployment_waits_until_its_tasks_are_ready() {
 
     // A new version keeps the old task until the new one is ready.
     node.api("PUT", "/v2/apps/web", Some(&app("web", "two").to_string())).expect(200);
-    let running_tasks = node.running_amid("web", 2);
+    let running_tasks = node.running_during_deployment("web", 2);
     let new = running_tasks.iter().find(|t| t["id"] != task["id"]).expect("a new task");
-    eventually("its first answer", || {
+    eventually("the new task's first readiness result", || {
         let results = node.get("/v2/deployments")[0]["currentActions"][0].clone();
         let results = results["readinessCheckResults"].as_array().cloned().unwrap_or_default();
         results.iter().any(|r| r["lastResponse"]["status"] == 404).then_some(())
     });
-    assert_eq!(node.running_amid("web", 2).len(), 2);
+    assert_eq!(node.running_during_deployment("web", 2).len(), 2);
     make_ready(&node, new);
     eventually("only the new task", || {
         let tasks = node.tasks("web");

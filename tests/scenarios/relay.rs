@@ -12,7 +12,7 @@ const APP: &str = r#"{"id":"there","cmd":"echo begun; sleep 100000",
 
 const HERE: &str = r#"{"id":"here","cmd":"sleep 100000","cpus":0.1,"mem":16}"#;
 
-/// A master on one machine and an agent on another.
+/// A master on one host and an agent on another.
 struct MasterAndAgent {
     master: Node,
     agent_node: Node,
@@ -25,7 +25,7 @@ impl MasterAndAgent {
         connect(&master, &remote);
         master.up();
         let http = ["--http", "0.0.0.0:8080"];
-        let agent = Some(master.joined_by(&remote, "far", "10.99.0.1:7443", &http));
+        let agent = Some(master.add_joined_agent(&remote, "far", "10.99.0.1:7443", &http));
         MasterAndAgent { master, agent_node: remote, agent }
     }
 
@@ -38,7 +38,7 @@ impl MasterAndAgent {
     }
 
     fn succeeds(&self, arguments: &[&str]) -> Output {
-        let output = self.command(arguments).output().expect("a verb runs");
+        let output = self.command(arguments).output().expect("the command runs");
         assert!(output.status.success(), "{arguments:?}: {output:?}");
         output
     }
@@ -66,10 +66,10 @@ fn lines(command: &mut Command) -> (std::process::Child, Receiver<String>) {
     (child, receiver)
 }
 
-fn until(lines: &Receiver<String>, expected: &str) {
+fn wait_for_line(lines: &Receiver<String>, expected: &str) {
     loop {
         let line = lines.recv_timeout(bramble_tests::EVENTUALLY_TIMEOUT);
-        if line.unwrap_or_else(|_| panic!("{expected} was not told")).contains(expected) {
+        if line.unwrap_or_else(|_| panic!("{expected} was not printed")).contains(expected) {
             return;
         }
     }
@@ -85,8 +85,8 @@ fn an_agent_proxies_the_cluster_api() {
     assert_eq!(remote.api("GET", "/ping", None).expect(200).body, "pong");
     let mut curl = remote.inside("curl");
     curl.args(["-sN", "-H", "Accept: text/event-stream", "http://localhost:8080/v2/events"]);
-    let (mut listening, events) = lines(&mut curl);
-    until(&events, "event_stream_attached");
+    let (mut event_stream, events) = lines(&mut curl);
+    wait_for_line(&events, "event_stream_attached");
 
     let created = remote.api("POST", "/v2/apps", Some(&APP.replace('\n', " "))).expect(201);
     assert_eq!(created.header("location"), Some("http://localhost:8080/v2/apps/there"));
@@ -94,21 +94,21 @@ fn an_agent_proxies_the_cluster_api() {
     let leader = created.header("x-marathon-leader").expect("a leader");
     assert_eq!(leader, "http://10.99.0.1:8080");
     assert_eq!(remote.running("there", 1)[0]["host"], "10.99.0.2");
-    until(&events, "deployment_success");
-    listening.kill().expect("it runs");
-    listening.wait().expect("it ends");
+    wait_for_line(&events, "deployment_success");
+    event_stream.kill().expect("it runs");
+    event_stream.wait().expect("the process exits");
     // The node serves requests about itself locally.
     let config = remote.get("/config");
     assert_eq!(config["name"]["value"], "far");
 
     let (mut follow, log) = lines(&mut cluster.command(&["logs", "-f", "there"]));
-    until(&log, "begun");
+    wait_for_line(&log, "begun");
     follow.kill().expect("it runs");
-    follow.wait().expect("it ends");
+    follow.wait().expect("the process exits");
     let output = cluster.succeeds(&["exec", "there", "--", "echo", "hello"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "hello\n");
     let failed = cluster.command(&["exec", "there", "--", "sh", "-c", "exit 7"]).output();
-    assert_eq!(failed.expect("a verb runs").status.code(), Some(7));
+    assert_eq!(failed.expect("the command runs").status.code(), Some(7));
 
     let image = BusyboxImage::new("relayed:1", &["sleep", "1000"]).save(remote.root());
     cluster.succeeds(&["load", &image.display().to_string()]);
@@ -157,11 +157,11 @@ fn a_disconnected_agent_reports_its_local_tasks() {
     let warned = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(warned.contains("showing only this node's tasks; this may be out of date"), "{warned}");
     for args in [&["logs", "there"][..], &["exec", "there", "--", "true"]] {
-        let output = cluster.command(args).output().expect("a verb runs");
+        let output = cluster.command(args).output().expect("the command runs");
         assert!(output.status.success(), "{args:?}: {output:?}");
     }
     for args in ["status", "apps"].map(|args| [args]) {
-        let output = cluster.command(&args).output().expect("a verb runs");
+        let output = cluster.command(&args).output().expect("the command runs");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(
             !output.status.success() && stderr.contains("is unreachable"),
@@ -174,7 +174,7 @@ fn a_disconnected_agent_reports_its_local_tasks() {
     }
 
     cluster.master.up();
-    eventually("a fresh answer", || {
+    eventually("a non-stale response", || {
         let response = cluster.agent_node.api("GET", "/v2/tasks", None);
         let fresh = response.status == 200 && response.header("x-bramble-stale").is_none();
         (fresh && response.json()["tasks"][0]["id"] == before["id"]).then_some(())

@@ -1,4 +1,4 @@
-//! Persistent volumes: the data is kept over tasks, crashes and new versions, stays with its
+//! Persistent volumes: the data survives task restarts, crashes and new versions, stays with its
 //! instance on its agent, and is removed only when a user asks for it.
 
 use bramble_tests::{BusyboxImage, Node, bramble, can_run_containers, eventually};
@@ -35,7 +35,7 @@ fn volumes(data_dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Wait until exactly these tasks have used a volume.
-fn logged(volume: &Path, tasks: &[String]) {
+fn wait_for_volume_log(volume: &Path, tasks: &[String]) {
     eventually(&format!("{tasks:?} in {}", volume.display()), || {
         let text = fs::read_to_string(volume.join("log")).ok()?;
         text.lines().eq(tasks.iter().map(String::as_str)).then_some(())
@@ -43,7 +43,7 @@ fn logged(volume: &Path, tasks: &[String]) {
 }
 
 /// Wait for a running task that is not in `previous_ids`.
-fn next(node: &Node, previous_ids: &[String]) -> String {
+fn wait_for_new_task(node: &Node, previous_ids: &[String]) -> String {
     let task = eventually(&format!("a new task\n{}", node.log()), || {
         let tasks = node.tasks("db");
         let id = tasks.first()?["id"].as_str()?.to_string();
@@ -64,25 +64,25 @@ fn data_outlives_tasks_crashes_and_versions() {
     let first = node.running("db", 1)[0].clone();
     let mut tasks = vec![first["id"].as_str().expect("an id").to_string()];
     let volume = node.data_dir().join("volumes").join(volume_id(&first));
-    logged(&volume, &tasks);
+    wait_for_volume_log(&volume, &tasks);
     let owner = fs::metadata(&volume).expect("the volume").uid();
     assert!(owner != 0, "it belongs to the task's user");
 
     node.api("DELETE", &format!("/v2/apps/db/tasks/{}", tasks[0]), None).expect(200);
-    tasks.push(next(&node, &tasks));
-    logged(&volume, &tasks);
+    tasks.push(wait_for_new_task(&node, &tasks));
+    wait_for_volume_log(&volume, &tasks);
 
     node.stop(Signal::SIGKILL);
     node.up();
-    assert_eq!(node.running("db", 1)[0]["id"], tasks[1].as_str(), "it ran on");
+    assert_eq!(node.running("db", 1)[0]["id"], tasks[1].as_str(), "the task kept running");
     node.api("POST", "/v2/apps/db/restart", None).expect(200);
-    tasks.push(next(&node, &tasks));
-    logged(&volume, &tasks);
+    tasks.push(wait_for_new_task(&node, &tasks));
+    wait_for_volume_log(&volume, &tasks);
 
     let change = r#"{"env":{"NEW":"1"}}"#;
     node.api("PUT", "/v2/apps/db?force=true", Some(change)).expect(200);
-    tasks.push(next(&node, &tasks));
-    logged(&volume, &tasks);
+    tasks.push(wait_for_new_task(&node, &tasks));
+    wait_for_volume_log(&volume, &tasks);
     assert_eq!(volumes(&node.data_dir()), [volume]);
     // All tasks belong to the same instance.
     let instance = |task: &String| task.rsplit_once("._app.").map(|(i, _)| i.to_string());
@@ -127,9 +127,10 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
     }
     let used = volume_id(&node.running("db", 1)[0]);
     let unused = names.iter().find(|name| **name != used).expect("the other one").clone();
-    for (id, fine) in [(&used, false), (&unused, true), (&"old#data#7".to_string(), true)] {
+    for (id, should_succeed) in [(&used, false), (&unused, true), (&"old#data#7".to_string(), true)]
+    {
         let output = node.bramble(&["volume", "rm", id]);
-        assert_eq!(output.status.success(), fine, "{output:?}");
+        assert_eq!(output.status.success(), should_succeed, "{output:?}");
     }
     eventually(&format!("one volume\n{}", node.log()), || {
         let remaining = volumes(&node.data_dir());
@@ -138,11 +139,11 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
     assert!(!listing().contains("orphaned") && listing().contains(&used), "{}", listing());
 
     node.api("DELETE", "/v2/apps/db/tasks?wipe=true", None).expect(200);
-    let remaining = eventually(&format!("a new volume alone\n{}", node.log()), || {
+    let remaining = eventually(&format!("only a new volume\n{}", node.log()), || {
         let remaining = volumes(&node.data_dir());
         (remaining.len() == 1 && !initial_volumes.contains(&remaining[0])).then_some(remaining)
     });
-    logged(&remaining[0], &[next(&node, &[])]);
+    wait_for_volume_log(&remaining[0], &[wait_for_new_task(&node, &[])]);
     assert!(node.log().contains("volume and its data removed"), "{}", node.log());
 
     node.api("DELETE", "/v2/apps/db?wipe=true", None).expect(200);
@@ -151,7 +152,7 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
 }
 
 #[test]
-fn an_image_keeps_what_it_writes_at_its_own_path() {
+fn a_volume_at_an_absolute_path_persists() {
     if !can_run_containers("volumes at absolute paths") {
         return;
     }
@@ -163,10 +164,10 @@ fn an_image_keeps_what_it_writes_at_its_own_path() {
     let app = json!({"id": "/db", "cpus": 0.1, "mem": 16, "backoffSeconds": 0,
         "taskKillGracePeriodSeconds": 1, "container": container});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
-    let mut tasks = vec![next(&node, &[])];
+    let mut tasks = vec![wait_for_new_task(&node, &[])];
     node.api("DELETE", "/v2/apps/db/tasks", None).expect(200);
-    tasks.push(next(&node, &tasks));
-    logged(&volumes(&node.data_dir())[0], &tasks);
+    tasks.push(wait_for_new_task(&node, &tasks));
+    wait_for_volume_log(&volumes(&node.data_dir())[0], &tasks);
     let id = node.tasks("db")[0]["localVolumes"][0]["persistenceId"].clone();
     let id = id.as_str().expect("an id");
     assert!(id.starts_with("db#/var/lib/db#"), "{id}");
@@ -192,11 +193,11 @@ fn an_image_sees_its_volume_where_a_host_volume_points() {
     let app = json!({"id": "/db", "cpus": 0.1, "mem": 16, "backoffSeconds": 0,
         "taskKillGracePeriodSeconds": 1, "container": container});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
-    let mut tasks = vec![next(&node, &[])];
+    let mut tasks = vec![wait_for_new_task(&node, &[])];
     node.api("DELETE", "/v2/apps/db/tasks", None).expect(200);
-    tasks.push(next(&node, &tasks));
-    logged(&volumes(&node.data_dir())[0], &tasks);
-    eventually("what the task says", || {
+    tasks.push(wait_for_new_task(&node, &tasks));
+    wait_for_volume_log(&volumes(&node.data_dir())[0], &tasks);
+    eventually("the task's output", || {
         let stdout = node.bramble(&["logs", "db"]).stdout;
         String::from_utf8_lossy(&stdout).contains(&tasks[0]).then_some(())
     });
@@ -224,17 +225,17 @@ fn a_resident_instance_never_moves_to_another_agent() {
     node.until_connected("far", true);
     let placement = json!({"constraints": [["hostname", "LIKE", "far|x"]]});
     node.api("POST", "/v2/apps", Some(&db(1, placement))).expect(201);
-    let first = next(&node, &[]);
+    let first = wait_for_new_task(&node, &[]);
     let volume = volumes(&remote_dir.join("data"))[0].clone();
-    logged(&volume, std::slice::from_ref(&first));
+    wait_for_volume_log(&volume, std::slice::from_ref(&first));
     // The instance and its agent are stopped. Another agent is eligible, but must not get the
     // instance.
     node.api("PUT", "/v2/apps/db?force=true", Some(r#"{"constraints":[],"instances":0}"#))
         .expect(200);
     eventually("no task", || node.tasks("db").is_empty().then_some(()));
     let pid = nix::unistd::Pid::from_raw(agent.id() as i32);
-    nix::sys::signal::kill(pid, Signal::SIGTERM).expect("it lives");
-    eventually("the far agent's end", || agent.try_wait().ok().flatten());
+    nix::sys::signal::kill(pid, Signal::SIGTERM).expect("the process is alive");
+    eventually("the remote agent exits", || agent.try_wait().ok().flatten());
     node.api("PUT", "/v2/apps/db?force=true", Some(r#"{"instances":1}"#)).expect(200);
     eventually("the reason in the queue", || {
         let queue = node.get("/v2/queue?embed=lastUnusedOffers");
@@ -245,20 +246,20 @@ fn a_resident_instance_never_moves_to_another_agent() {
     assert!(why.contains("the instance's volumes are on far"), "{why}");
     assert!(volumes(&node.data_dir()).is_empty() && node.tasks("db").is_empty());
     let mut agent = command.spawn().expect("the agent starts again");
-    let second = next(&node, std::slice::from_ref(&first));
-    logged(&volume, &[first, second]);
+    let second = wait_for_new_task(&node, std::slice::from_ref(&first));
+    wait_for_volume_log(&volume, &[first, second]);
 
     // The app is deleted while its agent is unreachable, so the data is removed when the agent
     // reconnects.
     let pid = nix::unistd::Pid::from_raw(agent.id() as i32);
-    nix::sys::signal::kill(pid, Signal::SIGTERM).expect("it lives");
-    eventually("the far agent's end", || agent.try_wait().ok().flatten());
+    nix::sys::signal::kill(pid, Signal::SIGTERM).expect("the process is alive");
+    eventually("the remote agent exits", || agent.try_wait().ok().flatten());
     node.api("DELETE", "/v2/apps/db?wipe=true", None).expect(200);
     assert!(volume.join("log").exists());
     let mut agent = command.spawn().expect("the agent starts again");
     eventually(&format!("no volume\n{}", node.log()), || (!volume.exists()).then_some(()));
     eventually("no task", || node.tasks("db").is_empty().then_some(()));
     let pid = nix::unistd::Pid::from_raw(agent.id() as i32);
-    nix::sys::signal::kill(pid, Signal::SIGTERM).expect("it lives");
-    eventually("the far agent's end", || agent.try_wait().ok().flatten());
+    nix::sys::signal::kill(pid, Signal::SIGTERM).expect("the process is alive");
+    eventually("the remote agent exits", || agent.try_wait().ok().flatten());
 }

@@ -1,4 +1,4 @@
-//! A change of only the size is applied to the running container, without a new task.
+//! A change to resources alone is applied to the running container, without a new task.
 
 use bramble_tests::{Node, can_run_containers, cgroup_processes, eventually};
 use nix::sys::signal::Signal;
@@ -12,7 +12,7 @@ fn task(node: &Node, app: &str) -> (String, String) {
     (text("id"), text("version"))
 }
 
-/// A file of the task's cgroup, whichever cgroup version the machine has.
+/// A file of the task's cgroup, whichever cgroup version the host has.
 fn limit_file(node: &Node, task: &str, names: [&str; 2]) -> PathBuf {
     let files = node.cgroups().into_iter().filter(|dir| dir.ends_with(task));
     let files = files.flat_map(|dir| names.map(|name| dir.join(name)));
@@ -38,7 +38,7 @@ fn sleeper(id: &str, mem: u32) -> String {
     )
 }
 
-fn go(node: &Node, app: &str) {
+fn allocate_memory(node: &Node, app: &str) {
     let output = node.bramble(&["exec", app, "touch", "go"]);
     assert!(output.status.success(), "{output:?}");
     eventually("the program's memory", || {
@@ -73,7 +73,7 @@ fn a_running_task_grows_in_place() {
     assert!(quota == "50000" || quota == "50000 100000", "{quota}");
     let agent = node.get("/v1/bramble/agents")[0].clone();
     assert_eq!(agent["used"], serde_json::json!({"cpus":0.5,"mem":96.0,"disk":10.0,"gpus":0}));
-    go(&node, "grows");
+    allocate_memory(&node, "grows");
 
     // A killed agent had saved the new size but not applied it: the next process applies it.
     node.stop(Signal::SIGKILL);
@@ -95,7 +95,7 @@ fn a_task_that_cannot_shrink_is_replaced() {
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&sleeper("shrinks", 96))).expect(201);
     let (id, _) = task(&node, "shrinks");
-    go(&node, "shrinks");
+    allocate_memory(&node, "shrinks");
     node.api("PUT", "/v2/apps/shrinks", Some(r#"{"mem":4}"#)).expect(200);
     node.deployed();
     let (after, _) = task(&node, "shrinks");
@@ -134,8 +134,8 @@ fn a_task_moves_when_its_agent_has_no_capacity() {
         output.contains("its agent has no capacity for the new size").then_some(output)
     });
     assert!(why.contains("needs 120 MiB"), "{why}");
-    assert_eq!(node.tasks("moves")[0]["id"], id.as_str(), "nothing is stopped for nothing");
-    let _second = node.joined_by(
+    assert_eq!(node.tasks("moves")[0]["id"], id.as_str(), "the task runs until it can be replaced");
+    let _second = node.add_joined_agent(
         &node,
         "second",
         "127.0.0.1:7443",

@@ -42,7 +42,7 @@ fn capacity_stays_within_its_bounds() {
 }
 
 #[test]
-fn scaling_keeps_what_runs_and_restart_replaces_it() {
+fn scaling_keeps_running_tasks_and_restart_replaces_them() {
     if !can_run_containers("scale and restart") {
         return;
     }
@@ -84,10 +84,11 @@ fn a_rollout_resumes_after_the_master_is_killed() {
     let app = r#"{"id":"web","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":3,"upgradeStrategy":{"minimumHealthCapacity":1,"maximumOverCapacity":0},"healthChecks":[{"protocol":"COMMAND","command":{"value":"test -e $MESOS_SANDBOX/good"},"intervalSeconds":1,"timeoutSeconds":5,"delaySeconds":0,"gracePeriodSeconds":300}]}"#;
     node.api("POST", "/v2/apps", Some(&app.replace("sleep", "touch good; sleep"))).expect(201);
     let old = versions(&node.running("web", 3));
-    // The one additional task is not healthy until the test says so: the deployment stops half way.
+    // The surge task stays unhealthy until the test creates its file, so the deployment stalls
+    // halfway.
     let response = node.api("PUT", "/v2/apps/web", Some(r#"{"cmd":"sleep 10001"}"#)).expect(200);
     let deployment = response.json()["deploymentId"].clone();
-    node.running_amid("web", 4);
+    node.running_during_deployment("web", 4);
     node.stop(Signal::SIGKILL);
     node.up();
     assert_eq!(node.get("/v2/deployments")[0]["id"], deployment, "it is still under way");

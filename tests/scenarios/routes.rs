@@ -49,7 +49,7 @@ fn curl(node: &Node, arguments: &[&str]) -> Output {
     curl.args(["-sS", "-i", "--max-time", "20"]).args(arguments).output().expect("curl runs")
 }
 
-fn said(node: &Node, arguments: &[&str]) -> String {
+fn curl_output(node: &Node, arguments: &[&str]) -> String {
     let output = curl(node, arguments);
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).replace('\r', "")
 }
@@ -69,13 +69,13 @@ fn requests_are_routed_to_their_app() {
     let hash = "$5$saltsalt$0IyaXrmV7.sGNS6tirgqHLqX/G.FBvgkYA.lpPdS5sA";
     let inner =
         json!({"HAPROXY_0_VHOST": "inner.lan", "HAPROXY_0_AUTH": format!("inner:joe:{hash}")});
-    let safe = json!({"HAPROXY_0_VHOST": "safe.lan", "HAPROXY_0_REDIRECT_TO_HTTPS": "true"});
+    let https_only = json!({"HAPROXY_0_VHOST": "safe.lan", "HAPROXY_0_REDIRECT_TO_HTTPS": "true"});
     let no_instances = json!({"HAPROXY_0_VHOST": "none.lan"});
     for (id, instances, labels) in [
         ("/shop", 2, &shop),
         ("/api", 1, &api),
         ("/inner", 1, &inner),
-        ("/safe", 1, &safe),
+        ("/safe", 1, &https_only),
         ("/none", 0, &no_instances),
     ] {
         node.api("POST", "/v2/apps", Some(&app(id, instances, labels).to_string())).expect(201);
@@ -83,7 +83,7 @@ fn requests_are_routed_to_their_app() {
     let get = |host: &str, path: &str, extra_args: &[&str]| {
         let host = format!("Host: {host}");
         let url = format!("http://127.0.0.1{path}");
-        said(&node, &[&["-H", &host, &url], extra_args].concat())
+        curl_output(&node, &[&["-H", &host, &url], extra_args].concat())
     };
     for (host, path, expected) in [
         ("shop.lan", "/x?a=1", "shop GET /x?a=1 0"),
@@ -128,7 +128,7 @@ fn requests_are_routed_to_their_app() {
     let response = get("shop.lan", "/", &["--http2-prior-knowledge"]);
     assert!(response.starts_with("HTTP/2 200") && response.contains("shop GET /"), "{response}");
     let big = node.root().join("big");
-    std::fs::write(&big, vec![b'x'; 64 << 20]).expect("it is written");
+    std::fs::write(&big, vec![b'x'; 64 << 20]).expect("the file is written");
     let data = format!("@{}", big.display());
     for extra_args in
         [&["--data-binary", &data][..], &["--data-binary", &data, "--http2-prior-knowledge"]]
@@ -142,15 +142,15 @@ fn requests_are_routed_to_their_app() {
 
     // TLS uses a certificate from the cluster's CA or from a secret.
     let ca = node.root().join("ca.pem");
-    std::fs::write(&ca, node.bramble(&["ca"]).stdout).expect("it is written");
-    let safe = |host: &str, ca: &std::path::Path| {
+    std::fs::write(&ca, node.bramble(&["ca"]).stdout).expect("the file is written");
+    let get_https = |host: &str, ca: &std::path::Path| {
         let (url, ca) = (format!("https://{host}/x"), ca.display().to_string());
         let to = format!("{host}:443:127.0.0.1");
-        said(&node, &["--cacert", &ca, "--resolve", &to, &url])
+        curl_output(&node, &["--cacert", &ca, "--resolve", &to, &url])
     };
     for (host, expected) in [("shop.lan", "shop GET /x"), ("safe.lan", "x-forwarded-proto: https")]
     {
-        let response = safe(host, &ca).to_lowercase();
+        let response = get_https(host, &ca).to_lowercase();
         assert!(
             response.starts_with("http/2 200") && response.contains(&expected.to_lowercase()),
             "{response}"
@@ -174,8 +174,9 @@ fn requests_are_routed_to_their_app() {
         .args([&key, std::path::Path::new("-out"), &cert_path])
         .output();
     assert!(generated.expect("openssl runs").status.success());
-    let pem_bundle =
-        [&cert_path, &key].map(|path| std::fs::read_to_string(path).expect("it is there")).concat();
+    let pem_bundle = [&cert_path, &key]
+        .map(|path| std::fs::read_to_string(path).expect("the file exists"))
+        .concat();
     node.api(
         "PUT",
         "/v1/bramble/secrets/own-tls",
@@ -185,7 +186,7 @@ fn requests_are_routed_to_their_app() {
     let labels = json!({"HAPROXY_0_VHOST": "own.lan", "BRAMBLE_CERTIFICATE": "own-tls"});
     node.api("POST", "/v2/apps", Some(&app("/own", 1, &labels).to_string())).expect(201);
     eventually("a certificate of its own", || {
-        safe("own.lan", &cert_path).contains("own GET /x").then_some(())
+        get_https("own.lan", &cert_path).contains("own GET /x").then_some(())
     });
 
     // The task speaks another protocol from here on.
@@ -223,11 +224,11 @@ fn grpc_reaches_http2_only_servers() {
         "cmd": "echo answer > call; exec nghttpd --no-tls --trailer 'grpc-status: 0' -d . $PORT0",
         "labels": {"HAPROXY_0_VHOST": "calls.lan"}});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
-    eventually("an answer with its trailer", || {
+    eventually("a response with its trailer", || {
         let mut call = node.inside("nghttp");
         call.args(["-v", "-t", "5", "-H", ":authority: calls.lan"]);
         call.args(["-H", "content-type: application/grpc", "http://127.0.0.1/call"]);
-        let said = call.output().expect("nghttp runs").stdout;
-        String::from_utf8_lossy(&said).contains("grpc-status: 0").then_some(())
+        let stdout = call.output().expect("nghttp runs").stdout;
+        String::from_utf8_lossy(&stdout).contains("grpc-status: 0").then_some(())
     });
 }

@@ -63,8 +63,9 @@ impl LeakDetector {
     }
 
     fn assert_no_leak(&self, node: &Node) {
-        let mut captured = std::fs::read(self.output.path()).expect("what was said is there");
-        assert!(contains(&captured, b"vaulted"), "the stream says nothing of the app");
+        let mut captured =
+            std::fs::read(self.output.path()).expect("the captured events are readable");
+        assert!(contains(&captured, b"vaulted"), "the event stream does not mention the app");
         for path in [
             "/v2/apps?embed=apps.tasks&embed=apps.lastTaskFailure",
             "/v2/apps/vaulted/versions",
@@ -82,7 +83,7 @@ impl LeakDetector {
         }
         captured.extend(node.log().into_bytes());
         captured.extend(node.banner().into_bytes());
-        assert!(!contains(&captured, MARKER), "a value was said");
+        assert!(!contains(&captured, MARKER), "a secret leaked");
     }
 }
 
@@ -98,14 +99,14 @@ fn contains(bytes: &[u8], part: &[u8]) -> bool {
 }
 
 /// Files below `directory` that contain the marker; also counts the files that were read.
-fn hits(directory: &Path, looked_at: &mut usize) -> Vec<String> {
+fn files_with_marker(directory: &Path, files_read: &mut usize) -> Vec<String> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let Ok(kind) = entry.file_type() else { continue };
         if kind.is_dir() {
-            found.extend(hits(&entry.path(), looked_at));
+            found.extend(files_with_marker(&entry.path(), files_read));
         } else if kind.is_file() {
-            *looked_at += 1;
+            *files_read += 1;
             if contains(&std::fs::read(entry.path()).unwrap_or_default(), MARKER) {
                 found.push(entry.path().display().to_string());
             }
@@ -115,11 +116,11 @@ fn hits(directory: &Path, looked_at: &mut usize) -> Vec<String> {
 }
 
 /// Neither the data directory nor the run directory contains a value.
-pub(crate) fn nothing_is_written(node: &Node) {
+pub(crate) fn assert_no_secret_on_disk(node: &Node) {
     for directory in [node.data_dir(), node.run_dir()] {
-        let mut looked_at = 0;
-        assert_eq!(hits(&directory, &mut looked_at), Vec::<String>::new());
-        assert!(looked_at > 0, "{} holds no file", directory.display());
+        let mut files_read = 0;
+        assert_eq!(files_with_marker(&directory, &mut files_read), Vec::<String>::new());
+        assert!(files_read > 0, "{} holds no file", directory.display());
     }
 }
 
@@ -134,7 +135,7 @@ fn logs(node: &Node, task: &str) -> String {
 
 fn wait_for_expected_output(node: &Node, task: &str, password: &str) {
     let expected = expected_output(password);
-    eventually("what the task says of its secrets", || {
+    eventually("the task's description of its secrets", || {
         (logs(node, task) == expected).then_some(())
     });
 }
@@ -152,7 +153,7 @@ fn tasks_have_their_secrets_and_nothing_else_does() {
         return;
     }
     let mut node = Node::start();
-    let ears = LeakDetector::open(&node);
+    let leak_detector = LeakDetector::open(&node);
     assert_eq!(
         put(&node, "prod/password", PASSWORD.as_bytes()),
         "prod/password is now at version 1\n"
@@ -173,11 +174,11 @@ fn tasks_have_their_secrets_and_nothing_else_does() {
     });
     let env = node.get("/v2/apps/vaulted")["app"]["env"].clone();
     assert_eq!(env, json!({ "PLAIN": "shown", "PW": { "secret": "pw" } }));
-    nothing_is_written(&node);
+    assert_no_secret_on_disk(&node);
 
     let before = cgroup_processes(&node.cgroup_parent);
     node.stop(Signal::SIGKILL);
-    nothing_is_written(&node);
+    assert_no_secret_on_disk(&node);
     node.up();
     assert_eq!(only_task(&node), task);
     // There may be a health check, too.
@@ -189,11 +190,11 @@ fn tasks_have_their_secrets_and_nothing_else_does() {
         tasks[0]["id"].as_str().filter(|id| *id != task).map(str::to_string)
     });
     wait_for_expected_output(&node, &next, PASSWORD);
-    nothing_is_written(&node);
-    ears.assert_no_leak(&node);
+    assert_no_secret_on_disk(&node);
+    leak_detector.assert_no_leak(&node);
     node.api("DELETE", "/v2/apps/vaulted", None).expect(200);
     node.wait_clean();
-    nothing_is_written(&node);
+    assert_no_secret_on_disk(&node);
 }
 
 #[test]
@@ -212,7 +213,7 @@ fn an_app_waits_for_a_secret_that_is_missing() {
     let task = only_task(&node);
     wait_for_expected_output(&node, &task, PASSWORD);
 
-    // A new value is only for new tasks.
+    // A new value applies only to new tasks.
     assert!(put(&node, "prod/password", b"changed").contains("until you restart /vaulted"));
     let exec_output = node.bramble(&["exec", &task, "--", "sh", "-c", DESCRIBE_SECRETS]);
     assert_eq!(
@@ -234,7 +235,7 @@ fn an_app_waits_for_a_secret_that_is_missing() {
     assert!(listing.contains("prod/password") && listing.contains("/vaulted"), "{listing}");
     let removed = node.bramble(&["secret", "rm", "prod/password"]);
     assert!(String::from_utf8_lossy(&removed.stdout).contains("/vaulted"), "{removed:?}");
-    assert_eq!(only_task(&node), task, "what runs keeps it");
+    assert_eq!(only_task(&node), task, "the running task keeps its secret");
     kill_tasks(&node);
     eventually("the missing secret's name again", || why().contains(missing).then_some(()));
     let absent = node.bramble(&["secret", "rm", "prod/password"]);
@@ -278,13 +279,13 @@ fn images_get_secrets_as_their_own_user_and_text_must_be_text() {
 
     let env = json!({ "KEY": { "secret": "key" } });
     node.api("POST", "/v2/apps", Some(&app("binary", env, json!([])))).expect(201);
-    let failure = eventually("the refusal of bytes as text", || {
+    let failure = eventually("a failure for a binary secret in a variable", || {
         node.get("/v2/apps/binary")["app"].get("lastTaskFailure").cloned()
     });
     let message = failure["message"].as_str().unwrap_or_default();
     assert!(message.contains("environment variable KEY") && message.contains("NUL"), "{failure}");
     assert!(message.contains("Mount it as a file"), "{failure}");
-    nothing_is_written(&node);
+    assert_no_secret_on_disk(&node);
 }
 
 #[test]
@@ -320,15 +321,15 @@ fn containers_of_a_pod_have_their_own_secrets() {
         std::fs::read_to_string(path.join("stdout")).ok().filter(|text| !text.is_empty())
     };
     let expected = expected_output(PASSWORD);
-    eventually("what the pod's container says", || {
+    eventually("the output of the container with secrets", || {
         (output_of("keeper")? == expected).then_some(())
     });
-    let other_output = eventually("what its neighbour says", || output_of("other"));
+    let other_output = eventually("the output of the other container", || output_of("other"));
     assert!(
         other_output.starts_with("<>\n") && !other_output.contains("key.pem"),
         "{other_output}"
     );
-    nothing_is_written(&node);
+    assert_no_secret_on_disk(&node);
     node.api("DELETE", "/v2/pods/vaulted", None);
     node.wait_clean();
 }

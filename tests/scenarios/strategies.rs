@@ -20,12 +20,12 @@ fn deploy(node: &Node, definition: &str) -> Output {
     node.bramble_with_input(&["deploy", "-", "--wait"], definition.as_bytes())
 }
 
-fn errors(output: &Output) -> String {
+fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).to_string()
 }
 
 /// A node on which version one runs; returns its tasks, too.
-fn running_one() -> (Node, Vec<String>) {
+fn node_running_version_one() -> (Node, Vec<String>) {
     let node = Node::start();
     let first = deploy(&node, &version(ONE, json!({})));
     assert!(first.status.success(), "{first:?}");
@@ -51,18 +51,18 @@ fn a_canary_is_promoted() {
     if !can_run_containers("canary") {
         return;
     }
-    let (node, before) = running_one();
+    let (node, before) = node_running_version_one();
     let output = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "10%" })));
     assert_eq!(output.status.code(), Some(EXIT_AWAITING_PROMOTION), "{output:?}");
     let expected = "/web: canary awaiting promotion, 1/1 new and 2/2 old instances ready. Run `bramble \
          promote web` to continue or `bramble withdraw web` to roll back";
-    assert!(errors(&output).contains(expected), "{output:?}");
+    assert!(stderr_of(&output).contains(expected), "{output:?}");
     let status = node.bramble(&["status"]);
     assert!(String::from_utf8_lossy(&status.stdout).contains(expected), "{status:?}");
-    let with_canary = ids(&node.running_amid("web", 3));
+    let with_canary = ids(&node.running_during_deployment("web", 3));
     assert!(
         before.iter().all(|id| with_canary.contains(id)),
-        "the old ones go on: {with_canary:?}"
+        "the old tasks keep running: {with_canary:?}"
     );
     let locked = node.api("PUT", "/v2/apps/web", Some(r#"{"instances":3}"#));
     assert_eq!(locked.status, 409, "{}", locked.body);
@@ -75,7 +75,7 @@ fn a_canary_is_promoted() {
     let second_promote = node.bramble(&["promote", "web"]);
     assert_eq!(second_promote.status.code(), Some(1), "{second_promote:?}");
     assert!(
-        errors(&second_promote).contains("no deployment of web is in progress"),
+        stderr_of(&second_promote).contains("no deployment of web is in progress"),
         "{second_promote:?}"
     );
 }
@@ -85,7 +85,7 @@ fn a_canary_is_withdrawn_and_the_old_tasks_never_notice() {
     if !can_run_containers("withdraw") {
         return;
     }
-    let (node, before) = running_one();
+    let (node, before) = node_running_version_one();
     let output = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "1" })));
     assert_eq!(output.status.code(), Some(EXIT_AWAITING_PROMOTION), "{output:?}");
     let done = node.bramble(&["withdraw", "/web", "--wait"]);
@@ -101,25 +101,29 @@ fn blue_green_survives_a_master_restart_and_is_promoted() {
     if !can_run_containers("blue-green") {
         return;
     }
-    let (mut node, before) = running_one();
+    let (mut node, before) = node_running_version_one();
     let labels = json!({ "BRAMBLE_BLUEGREEN": "true", "BRAMBLE_ROLLBACK_AFTER": "5m" });
     let output = deploy(&node, &version(TWO, labels));
     assert_eq!(output.status.code(), Some(EXIT_AWAITING_PROMOTION), "{output:?}");
     assert!(
-        errors(&output).contains("/web: blue/green deployment awaiting promotion, 2/2 new"),
+        stderr_of(&output).contains("/web: blue/green deployment awaiting promotion, 2/2 new"),
         "{output:?}"
     );
     let all = node.get("/v1/bramble/deployments");
     let id = all[0]["id"].as_str().expect("an id").to_string();
     let app = &all[0]["apps"][0];
     assert_eq!((&app["old"]["live"], &app["new"]["live"]), (&json!(true), &json!(false)), "{all}");
-    let blue_and_green = ids(&node.running_amid("web", 4));
+    let blue_and_green = ids(&node.running_during_deployment("web", 4));
     node.stop(Signal::SIGKILL);
     node.up();
-    eventually("the second set to be seen waiting again", || {
+    eventually("the green tasks await promotion again", || {
         (phase(&node)? == "green-waiting").then_some(())
     });
-    assert_eq!(ids(&node.running_amid("web", 4)), blue_and_green, "nothing was started or stopped");
+    assert_eq!(
+        ids(&node.running_during_deployment("web", 4)),
+        blue_and_green,
+        "nothing was started or stopped"
+    );
     node.api("POST", &format!("/v1/bramble/deployments/{id}/promote"), None).expect(200);
     node.deployed();
     let after = ids(&node.running("web", 2));
@@ -166,7 +170,7 @@ fn an_unhealthy_version_is_rolled_back_automatically() {
     if !can_run_containers("automatic rollback") {
         return;
     }
-    let (node, before) = running_one();
+    let (node, before) = node_running_version_one();
     let events = Events::open(&node);
     let unhealthy = |labels: Value| {
         let mut app: Value = serde_json::from_str(&version(TWO, labels)).expect("JSON");
@@ -184,7 +188,7 @@ fn an_unhealthy_version_is_rolled_back_automatically() {
         let failed = deploy(&node, &unhealthy(labels.clone()));
         assert_eq!(failed.status.code(), Some(1), "{labels}: {failed:?}");
         // The text depends on whether the client still sees the rollback in progress.
-        let stderr = errors(&failed);
+        let stderr = stderr_of(&failed);
         assert!(
             stderr.contains("rolling back") || stderr.contains("rolled back"),
             "{labels}: {stderr}"

@@ -72,7 +72,7 @@ fn log_levels_change_for_a_while() {
         node.get("/v2/info");
         node.log().contains("path=\"/v2/info\"").then_some(())
     });
-    eventually("the level before", || levels().get("bramble_master").is_none().then_some(()));
+    eventually("the previous log level", || levels().get("bramble_master").is_none().then_some(()));
     node.api("POST", "/logging", Some(r#"{"logger":"","level":"debug"}"#)).expect(422);
     let disable_logging = r#"{"logger":"ROOT","level":"off"}"#;
     node.api("POST", "/logging", Some(disable_logging)).expect(200);
@@ -102,7 +102,7 @@ fn an_artifact_is_kept_over_a_restart_and_fetched_by_a_task() {
         "uris": [location] });
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     node.running("fetches", 1);
-    eventually("what the script says", || {
+    eventually("the script's output", || {
         let output = node.bramble(&["logs", "fetches"]);
         String::from_utf8_lossy(&output.stdout).contains("hello from the store").then_some(())
     });

@@ -1,7 +1,7 @@
 //! Recovery and cleanup after `kill -9` of each kind of process.
 
 use bramble_tests::{
-    Node, alive, can_run_containers, cgroup_processes, children_named, eventually,
+    Node, alive, can_run_containers, cgroup_processes, eventually, processes_with_argument,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -24,11 +24,11 @@ fn executors(node: &Node) -> Vec<i32> {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         String::from_utf8_lossy(&line).contains(&run_dir)
     };
-    children_named("executor").into_iter().filter(belongs_to_node).collect()
+    processes_with_argument("executor").into_iter().filter(belongs_to_node).collect()
 }
 
 /// Wait until two tasks run that are not in `before`.
-fn others(node: &Node, before: &[String]) {
+fn wait_for_replacements(node: &Node, before: &[String]) {
     eventually("two other tasks", || {
         let tasks = node.tasks("sleeper");
         let running = tasks.iter().filter(|t| t["state"] == "TASK_RUNNING").count();
@@ -38,7 +38,7 @@ fn others(node: &Node, before: &[String]) {
 
 /// Check several times that the tasks stay the same, while another app is created and deleted: each
 /// change goes the whole way from the API to the container.
-fn stays(node: &Node, app: &str, expected: &[String]) {
+fn assert_tasks_unchanged(node: &Node, app: &str, expected: &[String]) {
     for round in 0..3 {
         let marker = format!(r#"{{"id":"marker{round}","cmd":"sleep 1000","cpus":0.1,"mem":16}}"#);
         node.api("POST", "/v2/apps", Some(&marker)).expect(201);
@@ -58,17 +58,17 @@ fn containers_survive_a_killed_bramble_and_are_adopted() {
     let before = ids(&node.running("sleeper", 2));
     let pids = cgroup_processes(&node.cgroup_parent);
     node.stop(Signal::SIGKILL);
-    assert_eq!(cgroup_processes(&node.cgroup_parent), pids, "containers went with bramble");
+    assert_eq!(cgroup_processes(&node.cgroup_parent), pids, "containers exited with bramble");
     node.up();
     assert_eq!(ids(&node.running("sleeper", 2)), before);
-    stays(&node, "sleeper", &before);
+    assert_tasks_unchanged(&node, "sleeper", &before);
     assert!(pids.iter().all(|pid| alive(*pid)));
     // The new process can still stop them.
     node.api("DELETE", "/v2/apps/sleeper", None).expect(200);
     node.wait_clean();
 }
 
-/// Bramble must be able to read its files, even if only a part of them was written.
+/// Bramble must be able to read its files even if they were only partially written.
 #[test]
 fn bramble_recovers_from_a_kill_at_any_point_of_startup() {
     const KILLS: u32 = 100;
@@ -85,7 +85,7 @@ fn bramble_recovers_from_a_kill_at_any_point_of_startup() {
     for step in 0..KILLS {
         node.stop(Signal::SIGKILL);
         node.spawn();
-        // No wait for an event: this sleep chooses the moment of the kill, at most one whole start.
+        // This sleep spreads the kills over the startup time; it does not wait for an event.
         std::thread::sleep(start * step / KILLS);
     }
     node.stop(Signal::SIGKILL);
@@ -105,11 +105,11 @@ fn tasks_that_exited_while_bramble_was_down_are_replaced() {
     for pid in cgroup_processes(&node.cgroup_parent) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
-    eventually("the containers' end", || {
+    eventually("the containers exit", || {
         cgroup_processes(&node.cgroup_parent).is_empty().then_some(())
     });
     node.up();
-    others(&node, &before);
+    wait_for_replacements(&node, &before);
 }
 
 #[test]
@@ -124,8 +124,8 @@ fn killing_an_executor_replaces_its_container() {
     let pids = cgroup_processes(&node.cgroup_parent);
     let executor = executors(&node);
     assert_eq!(executor.len(), 1);
-    kill(Pid::from_raw(executor[0]), Signal::SIGKILL).expect("it lives");
-    eventually("the container's end", || pids.iter().all(|pid| !alive(*pid)).then_some(()));
+    kill(Pid::from_raw(executor[0]), Signal::SIGKILL).expect("the process is alive");
+    eventually("the container exits", || pids.iter().all(|pid| !alive(*pid)).then_some(()));
     eventually("another task", || {
         let tasks = node.running("sleeper", 1);
         (ids(&tasks) != first).then_some(())
@@ -158,7 +158,7 @@ fn ctrl_c_leaves_apps_running_and_down_stops_them() {
     assert!(node.cgroups().is_empty(), "{:?}", node.cgroups());
     // A new start with the same data starts the apps again, as new tasks and without a delay.
     node.up();
-    others(&node, &before);
+    wait_for_replacements(&node, &before);
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn down_works_when_bramble_does_not_run() {
     assert!(node.leftovers().is_empty(), "{:?}", node.leftovers());
     assert!(node.cgroups().is_empty(), "{:?}", node.cgroups());
     node.up();
-    others(&node, &before);
+    wait_for_replacements(&node, &before);
 }
 
 #[test]
@@ -192,13 +192,13 @@ fn a_power_cut_brings_apps_back() {
     for pid in executors(&node).into_iter().chain(cgroup_processes(&node.cgroup_parent)) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
-    eventually("the end of everything", || {
+    eventually("all processes exit", || {
         (executors(&node).is_empty() && cgroup_processes(&node.cgroup_parent).is_empty())
             .then_some(())
     });
     std::fs::remove_dir_all(node.run_dir()).expect("the run dir can be removed");
     node.up();
-    others(&node, &before);
+    wait_for_replacements(&node, &before);
     node.api("DELETE", "/v2/apps/sleeper", None).expect(200);
     node.wait_clean();
 }

@@ -9,7 +9,8 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(out).into_owned() + &String::from_utf8_lossy(err)
 }
 
-/// What a node could change in its network: interfaces, routes, rules and settings of the kernel.
+/// Returns the network state that a node could change: interfaces, routes, nftables rules and
+/// sysctls.
 fn network(node: &Node) -> String {
     let run = |program: &str, arguments: &[&str]| {
         let output = node.inside(program).args(arguments).output().expect("it runs");
@@ -22,7 +23,8 @@ fn network(node: &Node) -> String {
         + &run("sh", &["-c", settings])
 }
 
-/// A node with an app on its bridge and an app without it, and what its network was before.
+/// Starts a node with a bridged app and a host-network app. Also returns the network state from
+/// before the start.
 fn busy_node(image: &str) -> (Node, String) {
     let mut node = Node::builder().prepare();
     let before = network(&node);
@@ -71,10 +73,10 @@ fn uninstall_asks_and_then_leaves_nothing() {
         let reports_removal = |line: &str| line.starts_with("removed") && line.ends_with(&removed);
         assert!(output.lines().any(reports_removal), "{removed} in {output}");
     }
-    assert!(output.contains("left    "), "the program stays: {output}");
-    // If there is nothing to remove, that is no error.
-    let confirmed = node.uninstall(&["--yes"]);
-    assert!(confirmed.status.success(), "{}", text(&confirmed));
+    assert!(output.contains("left    "), "the binary is not removed: {output}");
+    // A second uninstall succeeds, although there is nothing to remove.
+    let repeated = node.uninstall(&["--yes"]);
+    assert!(repeated.status.success(), "{}", text(&repeated));
 }
 
 #[test]

@@ -4,11 +4,11 @@ use bramble_tests::{Node, can_run_containers, cgroup_processes, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The addresses of the tasks on each machine.
+/// The addresses of the tasks on each node.
 const HERE: &str = "10.98.0.1";
 const FAR: &str = "10.98.0.2";
 
-/// Connect two nodes' networks with a cable, and give each node an address.
+/// Connects two nodes' network namespaces with a veth pair and gives each node an address.
 fn connect(a: &Node, b: &Node) {
     let run = |node: &Node, arguments: &[&str]| {
         assert!(node.inside("ip").args(arguments).status().expect("ip runs").success());
@@ -21,7 +21,7 @@ fn connect(a: &Node, b: &Node) {
     }
 }
 
-fn cable(node: &Node, state: &str) {
+fn set_link_state(node: &Node, state: &str) {
     let status = node.inside("ip").args(["link", "set", "cable", state]).status();
     assert!(status.expect("ip runs").success());
 }
@@ -55,7 +55,7 @@ fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
     let remote_host = Node::builder().prepare();
     connect(&first, &remote_host);
     first.up();
-    let _far = first.joined_by(&remote_host, "far", "10.98.0.1:7443", &[]);
+    let _far = first.add_joined_agent(&remote_host, "far", "10.98.0.1:7443", &[]);
     let strategies = [
         ("gone", r#"{"inactiveAfterSeconds":0,"expungeAfterSeconds":0}"#),
         ("back", r#"{"inactiveAfterSeconds":0,"expungeAfterSeconds":100000}"#),
@@ -69,38 +69,38 @@ fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
         before.push(ids(&tasks, FAR));
     }
 
-    cable(&first, "down");
+    set_link_state(&first, "down");
     let local = |state: &str| (HERE.to_string(), state.to_string());
     let remote = |state: &str| (FAR.to_string(), state.to_string());
     let run = || local("TASK_RUNNING");
     let unreachable = || remote("TASK_UNREACHABLE");
-    let until = |id: &str, mut expected: Vec<(String, String)>| {
+    let wait_for_states = |id: &str, mut expected: Vec<(String, String)>| {
         expected.sort();
         eventually(&format!("{id}: {expected:?}\n{}", first.log()), || {
             (states(&first, id) == expected).then_some(())
         });
     };
-    until("gone", vec![run(), run()]);
-    until("back", vec![run(), run(), unreachable()]);
-    until("waits", vec![run(), unreachable()]);
+    wait_for_states("gone", vec![run(), run()]);
+    wait_for_states("back", vec![run(), run(), unreachable()]);
+    wait_for_states("waits", vec![run(), unreachable()]);
     assert_eq!(first.get("/v2/apps/waits")["app"]["tasksRunning"], 1);
     let why = first.bramble(&["why", "waits"]);
     let why = String::from_utf8_lossy(&why.stdout).into_owned();
     assert!(why.contains("its agent is unreachable; waiting for it to reconnect"), "{why}");
-    // The machine itself still runs its tasks.
+    // The node itself still runs its tasks.
     assert!(cgroup_processes(&remote_host.cgroup_parent).len() >= 3);
 
-    cable(&first, "up");
+    set_link_state(&first, "up");
     first.until_connected("far", true);
-    until("gone", vec![run(), run()]);
-    until("waits", vec![run(), remote("TASK_RUNNING")]);
+    wait_for_states("gone", vec![run(), run()]);
+    wait_for_states("waits", vec![run(), remote("TASK_RUNNING")]);
     assert_eq!(ids(&first.tasks("waits"), FAR), before[2], "the same task");
     eventually(&format!("two tasks of back\n{}", first.log()), || {
         let states = states(&first, "back");
         (states.len() == 2 && states.iter().all(|(_, s)| s == "TASK_RUNNING")).then_some(())
     });
     // The node stops the tasks that the master expunged, so it runs only those that the API lists.
-    eventually(&format!("no forgotten container\n{}", first.log()), || {
+    eventually(&format!("no orphaned containers\n{}", first.log()), || {
         let reported: usize =
             ["gone", "back", "waits"].iter().map(|id| ids(&first.tasks(id), FAR).len()).sum();
         let names =

@@ -1,4 +1,4 @@
-//! Users work with the cluster from another machine.
+//! Users work with the cluster from another host.
 
 use bramble_tests::{Node, can_run_containers, has_tools, succeed};
 use std::io::Write;
@@ -16,15 +16,15 @@ fn run_remotely(node: &Node, arguments: &[&str], input: &str) -> Output {
     let mut child = command.spawn().expect("it starts");
     // It may end without reading.
     let _ = child.stdin.take().expect("a pipe").write_all(input.as_bytes());
-    child.wait_with_output().expect("it ends")
+    child.wait_with_output().expect("the process exits")
 }
 
-fn said(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
 }
 
 #[test]
-fn a_user_logs_in_from_another_machine() {
+fn a_user_logs_in_from_another_host() {
     let test = "users";
     if !can_run_containers(test) || !has_tools(test, &["curl"]) {
         return;
@@ -35,7 +35,8 @@ fn a_user_logs_in_from_another_machine() {
     let url = format!("https://{ADDRESS}:8080");
     let without_users = run_remotely(&node, &["login", &url, "--user", "joe"], PASSWORD);
     assert!(
-        !without_users.status.success() && said(&without_users).contains("bramble user add"),
+        !without_users.status.success()
+            && combined_output(&without_users).contains("bramble user add"),
         "{without_users:?}"
     );
     let added = node.bramble_with_input(&["user", "add", "joe", "operate"], PASSWORD.as_bytes());
@@ -49,10 +50,13 @@ fn a_user_logs_in_from_another_machine() {
     let (rest, last) = ca_fingerprint.trim().split_at(ca_fingerprint.trim().len() - 1);
     let wrong_fingerprint =
         login(&format!("{rest}{}", if last == "0" { "1" } else { "0" }), PASSWORD);
-    assert!(said(&wrong_fingerprint).contains("CA fingerprint mismatch"), "{wrong_fingerprint:?}");
+    assert!(
+        combined_output(&wrong_fingerprint).contains("CA fingerprint mismatch"),
+        "{wrong_fingerprint:?}"
+    );
     let wrong_password = login(ca_fingerprint.trim(), "wrong-password");
     assert!(
-        said(&wrong_password).contains("invalid user name, password or token"),
+        combined_output(&wrong_password).contains("invalid user name, password or token"),
         "{wrong_password:?}"
     );
     let logged_in = login(ca_fingerprint.trim(), PASSWORD);
@@ -62,8 +66,8 @@ fn a_user_logs_in_from_another_machine() {
     let app = r#"{"id": "/web", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16}"#;
     let deployed = run_remotely(&node, &["deploy", "-", "--wait"], app);
     assert!(deployed.status.success(), "{deployed:?}");
-    assert!(said(&run_remotely(&node, &["apps"], "")).contains("/web"));
-    let error = said(&run_remotely(&node, &["user", "rm", "ann"], ""));
+    assert!(combined_output(&run_remotely(&node, &["apps"], "")).contains("/web"));
+    let error = combined_output(&run_remotely(&node, &["user", "rm", "ann"], ""));
     assert!(error.contains("needs the 'admin' role on /"), "{error}");
 
     // Jobs belong to no group, so the error names the permission that would cover them.
@@ -77,18 +81,18 @@ fn a_user_logs_in_from_another_machine() {
     assert!(error.contains("'operate' role on /") && !error.contains("@jobs"), "{error}");
 
     // Users manage their own tokens, which do not outlast the login unless they give the password.
-    let limited = said(&run_remotely(&node, &["user", "token", "joe", "ci"], ""));
+    let limited = combined_output(&run_remotely(&node, &["user", "token", "joe", "ci"], ""));
     assert!(limited.contains("expires with your login"), "{limited}");
     let long_lived =
         run_remotely(&node, &["user", "token", "joe", "cd", "--confirm-password"], PASSWORD);
     assert!(long_lived.status.success() && long_lived.stderr.is_empty(), "{long_lived:?}");
     assert!(run_remotely(&node, &["user", "rm-token", "joe", "ci"], "").status.success());
-    let listing = said(&run_remotely(&node, &["user", "ls"], ""));
+    let listing = combined_output(&run_remotely(&node, &["user", "ls"], ""));
     assert!(listing.contains("cd, login-") && !listing.contains("ci ("), "{listing}");
 
     // Marathon clients use basic authentication over HTTP or HTTPS.
     let ca = node.root().join("ca.pem");
-    std::fs::write(&ca, succeed(node.command(&["ca"]))).expect("it is written");
+    std::fs::write(&ca, succeed(node.command(&["ca"]))).expect("the file is written");
     let user = format!("joe:{PASSWORD}");
     for url in [format!("http://{ADDRESS}:8080/v2/apps"), format!("{url}/v2/apps")] {
         let mut curl = node.inside("curl");
@@ -112,14 +116,17 @@ fn a_user_logs_in_from_another_machine() {
     let pair = [certificate, std::fs::read(&next).expect("a key")].concat();
     let invalid_put =
         node.bramble_with_input(&["secret", "put", "https-authority", "-"], b"no authority");
-    assert!(!invalid_put.status.success() && said(&invalid_put).contains("PEM"), "{invalid_put:?}");
+    assert!(
+        !invalid_put.status.success() && combined_output(&invalid_put).contains("PEM"),
+        "{invalid_put:?}"
+    );
     let valid_put = node.bramble_with_input(&["secret", "put", "https-authority", "-"], &pair);
     assert!(valid_put.status.success(), "{valid_put:?}");
     let login = || std::fs::read_to_string(node.root().join("home/.config/bramble/logins.json"));
     let before = login().expect("a login");
     for _ in 0..2 {
-        assert!(said(&run_remotely(&node, &["apps"], "")).contains("/web"));
-        assert_ne!(login().expect("a login"), before, "it knows the next authority");
+        assert!(combined_output(&run_remotely(&node, &["apps"], "")).contains("/web"));
+        assert_ne!(login().expect("a login"), before, "the login stores the new CA");
     }
 
     // Scripts use a token instead of a login.
@@ -132,7 +139,7 @@ fn a_user_logs_in_from_another_machine() {
         command.env("BRAMBLE_TOKEN", token.trim()).env("BRAMBLE_FINGERPRINT", fingerprint.trim());
         let output = command.output().expect("it runs");
         assert_eq!(output.status.success(), should_succeed, "{output:?}");
-        assert_eq!(said(&output).contains("/web"), should_succeed, "{output:?}");
+        assert_eq!(combined_output(&output).contains("/web"), should_succeed, "{output:?}");
     }
 
     let out = run_remotely(&node, &["logout"], "");

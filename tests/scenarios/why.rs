@@ -4,7 +4,7 @@ use bramble_tests::{Node, can_run_containers, eventually};
 use serde_json::Value;
 use std::process::Output;
 
-fn good(output: Output) -> String {
+fn stdout_of(output: Output) -> String {
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -19,20 +19,20 @@ fn why_names_what_is_missing_and_the_smallest_change() {
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(STUCK)).expect(201);
     let output = eventually("a reason", || {
-        let output = good(node.bramble(&["why", "stuck"]));
+        let output = stdout_of(node.bramble(&["why", "stuck"]));
         output.contains("cpus: needs 1000").then_some(output)
     });
     assert!(output.contains(&node.name) && output.contains("set cpus to"), "{output}");
     assert!(output.contains("0/1 running"), "{output}");
     let json: Value =
-        serde_json::from_str(&good(node.bramble(&["why", "stuck", "--json"]))).expect("JSON");
+        serde_json::from_str(&stdout_of(node.bramble(&["why", "stuck", "--json"]))).expect("JSON");
     assert_eq!(json["outlook"]["agents"][0]["reasons"][0]["reason"], "InsufficientCpus");
     // The change that it suggests is enough.
     let change = r#"{"cpus":0.1}"#;
     node.api("PUT", "/v2/apps/stuck?force=true", Some(change)).expect(200);
     node.running("stuck", 1);
     eventually("nothing wrong", || {
-        good(node.bramble(&["why", "stuck"])).contains("no problems found").then_some(())
+        stdout_of(node.bramble(&["why", "stuck"])).contains("no problems found").then_some(())
     });
     // Rejected, because no request could wake the app after it scales to zero.
     let labels = r#"{"labels":{"BRAMBLE_AUTOSCALE_IDLE":"5s","BRAMBLE_SERVICE":"off"}}"#;
@@ -42,7 +42,7 @@ fn why_names_what_is_missing_and_the_smallest_change() {
         r#"{"labels":{"BRAMBLE_AUTOSCALE_MAX":"3","BRAMBLE_AUTOSCALE_METRIC":"queue=10"}}"#;
     node.api("PUT", "/v2/apps/stuck", Some(labels)).expect(200);
     eventually("the metric", || {
-        let output = good(node.bramble(&["why", "stuck"]));
+        let output = stdout_of(node.bramble(&["why", "stuck"]));
         let reports_metric_error =
             output.contains("a metric is unavailable: http://") && output.contains("no response");
         (reports_metric_error && !output.contains("no problems found")).then_some(())
@@ -53,13 +53,13 @@ fn why_names_what_is_missing_and_the_smallest_change() {
 }
 
 #[test]
-fn a_dry_run_says_where_and_changes_nothing() {
+fn a_dry_run_reports_placements_and_changes_nothing() {
     if !can_run_containers("dry run") {
         return;
     }
     let node = Node::start();
     let small_app = r#"{"id":"small","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":2}"#;
-    eventually("an agent that offers", || {
+    eventually("an offer from the agent", || {
         let response = node.api("POST", "/v2/apps?dryRun=true", Some(small_app)).expect(200).json();
         let placed = &response["placements"][0];
         (placed["host"] == node.name.as_str() && placed["instances"] == 2).then_some(())
@@ -111,8 +111,8 @@ fn rollback_goes_to_the_version_before_or_the_one_named() {
     for text in ["echo two", "echo three"] {
         node.bramble_with_input(&["deploy", "-", "--wait"], app(text).as_bytes());
     }
-    assert_eq!(good(node.bramble(&["rollback", "web", "--wait"])), "done\n");
+    assert_eq!(stdout_of(node.bramble(&["rollback", "web", "--wait"])), "done\n");
     assert!(command().starts_with("echo two"));
-    assert_eq!(good(node.bramble(&["rollback", "web", &first, "--wait"])), "done\n");
+    assert_eq!(stdout_of(node.bramble(&["rollback", "web", &first, "--wait"])), "done\n");
     assert!(command().starts_with("echo one"));
 }

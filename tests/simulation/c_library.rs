@@ -6,7 +6,7 @@ use bramble_simulation::determinism;
 use libc::{c_int, c_long, c_uint, c_void, clockid_t, size_t, ssize_t, timespec};
 
 // SAFETY: the name and signature are those of getrandom(2) in the C library, and so is the
-// contract: `buffer` has `length` bytes that may be written.
+// contract: `buffer` is valid for writes of `length` bytes.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
     if length > 0 {
@@ -22,7 +22,7 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uin
 }
 
 // SAFETY: the name and signature are those of clock_gettime(2) in the C library, and so is the
-// contract: `time` may be written.
+// contract: `time` is valid for writes.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
     let wall = matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE);
@@ -37,7 +37,7 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_i
         && let Some(reading) = determinism::read(wall)
     {
         let seconds = libc::time_t::try_from(reading.as_secs()).unwrap_or(libc::time_t::MAX);
-        // SAFETY: the caller passes a place that may be written.
+        // SAFETY: the caller passes a pointer that is valid for writes.
         unsafe {
             (*time).tv_sec = seconds;
             (*time).tv_nsec = c_long::from(reading.subsec_nanos() as i32);

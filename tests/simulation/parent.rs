@@ -18,9 +18,9 @@ const REPLAYED: usize = 6;
 const PLANTED_SEEDS_MAX: u64 = 300;
 const PLANTED_SEEDS_AT_ONCE: usize = 10;
 
-/// What to run.
+/// The seeds and checks to run.
 pub struct Plan {
-    /// 0: as for `make test`.
+    /// The number of seeds, or 0 for the default run of `make test`.
     pub seeds: u64,
     pub from: u64,
     /// The bug that was patched into this binary. Some seed must catch it.
@@ -40,18 +40,18 @@ fn child(seed: u64, planted: Option<Planted>) -> Output {
     if let Some(planted) = planted {
         command.args(["--planted", planted.name()]);
     }
-    command.output().expect("it can be started again")
+    command.output().expect("the child process starts")
 }
 
 /// The last line that a child printed.
-fn verdict(output: &Output) -> String {
+fn result_line(output: &Output) -> String {
     let stdout = String::from_utf8_lossy(&output.stdout);
     let last = stdout.lines().last().unwrap_or_default().to_string();
     if output.status.success() || last.starts_with("FAILED") {
         return last;
     }
-    let complained = String::from_utf8_lossy(&output.stderr);
-    format!("FAILED {}: {}", output.status, complained.trim())
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    format!("FAILED {}: {}", output.status, stderr.trim())
 }
 
 /// Runs seeds in parallel, one per CPU, optionally with a planted bug. Returns the result of each.
@@ -74,7 +74,7 @@ fn run_on_threads(
                     if seed >= seeds.end {
                         return;
                     }
-                    let verdict = verdict(&child(seed, planted));
+                    let verdict = result_line(&child(seed, planted));
                     results.lock().expect("no thread panics").insert(seed, verdict);
                 }
             });
@@ -148,8 +148,9 @@ fn caught(bug: Planted, planted: Option<Planted>) -> bool {
         for (seed, verdict) in run_seeds(seeds, planted) {
             // Only a violation of an invariant that this bug breaks counts, not any other failure.
             let mut invariants = bug.breaks().iter();
-            let Some(broken) = verdict.strip_prefix("FAILED ") else { continue };
-            if let Some(invariant) = invariants.find(|name| broken.starts_with(&format!("{name},")))
+            let Some(failure) = verdict.strip_prefix("FAILED ") else { continue };
+            if let Some(invariant) =
+                invariants.find(|name| failure.starts_with(&format!("{name},")))
             {
                 println!("the planted bug {name} is caught by seed {seed}: {invariant}");
                 return true;

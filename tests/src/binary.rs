@@ -8,7 +8,7 @@ pub fn bramble() -> PathBuf {
         return PathBuf::from(configured);
     }
     let test_exe = std::env::current_exe().expect("a test knows its own path");
-    let profile = test_exe.ancestors().nth(2).expect("tests lie in target/<profile>/deps");
+    let profile = test_exe.ancestors().nth(2).expect("test binaries are in target/<profile>/deps");
     let path = profile.join("bramble");
     assert!(path.exists(), "{} is missing: `make test` builds it first", path.display());
     path

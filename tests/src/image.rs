@@ -13,7 +13,7 @@ pub struct BusyboxImage {
     pub working_directory: String,
     /// Its `HEALTHCHECK`: `CMD-SHELL` and a command, which runs every half second.
     pub health: Vec<String>,
-    /// The processor, as images name it; by default that of this machine.
+    /// The OCI architecture name. Defaults to this host's architecture.
     pub architecture: String,
     /// More files: path in the image, and content.
     pub files: Vec<(String, Vec<u8>)>,
@@ -107,7 +107,7 @@ impl BusyboxImage {
     }
 }
 
-/// This machine's processor, as images name it.
+/// This host's OCI architecture name.
 pub fn host_architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -138,7 +138,7 @@ pub fn sha256(bytes: &[u8]) -> String {
         .stdout(std::process::Stdio::piped())
         .spawn()
         .expect("sha256sum starts");
-    child.stdin.take().expect("it has an input").write_all(bytes).expect("it reads");
-    let output = child.wait_with_output().expect("it ends");
+    child.stdin.take().expect("stdin is piped").write_all(bytes).expect("stdin is writable");
+    let output = child.wait_with_output().expect("the process exits");
     String::from_utf8_lossy(&output.stdout)[..64].to_string()
 }

@@ -23,27 +23,27 @@ fn sources() -> PathBuf {
 /// A directory below the target directory that cargo uses.
 fn install_dir() -> PathBuf {
     let test_exe = std::env::current_exe().expect("a test knows its own path");
-    let target = test_exe.ancestors().nth(3).expect("tests lie in target/<profile>/deps");
+    let target = test_exe.ancestors().nth(3).expect("test binaries are in target/<profile>/deps");
     target.join("conformance")
 }
 
 impl Client {
-    /// The PyPI client, for the machine's own Python.
+    /// The PyPI client, for the host's own Python.
     pub fn python(test: &str) -> Option<Self> {
         Self::install(test, "python", &["python3"])
     }
 
-    /// DC/OS' command line, for the machine's own Python.
+    /// DC/OS' command line, for the host's own Python.
     pub fn dcos(test: &str) -> Option<Self> {
         Self::install(test, "dcos", &["python3"])
     }
 
-    /// The tool that deploys blue-green, for the machine's own Python.
+    /// The tool that deploys blue-green, for the host's own Python.
     pub fn shpkpr(test: &str) -> Option<Self> {
         Self::install(test, "shpkpr", &["python3"])
     }
 
-    /// Chronos' client from PyPI, for the machine's own Python.
+    /// Chronos' client from PyPI, for the host's own Python.
     pub fn chronos(test: &str) -> Option<Self> {
         Self::install(test, "chronos", &["python3"])
     }
@@ -53,12 +53,12 @@ impl Client {
         Self::install(test, "page", &["python3", "chromium"])
     }
 
-    /// The npm client, for the machine's own Node.js.
+    /// The npm client, for the host's own Node.js.
     pub fn npm(test: &str) -> Option<Self> {
         Self::install(test, "npm", &["node", "npm"])
     }
 
-    /// Install the client, unless it is there. If this machine cannot, print that the test is
+    /// Install the client, unless it is there. If this host cannot, print that the test is
     /// skipped, and return `None`.
     fn install(test: &str, name: &'static str, tools: &[&str]) -> Option<Self> {
         if !has_tools(test, tools) {
@@ -91,7 +91,7 @@ impl Client {
             _ => command.env("NODE_PATH", self.directory.join("node_modules")).arg("node"),
         };
         command.arg(sources().join(self.name).join(script));
-        // The proxy settings of the machine are for other hosts.
+        // The host's proxy settings apply only to remote hosts.
         command.env("NO_PROXY", "*").env("no_proxy", "*");
         command
     }

@@ -25,9 +25,15 @@ pub fn is_connected(agent: &Value) -> bool {
 }
 
 impl Node {
-    /// Start an agent on this machine that joins the cluster of `self`, in the network of `host`,
-    /// and wait until it is connected. `join` is the address for joining.
-    pub fn joined_by(&self, host: &Node, name: &str, join: &str, extra: &[&str]) -> JoinedAgent {
+    /// Starts a local agent that joins the cluster of `self`, in the network of `host`,
+    /// and waits until it is connected. `join` is the master's address.
+    pub fn add_joined_agent(
+        &self,
+        host: &Node,
+        name: &str,
+        join: &str,
+        extra: &[&str],
+    ) -> JoinedAgent {
         let token = String::from_utf8(self.bramble(&["token"]).stdout).expect("text");
         let root = host.root().join(name);
         std::fs::create_dir_all(&root).expect("a directory");
@@ -68,8 +74,9 @@ impl Node {
     pub fn until_connected(&self, name: &str, connected: bool) {
         eventually(&format!("{name} connected: {connected}\n{}", self.log()), || {
             let agents = self.get("/v1/bramble/agents").as_array()?.clone();
-            let so = |a: &Value| if connected { is_connected(a) } else { a["connected"] == false };
-            agents.iter().any(|agent| agent["name"] == name && so(agent)).then_some(())
+            let has_state =
+                |a: &Value| if connected { is_connected(a) } else { a["connected"] == false };
+            agents.iter().any(|agent| agent["name"] == name && has_state(agent)).then_some(())
         });
     }
 }
@@ -83,7 +90,7 @@ impl JoinedAgent {
     /// Kills the agent's process and waits for it to exit. Its containers keep running.
     pub fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
-        within(EVENTUALLY_TIMEOUT, "the agent's end", || self.process.try_wait().ok().flatten());
+        within(EVENTUALLY_TIMEOUT, "the agent exits", || self.process.try_wait().ok().flatten());
     }
 
     /// Start it again with the same arguments, without waiting.
@@ -96,7 +103,7 @@ impl Drop for JoinedAgent {
     fn drop(&mut self) {
         let pid = Pid::from_raw(self.process.id() as i32);
         if kill(pid, Signal::SIGTERM).is_ok() {
-            within(EVENTUALLY_TIMEOUT, "the agent's end", || {
+            within(EVENTUALLY_TIMEOUT, "the agent exits", || {
                 self.process.try_wait().ok().flatten()
             });
         }

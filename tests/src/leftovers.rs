@@ -1,4 +1,4 @@
-//! Finds and removes what a node left on the machine.
+//! Finds and removes the resources that a node left on the host.
 
 use crate::process::{cgroup_directories, cgroup_processes};
 use std::fs;
@@ -14,8 +14,8 @@ pub struct Leftovers {
 }
 
 impl Leftovers {
-    /// Find what the tasks of a node left: processes and directories in its cgroups (the parent
-    /// itself may stay), mounts below its directories, task directories.
+    /// Finds the resources that a node's tasks left behind: processes, cgroups (other than the
+    /// parent cgroup), mounts below the node's directories, and task directories.
     pub fn of(cgroup_parent: &str, root: &Path, run_dir: &Path) -> Self {
         let parent = Path::new(cgroup_parent);
         let mut cgroups = cgroup_directories(cgroup_parent);
@@ -38,8 +38,8 @@ impl Leftovers {
     }
 }
 
-/// Kill every process whose command line contains a path below `root`, the directory of a test:
-/// executors that are not in their cgroup yet, and all others.
+/// Kills every process whose command line contains a path below the test directory `root`,
+/// including executors that have not joined their cgroup yet.
 pub(crate) fn kill_processes_under(root: &Path) {
     let root_path = root.display().to_string();
     for pid in crate::process::pids_matching(&root_path) {
@@ -48,7 +48,7 @@ pub(crate) fn kill_processes_under(root: &Path) {
     }
 }
 
-/// Kill and remove everything below `parent`, after a test with any result.
+/// Kills all processes and removes all cgroups below `parent`, whether the test passed or failed.
 pub(crate) fn sweep(parent: &str) {
     for _ in 0..50 {
         let pids = cgroup_processes(parent);
@@ -59,7 +59,7 @@ pub(crate) fn sweep(parent: &str) {
             let pid = nix::unistd::Pid::from_raw(pid);
             let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL);
         }
-        // A killed process ends at once, except on a busy machine: wait for a second in all.
+        // A killed process may be slow to exit on a busy host, so retry for up to one second.
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
     for directory in cgroup_directories(parent) {

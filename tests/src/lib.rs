@@ -1,7 +1,7 @@
 //! The harness: real `bramble` processes, each in a network namespace and directories of its own.
 //!
-//! Every node leaves nothing on the machine: when dropped, it stops, removes what it made, and
-//! prints what was still there. Tests always wait for something visible, with a time limit.
+//! Nodes leave nothing on the host: a dropped node stops, removes its resources, and prints any
+//! leftovers. Tests always wait for an observable condition, with a timeout.
 
 mod binary;
 mod doctor;
@@ -24,7 +24,7 @@ pub use installed::Client;
 pub use joined::{JoinedAgent, is_connected};
 pub use leftovers::Leftovers;
 pub use node::{Node, NodeBuilder};
-pub use process::{alive, cgroup_processes, children_named, is_zombie};
+pub use process::{alive, cgroup_processes, is_zombie, processes_with_argument};
 pub use registry::{Protection, RunningRegistry, Server, has_registry_tools, skopeo_copy, succeed};
 pub use response::Response;
 pub use wire::{RequestError, request};
@@ -42,9 +42,9 @@ pub const OBSERVATION_PERIOD: Duration = Duration::from_secs(3);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// Sleeps twice as long as the check that began at `poll_start` took, so that polling does not starve the
-/// nodes on a slow host. The maximum covers checks that were slow only because they got no
-/// response.
+/// Sleeps twice as long as the check that began at `poll_start` took, so that polling does not
+/// starve the nodes on a slow host. The maximum covers checks that were slow only because they got
+/// no response.
 fn pause(poll_start: Instant) {
     std::thread::sleep((poll_start.elapsed() * 2).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
 }
@@ -56,25 +56,25 @@ pub fn eventually<T>(description: &str, poll: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Like [`eventually`], with its own time limit.
-pub fn within<T>(bound: Duration, description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+pub fn within<T>(timeout: Duration, description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
         let poll_start = Instant::now();
         if let Some(value) = poll() {
             return value;
         }
-        assert!(start.elapsed() < bound, "not seen within {bound:?}: {description}");
+        assert!(start.elapsed() < timeout, "not seen within {timeout:?}: {description}");
         pause(poll_start);
     }
 }
 
-/// Check during all of `time` that `condition` is true: there is no event for something that does not
-/// happen.
+/// Asserts that `condition` holds for the whole of `time`. Use it to check that something does not
+/// happen, for which there is no event to wait on.
 pub fn throughout(time: Duration, description: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while start.elapsed() < time {
         let poll_start = Instant::now();
-        assert!(condition(), "not so after {:?}: {description}", start.elapsed());
+        assert!(condition(), "violated after {:?}: {description}", start.elapsed());
         pause(poll_start);
     }
 }
@@ -98,7 +98,7 @@ pub fn can_run_containers(test: &str) -> bool {
     false
 }
 
-/// Whether the programs that a test needs are on this machine. With `CI=true` they must be.
+/// Whether the programs that a test needs are on this host. With `CI=true` they must be.
 pub fn has_tools(test: &str, tools: &[&str]) -> bool {
     let path = std::env::var("PATH").unwrap_or_default();
     let is_installed = |tool: &str| path.split(':').any(|dir| Path::new(dir).join(tool).exists());

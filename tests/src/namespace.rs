@@ -1,4 +1,5 @@
-//! Namespaces that a process holds: a network, and, for a machine that can boot, a mount namespace.
+//! Namespaces held open by an anchor process: a network namespace, plus a mount namespace for a
+//! host that can reboot.
 //!
 //! They end with the process that holds them and the processes inside; they have no names in the
 //! host's file system.
@@ -13,12 +14,12 @@ use std::process::{Child, Command, Stdio};
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// A process that holds a network namespace (its loopback is up). If `booted` names a directory for
-/// its files, it also holds a mount namespace with a new boot id.
-pub(crate) fn anchor(booted: Option<&Path>) -> Child {
+/// A process that holds a network namespace (its loopback is up). If `boot_dir` names a directory
+/// for its files, it also holds a mount namespace with a new boot id.
+pub(crate) fn anchor(boot_dir: Option<&Path>) -> Child {
     let mut script = "ip link set lo up".to_string();
     let mut flags = CloneFlags::CLONE_NEWNET;
-    if let Some(directory) = booted {
+    if let Some(directory) = boot_dir {
         let id = directory.join("boot_id");
         let boot_id = std::fs::read("/proc/sys/kernel/random/uuid").expect("the kernel gives ids");
         std::fs::write(&id, boot_id).expect("a boot id can be written");
@@ -31,7 +32,7 @@ pub(crate) fn anchor(booted: Option<&Path>) -> Child {
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     let mut anchor = in_new_namespaces(&mut command, flags).spawn().expect("sh starts");
     let mut ready = String::new();
-    let output = anchor.stdout.take().expect("it has an output");
+    let output = anchor.stdout.take().expect("stdout is piped");
     std::io::BufReader::new(output).read_line(&mut ready).expect("it can be read");
     assert_eq!(ready, "ready\n", "a namespace is made");
     anchor

@@ -50,7 +50,7 @@ pub struct Node {
 }
 
 impl NodeBuilder {
-    /// Set the name; by default it is one that no other node of this machine has.
+    /// Set the name; by default it is one that no other node of this host has.
     pub fn name(mut self, name: &str) -> Self {
         self.name = Some(name.into());
         self
@@ -62,7 +62,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Give it its own boot id, so that bramble sees [`Node::reboot`] as a boot of the machine.
+    /// Give it its own boot id, so that bramble sees [`Node::reboot`] as a boot of the host.
     pub fn own_boot(mut self) -> Self {
         self.own_boot = true;
         self
@@ -236,11 +236,11 @@ impl Node {
         self.process.as_ref().expect("the node is up").id() as i32
     }
 
-    /// Send a signal to bramble and wait for its end.
+    /// Sends a signal to bramble and waits for it to exit.
     pub fn stop(&mut self, signal: Signal) {
         let Some(mut process) = self.process.take() else { return };
         kill(Pid::from_raw(process.id() as i32), signal).expect("the process exists");
-        within(EVENTUALLY_TIMEOUT, "the end of bramble", || process.try_wait().ok().flatten());
+        within(EVENTUALLY_TIMEOUT, "bramble exits", || process.try_wait().ok().flatten());
     }
 
     /// Stop this node as a power failure does: bramble, executors and tasks end at once. What was
@@ -252,7 +252,7 @@ impl Node {
         }
         kill_processes_under(self.root.path());
         sweep(&self.cgroup_parent);
-        // The gateway of a node that was killed.
+        // A killed node leaves its gateway running.
         kill_processes_under(self.root.path());
         let _ = self.anchor.kill();
         let _ = self.anchor.wait();
@@ -277,7 +277,7 @@ impl Node {
         command.arg("--cgroup-parent").arg(&self.cgroup_parent);
         let output = command.output().expect("bramble down runs");
         if let Some(mut process) = self.process.take() {
-            within(EVENTUALLY_TIMEOUT, "the end of bramble", || process.try_wait().ok().flatten());
+            within(EVENTUALLY_TIMEOUT, "bramble exits", || process.try_wait().ok().flatten());
         }
         output
     }
@@ -293,23 +293,23 @@ impl Node {
         if output.status.success()
             && let Some(mut process) = self.process.take()
         {
-            within(EVENTUALLY_TIMEOUT, "the end of bramble", || process.try_wait().ok().flatten());
+            within(EVENTUALLY_TIMEOUT, "bramble exits", || process.try_wait().ok().flatten());
         }
         output
     }
 
     /// Runs a CLI command on this node and returns its output.
     pub fn bramble(&self, arguments: &[&str]) -> Output {
-        self.command(arguments).output().expect("a verb runs")
+        self.command(arguments).output().expect("the command runs")
     }
 
     /// Like [`Node::bramble`], with `input` on its standard input.
     pub fn bramble_with_input(&self, arguments: &[&str], input: &[u8]) -> Output {
         let mut command = self.command(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("a verb starts");
-        child.stdin.take().expect("it has an input").write_all(input).expect("it reads");
-        child.wait_with_output().expect("a verb ends")
+        let mut child = command.spawn().expect("the command starts");
+        child.stdin.take().expect("stdin is piped").write_all(input).expect("stdin is writable");
+        child.wait_with_output().expect("the command exits")
     }
 
     /// Load an image into the node.
@@ -353,7 +353,7 @@ impl Node {
 
     /// Wait until no deployment is in progress.
     pub fn deployed(&self) {
-        eventually(&format!("the end of all deployments\n{}", self.log()), || {
+        eventually(&format!("all deployments finish\n{}", self.log()), || {
             self.get("/v2/deployments").as_array().is_some_and(Vec::is_empty).then_some(())
         });
     }
@@ -361,7 +361,7 @@ impl Node {
     /// Wait until exactly `count` tasks of an app run and its deployment has ended, because the app
     /// is locked until then; returns the tasks.
     pub fn running(&self, app: &str, count: usize) -> Vec<Value> {
-        eventually(&format!("the end of {app}'s deployment\n{}", self.log()), || {
+        eventually(&format!("{app}'s deployment finishes\n{}", self.log()), || {
             let deployments = self.get("/v2/deployments");
             let mut affected = deployments
                 .as_array()?
@@ -370,12 +370,12 @@ impl Node {
             let app_id = format!("/{app}");
             (!affected.any(|apps| apps.iter().any(|id| *id == app_id.as_str()))).then_some(())
         });
-        self.running_amid(app, count)
+        self.running_during_deployment(app, count)
     }
 
     /// Wait until exactly `count` tasks of an app run, even if its deployment has not ended;
     /// returns them.
-    pub fn running_amid(&self, app: &str, count: usize) -> Vec<Value> {
+    pub fn running_during_deployment(&self, app: &str, count: usize) -> Vec<Value> {
         eventually(&format!("{count} running tasks of {app}\n{}", self.log()), || {
             let tasks = self.tasks(app);
             let running = tasks.iter().filter(|task| task["state"] == "TASK_RUNNING").count();
@@ -393,7 +393,7 @@ impl Node {
         cgroup_directories(&self.cgroup_parent)
     }
 
-    /// Wait until nothing of any task is left.
+    /// Waits until no task has any resources left on the host.
     pub fn wait_clean(&self) {
         let mut last = Leftovers::default();
         let start = std::time::Instant::now();
@@ -404,7 +404,7 @@ impl Node {
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        panic!("still on the machine: {last:?}\n{}", self.log());
+        panic!("still on the host: {last:?}\n{}", self.log());
     }
 }
 
@@ -417,7 +417,7 @@ impl Drop for Node {
             }
         }
         sweep(&self.cgroup_parent);
-        // The gateway of a node that was killed.
+        // A killed node leaves its gateway running.
         kill_processes_under(self.root.path());
         let _ = self.anchor.kill();
         let _ = self.anchor.wait();

@@ -64,7 +64,7 @@ pub(crate) fn pids_matching(text: &str) -> Vec<i32> {
 }
 
 /// Pids of processes whose command line has `name` as one of its arguments.
-pub fn children_named(name: &str) -> Vec<i32> {
+pub fn processes_with_argument(name: &str) -> Vec<i32> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let pids = entries.flatten().filter_map(|e| e.file_name().to_str()?.parse::<i32>().ok());
     pids.filter(|pid| {

@@ -106,7 +106,7 @@ impl Drop for Server {
     }
 }
 
-/// The registry reads YAML, and JSON is a part of YAML.
+/// The registry reads YAML, and JSON is a subset of YAML.
 fn configuration(directory: &Path, address: &str, protection: &Protection) -> String {
     let mut http = serde_json::json!({ "addr": address, "secret": "only for tests" });
     if let Some((certificate, key)) = &protection.certificate {
@@ -135,7 +135,7 @@ fn configuration(directory: &Path, address: &str, protection: &Protection) -> St
 /// Run `skopeo copy` inside the node's network; panics with its output when it fails.
 pub fn skopeo_copy(node: &Node, options: &[&str], from: &str, to: &str) {
     let mut command = node.inside("skopeo");
-    // Without this option, skopeo needs a policy file, which the machine may not have.
+    // Without this option, skopeo needs a policy file, which the host may not have.
     command.args(["--insecure-policy", "copy", "--quiet"]).args(options).args([from, to]);
     succeed(command);
 }

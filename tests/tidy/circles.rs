@@ -74,7 +74,7 @@ fn paths_after<'a>(start: &str, text: &'a str) -> Vec<Vec<&'a str>> {
 }
 
 /// Returns the names that directly follow `crate::` in a text.
-fn named(text: &str) -> BTreeSet<String> {
+fn crate_path_roots(text: &str) -> BTreeSet<String> {
     let paths = paths_after("crate::", text);
     paths.iter().filter_map(|path| path.first()).map(|name| name.to_string()).collect()
 }
@@ -103,7 +103,7 @@ fn uses_of(crate_dir: &str) -> Uses {
     let mut uses = Uses::new();
     for source in sources().iter().filter(in_crate) {
         let Some(module) = module_of(&source.path[root.len()..]) else { continue };
-        uses.entry(module.to_string()).or_default().extend(named(&code_text(source)));
+        uses.entry(module.to_string()).or_default().extend(crate_path_roots(&code_text(source)));
     }
     between_modules(uses)
 }
@@ -144,8 +144,9 @@ fn sibling_uses<'a>(modules: &'a Modules<'a>, parent: &[&'a str]) -> Uses {
     between_modules(uses)
 }
 
-/// Removes the modules that need no other module, again and again; returns what is left.
-fn circle(mut uses: Uses) -> Vec<String> {
+/// Repeatedly removes modules without dependencies, and describes those that remain. The result is
+/// empty if there is no cycle.
+fn cycle_edges(mut uses: Uses) -> Vec<String> {
     loop {
         let leaves: Vec<String> =
             uses.iter().filter(|(_, used)| used.is_empty()).map(|(name, _)| name.clone()).collect();
@@ -165,7 +166,7 @@ fn circle(mut uses: Uses) -> Vec<String> {
 fn modules_of_a_crate_depend_in_one_direction() {
     let crates = IMPORTS.iter().filter(|(crate_dir, _)| !crate_dir.starts_with("tests"));
     let cycles = crates.flat_map(|(crate_dir, _)| {
-        circle(uses_of(crate_dir)).into_iter().map(move |edge| format!("{crate_dir}: {edge}"))
+        cycle_edges(uses_of(crate_dir)).into_iter().map(move |edge| format!("{crate_dir}: {edge}"))
     });
     offending("import cycles", cycles.collect());
 }
@@ -178,7 +179,7 @@ fn children_of_large_modules_have_no_cycles() {
         assert!(modules.contains_key(&[top][..]), "{crate_dir} has no module {top}");
         for parent in modules.keys().filter(|path| path[0] == top && (recursive || path.len() == 1))
         {
-            for line in circle(sibling_uses(&modules, parent)) {
+            for line in cycle_edges(sibling_uses(&modules, parent)) {
                 violations.push(format!("{crate_dir}::{}: {line}", parent.join("::")));
             }
         }
@@ -206,9 +207,9 @@ fn siblings_are_found_through_relative_paths_and_reexports() {
 }
 
 #[test]
-fn a_circle_is_found() {
+fn a_cycle_is_found() {
     let text = "use crate::{a::B, c};\nuse crate::d::{E, f};\nlet x = $crate::no; self::crate::no;";
-    assert_eq!(Vec::from_iter(named(text)), ["a", "c", "d"]);
+    assert_eq!(Vec::from_iter(crate_path_roots(text)), ["a", "c", "d"]);
     let uses = |pairs: &[(&str, &str)]| -> Uses {
         let mut uses = Uses::new();
         for (name, used) in pairs {
@@ -217,6 +218,6 @@ fn a_circle_is_found() {
         }
         uses
     };
-    assert!(circle(uses(&[("a", "b"), ("b", "c"), ("a", "c")])).is_empty());
-    assert_eq!(circle(uses(&[("a", "b"), ("b", "c"), ("c", "b")])).len(), 3);
+    assert!(cycle_edges(uses(&[("a", "b"), ("b", "c"), ("a", "c")])).is_empty());
+    assert_eq!(cycle_edges(uses(&[("a", "b"), ("b", "c"), ("c", "b")])).len(), 3);
 }

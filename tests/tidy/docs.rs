@@ -47,7 +47,7 @@ fn paths_and_links_in_the_docs_exist() {
     offending("missing files", violations);
 }
 
-/// The texts in quotes in one file that `filter` selects.
+/// Returns the string literals in one file that match `filter`.
 fn quoted(path: &str, filter: impl Fn(&str) -> bool) -> Vec<String> {
     let source = sources().iter().find(|source| source.path == path).expect("the file is there");
     let texts = source.text.split('"').skip(1).step_by(2);

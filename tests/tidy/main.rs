@@ -65,10 +65,17 @@ const IMPORTS: [(&str, &[&str]); 18] = [
     ("tests", &[]),
     (
         "tests/simulation",
-        &["bramble-core", "bramble-protocol", "bramble-net", "bramble-agent", "bramble-master"],
+        &[
+            "bramble-core",
+            "bramble-protocol",
+            "bramble-host",
+            "bramble-net",
+            "bramble-agent",
+            "bramble-master",
+        ],
     ),
 ];
-/// What an image has in common with the node in it.
+/// The crate with the formats shared by the image tools and the node that runs in the image.
 const IMAGE_FORMAT: &str = "bramble-image-format";
 
 fn offending(rule: &str, violations: Vec<String>) {
@@ -92,7 +99,7 @@ fn crates_import_downwards_only() {
 
 #[test]
 fn core_depends_on_nothing_that_does_io() {
-    // Calendars are tables: without their features, neither of these reads a clock.
+    // chrono and jiff only do calendar arithmetic: without their features, neither reads a clock.
     let allowed = [
         "chrono",
         "croner",
@@ -119,10 +126,11 @@ fn is_comment(line: &str) -> bool {
     line.trim_start().starts_with("//")
 }
 
-/// Places in files that `concerned` selects where the code contains one of `patterns`.
-fn uses(patterns: &[&str], concerned: impl Fn(&str) -> bool) -> Vec<String> {
+/// Returns the locations where code contains one of `patterns`, in the files that `in_scope`
+/// selects.
+fn uses(patterns: &[&str], in_scope: impl Fn(&str) -> bool) -> Vec<String> {
     let mut violations = Vec::new();
-    for source in sources().iter().filter(|source| concerned(&source.path)) {
+    for source in sources().iter().filter(|source| in_scope(&source.path)) {
         for (number, line) in code(source).filter(|(_, line)| !is_comment(line)) {
             if let Some(pattern) = patterns.iter().find(|pattern| line.contains(**pattern)) {
                 violations.push(format!("{}:{number}: {pattern}", source.path));
@@ -287,13 +295,13 @@ fn files_have_one_purpose() {
 
 #[test]
 fn nothing_is_skipped_or_left_for_later() {
-    // In two parts, so that this file is not found itself.
-    let marks =
+    // The patterns are split so that this file does not match them.
+    let markers =
         [["#[ig", "nore"].concat(), ["todo", "!("].concat(), ["unimplemented", "!("].concat()];
     let mut violations = Vec::new();
     for source in sources() {
         for (number, line) in source.text.lines().enumerate() {
-            if marks.iter().any(|marker| line.contains(marker.as_str())) {
+            if markers.iter().any(|marker| line.contains(marker.as_str())) {
                 violations.push(format!("{}:{}", source.path, number + 1));
             }
         }

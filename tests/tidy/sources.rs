@@ -1,4 +1,4 @@
-//! The files of the source tree, as the rules read them.
+//! Loads the source files, manifests and docs that the rules check.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,10 @@ pub struct Manifest {
 }
 
 pub fn top() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests lie in the tree").into()
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .expect("the tests crate is inside the repository")
+        .into()
 }
 
 /// Every Rust file of the workspace.

@@ -35,14 +35,14 @@ pub fn list(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     html + "</ul></section>"
 }
 
-pub fn describe(texts: &Texts, concern: AlertKind) -> (String, &'static str) {
-    let (summary, remedy) = match concern {
+pub fn describe(texts: &Texts, alert_kind: AlertKind) -> (String, &'static str) {
+    let (summary, remedy) = match alert_kind {
         AlertKind::NodeUnreachable => (texts.node_unreachable, texts.node_unreachable_remedy),
         AlertKind::Undervoltage => (texts.undervoltage, texts.undervoltage_remedy),
         AlertKind::Throttled => (texts.throttled, texts.throttled_remedy),
         AlertKind::DiskFull => (texts.disk_full, texts.disk_full_remedy),
-        AlertKind::HostNetwork => (texts.network_broken, texts.network_broken_remedy),
-        AlertKind::Storage => (texts.storage_damaged, texts.network_broken_remedy),
+        AlertKind::HostNetwork => (texts.network_broken, texts.run_doctor_remedy),
+        AlertKind::Storage => (texts.storage_damaged, texts.run_doctor_remedy),
         AlertKind::AppFails { machines: 0 | 1 } => (texts.failing, texts.failing_remedy),
         AlertKind::AppFails { machines: node_count } => {
             return (

@@ -21,7 +21,7 @@ pub fn status_indicator(
     instance: &Instance,
     task: &Task,
 ) -> StatusIndicator {
-    let indicator = |class, sign, label| StatusIndicator { class, symbol: sign, label };
+    let indicator = |class, symbol, label| StatusIndicator { class, symbol, label };
     match task.state {
         _ if instance.goal != Goal::Running => indicator("stops", "&#9662;", texts.stopping),
         _ if state.unreachable_since.contains_key(&task.agent_id) => {
@@ -130,9 +130,9 @@ fn path(id: &str) -> String {
 pub fn status(snapshot: ClusterSnapshot<'_>, texts: &Texts, record: &AppRecord) -> String {
     let (state, id) = (snapshot.state, &record.app.id);
     // The reason a deployment is stuck is more useful than the status "deploying".
-    let concern = bramble_core::alerts::app_alert(state, record, snapshot.now);
-    if let Some(concern) = concern.filter(|_| record.app.instances > 0) {
-        return alerts::describe(texts, concern).0;
+    let alert = bramble_core::alerts::app_alert(state, record, snapshot.now);
+    if let Some(alert) = alert.filter(|_| record.app.instances > 0) {
+        return alerts::describe(texts, alert).0;
     }
     let counts = state.counts(id);
     let label = match () {

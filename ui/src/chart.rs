@@ -30,17 +30,18 @@ pub fn line(line: &Line<'_>, begin: u64, end: u64, gap: u64) -> String {
     );
     let (span, scale) = (end.saturating_sub(begin).max(1), if peak > 0.0 { peak } else { 1.0 });
     let mut path = String::new();
-    let mut before = None;
+    let mut previous_time = None;
     for (at, value) in *points {
         let x = at.saturating_sub(begin) * WIDTH / span;
         let y = HEIGHT as f64 - 2.0 - value / scale * (HEIGHT as f64 - 4.0);
-        let joined = before.is_some_and(|before| at.saturating_sub(before) <= gap);
+        let joined =
+            previous_time.is_some_and(|previous_time| at.saturating_sub(previous_time) <= gap);
         match joined {
             true => add!(path, "L{x} {y:.1}"),
             // Draw an isolated point as a dot.
             false => add!(path, "M{x} {y:.1}h1"),
         }
-        before = Some(*at);
+        previous_time = Some(*at);
     }
     add!(html, "<path d=\"{path}\"/></svg></figure>");
     html

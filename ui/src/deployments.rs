@@ -25,7 +25,7 @@ fn section(request: Request<'_>, deployment: &Deployment) -> String {
     }
     add!(html, "</h2><p>{}</p><ol>", Since(deployment.version));
     for (number, step) in deployment.plan.steps.iter().enumerate() {
-        let (sign, class) = match number.cmp(&(deployment.current_step as usize)) {
+        let (symbol, class) = match number.cmp(&(deployment.current_step as usize)) {
             std::cmp::Ordering::Less => ("&#10003;", "good"),
             std::cmp::Ordering::Equal => ("&#8230;", "starts"),
             std::cmp::Ordering::Greater => ("", "stops"),
@@ -35,7 +35,7 @@ fn section(request: Request<'_>, deployment: &Deployment) -> String {
             .iter()
             .map(|action| format!("{}: {}", action.app_id, action_label(texts, action.kind)))
             .collect();
-        add!(html, "<li><i class=\"{class}\">{sign}</i> {}</li>", Text(actions.join(", ")));
+        add!(html, "<li><i class=\"{class}\">{symbol}</i> {}</li>", Text(actions.join(", ")));
     }
     html += "</ol>";
     if affected.iter().all(|app| request.may(Role::Operate, app.as_str())) {

@@ -106,7 +106,7 @@ pub struct Form<'a> {
 
 impl Display for Form<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Form { label, method, path, body, fields, result_field: shows } = self;
+        let Form { label, method, path, body, fields, result_field } = self;
         write!(
             f,
             "<form class=\"inline\" data-method=\"{method}\" data-path=\"{}\" data-body=\"{}\" autocomplete=\"off\">\
@@ -115,7 +115,7 @@ impl Display for Form<'_> {
             Text(body),
             Text(label)
         )?;
-        write!(f, "<output data-shows=\"{shows}\"></output></form>")
+        write!(f, "<output data-shows=\"{result_field}\"></output></form>")
     }
 }
 

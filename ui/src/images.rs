@@ -26,13 +26,13 @@ pub fn view(request: Request<'_>) -> View {
     View::new(texts.images, html)
 }
 
-/// Renders the image list. `names` maps node IDs to names; `operates` is whether the user may
+/// Renders the image list. `names` maps node IDs to names; `can_remove` is whether the user may
 /// remove images.
 pub fn list(
     texts: &Texts,
     images: &[ImageView],
     names: &BTreeMap<String, String>,
-    operates: bool,
+    can_remove: bool,
 ) -> String {
     let head = [texts.image, texts.size, texts.digest, texts.nodes, ""];
     let mut html = TableHead(&head).to_string();
@@ -47,7 +47,7 @@ pub fn list(
             body: String::new(),
             confirm: Some(format!("{}: {}", image.reference, texts.confirm_remove_image)),
         };
-        let remove = if operates { remove.to_string() } else { String::new() };
+        let remove = if can_remove { remove.to_string() } else { String::new() };
         add!(
             html,
             "<tr><th scope=\"row\">{}</th><td>{}</td><td><code title=\"{}\">{}</code></td><td>{}</td><td>{remove}</td></tr>",

@@ -113,24 +113,30 @@ fn runs(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &JobRecord)
     let head =
         [texts.status, texts.due, texts.started, texts.duration, texts.attempts, texts.node, ""];
     let mut html = format!("<h2>{}</h2>{}", Text(texts.runs), TableHead(&head));
-    let mut present = snapshot.state.runs_of(&record.job.name);
-    present.sort_by_key(|instance| std::cmp::Reverse(instance.owner.run().map(|run| run.due)));
-    present.into_iter().for_each(|instance| html += &active(snapshot, request, instance));
-    record.runs.iter().rev().for_each(|run| html += &past(request, run));
+    let mut active_runs = snapshot.state.runs_of(&record.job.name);
+    active_runs.sort_by_key(|instance| std::cmp::Reverse(instance.owner.run().map(|run| run.due)));
+    active_runs
+        .into_iter()
+        .for_each(|instance| html += &active_run_row(snapshot, request, instance));
+    record.runs.iter().rev().for_each(|run| html += &past_run_row(request, run));
     html + TABLE_END
 }
 
-fn active(snapshot: ClusterSnapshot<'_>, request: Request<'_>, instance: &Instance) -> String {
+fn active_run_row(
+    snapshot: ClusterSnapshot<'_>,
+    request: Request<'_>,
+    instance: &Instance,
+) -> String {
     let (texts, Some(run)) = (request.texts, instance.owner.run()) else { return String::new() };
     let task = instance.task.as_ref();
-    let runs = task.filter(|task| task.state == TaskState::Running);
-    let (sign, label) = match (runs, task) {
+    let running_task = task.filter(|task| task.state == TaskState::Running);
+    let (symbol, label) = match (running_task, task) {
         (Some(_), _) => ("&#9679;", texts.running),
         (None, Some(_)) => ("&#8230;", texts.staging),
         (None, None) => ("&#8230;", texts.waiting),
     };
     let mut html =
-        format!("<tr><td><i class=\"starts\" aria-hidden=\"true\">{sign}</i> {}", Text(label));
+        format!("<tr><td><i class=\"starts\" aria-hidden=\"true\">{symbol}</i> {}", Text(label));
     let pending_reason =
         || run_pending_reason(snapshot.state, snapshot.offers.to_vec(), instance, snapshot.now);
     let message = task.map_or_else(pending_reason, |task| task.message.clone());
@@ -147,7 +153,7 @@ fn active(snapshot: ClusterSnapshot<'_>, request: Request<'_>, instance: &Instan
         instance.incarnation - u32::from(task.is_none()),
         Text(task.map_or("", |task| task.host.as_str()))
     );
-    if let Some(task) = runs {
+    if let Some(task) = running_task {
         add!(
             html,
             "<details><summary>{}</summary><pre class=\"log\" data-log=\"/v1/bramble/tasks/{}/logs?follow=true\"></pre></details>",
@@ -160,7 +166,7 @@ fn active(snapshot: ClusterSnapshot<'_>, request: Request<'_>, instance: &Instan
     html + "</td></tr>"
 }
 
-fn past(request: Request<'_>, run: &PastRun) -> String {
+fn past_run_row(request: Request<'_>, run: &PastRun) -> String {
     let texts = request.texts;
     let mut html = format!("<tr><td>{}", outcome(texts, run.outcome));
     if !run.message.is_empty() {

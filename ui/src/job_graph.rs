@@ -54,15 +54,15 @@ pub fn render(snapshot: ClusterSnapshot<'_>, texts: &Texts, records: &[&Arc<JobR
         let bend = GAP / 2;
         let (from, to) = (x + bend, to_x - bend.min(*to_x));
         // An edge that skips columns is routed above the jobs in between.
-        let pass = match to_x - x.min(*to_x) > GAP {
+        let detour_y = match to_x - x.min(*to_x) > GAP {
             true => y.min(to_y).saturating_sub(HEIGHT / 2 + TOP_MARGIN / 2),
             false => y,
         };
-        match pass == y {
+        match detour_y == y {
             true => add!(svg, "<path d=\"M{x} {y}C{from} {y} {to} {to_y} {to_x} {to_y}\"/>"),
             false => add!(
                 svg,
-                "<path d=\"M{x} {y}C{from} {y} {from} {pass} {} {pass}L{to} {pass}C{to_x} {pass} {to} {to_y} {to_x} {to_y}\"/>",
+                "<path d=\"M{x} {y}C{from} {y} {from} {detour_y} {} {detour_y}L{to} {detour_y}C{to_x} {detour_y} {to} {to_y} {to_x} {to_y}\"/>",
                 from + bend
             ),
         }

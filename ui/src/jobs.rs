@@ -121,14 +121,14 @@ fn last(texts: &Texts, record: &JobRecord) -> String {
 
 /// Renders a run's outcome as a coloured symbol and a label.
 pub fn outcome(texts: &Texts, outcome: Outcome) -> String {
-    let (class, sign, label) = match outcome {
+    let (class, symbol, label) = match outcome {
         Outcome::Succeeded => ("good", "&#10003;", texts.succeeded),
         Outcome::Failed => ("bad", "&#10005;", texts.failed),
         Outcome::Killed => ("stops", "&#9662;", texts.killed),
         Outcome::Unknown => ("bad", "?", texts.unknown_result),
         Outcome::Unreported => ("starts", "&#8230;", texts.unreported),
     };
-    format!("<i class=\"{class}\" aria-hidden=\"true\">{sign}</i> {}", Text(label))
+    format!("<i class=\"{class}\" aria-hidden=\"true\">{symbol}</i> {}", Text(label))
 }
 
 /// Returns the job's image, command and arguments as one line.

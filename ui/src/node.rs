@@ -109,11 +109,11 @@ fn devices(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) ->
 
 fn attributes(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> String {
     let (texts, path) = (request.texts, format!("/v1/bramble/agents/{}", UrlPart(id.as_str())));
-    let may = request.may(Role::Admin, "/");
+    let is_admin = request.may(Role::Admin, "/");
     let mut html = format!("<section><h2>{}</h2><ul class=\"plain\">", Text(texts.attributes));
     for (name, value) in snapshot.state.attributes_of(id) {
         add!(html, "<li><span class=\"label\">{}</span>", Text(format_args!("{name}:{value}")));
-        if may {
+        if is_admin {
             let body = serde_json::json!({"attributes": {name: null}}).to_string();
             let remove = Action {
                 label: texts.remove,
@@ -127,7 +127,7 @@ fn attributes(snapshot: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId)
         html += "</li>";
     }
     html += "</ul>";
-    if may {
+    if is_admin {
         let name = Field { label: texts.name, name: "name", attributes: "required" };
         let value = Field { label: texts.value, name: "value", attributes: "required" };
         let set_form = Form {

@@ -10,8 +10,9 @@ const ROWS_PER_PAGE: usize = 100;
 /// Returns the rows of the requested page and the navigation links.
 pub fn page<'a, T>(request: Request<'_>, all: &'a [T]) -> (&'a [T], String) {
     let pages = all.len().div_ceil(ROWS_PER_PAGE).max(1);
-    let now = request.page.clamp(1, pages);
-    let visible = &all[(now - 1) * ROWS_PER_PAGE..(now * ROWS_PER_PAGE).min(all.len())];
+    let current_page = request.page.clamp(1, pages);
+    let visible =
+        &all[(current_page - 1) * ROWS_PER_PAGE..(current_page * ROWS_PER_PAGE).min(all.len())];
     if pages == 1 {
         return (visible, String::new());
     }
@@ -21,12 +22,12 @@ pub fn page<'a, T>(request: Request<'_>, all: &'a [T]) -> (&'a [T], String) {
     };
     let texts = request.texts;
     let mut html = format!("<nav class=\"pages\" aria-label=\"{}\">", Text(texts.pages));
-    if now > 1 {
-        html += &link(now - 1, texts.previous);
+    if current_page > 1 {
+        html += &link(current_page - 1, texts.previous);
     }
-    add!(html, "<span>{now} {} {pages}</span>", Text(texts.of));
-    if now < pages {
-        html += &link(now + 1, texts.next);
+    add!(html, "<span>{current_page} {} {pages}</span>", Text(texts.of));
+    if current_page < pages {
+        html += &link(current_page + 1, texts.next);
     }
     (visible, html + "</nav>")
 }

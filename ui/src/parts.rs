@@ -78,7 +78,7 @@ pub fn masters(texts: &Texts, masters: &[MasterView]) -> String {
 }
 
 /// Renders the instructions for joining a node, with the token as text and as a QR code.
-pub fn join(texts: &Texts, token: &str, picture: &[Vec<bool>]) -> String {
+pub fn join(texts: &Texts, token: &str, qr_modules: &[Vec<bool>]) -> String {
     let mut html = format!(
         "<p>{}</p><pre tabindex=\"0\">bramble up --token {}</pre><p>{}</p>\
          <pre tabindex=\"0\">bramble-image flash pi.img /dev/sdX --token {}</pre>",
@@ -87,14 +87,14 @@ pub fn join(texts: &Texts, token: &str, picture: &[Vec<bool>]) -> String {
         Text(texts.join_card_hint),
         Text(token)
     );
-    let side = picture.len() + 8;
+    let side = qr_modules.len() + 8;
     add!(
         html,
         "<svg class=\"qr\" viewBox=\"0 0 {side} {side}\" role=\"img\" aria-label=\"{}\">\
          <path class=\"ground\" d=\"M0 0h{side}v{side}H0z\"/><path d=\"",
         Text(texts.token)
     );
-    for (y, row) in picture.iter().enumerate() {
+    for (y, row) in qr_modules.iter().enumerate() {
         for (x, _) in row.iter().enumerate().filter(|(_, dark)| **dark) {
             add!(html, "M{} {}h1v1h-1z", x + 4, y + 4);
         }

@@ -12,23 +12,23 @@ pub fn list(snapshot: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRec
     if !snapshot.state.instances_of(&record.app.id).any(|instance| instance.is_waiting()) {
         return String::new();
     }
-    let outlook = forecast_pending(snapshot.state, snapshot.offers.to_vec(), &record.app);
-    if outlook.unplaced == 0 {
+    let forecast = forecast_pending(snapshot.state, snapshot.offers.to_vec(), &record.app);
+    if forecast.unplaced == 0 {
         return String::new();
     }
     let mut html = format!(
         "<section class=\"trouble\"><h2>{}</h2><ul>",
-        Text(texts.pending_count.replace("{n}", &outlook.unplaced.to_string()))
+        Text(texts.pending_count.replace("{n}", &forecast.unplaced.to_string()))
     );
     let name = |id: &AgentId| {
         snapshot.state.agents.get(id).map_or_else(|| id.to_string(), |agent| agent.name.clone())
     };
-    for (agent, reasons) in &outlook.blockers {
+    for (agent, reasons) in &forecast.blockers {
         let reasons: Vec<String> =
             reasons.iter().map(|reason| describe_reason(texts, reason)).collect();
         add!(html, "<li>{}: {}</li>", Text(name(agent)), Text(reasons.join("; ")));
     }
-    for agent in &outlook.without_offer {
+    for agent in &forecast.without_offer {
         add!(html, "<li>{}: {}</li>", Text(name(agent)), Text(texts.node_unreachable));
     }
     html + "</ul></section>"

@@ -12,7 +12,7 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let mut html = String::new();
     if let Some((name, _)) = request.user {
-        html += &own(snapshot, request, name);
+        html += &account_section(snapshot, request, name);
     }
     if request.may(Role::Admin, "/") {
         html += &users(snapshot, request);
@@ -36,7 +36,7 @@ pub fn view(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     View::new(texts.settings, html)
 }
 
-fn own(snapshot: ClusterSnapshot<'_>, request: Request<'_>, name: &str) -> String {
+fn account_section(snapshot: ClusterSnapshot<'_>, request: Request<'_>, name: &str) -> String {
     let texts = request.texts;
     let current = |attributes| Field { label: texts.current_password, name: "current", attributes };
     let password = Form {
@@ -103,15 +103,16 @@ fn users(snapshot: ClusterSnapshot<'_>, request: Request<'_>) -> String {
         snapshot.state.users.iter().for_each(|(name, user)| html += &row(request, name, user));
         html += TABLE_END;
     }
-    let grades: String = [("view", texts.view), ("operate", texts.operate), ("admin", texts.admin)]
-        .iter()
-        .map(|(role_name, role_label)| {
-            format!("<option value=\"{role_name}\">{}</option>", Text(role_label))
-        })
-        .collect();
+    let role_options: String =
+        [("view", texts.view), ("operate", texts.operate), ("admin", texts.admin)]
+            .iter()
+            .map(|(role_name, role_label)| {
+                format!("<option value=\"{role_name}\">{}</option>", Text(role_label))
+            })
+            .collect();
     let name = Field { label: texts.name, name: "name", attributes: "required" };
     let role = format!(
-        "{}<label>{} <select name=\"grade\">{grades}</select></label>",
+        "{}<label>{} <select name=\"grade\">{role_options}</select></label>",
         Field { label: texts.group, name: "group", attributes: "required value=\"/\"" },
         Text(texts.permissions)
     );

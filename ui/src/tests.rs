@@ -153,7 +153,7 @@ fn each_view_shows_its_content() {
         Language::from_accept_language("ko-KR,ko;q=0.9,en;q=0.8"),
     )
     .expect("a view");
-    assert!(korean.contains("<html lang=\"ko\">") && korean.contains("머신"));
+    assert!(korean.contains("<html lang=\"ko\">") && korean.contains("노드"));
 }
 
 #[test]

@@ -117,7 +117,7 @@ texts! {
     disk_full_remedy: "Remove unused images and volumes.", "필요 없는 이미지와 볼륨을 삭제하세요.", "请删除不需要的镜像和卷。", "不要なイメージとボリュームを削除してください。";
     network_broken: "container networking is degraded", "컨테이너 네트워크에 문제가 있습니다", "容器网络异常", "コンテナのネットワークに問題があります";
     storage_damaged: "data on disk is missing or corrupt", "디스크의 데이터가 없거나 손상됨", "磁盘上的数据丢失或损坏", "ディスク上のデータが失われたか破損しています";
-    network_broken_remedy: "Run bramble doctor for the fix.", "해결 방법은 bramble doctor로 확인하세요.", "请运行 bramble doctor 查看解决方法。", "対処方法は bramble doctor で確認してください。";
+    run_doctor_remedy: "Run bramble doctor for the fix.", "해결 방법은 bramble doctor로 확인하세요.", "请运行 bramble doctor 查看解决方法。", "対処方法は bramble doctor で確認してください。";
     failing: "failing", "실패", "失败", "失敗しています";
     failing_remedy: "See the app's page for its last output.", "앱 페이지에 마지막 출력이 나옵니다.", "其页面显示最后的输出。", "アプリのページに最後の出力が表示されます。";
     missing_secret: "waiting for a missing secret", "없는 시크릿을 기다리는 중", "正在等待尚不存在的机密", "まだないシークレットを待っています";

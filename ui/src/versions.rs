@@ -47,8 +47,8 @@ fn versions(request: Request<'_>, record: &AppRecord) -> String {
 }
 
 /// Renders the changes that rolling back to a version would make.
-fn changes(request: Request<'_>, now: &App, previous: &App) -> String {
-    let changes = differences(now, previous);
+fn changes(request: Request<'_>, current: &App, previous: &App) -> String {
+    let changes = differences(current, previous);
     let mut html = match changes.is_empty() {
         true => return format!(" <small>{}</small>", Text(request.texts.no_difference)),
         false => String::from("<ul class=\"changes\">"),

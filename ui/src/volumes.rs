@@ -10,8 +10,8 @@ pub fn view(request: Request<'_>) -> View {
     View::new(request.texts.volumes, html.into())
 }
 
-/// Renders the volume list. `operates` is whether the user may remove volumes.
-pub fn list(texts: &Texts, volumes: &[VolumeView], operates: bool) -> String {
+/// Renders the volume list. `can_remove` is whether the user may remove volumes.
+pub fn list(texts: &Texts, volumes: &[VolumeView], can_remove: bool) -> String {
     if volumes.is_empty() {
         return format!("<p>{}</p>", Text(texts.no_volumes));
     }
@@ -38,7 +38,7 @@ pub fn list(texts: &Texts, volumes: &[VolumeView], operates: bool) -> String {
             Text(texts.of),
             size(volume.reserved_bytes)
         );
-        if operates && matches!(volume.state, VolumeState::Kept | VolumeState::LeftOver) {
+        if can_remove && matches!(volume.state, VolumeState::Kept | VolumeState::LeftOver) {
             let remove = Action {
                 label: texts.remove,
                 method: "DELETE",

@@ -72,9 +72,9 @@ async fn send_request(target: &HttpTarget) -> Result<Vec<u8>, String> {
     }
     let config = any_certificate().ok_or("failed to initialize TLS")?;
     let name = ServerName::IpAddress(address.ip().into());
-    let secured = TlsConnector::from(config).connect(name, stream).await;
+    let handshake = TlsConnector::from(config).connect(name, stream).await;
     exchange(
-        secured.map_err(|error| format!("TLS handshake with {address} failed: {error}"))?,
+        handshake.map_err(|error| format!("TLS handshake with {address} failed: {error}"))?,
         target,
     )
     .await
@@ -88,14 +88,15 @@ async fn exchange(
         "GET {} HTTP/1.1\r\nHost: {}\r\nUser-Agent: bramble\r\nAccept: */*\r\nConnection: close\r\n\r\n",
         target.path, target.address
     );
-    let broken = |error: std::io::Error| format!("request to {} failed: {error}", target.address);
-    stream.write_all(request.as_bytes()).await.map_err(broken)?;
-    stream.flush().await.map_err(broken)?;
+    let request_error =
+        |error: std::io::Error| format!("request to {} failed: {error}", target.address);
+    stream.write_all(request.as_bytes()).await.map_err(request_error)?;
+    stream.flush().await.map_err(request_error)?;
     let mut bytes = Vec::new();
     // Keep the bytes received before a connection error, because the status line comes first.
     let result = stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut bytes).await;
     match result {
-        Err(error) if bytes.is_empty() => Err(broken(error)),
+        Err(error) if bytes.is_empty() => Err(request_error(error)),
         _ => Ok(bytes),
     }
 }
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_listening_is_a_failure() {
+    async fn a_closed_port_is_a_failure() {
         // The port is bound, so no other test can take it, but nothing listens yet.
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

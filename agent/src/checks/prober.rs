@@ -20,7 +20,8 @@ use tokio::time::Instant;
 const FIRST_PROBE_MS_MAX: u64 = 5_000;
 /// An interval of zero would be a busy loop.
 const INTERVAL_MS_MIN: u64 = 100;
-/// Minimum and maximum delay between early probes.
+/// Minimum and maximum delay between early probes: extra probes that run until a check first
+/// passes, so that a starting task does not have to wait for a full interval.
 const EARLY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const EARLY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -107,7 +108,8 @@ impl<P: CommandRunner> Prober<P> {
                 if early { due.min(Instant::now() + early_probe_delay(started_at)) } else { due };
             tokio::time::sleep_until(at).await;
             let timeout = check.timeout_ms;
-            let outcome = self.bounded(timeout, self.probe(&target, check.ignore_http_1xx)).await;
+            let outcome =
+                self.run_with_timeout(timeout, self.probe(&target, check.ignore_http_1xx)).await;
             let timed_out = || Outcome::failure(format!("no response within {timeout} ms"));
             let outcome = outcome.unwrap_or_else(timed_out);
             early &= outcome.probed != ProbeOutcome::Success;
@@ -127,8 +129,10 @@ impl<P: CommandRunner> Prober<P> {
     async fn readiness(self, index: usize, check: ReadinessCheck, target: HttpTarget) {
         let started_at = Instant::now();
         loop {
-            let response =
-                self.bounded(check.timeout_ms, probe::get_response(&target)).await.flatten();
+            let response = self
+                .run_with_timeout(check.timeout_ms, probe::get_response(&target))
+                .await
+                .flatten();
             let status = response.as_ref().map(|response| response.status);
             let ready = status.is_some_and(|s| check.ready_status_codes.contains(&s));
             let last_response = response.filter(|_| check.preserve_last_response);
@@ -149,7 +153,7 @@ impl<P: CommandRunner> Prober<P> {
     async fn generic(self, check: Check, target: Target) {
         tokio::time::sleep(Duration::from_millis(check.delay_ms)).await;
         loop {
-            let result = self.bounded(check.timeout_ms, self.run_check(&target)).await;
+            let result = self.run_with_timeout(check.timeout_ms, self.run_check(&target)).await;
             let result = result.unwrap_or(match check.probe {
                 CheckProbe::Exec { .. } => CheckResult::Exit(None),
                 CheckProbe::Http { .. } => CheckResult::Http(None),
@@ -163,7 +167,11 @@ impl<P: CommandRunner> Prober<P> {
     }
 
     /// Acquires a concurrency permit, then runs the probe. Returns `None` if the probe times out.
-    async fn bounded<T>(&self, timeout_ms: u64, probing: impl Future<Output = T>) -> Option<T> {
+    async fn run_with_timeout<T>(
+        &self,
+        timeout_ms: u64,
+        probing: impl Future<Output = T>,
+    ) -> Option<T> {
         // `acquire` fails only on a closed semaphore, and this semaphore is never closed.
         let _permit = self.permits.acquire().await;
         let timeout = Duration::from_millis(timeout_ms.max(1));
@@ -203,7 +211,7 @@ fn interval(interval_ms: u64) -> Duration {
     Duration::from_millis(interval_ms.max(INTERVAL_MS_MIN))
 }
 
-/// Returns a delay that is short relative to the time the task has been starting.
+/// Returns the delay before the next early probe, which grows with the time since probing began.
 fn early_probe_delay(started_at: Instant) -> Duration {
     (started_at.elapsed() / 8).clamp(EARLY_PAUSE_MIN, EARLY_PAUSE_MAX)
 }

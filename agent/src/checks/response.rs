@@ -6,7 +6,7 @@ use bramble_core::model::ProbeResponse;
 /// Maximum body bytes retained. The body is sent in a report and stored, so it must be small.
 const BODY_BYTES_MAX: usize = 2048;
 const CONTENT_TYPE_BYTES_MAX: usize = 256;
-const HEAD_END: &[u8] = b"\r\n\r\n";
+const HEADERS_END: &[u8] = b"\r\n\r\n";
 
 /// Returns the first status code, even if the response is informational (1xx).
 pub(super) fn first_status(bytes: &[u8]) -> Option<u16> {
@@ -22,8 +22,8 @@ pub(super) fn first_status(bytes: &[u8]) -> Option<u16> {
 /// Parses the final response, skipping informational responses.
 pub(super) fn parse(bytes: &[u8]) -> Option<ProbeResponse> {
     let status = first_status(bytes)?;
-    let end = find(bytes, HEAD_END).unwrap_or(bytes.len());
-    let body = bytes.get(end + HEAD_END.len()..).unwrap_or_default();
+    let end = find(bytes, HEADERS_END).unwrap_or(bytes.len());
+    let body = bytes.get(end + HEADERS_END.len()..).unwrap_or_default();
     if (100..200).contains(&status) {
         return parse(body);
     }
@@ -34,7 +34,7 @@ pub(super) fn parse(bytes: &[u8]) -> Option<ProbeResponse> {
         })
     };
     let chunked = header("transfer-encoding").is_some_and(|v| v.to_lowercase().contains("chunked"));
-    let body = if chunked { unchunked(body) } else { body.to_vec() };
+    let body = if chunked { decode_chunked(body) } else { body.to_vec() };
     Some(ProbeResponse {
         status,
         content_type: truncate(header("content-type").unwrap_or_default(), CONTENT_TYPE_BYTES_MAX),
@@ -43,7 +43,7 @@ pub(super) fn parse(bytes: &[u8]) -> Option<ProbeResponse> {
 }
 
 /// Decodes a chunked body, which may be truncated.
-fn unchunked(mut bytes: &[u8]) -> Vec<u8> {
+fn decode_chunked(mut bytes: &[u8]) -> Vec<u8> {
     let mut content = Vec::new();
     while let Some(end) = find(bytes, b"\r\n") {
         let line = String::from_utf8_lossy(&bytes[..end]);

@@ -79,12 +79,12 @@ fn address(
     match port {
         Some(port) if port != 0 => address_of(port, spec, ip),
         _ if spec.check_ports.is_empty() => address_of(*spec.host_ports.get(index)?, spec, ip),
-        _ => own_address(*spec.check_ports.get(index)?, spec, ip),
+        _ => listen_address(*spec.check_ports.get(index)?, spec, ip),
     }
 }
 
 /// Returns the address of a port that the task itself listens on.
-fn own_address(port: u16, spec: &TaskSpec, ip: Option<&str>) -> Option<SocketAddr> {
+fn listen_address(port: u16, spec: &TaskSpec, ip: Option<&str>) -> Option<SocketAddr> {
     match &spec.network {
         TaskNetwork::Host => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, port))),
         TaskNetwork::Bridge(_) => Some(SocketAddr::from((ip?.parse::<IpAddr>().ok()?, port))),
@@ -97,7 +97,7 @@ fn address_of(port: u16, spec: &TaskSpec, ip: Option<&str>) -> Option<SocketAddr
         // An unpublished port is treated as a container port.
         TaskNetwork::Bridge(published) => published.iter().find(|p| p.host_port == port),
     };
-    own_address(mapping.map_or(port, |p| p.container_port), spec, ip)
+    listen_address(mapping.map_or(port, |p| p.container_port), spec, ip)
 }
 
 fn request_path(path: Option<&str>) -> String {

@@ -53,7 +53,7 @@ pub fn create(
     let files = secrets::write_to_tmpfs(&secrets, &identity, task_dir)?;
     // Held open until the container has joined the namespace.
     let network = spec.network_of.map(Network::open).transpose()?;
-    let config = complete(spec, &identity, &root, &files, network.as_ref())?;
+    let config = complete_config(spec, &identity, &root, &files, network.as_ref())?;
     let bundle = task_dir.join(BUNDLE_DIR);
     write_bundle(&bundle, &config)?;
     chown_sandbox(&spec.sandbox, &identity);
@@ -67,11 +67,11 @@ pub fn create(
     }
     // Root can write to every volume, and images often chown their data to their own users, so a
     // seeded volume keeps its ownership when the task runs as root.
-    let keeps = |volume| identity.uid == 0 && seeded.contains(&volume);
-    for volume in spec.volumes.iter().filter(|volume| !keeps(volume)) {
+    let keeps_ownership = |volume| identity.uid == 0 && seeded.contains(&volume);
+    for volume in spec.volumes.iter().filter(|volume| !keeps_ownership(volume)) {
         chown_to_user(Path::new(volume), &identity);
     }
-    rootfs::make_targets(&root, &config)
+    rootfs::create_symlink_targets(&root, &config)
         .map_err(|source| ExecutorError::Write { path: root.clone(), source })?;
     let workload = Workload::new(read_filter(spec.seccomp_bpf.as_deref())?, secrets.env);
     let workload = workload.with_init(spec.init);
@@ -89,7 +89,7 @@ pub fn create(
     if network.is_some() {
         // `exec-in` reads this file later. It joins init's network namespace and cannot use the
         // descriptor, so rewrite the file without it.
-        write_bundle(&bundle, &complete(spec, &identity, &root, &files, None)?)?;
+        write_bundle(&bundle, &complete_config(spec, &identity, &root, &files, None)?)?;
     }
     Ok(created)
 }
@@ -198,7 +198,7 @@ fn identity(spec: &ExecutorSpec, root: &Path) -> Result<Identity, ExecutorError>
 
 /// Completes the OCI config with the values that need the mounted rootfs (root path, user, home,
 /// working directory), the shared network namespace and the secret file mounts.
-fn complete(
+fn complete_config(
     spec: &ExecutorSpec,
     identity: &Identity,
     root: &Path,

@@ -32,9 +32,9 @@ pub fn exec_main(exec_dir: &Path) -> i32 {
         Ok(pid) => wait(pid),
         Err(e) => {
             session::reap_children();
-            let why = chain(&e);
-            eprintln!("{why}");
-            if why.contains(NO_SUCH_PROGRAM) { EXIT_NOT_FOUND } else { EXIT_CANNOT_RUN }
+            let message = chain(&e);
+            eprintln!("{message}");
+            if message.contains(NO_SUCH_PROGRAM) { EXIT_NOT_FOUND } else { EXIT_CANNOT_RUN }
         }
     }
 }

@@ -55,9 +55,9 @@ impl Lease {
     /// Returns the remaining grace period once the lease is expiring (zero if the container must be
     /// killed), or `None` before that.
     pub fn due(&mut self) -> Option<Duration> {
-        let (ask_ms, kill_ms) = lease::stop_and_kill_times(self.until_ms);
+        let (stop_ms, kill_ms) = lease::stop_and_kill_times(self.until_ms);
         let now = uptime_ms();
-        if now < ask_ms {
+        if now < stop_ms {
             return None;
         }
         self.expired = true;
@@ -88,15 +88,15 @@ mod tests {
 
         let mut lease = Lease::open().expect("opens");
         lease.extend(uptime_ms() + lease::LEASE_GRACE_MS + 300);
-        assert!(fires(&lease, 20_000), "time to ask");
+        assert!(fires(&lease, 20_000), "the stop timer fires");
         let remaining = lease.due().expect("due");
         assert!(
             remaining > Duration::ZERO && remaining <= Duration::from_millis(lease::LEASE_GRACE_MS)
         );
         lease.extend(uptime_ms() + 3_600_000);
         assert!(lease.is_expired() && !lease.may_start());
-        assert!(fires(&lease, 20_000), "time to kill");
+        assert!(fires(&lease, 20_000), "the kill timer fires");
         assert_eq!(lease.due(), Some(Duration::ZERO));
-        assert!(!fires(&lease, 0), "nothing more to say");
+        assert!(!fires(&lease, 0), "the timer is disarmed");
     }
 }

@@ -162,7 +162,7 @@ mod tests {
         }
         let size = |name: &str| fs::metadata(dir.path().join(name)).expect("exists").len();
         assert_eq!((size("stdout"), size("stdout.1")), (1000, 4000));
-        assert_eq!(fs::read_dir(dir.path()).expect("lists").count(), 2);
+        assert_eq!(fs::read_dir(dir.path()).expect("lists").count(), 4, "two logs and two indexes");
     }
 
     #[test]
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_sandbox_is_no_obstacle() {
+    fn a_missing_sandbox_is_ignored() {
         open(Path::new("/nonexistent/sandbox"), LOG_BYTES_MIN).append(b"lost");
     }
 }

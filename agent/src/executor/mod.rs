@@ -62,7 +62,7 @@ struct Session {
     peers: Peers,
     secrets: ExecutorSecrets,
     /// The nice value to restore, set while the process runs at a lower priority.
-    usual_nice: Option<i32>,
+    original_nice: Option<i32>,
 }
 
 /// Bind-mounts the host's `/dev` onto a directory in a container. libcontainer runs this hook after
@@ -85,16 +85,16 @@ fn prepare(task_dir: &Path) -> Result<(Session, ExecutorSpec), ExecutorError> {
     // Hundreds of jobs may start at once; lower their priority so that they do not delay apps.
     let name = task_dir.file_name().unwrap_or_default();
     let is_job = name.as_encoded_bytes().starts_with(InstanceId::JOB_PREFIX.as_bytes());
-    let usual_nice = is_job.then(session::lower_priority).flatten();
+    let original_nice = is_job.then(session::lower_priority).flatten();
     let secrets = secrets::receive(&spec)?;
     let peers = Peers::bind(task_dir)?;
     session::redirect_stdio(task_dir)?;
     session::unshare_mounts()?;
-    Ok((Session { signals, peers, secrets, usual_nice }, spec))
+    Ok((Session { signals, peers, secrets, original_nice }, spec))
 }
 
 fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
-    let Session { signals, mut peers, secrets, usual_nice } = session;
+    let Session { signals, mut peers, secrets, original_nice } = session;
     let hierarchies = match Hierarchies::detect() {
         Ok(found) => found,
         Err(e) => return fail(task_dir, &mut peers, &e.into()),
@@ -111,7 +111,7 @@ fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
             return fail(task_dir, &mut peers, &e);
         }
     };
-    if let Some(nice) = usual_nice {
+    if let Some(nice) = original_nice {
         session::restore_priority(nice, created.init.pid);
     }
     if !spec.swaps {

@@ -2,7 +2,7 @@
 //! peer must never delay the container.
 
 use super::error::ExecutorError;
-use bramble_protocol::codec::{self, FRAME_HEAD_BYTES};
+use bramble_protocol::codec::{self, FRAME_HEADER_BYTES};
 use bramble_protocol::executor::{FromExecutor, SOCKET_FILE, ToExecutor};
 use nix::sys::stat::{Mode, umask};
 use std::fs;
@@ -40,9 +40,9 @@ impl Peers {
         let _absent = fs::remove_file(&path);
         // Bind by relative path, because the absolute path may be too long for a socket address.
         std::env::set_current_dir(task_dir).map_err(failed)?;
-        let before = umask(Mode::S_IRWXG | Mode::S_IRWXO);
+        let previous_umask = umask(Mode::S_IRWXG | Mode::S_IRWXO);
         let bound = UnixListener::bind(SOCKET_FILE);
-        umask(before);
+        umask(previous_umask);
         std::env::set_current_dir("/").map_err(failed)?;
         let listener = bound.map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
@@ -121,13 +121,14 @@ impl Peer {
     }
 
     fn next_frame(&mut self) -> Option<Result<ToExecutor, codec::CodecError>> {
-        let head: [u8; FRAME_HEAD_BYTES] = self.buffer.get(..FRAME_HEAD_BYTES)?.try_into().ok()?;
+        let head: [u8; FRAME_HEADER_BYTES] =
+            self.buffer.get(..FRAME_HEADER_BYTES)?.try_into().ok()?;
         let length = match codec::body_length(&head) {
             Ok(length) => length,
             Err(e) => return Some(Err(e)),
         };
-        let end = FRAME_HEAD_BYTES + length;
-        let request = codec::from_bytes(self.buffer.get(FRAME_HEAD_BYTES..end)?);
+        let end = FRAME_HEADER_BYTES + length;
+        let request = codec::from_bytes(self.buffer.get(FRAME_HEADER_BYTES..end)?);
         self.buffer.drain(..end);
         Some(request)
     }
@@ -154,9 +155,9 @@ mod tests {
         let (mut peers, mut agent) = connected();
         let state = FromExecutor::Failed { message: "no".into() };
         peers.accept(&state);
-        let mut head = [0; FRAME_HEAD_BYTES];
-        agent.read_exact(&mut head).expect("a head");
-        let mut body = vec![0; codec::body_length(&head).expect("good head")];
+        let mut head = [0; FRAME_HEADER_BYTES];
+        agent.read_exact(&mut head).expect("reads the header");
+        let mut body = vec![0; codec::body_length(&head).expect("a valid header")];
         agent.read_exact(&mut body).expect("a body");
         assert_eq!(codec::from_bytes::<FromExecutor>(&body).expect("decodes"), state);
 
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_closes_the_connection() {
+    fn an_invalid_frame_closes_the_connection() {
         let (mut peers, mut agent) = connected();
         peers.accept(&FromExecutor::Failed { message: String::new() });
         agent.write_all(&[0xff; 64]).expect("sends");

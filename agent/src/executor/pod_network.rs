@@ -45,7 +45,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn only_the_very_process_is_joined() {
+    fn a_reused_pid_is_not_joined() {
         let self_key = process::key_of(std::process::id() as i32).expect("this process runs");
         let imposter = ProcessKey { start_ticks: self_key.start_ticks + 1, ..self_key };
         assert!(matches!(Network::open(imposter), Err(ExecutorError::NetworkGone { .. })));

@@ -30,13 +30,13 @@ pub fn fork_reaper(exit: fn(i32) -> !) -> nix::Result<()> {
 fn drop_capabilities() {
     const VERSION_3: u32 = 0x2008_0522;
     const KILL: u32 = 1 << 5;
-    let head: [u32; 2] = [VERSION_3, 0];
+    let header: [u32; 2] = [VERSION_3, 0];
     let sets: [u32; 6] = [KILL, KILL, 0, 0, 0, 0];
     // SAFETY: the kernel reads both arrays, which have the layout of capset(2), during the call. If
     // the call fails, the process has no capabilities to drop.
     #[allow(unsafe_code)]
     unsafe {
-        libc::syscall(libc::SYS_capset, head.as_ptr(), sets.as_ptr());
+        libc::syscall(libc::SYS_capset, header.as_ptr(), sets.as_ptr());
     }
 }
 

@@ -47,8 +47,8 @@ fn mount_overlay(
     mountpoint: &str,
     task_dir: &Path,
 ) -> Result<(), ExecutorError> {
-    let names = task_dir.join("l");
-    for dir in [names.as_path(), Path::new(upper), Path::new(work_dir), Path::new(mountpoint)] {
+    let links_dir = task_dir.join("l");
+    for dir in [links_dir.as_path(), Path::new(upper), Path::new(work_dir), Path::new(mountpoint)] {
         fs::create_dir_all(dir).map_err(|source| write_error(dir, source))?;
     }
     // This directory becomes the container's `/`, which every user must be able to read.
@@ -59,7 +59,7 @@ fn mount_overlay(
     let targets = layers.iter().map(String::as_str).chain([upper, work_dir]);
     let links = numbered.iter().map(String::as_str).chain(["u", "w"]);
     for (target, link) in targets.zip(links) {
-        let link = names.join(link);
+        let link = links_dir.join(link);
         symlink(target, &link).map_err(|source| write_error(&link, source))?;
     }
     let base = format!("lowerdir={},upperdir=u,workdir=w", numbered.join(":"));
@@ -69,7 +69,7 @@ fn mount_overlay(
         source,
     };
     let root_dir = PathBuf::from("/");
-    nix::unistd::chdir(&names).map_err(failed)?;
+    nix::unistd::chdir(&links_dir).map_err(failed)?;
     // `volatile` skips the final sync to the SD card, since the upper layer is removed with the
     // task. Kernels before 5.10 do not support the option.
     let mounted = overlay(&format!("{base},volatile"), mountpoint).or_else(|error| match error {
@@ -111,17 +111,17 @@ pub fn read_account_file(root: &Path, path: &str) -> String {
 /// A path component is not a directory, or an I/O error occurs.
 pub fn create_dir_in_root(root: &Path, path: &Path, uid: u32, gid: u32) -> io::Result<()> {
     let flags = libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC;
-    let mut so_far = PathBuf::from("/");
-    let mut parent = open_in_root(root, &so_far, flags)?;
+    let mut current_path = PathBuf::from("/");
+    let mut parent = open_in_root(root, &current_path, flags)?;
     for part in path.components() {
         let Component::Normal(name) = part else { continue };
-        let existing = open_in_root(root, &so_far.join(name), flags);
-        so_far.push(name);
+        let existing = open_in_root(root, &current_path.join(name), flags);
+        current_path.push(name);
         parent = match existing {
             Ok(dir) => dir,
             Err(e) if e.raw_os_error() == Some(libc::ENOENT) => {
                 make_dir(&parent, name, uid, gid)?;
-                open_in_root(root, &so_far, flags)?
+                open_in_root(root, &current_path, flags)?
             }
             Err(e) => return Err(e),
         };
@@ -153,11 +153,11 @@ pub fn restore_directory_owners(root: &Path, owners: &[(String, u32, u32, u32)])
 ///
 /// # Errors
 /// An I/O error occurs.
-pub fn make_targets(root: &Path, config: &Spec) -> io::Result<()> {
+pub fn create_symlink_targets(root: &Path, config: &Spec) -> io::Result<()> {
     for mount in config.mounts().iter().flatten() {
-        let binds = mount.source().as_ref().is_some_and(|source| source.is_file());
+        let is_file_bind = mount.source().as_ref().is_some_and(|source| source.is_file());
         let target = mount.destination();
-        if !binds || open_in_root(root, target, libc::O_PATH | libc::O_CLOEXEC).is_ok() {
+        if !is_file_bind || open_in_root(root, target, libc::O_PATH | libc::O_CLOEXEC).is_ok() {
             continue;
         }
         let link = libc::O_PATH | libc::O_NOFOLLOW | libc::O_CLOEXEC;
@@ -241,14 +241,14 @@ mod tests {
     }
 
     #[test]
-    fn working_directories_are_made_inside() {
+    fn working_directories_are_created_inside_the_root() {
         let root = tempfile::tempdir().expect("temporary directory");
         let (uid, gid) = (nix::unistd::getuid().as_raw(), nix::unistd::getgid().as_raw());
         fs::create_dir(root.path().join("data")).expect("data");
         symlink("/data", root.path().join("link")).expect("symlink");
         create_dir_in_root(root.path(), Path::new("/link/a/../b"), uid, gid).expect("creates");
         assert!(root.path().join("data/b").is_dir() || root.path().join("data/a/b").is_dir());
-        create_dir_in_root(root.path(), Path::new("/link/a"), uid, gid).expect("again is fine");
+        create_dir_in_root(root.path(), Path::new("/link/a"), uid, gid).expect("is idempotent");
         fs::write(root.path().join("file"), "").expect("file");
         assert!(create_dir_in_root(root.path(), Path::new("/file/x"), uid, gid).is_err());
     }

@@ -91,9 +91,9 @@ pub fn read_container_env(task_dir: &Path) -> Result<Vec<(String, Secret)>, Exec
         path: pid_file.clone(),
         source: io::Error::from_raw_os_error(libc::ESRCH),
     };
-    let within = task_dir.strip_prefix("/").unwrap_or(task_dir);
+    let relative_dir = task_dir.strip_prefix("/").unwrap_or(task_dir);
     let root = PathBuf::from(format!("/proc/{}/root", executor.pid));
-    let env = read(&root.join(within).join(DIR).join(ENV_FILE));
+    let env = read(&root.join(relative_dir).join(DIR).join(ENV_FILE));
     // Check after reading: if the executor is still alive, its pid was not reused and the file was
     // its own.
     if process::is_alive(executor) { env } else { Err(gone_error()) }

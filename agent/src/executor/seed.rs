@@ -65,23 +65,23 @@ mod tests {
     fn an_empty_volume_gets_the_images_files_and_a_used_one_keeps_its_own() {
         let dir = tempfile::tempdir().expect("a directory");
         let (root, volume) = (dir.path().join("root"), dir.path().join("volume"));
-        fs::create_dir_all(root.join("var/lib/db/sub")).expect("makes");
+        fs::create_dir_all(root.join("var/lib/db/sub")).expect("creates");
         fs::write(root.join("var/lib/db/sub/file"), "content").expect("writes");
         symlink("sub/file", root.join("var/lib/db/link")).expect("links");
         let mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode));
         mode(&root.join("var/lib/db"), 0o700).expect("chmod");
         mode(&root.join("var/lib/db/sub/file"), 0o640).expect("chmod");
         assert!(fill(&root, Path::new("/var/lib/db"), &volume).expect("fills"));
-        let metadata = fs::metadata(volume.join("sub/file")).expect("is there");
+        let metadata = fs::metadata(volume.join("sub/file")).expect("exists");
         assert_eq!(metadata.mode() & 0o777, 0o640);
-        assert_eq!(fs::metadata(&volume).expect("is there").mode() & 0o777, 0o700);
+        assert_eq!(fs::metadata(&volume).expect("exists").mode() & 0o777, 0o700);
         assert_eq!(fs::read_to_string(volume.join("link")).expect("reads"), "content");
 
         fs::write(root.join("var/lib/db/later"), "").expect("writes");
-        assert!(fill(&root, Path::new("/var/lib/db"), &volume).expect("leaves"));
+        assert!(fill(&root, Path::new("/var/lib/db"), &volume).expect("skips"));
         assert!(!volume.join("later").exists());
         let fresh = dir.path().join("fresh");
-        assert!(!fill(&root, Path::new("/nothing"), &fresh).expect("makes it"));
+        assert!(!fill(&root, Path::new("/nothing"), &fresh).expect("creates"));
         assert!(fresh.is_dir());
     }
 }

@@ -147,11 +147,12 @@ impl<'a> Service<'a> {
             Ok(_) | Err(nix::Error::EINTR) => {}
             Err(source) => return Err(ExecutorError::Process { step: "poll failed", source }),
         }
-        let mut hit = poll_fds.iter().map(|fd| fd.any().unwrap_or(true));
-        let signal = hit.next().unwrap_or(false);
-        let streams = self.streams.each_ref().map(|s| s.pipe.is_some() && hit.next() == Some(true));
-        let _woken = lease.and_then(|_| hit.next());
-        Ok(Ready { signal, streams, peers: hit.any(|h| h) })
+        let mut ready_flags = poll_fds.iter().map(|fd| fd.any().unwrap_or(true));
+        let signal = ready_flags.next().unwrap_or(false);
+        let streams =
+            self.streams.each_ref().map(|s| s.pipe.is_some() && ready_flags.next() == Some(true));
+        let _woken = lease.and_then(|_| ready_flags.next());
+        Ok(Ready { signal, streams, peers: ready_flags.any(|h| h) })
     }
 
     fn state(&self) -> FromExecutor {
@@ -218,10 +219,10 @@ impl<'a> Service<'a> {
         }
         let stopping = self.stop.is_some();
         let Some(lease) = &mut self.lease else { return };
-        let first = !lease.is_expired();
+        let newly_expired = !lease.is_expired();
         if let Some(grace) = lease.due() {
             self.begin_stop(grace);
-            if first {
+            if newly_expired {
                 self.lease_over = !stopping;
                 let state = self.state();
                 self.peers.broadcast(&state);

@@ -55,11 +55,11 @@ pub fn begin() -> Result<SignalFd, ExecutorError> {
         unsafe { signal(ignored, SigHandler::SigIgn) }
             .map_err(step("failed to ignore a signal"))?;
     }
-    let mut reported = SigSet::empty();
-    reported.add(Signal::SIGCHLD);
-    reported.add(Signal::SIGTERM);
-    reported.thread_block().map_err(step("failed to block signals"))?;
-    let fd = SignalFd::with_flags(&reported, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
+    let mut mask = SigSet::empty();
+    mask.add(Signal::SIGCHLD);
+    mask.add(Signal::SIGTERM);
+    mask.thread_block().map_err(step("failed to block signals"))?;
+    let fd = SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
         .map_err(step("failed to create a signalfd"))?;
     drop_groups()?;
     Ok(fd)

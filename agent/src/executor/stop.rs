@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Number of checks for which a process must keep blocking the signal to count as handling it.
 const BLOCKED_CHECKS: u32 = 4;
-/// Interval between those checks.
+/// Interval between the checks for a blocked signal.
 const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(3);
 
 /// A stop in progress.
@@ -49,14 +49,14 @@ impl Stop {
                 let _gone = kill(Pid::from_raw(pid), signal);
             }
         }
-        let mut stop = Self { deadline: after(grace), awaited, killed: false };
+        let mut stop = Self { deadline: deadline_after(grace), awaited, killed: false };
         stop.poll(target);
         stop
     }
 
     /// Shortens the grace period; never lengthens it.
     pub fn shorten(&mut self, target: &Target<'_>, grace: Duration) {
-        self.deadline = self.deadline.min(after(grace));
+        self.deadline = self.deadline.min(deadline_after(grace));
         self.poll(target);
     }
 
@@ -100,8 +100,8 @@ fn handlers(pids: &[i32], signal: i32) -> Vec<ProcessKey> {
     handler_pids.into_iter().filter_map(process::key_of).collect()
 }
 
-fn after(grace: Duration) -> Instant {
+fn deadline_after(grace: Duration) -> Instant {
     // Cap the grace period so that the deadline cannot overflow the clock.
-    const FAR: Duration = Duration::from_secs(365 * 24 * 3600);
-    Instant::now() + grace.min(FAR)
+    const GRACE_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+    Instant::now() + grace.min(GRACE_MAX)
 }

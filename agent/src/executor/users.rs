@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn extra_groups_add_up() {
+    fn extra_groups_are_added() {
         let extra = ["video".to_string(), "1234".to_string()];
         let got = resolve(Some("web"), &extra, PASSWD, GROUP).expect("resolves");
         assert_eq!(got.groups, [29, 34, 44, 1234]);

@@ -42,7 +42,7 @@ impl Workload {
         Self { filter: Rc::new(filter), secrets: Rc::new(secrets), init: false }
     }
 
-    /// Lets the first process reap orphans and forward signals.
+    /// Sets whether the command runs under a PID 1 that reaps orphans and forwards signals.
     pub fn with_init(self, init: bool) -> Self {
         Self { init, ..self }
     }
@@ -176,16 +176,16 @@ fn install_seccomp_filter(filter: &[u8]) -> std::io::Result<()> {
             k: u32::from_ne_bytes([b[4], b[5], b[6], b[7]]),
         })
         .collect();
-    let head = libc::sock_fprog {
+    let fprog = libc::sock_fprog {
         len: program.len() as libc::c_ushort,
         filter: program.as_ptr().cast_mut(),
     };
     // SAFETY: the kernel copies the program during the call; both structures outlive it.
     #[allow(unsafe_code)]
-    let set = unsafe {
-        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const head)
+    let result = unsafe {
+        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const fprog)
     };
-    if set == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+    if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
 }
 
 /// Exits without running destructors or flushing buffers, which are copies of the executor's.

@@ -123,7 +123,7 @@ mod tests {
             age(uri, seconds);
         }
         let linked = dir.path().join("taken");
-        assert!(cache.get("a", &linked), "used now: younger than b");
+        assert!(cache.get("a", &linked), "this hit leaves b as the least recently used");
         std::fs::remove_file(&file).unwrap();
         std::fs::write(&file, "1").unwrap();
         cache.put("c", &file);

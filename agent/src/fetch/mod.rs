@@ -11,7 +11,7 @@ mod source;
 mod staging;
 
 use bramble_core::model::Fetch;
-use bramble_oci::extract::{self, ArchiveFormat, ExtractError, Source as Then};
+use bramble_oci::extract::{self, ArchiveFormat, ExtractError, Source as Disposition};
 use bramble_protocol::setting::turn_on;
 use cache::Cache;
 use http::HttpError;
@@ -131,8 +131,8 @@ impl Fetcher {
     ) -> Result<(), FetchError> {
         for file in artifacts {
             progress(format!("fetching {}", source::redacted(&file.uri)));
-            let brought = self.fetch_one(file, sandbox, progress).await;
-            brought.map_err(|source| FetchError { uri: source::redacted(&file.uri), source })?;
+            let result = self.fetch_one(file, sandbox, progress).await;
+            result.map_err(|source| FetchError { uri: source::redacted(&file.uri), source })?;
         }
         Ok(())
     }
@@ -153,12 +153,13 @@ impl Fetcher {
             Source::Http(url) => {
                 let staged = self.download(url, artifact, progress).await?;
                 // The task must not be able to write to a file that the cache also holds.
-                let disposition = if artifact.cache { Then::Kept } else { Then::Moved };
+                let disposition =
+                    if artifact.cache { Disposition::Kept } else { Disposition::Moved };
                 (Origin::Staged(staged), disposition, artifact.executable)
             }
             Source::File(path) => {
                 let executable = self.check_host_file(path)?;
-                (Origin::Host(path.clone()), Then::Kept, artifact.executable || executable)
+                (Origin::Host(path.clone()), Disposition::Kept, artifact.executable || executable)
             }
         };
         let mode = if executable { MODE_EXECUTABLE } else { MODE_FILE };

@@ -108,93 +108,96 @@ fn artifact(uri: String) -> Fetch {
 
 #[tokio::test]
 async fn a_file_is_saved_under_its_name() {
-    let (at, _) = serve().await;
-    let lab = Fixture::new(false);
-    lab.fetch(artifact(format!("http://{at}/moved"))).await.unwrap();
-    assert_eq!((lab.read("moved").as_str(), lab.mode("moved")), ("content", 0o644));
+    let (address, _) = serve().await;
+    let fixture = Fixture::new(false);
+    fixture.fetch(artifact(format!("http://{address}/moved"))).await.unwrap();
+    assert_eq!((fixture.read("moved").as_str(), fixture.mode("moved")), ("content", 0o644));
     let renamed = Fetch {
         executable: true,
         dest_path: Some("bin/tool".into()),
-        ..artifact(format!("http://{at}/file"))
+        ..artifact(format!("http://{address}/file"))
     };
-    lab.fetch(renamed).await.unwrap();
-    assert_eq!((lab.read("bin/tool").as_str(), lab.mode("bin/tool")), ("content", 0o755));
-    assert_eq!(lab.staged(), 0);
+    fixture.fetch(renamed).await.unwrap();
+    assert_eq!((fixture.read("bin/tool").as_str(), fixture.mode("bin/tool")), ("content", 0o755));
+    assert_eq!(fixture.staged(), 0);
 }
 
 #[tokio::test]
 async fn archives_are_extracted_on_request() {
-    let (at, _) = serve().await;
-    let lab = Fixture::new(false);
-    lab.fetch(artifact(format!("http://{at}/app.tgz"))).await.unwrap();
-    assert_eq!((lab.read("bin/run").as_str(), lab.mode("bin/run")), ("hello", 0o755));
-    assert!(lab.sandbox().join("app.tgz").exists());
-    let lab = Fixture::new(false);
-    let unextracted = Fetch { extract: false, ..artifact(format!("http://{at}/app.tgz")) };
-    lab.fetch(unextracted).await.unwrap();
-    assert!(!lab.sandbox().join("bin").exists());
-    assert_eq!(std::fs::read(lab.sandbox().join("app.tgz")).unwrap(), archive());
+    let (address, _) = serve().await;
+    let fixture = Fixture::new(false);
+    fixture.fetch(artifact(format!("http://{address}/app.tgz"))).await.unwrap();
+    assert_eq!((fixture.read("bin/run").as_str(), fixture.mode("bin/run")), ("hello", 0o755));
+    assert!(fixture.sandbox().join("app.tgz").exists());
+    let fixture = Fixture::new(false);
+    let unextracted = Fetch { extract: false, ..artifact(format!("http://{address}/app.tgz")) };
+    fixture.fetch(unextracted).await.unwrap();
+    assert!(!fixture.sandbox().join("bin").exists());
+    assert_eq!(std::fs::read(fixture.sandbox().join("app.tgz")).unwrap(), archive());
 }
 
 #[tokio::test]
 async fn a_cached_file_is_downloaded_once() {
-    let (at, requests) = serve().await;
-    let lab = Fixture::new(false);
-    let cached = |path: &str| Fetch { cache: true, ..artifact(format!("http://{at}{path}")) };
+    let (address, requests) = serve().await;
+    let fixture = Fixture::new(false);
+    let cached = |path: &str| Fetch { cache: true, ..artifact(format!("http://{address}{path}")) };
     let second = Fetch { dest_path: Some("second".into()), ..cached("/file") };
-    let (first, second_result) = tokio::join!(lab.fetch(cached("/file")), lab.fetch(second));
+    let (first, second_result) =
+        tokio::join!(fixture.fetch(cached("/file")), fixture.fetch(second));
     assert_eq!((first, second_result), (Ok(()), Ok(())));
     // When a task writes to its file, the cached file does not change.
-    std::fs::write(lab.sandbox().join("file"), "changed").unwrap();
-    lab.fetch(cached("/file")).await.unwrap();
-    assert_eq!(lab.read("file"), "content");
+    std::fs::write(fixture.sandbox().join("file"), "changed").unwrap();
+    fixture.fetch(cached("/file")).await.unwrap();
+    assert_eq!(fixture.read("file"), "content");
     assert_eq!(requests.load(Ordering::SeqCst), 1);
-    lab.fetch(cached("/app.tgz")).await.unwrap();
-    assert!(!lab.sandbox().join("app.tgz").exists());
-    assert_eq!((lab.read("bin/run").as_str(), lab.staged()), ("hello", 0));
+    fixture.fetch(cached("/app.tgz")).await.unwrap();
+    assert!(!fixture.sandbox().join("app.tgz").exists());
+    assert_eq!((fixture.read("bin/run").as_str(), fixture.staged()), ("hello", 0));
 }
 
 #[tokio::test]
 async fn a_failed_fetch_reports_the_reason() {
-    let (at, _) = serve().await;
-    let lab = Fixture::new(false);
+    let (address, _) = serve().await;
+    let fixture = Fixture::new(false);
     let host_path = "/etc/hostname";
     for (uri, part) in [
-        (format!("http://{at}/absent"), "404"),
-        (format!("http://{at}/broken"), "download was interrupted"),
-        (format!("http://{at}/huge"), "larger than"),
-        (format!("http://{at}/"), "destPath"),
+        (format!("http://{address}/absent"), "404"),
+        (format!("http://{address}/broken"), "download was interrupted"),
+        (format!("http://{address}/huge"), "larger than"),
+        (format!("http://{address}/"), "destPath"),
         ("hdfs://h/x".into(), "not supported"),
         (host_path.into(), "--allow-host-volumes"),
         (format!("file://{host_path}"), "--allow-host-volumes"),
     ] {
-        let message = lab.fetch(artifact(uri.clone())).await.unwrap_err();
+        let message = fixture.fetch(artifact(uri.clone())).await.unwrap_err();
         assert!(message.contains(part) && message.contains(&uri), "{uri}: {message}");
     }
-    let out = Fetch { dest_path: Some("../x".into()), ..artifact(format!("http://{at}/file")) };
-    let message = lab.fetch(out).await.unwrap_err();
+    let out =
+        Fetch { dest_path: Some("../x".into()), ..artifact(format!("http://{address}/file")) };
+    let message = fixture.fetch(out).await.unwrap_err();
     assert!(message.contains("is not a path inside the sandbox"), "{message}");
-    assert_eq!(lab.staged(), 0);
+    assert_eq!(fixture.staged(), 0);
 }
 
 #[tokio::test]
 async fn host_files_are_fetched_if_allowed() {
-    let lab = Fixture::new(true);
-    let file = lab.dir.path().join("tool.tgz");
+    let fixture = Fixture::new(true);
+    let file = fixture.dir.path().join("tool.tgz");
     std::fs::write(&file, archive()).unwrap();
-    lab.fetch(artifact(file.display().to_string())).await.unwrap();
-    assert_eq!(lab.read("bin/run"), "hello");
-    lab.fetch(artifact(format!("file://{}", file.display()))).await.unwrap();
+    fixture.fetch(artifact(file.display().to_string())).await.unwrap();
+    assert_eq!(fixture.read("bin/run"), "hello");
+    fixture.fetch(artifact(format!("file://{}", file.display()))).await.unwrap();
     assert!(file.exists());
-    let message = lab.fetch(artifact(lab.sandbox().display().to_string())).await.unwrap_err();
+    let message =
+        fixture.fetch(artifact(fixture.sandbox().display().to_string())).await.unwrap_err();
     assert!(message.contains("is not a regular file"), "{message}");
 }
 
 #[tokio::test]
 async fn opening_removes_stale_staged_files() {
-    let lab = Fixture::new(false);
-    let staging = lab.dir.path().join("fetch/staging");
+    let fixture = Fixture::new(false);
+    let staging = fixture.dir.path().join("fetch/staging");
     std::fs::write(staging.join("half"), "x").unwrap();
-    Fetcher::open(&lab.dir.path().join("fetch"), false).unwrap();
+    Fetcher::open(&fixture.dir.path().join("fetch"), false).unwrap();
     assert_eq!(std::fs::read_dir(staging).unwrap().count(), 0);
 }

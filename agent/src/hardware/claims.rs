@@ -62,15 +62,15 @@ mod tests {
     }
 
     #[test]
-    fn a_device_has_one_task_until_it_is_given_back() {
+    fn a_device_is_exclusive_until_it_is_released() {
         let claims = Claims::default();
         let (first, second) = (TaskId::new("one"), TaskId::new("two"));
         let (stick, bus) = (device("stick", false), device("bus", true));
         claims.claim(&first, &[stick.clone(), bus.clone()]).expect("free");
-        claims.claim(&first, std::slice::from_ref(&stick)).expect("its own");
+        claims.claim(&first, std::slice::from_ref(&stick)).expect("the holder can claim it again");
         let error = claims.claim(&second, &[bus.clone(), stick.clone()]).expect_err("held");
         assert_eq!(error.to_string(), "device usb:stick is still held by task one");
-        claims.claim(&second, &[bus]).expect("the bus is for all, and nothing was half claimed");
+        claims.claim(&second, &[bus]).expect("the bus is shared, and no partial claim remains");
         claims.release(&first);
         claims.claim(&second, &[stick]).expect("free again");
     }

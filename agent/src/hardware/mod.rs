@@ -104,7 +104,8 @@ impl Hardware {
     }
 }
 
-/// Wi-Fi that is reconnecting still counts, so a dropout does not change the attribute.
+/// Returns whether the host has Wi-Fi and no wired link. Wi-Fi that is reconnecting still counts,
+/// so a dropout does not change the attribute.
 fn is_on_wifi(sysfs: &Sysfs) -> bool {
     let physical = sysfs.list("class/net").into_iter().filter(|path| path.join("device").exists());
     let (wireless, wired): (Vec<_>, Vec<_>) =
@@ -148,7 +149,7 @@ impl HardwareWatcher {
         }
     }
 
-    /// Returns `None` only during runtime shutdown.
+    /// Reads the hardware on a blocking thread. Returns `None` only during runtime shutdown.
     async fn read(&self) -> Option<Hardware> {
         let (root, data, limits) = (self.root.clone(), self.data.clone(), self.memory_limits);
         tokio::task::spawn_blocking(move || Hardware::read(&root, &data, limits)).await.ok()
@@ -191,9 +192,9 @@ fn log_changes(before: &Hardware, now: &Hardware) {
     for device in before.devices.iter().filter(|device| now.device(&key(device)).is_none()) {
         tracing::info!(device = key(device), ids = ?device.offered.ids, "device disconnected");
     }
-    let troubles = |vitals: &Vitals| (vitals.undervoltage, vitals.throttled);
-    if troubles(&before.vitals) != troubles(&now.vitals) {
-        let (undervoltage, throttled) = troubles(&now.vitals);
+    let conditions = |vitals: &Vitals| (vitals.undervoltage, vitals.throttled);
+    if conditions(&before.vitals) != conditions(&now.vitals) {
+        let (undervoltage, throttled) = conditions(&now.vitals);
         let label =
             |occurrence: Option<Occurrence>| occurrence.map_or("unknown", Occurrence::as_str);
         tracing::warn!(

@@ -6,16 +6,16 @@ use bramble_core::model::{OFFERED_DEVICES_MAX, OfferedDevice, device_id};
 use std::path::{Path, PathBuf};
 
 /// `bDeviceClass` of a hub.
-const HUB: &str = "09";
+const USB_CLASS_HUB: &str = "09";
 /// `bInterfaceClass` of a disk.
-const STORAGE: &str = "08";
+const USB_CLASS_STORAGE: &str = "08";
 /// Maximum search depth under a USB device, enough for interface, tty, tty class and device node.
 const DEPTH_MAX: usize = 8;
 /// Maximum number of device nodes per device.
 const NODES_MAX: usize = 64;
 /// Device nodes for raw access to a disk or network interface that the host may be using. Tasks
 /// never get these.
-const RAW: [&str; 3] = ["bus/", "bsg/", "sg"];
+const RAW_NODE_PREFIXES: [&str; 3] = ["bus/", "bsg/", "sg"];
 /// `type` of an 8250 port that does not exist.
 const NO_UART: &str = "0";
 
@@ -38,18 +38,18 @@ pub struct DeviceNode {
 
 /// Returns all devices, sorted by key.
 pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
-    let mut on_usb = Vec::new();
+    let mut usb_paths = Vec::new();
     let mut found: Vec<Device> = Vec::new();
     for path in sysfs.list("bus/usb/devices") {
         if let Some(device) = usb(&path) {
-            on_usb.extend(path.canonicalize());
+            usb_paths.extend(path.canonicalize());
             found.push(device);
         }
     }
     // Skip ports that belong to a USB device, because the whole device is assigned to one task.
     let is_onboard = |path: &PathBuf| {
         path.canonicalize()
-            .is_ok_and(|canonical| !on_usb.iter().any(|usb| canonical.starts_with(usb)))
+            .is_ok_and(|canonical| !usb_paths.iter().any(|usb| canonical.starts_with(usb)))
     };
     let consoles = sysfs.text("class/tty/console/active").unwrap_or_default();
     let consoles: Vec<&str> = consoles.split_whitespace().collect();
@@ -83,19 +83,19 @@ pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
 fn usb(path: &Path) -> Option<Device> {
     let vendor = text(&path.join("idVendor"))?;
     let product = text(&path.join("idProduct"))?;
-    if text(&path.join("bDeviceClass")).as_deref() == Some(HUB) {
+    if text(&path.join("bDeviceClass")).as_deref() == Some(USB_CLASS_HUB) {
         return None;
     }
-    let numbers = device_id(&format!("usb:{vendor}:{product}"));
+    let product_id = device_id(&format!("usb:{vendor}:{product}"));
     let serial = text(&path.join("serial")).filter(|serial| is_label_safe(serial));
     let mut nodes = Vec::new();
     if nodes_below(path, DEPTH_MAX, &mut nodes) {
-        nodes.retain(|node| !RAW.iter().any(|raw| node.name.starts_with(raw)));
+        nodes.retain(|node| !RAW_NODE_PREFIXES.iter().any(|raw| node.name.starts_with(raw)));
     }
     nodes.sort_by_key(|node| (rank(&node.name), node.name.clone()));
-    let mut ids = vec![numbers.clone()];
+    let mut ids = vec![product_id.clone()];
     if let Some(serial) = &serial {
-        ids.push(format!("{numbers}:{serial}"));
+        ids.push(format!("{product_id}:{serial}"));
         if nodes.iter().any(|node| node.name.starts_with("tty")) {
             ids.push(format!("serial:{serial}"));
         }
@@ -103,7 +103,7 @@ fn usb(path: &Path) -> Option<Device> {
     // `devnum` changes on every plug-in, so a replugged device counts as a new device. Any process
     // that had it open has lost its handle.
     let devnum: u32 = number(&path.join("devnum")).unwrap_or(0);
-    let key = format!("{}@{}#{devnum}", ids.get(1).unwrap_or(&numbers), name(path));
+    let key = format!("{}@{}#{devnum}", ids.get(1).unwrap_or(&product_id), name(path));
     let offered_device = OfferedDevice { key, ids, shared: false, in_use: false };
     (!nodes.is_empty()).then_some(Device { offered: offered_device, nodes })
 }
@@ -140,7 +140,8 @@ fn nodes_below(directory: &Path, depth: usize, nodes: &mut Vec<DeviceNode>) -> b
         return false;
     }
     // Also check the interface class, because the block device appears slightly later.
-    let mut host_owned = text(&directory.join("bInterfaceClass")).as_deref() == Some(STORAGE);
+    let mut host_owned =
+        text(&directory.join("bInterfaceClass")).as_deref() == Some(USB_CLASS_STORAGE);
     for child in entries(directory) {
         // Symlinks point to drivers, subsystems and the parent, so they are not followed.
         let link = child.symlink_metadata().is_ok_and(|meta| meta.is_symlink());

@@ -13,14 +13,14 @@ impl FakeSysfs {
     fn put(&self, files: &[(&str, &str)]) {
         for (path, content) in files {
             let path = self.0.path().join(path);
-            fs::create_dir_all(path.parent().expect("below the root")).expect("made");
+            fs::create_dir_all(path.parent().expect("below the root")).expect("created");
             fs::write(path, format!("{content}\n")).expect("written");
         }
     }
 
     fn link(&self, at: &str, to: &str) {
         let path = self.0.path().join(at);
-        fs::create_dir_all(path.parent().expect("below the root")).expect("made");
+        fs::create_dir_all(path.parent().expect("below the root")).expect("created");
         std::os::unix::fs::symlink(self.0.path().join(to), path).expect("linked");
     }
 
@@ -187,15 +187,15 @@ fn a_cleared_alarm_is_remembered() {
         tree.put(&[("class/hwmon/hwmon1/in0_lcrit_alarm", on)]);
         tree.read()
     };
-    let calm = alarm("0");
-    assert_eq!(calm.vitals.undervoltage, Some(Occurrence::Never));
-    let low = alarm("1").merged_with(&calm);
+    let normal = alarm("0");
+    assert_eq!(normal.vitals.undervoltage, Some(Occurrence::Never));
+    let low = alarm("1").merged_with(&normal);
     assert_eq!(low.vitals.undervoltage, Some(Occurrence::Now));
     let after = alarm("0").merged_with(&low);
     assert_eq!(after.vitals.undervoltage, Some(Occurrence::Earlier));
     assert_eq!(alarm("0").merged_with(&after), after);
     assert_eq!(after.attributes()["undervoltage"], "yes");
-    assert_eq!(calm.attributes()["undervoltage"], "no");
+    assert_eq!(normal.attributes()["undervoltage"], "no");
 }
 
 #[test]
@@ -247,13 +247,13 @@ async fn usb_hotplug_is_reported() {
     let mut updates = watcher.watch();
     assert!(updates.borrow_and_update().devices.is_empty());
     watcher.poll().await;
-    assert!(!updates.has_changed().expect("it watches"), "nothing is new");
+    assert!(!updates.has_changed().expect("the watcher is alive"), "nothing is new");
     add_usb_serial(&tree, "1-1.2", "x");
     watcher.poll().await;
-    assert!(updates.has_changed().expect("it watches"));
+    assert!(updates.has_changed().expect("the watcher is alive"));
     assert_eq!(updates.borrow_and_update().offered()[0].ids[0], "usb:10c4:ea60");
-    fs::remove_file(tree.0.path().join("bus/usb/devices/1-1.2")).expect("pulled");
-    fs::remove_file(tree.0.path().join("class/tty/ttyUSB0")).expect("pulled");
+    fs::remove_file(tree.0.path().join("bus/usb/devices/1-1.2")).expect("unplugged");
+    fs::remove_file(tree.0.path().join("class/tty/ttyUSB0")).expect("unplugged");
     watcher.poll().await;
     assert!(updates.borrow_and_update().devices.is_empty());
 }

@@ -58,9 +58,9 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
 fn disk_left(data: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(data).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size() as u64);
-    let (available, all) = (bytes(disk.blocks_available() as u64), bytes(disk.blocks() as u64));
+    let (available, total) = (bytes(disk.blocks_available() as u64), bytes(disk.blocks() as u64));
     // Round down to a step, because every change is sent to the leader.
-    is_nearly_full(available, all).then(|| available / DISK_STEP * (DISK_STEP / BYTES_PER_MIB))
+    is_nearly_full(available, total).then(|| available / DISK_STEP * (DISK_STEP / BYTES_PER_MIB))
 }
 
 fn is_nearly_full(free_bytes: u64, total_bytes: u64) -> bool {
@@ -99,8 +99,8 @@ fn cpu_throttled(sysfs: &Sysfs) -> Option<Occurrence> {
 /// Returns the wear of the most worn MMC device. Devices estimate wear in 10% steps, and the upper
 /// bound is used. Ordinary SD cards do not report wear.
 fn wear(sysfs: &Sysfs) -> Option<u8> {
-    let cards = sysfs.list("block").into_iter().filter(|disk| name(disk).starts_with("mmcblk"));
-    let estimates = cards.filter_map(|card| text(&card.join("device/life_time")));
+    let mmc_disks = sysfs.list("block").into_iter().filter(|disk| name(disk).starts_with("mmcblk"));
+    let estimates = mmc_disks.filter_map(|card| text(&card.join("device/life_time")));
     let tenths = |estimate: String| {
         let parts = estimate.split_whitespace();
         let parts =

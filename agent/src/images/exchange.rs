@@ -65,7 +65,7 @@ impl Exchange {
             pending.waiting.insert(number, (HolderQuery { number, reference, digest }, sender));
             number
         };
-        let _forget = QueryGuard(self, number);
+        let _guard = QueryGuard(self, number);
         self.changed.send_modify(|n| *n += 1);
         tokio::time::timeout(RESPONSE_TIMEOUT, receiver).await.ok()?.ok()
     }
@@ -114,11 +114,11 @@ impl QuerySession<'_> {
     /// Returns the queries that this session has not sent yet.
     pub fn take_unsent(&mut self) -> Vec<HolderQuery> {
         let pending = self.exchange.pending();
-        let unasked =
+        let unsent =
             pending.waiting.range(self.last_sent + 1..).map(|(_, (query, _))| query.clone());
-        let unasked: Vec<HolderQuery> = unasked.collect();
+        let unsent: Vec<HolderQuery> = unsent.collect();
         self.last_sent = pending.last;
-        unasked
+        unsent
     }
 }
 
@@ -145,7 +145,7 @@ mod tests {
         changes.changed().await.unwrap();
         let unsent = first.take_unsent().remove(0);
         assert_eq!((unsent.reference.as_str(), unsent.digest.as_deref()), ("x", Some("d")));
-        assert!(first.take_unsent().is_empty(), "asked once per session");
+        assert!(first.take_unsent().is_empty(), "sent once per session");
         drop(first);
         let mut second = exchange.register_session();
         assert_eq!(second.take_unsent(), std::slice::from_ref(&unsent));
@@ -156,6 +156,6 @@ mod tests {
         let mut dropped = Box::pin(exchange.find_holders("y".into(), None));
         assert!(poll!(dropped.as_mut()).is_pending());
         drop(dropped);
-        assert!(second.take_unsent().is_empty(), "nobody waits for it");
+        assert!(second.take_unsent().is_empty(), "a dropped query is not sent");
     }
 }

@@ -25,7 +25,7 @@ enum Chunk {
 
 /// The blocking read side of the stream.
 pub(super) struct Feed {
-    pieces: mpsc::Receiver<Chunk>,
+    receiver: mpsc::Receiver<Chunk>,
     current: Bytes,
     ended: bool,
 }
@@ -43,7 +43,7 @@ impl ProgressSender {
 impl Read for Feed {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.current.is_empty() && !self.ended {
-            match self.pieces.blocking_recv() {
+            match self.receiver.blocking_recv() {
                 Some(Chunk::Bytes(bytes)) => self.current = bytes,
                 Some(Chunk::End) => self.ended = true,
                 Some(Chunk::Failed(error)) => return Err(error),
@@ -66,9 +66,9 @@ pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce(Feed, ProgressSender) -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, ImageError> {
     let (chunks, received) = mpsc::channel(CHUNKS_MAX);
-    let (notes, mut lines) = mpsc::channel(PROGRESS_LINES_MAX);
-    let feed = Feed { pieces: received, current: Bytes::new(), ended: false };
-    let mut job = tokio::task::spawn_blocking(move || work(feed, ProgressSender(notes)));
+    let (progress_sender, mut lines) = mpsc::channel(PROGRESS_LINES_MAX);
+    let feed = Feed { receiver: received, current: Bytes::new(), ended: false };
+    let mut job = tokio::task::spawn_blocking(move || work(feed, ProgressSender(progress_sender)));
     let feeding = pump(reader, chunks);
     tokio::pin!(feeding);
     let mut fed = false;
@@ -86,7 +86,8 @@ pub(super) async fn run_blocking<T: Send + 'static>(
     }
 }
 
-/// Returns early if the worker finishes, since it may not need the whole stream.
+/// Sends the stream to the worker in chunks. Returns early if the worker finishes, since it may not
+/// need the whole stream.
 async fn pump(reader: impl AsyncRead, chunks: mpsc::Sender<Chunk>) {
     tokio::pin!(reader);
     loop {

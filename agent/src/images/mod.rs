@@ -15,7 +15,7 @@ pub use exchange::{Exchange, HolderQuery, QuerySession};
 
 use crate::clock_sync::wait_for_clock;
 use bramble_core::model::NodeId;
-use bramble_host::SpareCopy;
+use bramble_host::BackupCopy;
 use bramble_net::{Links, Trust, certificate_valid_from, http_client};
 use bramble_oci::{
     ArchiveError, Digest, DigestError, DirectoryOwner, Image, ImageReference, ImportError,
@@ -117,7 +117,7 @@ pub struct ImageOnDisk {
 /// The node's image store. There is one per data directory.
 pub struct Images {
     store: Arc<Store>,
-    index_copy: Arc<Mutex<SpareCopy>>,
+    index_copy: Arc<Mutex<BackupCopy>>,
     registry: Registry,
     pulls: Pulls,
     exchange: Arc<Exchange>,
@@ -136,7 +136,7 @@ impl Images {
     /// # Errors
     /// Another process has the store open, or it is not writable.
     pub fn open(dir: &Path, config: ImagesConfig) -> Result<Images, ImageError> {
-        let index_copy = SpareCopy::of(dir.join(INDEX_FILE));
+        let index_copy = BackupCopy::of(dir.join(INDEX_FILE));
         index_copy.repair();
         let store = Store::open(dir)?;
         index_copy.save();
@@ -148,16 +148,8 @@ impl Images {
         });
         let exchange = Arc::new(Exchange::default());
         exchange.set_held(held(&store));
-        let (pulls, neighbours) = (Pulls::default(), OnceLock::new());
-        Ok(Images {
-            store,
-            index_copy,
-            registry,
-            pulls,
-            exchange,
-            pinned: Mutex::default(),
-            peers: neighbours,
-        })
+        let (pulls, peers) = (Pulls::default(), OnceLock::new());
+        Ok(Images { store, index_copy, registry, pulls, exchange, pinned: Mutex::default(), peers })
     }
 
     /// Enables fetching missing images from other nodes.
@@ -222,15 +214,15 @@ impl Images {
             return Ok(image);
         }
         let pull = || async {
-            let brought = self.fetch(&reference, force_pull, login, progress).await;
+            let result = self.fetch(&reference, force_pull, login, progress).await;
             self.publish_held().await;
-            brought
+            result
         };
         // Pulls with different credentials must not share a result.
-        let shared = login.map(|login| format!("{reference} as {}", login.name));
-        let shared = shared.unwrap_or_else(|| reference.to_string());
+        let pull_key = login.map(|login| format!("{reference} as {}", login.name));
+        let pull_key = pull_key.unwrap_or_else(|| reference.to_string());
         let pulled = tokio::select! {
-            pulled = with_heartbeat(self.pulls.once(&shared, progress, pull), &reference, progress) => pulled,
+            pulled = with_heartbeat(self.pulls.once(&pull_key, progress, pull), &reference, progress) => pulled,
             // Stop waiting for the registry if the image arrives by another route.
             () = self.wait_until_local(&reference), if !force_pull => Ok(()),
         };
@@ -269,12 +261,11 @@ impl Images {
         digests: &[String],
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
-        let Some(neighbours) = self.peers.get() else { return Ok(false) };
+        let Some(peers) = self.peers.get() else { return Ok(false) };
         let mut attempts = FetchAttempts::default();
-        let renewed =
-            neighbours.fetch(&self.store, reference, digests, &mut attempts, progress).await?;
+        let fetched = peers.fetch(&self.store, reference, digests, &mut attempts, progress).await?;
         self.publish_held().await;
-        Ok(renewed)
+        Ok(fetched)
     }
 
     /// Fetches a loaded image from other nodes, never from a registry. Returns whether one had it.
@@ -325,9 +316,9 @@ impl Images {
     }
 
     fn pinned(&self) -> MutexGuard<'_, Vec<(Instant, Vec<PathBuf>)>> {
-        let mut lent = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
-        lent.retain(|(since, _)| since.elapsed() < PIN_DURATION);
-        lent
+        let mut pins = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
+        pins.retain(|(since, _)| since.elapsed() < PIN_DURATION);
+        pins
     }
 
     /// Atomically loads all images from an archive (`docker save` or OCI layout, optionally
@@ -344,8 +335,8 @@ impl Images {
         progress: Progress<'_>,
     ) -> Result<Vec<ImageSummary>, ImageError> {
         let (store, naming) = (Arc::clone(&self.store), naming.clone());
-        let work = move |bytes, notes: feed::ProgressSender| {
-            load_archive(&store, bytes, &naming, &mut |line| notes.send(line))
+        let work = move |bytes, progress_sender: feed::ProgressSender| {
+            load_archive(&store, bytes, &naming, &mut |line| progress_sender.send(line))
                 .map_err(ImageError::from)
         };
         let images = feed::run_blocking(reader, progress, work).await?;
@@ -394,8 +385,8 @@ impl Images {
         }
         let mut attempts = FetchAttempts::default();
         if !force_pull
-            && let Some(neighbours) = self.peers.get()
-            && neighbours.fetch(&self.store, reference, &[], &mut attempts, progress).await?
+            && let Some(peers) = self.peers.get()
+            && peers.fetch(&self.store, reference, &[], &mut attempts, progress).await?
         {
             return Ok(());
         }
@@ -405,13 +396,11 @@ impl Images {
         if is_local {
             return Err(error);
         }
-        let Some(neighbours) = self.peers.get() else { return Err(error) };
+        let Some(peers) = self.peers.get() else { return Err(error) };
         let fetched = match force_pull {
-            true => neighbours.fetch(&self.store, reference, &[], &mut attempts, progress).await?,
+            true => peers.fetch(&self.store, reference, &[], &mut attempts, progress).await?,
             false => {
-                neighbours
-                    .fetch_from_untried(&self.store, reference, &mut attempts, progress)
-                    .await?
+                peers.fetch_from_untried(&self.store, reference, &mut attempts, progress).await?
             }
         };
         if fetched {

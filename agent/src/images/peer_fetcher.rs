@@ -55,19 +55,21 @@ pub(super) struct FetchAttempts {
 impl FetchAttempts {
     /// Returns a one-line summary, or `None` if there were no other nodes to query.
     pub(super) fn summary(&self) -> Option<String> {
-        let mute = match self.unresponsive {
+        let unresponsive = match self.unresponsive {
             0 => String::new(),
-            mute => format!(" ({mute} did not respond)"),
+            unresponsive => format!(" ({unresponsive} did not respond)"),
         };
         if self.failures.is_empty() {
-            return self.queried.then(|| format!("no other node can provide the image{mute}"));
+            return self
+                .queried
+                .then(|| format!("no other node can provide the image{unresponsive}"));
         }
         let listed = self.failures.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join("; ");
         let more = match self.failures.len().saturating_sub(NAMED_MAX) {
             0 => String::new(),
             more => format!("; and {more} more"),
         };
-        Some(format!("other nodes{mute}: {listed}{more}"))
+        Some(format!("other nodes{unresponsive}: {listed}{more}"))
     }
 
     fn record_failure(&mut self, node: &str, error: &ImportError) {
@@ -196,8 +198,8 @@ impl PeerFetcher {
     ) -> Result<(), ImportError> {
         let PeerOffer { node, name, parts } = offer;
         let source = PeerSource { links: &self.links, node, name };
-        let brought = import.from(parts, &source, progress).await;
-        match &brought {
+        let result = import.from(parts, &source, progress).await;
+        match &result {
             Ok(image) => {
                 let image = &image.reference;
                 tracing::info!(image, node = %name, "fetched image from peer");
@@ -207,7 +209,7 @@ impl PeerFetcher {
                 tracing::info!(node = %name, error, "failed to fetch image from peer");
             }
         }
-        brought.map(drop)
+        result.map(drop)
     }
 
     /// Returns the holders that the leader lists, or all known nodes if no leader responds.
@@ -273,20 +275,20 @@ impl PeerFetcher {
     }
 
     fn ban(&self, node: &NodeId, reference: &ImageReference) {
-        let mut shunned = self.bans.lock().unwrap_or_else(PoisonError::into_inner);
-        shunned.retain(|_, since| since.elapsed() < BAN_DURATION);
-        let oldest = shunned.iter().min_by_key(|(_, since)| **since).map(|(key, _)| key.clone());
-        if shunned.len() >= BANS_MAX
+        let mut bans = self.bans.lock().unwrap_or_else(PoisonError::into_inner);
+        bans.retain(|_, since| since.elapsed() < BAN_DURATION);
+        let oldest = bans.iter().min_by_key(|(_, since)| **since).map(|(key, _)| key.clone());
+        if bans.len() >= BANS_MAX
             && let Some(oldest) = oldest
         {
-            shunned.remove(&oldest);
+            bans.remove(&oldest);
         }
-        shunned.insert((node.clone(), reference.to_string()), Instant::now());
+        bans.insert((node.clone(), reference.to_string()), Instant::now());
     }
 
     fn is_banned(&self, node: &NodeId, reference: &ImageReference) -> bool {
-        let shunned = self.bans.lock().unwrap_or_else(PoisonError::into_inner);
-        let since = shunned.get(&(node.clone(), reference.to_string()));
+        let bans = self.bans.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = bans.get(&(node.clone(), reference.to_string()));
         since.is_some_and(|since| since.elapsed() < BAN_DURATION)
     }
 }

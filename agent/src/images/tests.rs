@@ -79,8 +79,8 @@ async fn a_loaded_image_needs_no_registry() {
 pub(crate) const NOBODY: &str = "127.0.0.1:1";
 
 #[tokio::test]
-async fn a_forced_pull_that_fails_falls_back_to_what_is_here() {
-    if !is_root("a_forced_pull_that_fails_falls_back_to_what_is_here") {
+async fn a_failed_forced_pull_falls_back_to_the_local_image() {
+    if !is_root("a_failed_forced_pull_falls_back_to_the_local_image") {
         return;
     }
     let (_dir, images) = open();
@@ -96,8 +96,8 @@ async fn a_forced_pull_that_fails_falls_back_to_what_is_here() {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_silent_registry_takes_what_is_loaded() {
-    if !is_root("who_waits_for_a_silent_registry_takes_what_is_loaded") {
+async fn loading_an_image_ends_the_wait_for_an_unresponsive_registry() {
+    if !is_root("loading_an_image_ends_the_wait_for_an_unresponsive_registry") {
         return;
     }
     let (_dir, images) = open();

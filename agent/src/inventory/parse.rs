@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_resources_are_named() {
+    fn errors_name_the_invalid_resource() {
         let cases = [
             ("cpus", "'cpus' is not of the form name:value"),
             ("cpus:", "'cpus:' is not of the form name:value"),

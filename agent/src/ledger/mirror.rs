@@ -1,4 +1,4 @@
-//! An in-memory copy of the ledger in the run directory.
+//! A copy of the ledger, stored as files in the run directory (a tmpfs).
 //!
 //! The mirror lives as long as the running containers, so an agent with a damaged ledger can still
 //! recover them. Each record is a file that holds the key length, the key and the value.
@@ -11,8 +11,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
-/// The mirror is deleted below this much free space, because a full run directory prevents tasks
-/// from starting.
+/// The mirror is deleted when free space drops below this limit, because a full run directory
+/// prevents tasks from starting.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
 pub(super) struct Mirror(pub PathBuf);

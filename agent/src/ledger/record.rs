@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub(super) const VALUE_BYTES_MAX: usize = 4 * 1024;
 
 const KIND_ASSIGNMENT: u8 = b'a';
-const KIND_FACTS: u8 = b'f';
+const KIND_TASK_RECORD: u8 = b'f';
 const KIND_STATUS: u8 = b's';
 pub(super) const KEY_GENERATION: &[u8] = b"g";
 const PART_BYTES: usize = 2;
@@ -102,8 +102,10 @@ pub(super) fn encode(change: &Change) -> Result<EncodedChange, LedgerError> {
         Change::RemoveAssignment(id) => {
             EncodedChange::Remove { prefix: prefix(KIND_ASSIGNMENT, id, None) }
         }
-        Change::PutRecord(id, record) => put(prefix(KIND_FACTS, id, None), record)?,
-        Change::RemoveRecord(id) => EncodedChange::Remove { prefix: prefix(KIND_FACTS, id, None) },
+        Change::PutRecord(id, record) => put(prefix(KIND_TASK_RECORD, id, None), record)?,
+        Change::RemoveRecord(id) => {
+            EncodedChange::Remove { prefix: prefix(KIND_TASK_RECORD, id, None) }
+        }
         Change::PutStatus(status) => {
             put(prefix(KIND_STATUS, &status.task_id, Some(status.sequence)), status)?
         }
@@ -186,7 +188,7 @@ impl Reader {
                 let key = StatusKey { task_id: status.task_id.clone(), sequence: status.sequence };
                 self.contents.statuses.insert(key, status);
             }
-            Some(&KIND_FACTS) if prefix.len() >= 2 => {
+            Some(&KIND_TASK_RECORD) if prefix.len() >= 2 => {
                 let id = std::str::from_utf8(&prefix[1..prefix.len() - 1])
                     .map_err(|_| LedgerError::UnknownKey(prefix.len()))?;
                 self.contents.records.insert(TaskId::new(id), decode(&bytes)?);

@@ -15,7 +15,7 @@ const DISCONNECTED_STORED: &str =
 
 /// Why the agent stopped a task, for cases in which the exit code is not enough.
 ///
-/// For compatibility with its first format, the ledger stores a message. Stored messages must not
+/// The ledger stores the reason as text, as its original format did. Stored messages must not
 /// change, because other versions parse them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ledger_holds_the_text_of_its_first_format() {
+    fn stored_messages_match_the_original_format() {
         let rows = [
             (StopReason::NodeShutdown, r#""node went down""#),
             (

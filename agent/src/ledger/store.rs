@@ -39,8 +39,8 @@ impl Watermark {
         Self { generation, checksums: [checksums.fold(0, u64::wrapping_add); 2] }
     }
 
-    /// Also accepts a later generation, which means that an older release without watermarks has
-    /// run since.
+    /// Returns whether `records` match one of the checksums. Also accepts a later generation, which
+    /// means that an older release without watermarks has run since.
     fn accepts(&self, records: &Records) -> bool {
         let actual = Self::of(records);
         self.checksums.contains(&actual.checksums[0]) || actual.generation > self.generation
@@ -108,10 +108,10 @@ impl Store {
         &mut self,
         changes: impl Iterator<Item = &'a Change>,
     ) -> Result<(), LedgerError> {
-        let gathered = self.gather(changes)?;
+        let writes = self.build_batch(changes)?;
         let Watermark { mut generation, checksums: [before, _] } = self.watermark;
         let (mut after, mut batch) = (before, sled::Batch::default());
-        for (key, value) in &gathered {
+        for (key, value) in &writes {
             if let Some(old) = self.db.get(key).map_err(LedgerError::Read)? {
                 after = after.wrapping_sub(record_checksum(key, &old));
             }
@@ -131,7 +131,7 @@ impl Store {
         self.db.apply_batch(batch).map_err(LedgerError::Write)?;
         self.watermark = Watermark { generation, checksums: [after; 2] };
         self.sync()?;
-        gathered.iter().for_each(|(key, value)| self.mirror.set(key, value.as_deref()));
+        writes.iter().for_each(|(key, value)| self.mirror.set(key, value.as_deref()));
         Ok(())
     }
 
@@ -145,38 +145,38 @@ impl Store {
         self.watermark_file.write(&self.watermark).map_err(LedgerError::Sync)
     }
 
-    fn gather<'a>(
+    fn build_batch<'a>(
         &self,
         changes: impl Iterator<Item = &'a Change>,
     ) -> Result<WriteBatch, LedgerError> {
-        let mut gathered = WriteBatch::new();
+        let mut writes = WriteBatch::new();
         for change in changes {
             match encode(change)? {
                 EncodedChange::Plain { key, value } => {
-                    drop(gathered.insert(key.to_vec(), Some(value)))
+                    drop(writes.insert(key.to_vec(), Some(value)))
                 }
-                EncodedChange::Remove { prefix } => self.remove(&mut gathered, &prefix)?,
+                EncodedChange::Remove { prefix } => self.remove(&mut writes, &prefix)?,
                 EncodedChange::Put { prefix, parts } => {
                     // Remove the old record first, or its extra parts would be read as part of the
                     // new record.
-                    self.remove(&mut gathered, &prefix)?;
+                    self.remove(&mut writes, &prefix)?;
                     for (part, value) in (0u16..).zip(parts) {
-                        gathered.insert(part_key(&prefix, part), Some(value));
+                        writes.insert(part_key(&prefix, part), Some(value));
                     }
                 }
             }
         }
-        Ok(gathered)
+        Ok(writes)
     }
 
     /// Removes every part of a record, both on disk and in the pending batch.
-    fn remove(&self, gathered: &mut WriteBatch, prefix: &[u8]) -> Result<(), LedgerError> {
-        let entries = gathered.range_mut(prefix.to_vec()..);
+    fn remove(&self, writes: &mut WriteBatch, prefix: &[u8]) -> Result<(), LedgerError> {
+        let entries = writes.range_mut(prefix.to_vec()..);
         for (_, value) in entries.take_while(|(key, _)| key.starts_with(prefix)) {
             *value = None;
         }
         for key in self.db.scan_prefix(prefix).keys() {
-            gathered.insert(key.map_err(LedgerError::Read)?.to_vec(), None);
+            writes.insert(key.map_err(LedgerError::Read)?.to_vec(), None);
         }
         Ok(())
     }
@@ -210,7 +210,7 @@ fn rebuild(
     mirrored: Option<Records>,
     error: &LedgerError,
 ) -> Result<(sled::Db, Records), LedgerError> {
-    let (directory, aside) = (location.database(), location.agent_dir.join(DAMAGED_DIR));
+    let (directory, damaged_dir) = (location.database(), location.agent_dir.join(DAMAGED_DIR));
     let cause: &dyn std::error::Error = error;
     if matches!(error, LedgerError::Open { .. }) && stored.is_some() {
         tracing::warn!(error = cause, "rebuilding the index of the ledger");
@@ -220,10 +220,10 @@ fn rebuild(
         }
     }
     let source = if mirrored.is_some() { "its in-memory mirror" } else { "the leader" };
-    tracing::error!(error = cause, kept_in = %aside.display(), "the ledger is damaged; rebuilding it from {source}");
-    let _absent = std::fs::remove_dir_all(&aside);
-    set_aside(&directory, &aside).map_err(io_error(&directory))?;
-    let _absent = std::fs::remove_file(aside.join("ballast"));
+    tracing::error!(error = cause, kept_in = %damaged_dir.display(), "the ledger is damaged; rebuilding it from {source}");
+    let _absent = std::fs::remove_dir_all(&damaged_dir);
+    set_aside(&directory, &damaged_dir).map_err(io_error(&directory))?;
+    let _absent = std::fs::remove_file(damaged_dir.join("ballast"));
     let (db, _) = open_verified(location, None)?;
     let records = mirrored.unwrap_or_default();
     for (key, value) in &records {

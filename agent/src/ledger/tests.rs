@@ -26,7 +26,7 @@ fn status(task: &str, sequence: u32, state: TaskState) -> TaskStatus {
     }
 }
 
-fn facts(sequence: u32) -> TaskRecord {
+fn task_record(sequence: u32) -> TaskRecord {
     TaskRecord {
         sequence,
         state: TaskState::Running,
@@ -54,7 +54,7 @@ async fn everything_written_is_read_back_after_reopening() {
         .write(vec![
             Change::Generation(7),
             Change::PutAssignment(Arc::clone(&task)),
-            Change::PutRecord(TaskId::new("a"), facts(3)),
+            Change::PutRecord(TaskId::new("a"), task_record(3)),
         ])
         .await
         .unwrap();
@@ -67,7 +67,7 @@ async fn everything_written_is_read_back_after_reopening() {
     let (ledger, contents) = open(directory.path()).unwrap();
     assert_eq!(contents.generation, 7);
     assert_eq!(contents.assignments[&TaskId::new("a")], task);
-    assert_eq!(contents.records[&TaskId::new("a")], facts(3));
+    assert_eq!(contents.records[&TaskId::new("a")], task_record(3));
     let key = StatusKey { task_id: TaskId::new("a"), sequence: 3 };
     assert_eq!(contents.statuses[&key], status("a", 3, TaskState::Running));
 

@@ -11,9 +11,9 @@ use std::str::FromStr;
 use thiserror::Error;
 
 /// Ranges divided among a cluster's agents, so that container addresses are unique across nodes.
-/// Each agent uses the subnet with its share number, from the first range that does not overlap any
-/// of its host's networks.
-const SHARED: [Subnet; 4] = [
+/// A share is one agent's subnet of a range. Each agent uses the share with its assigned number,
+/// from the first range in which that share does not overlap any of its host's networks.
+const CLUSTER_RANGES: [Subnet; 4] = [
     Subnet::literal([10, 228, 0, 0], 14),
     Subnet::literal([10, 156, 0, 0], 14),
     Subnet::literal([10, 88, 0, 0], 14),
@@ -135,7 +135,7 @@ impl FromStr for Subnet {
 /// Returns the candidate subnets for a share in order of preference, or none if its number is too
 /// high.
 pub fn shares(assignment: SubnetAssignment) -> impl Iterator<Item = Subnet> {
-    SHARED.into_iter().filter_map(move |range| range.part(usize::from(assignment.number)))
+    CLUSTER_RANGES.into_iter().filter_map(move |range| range.part(usize::from(assignment.number)))
 }
 
 /// Returns the container address ranges of other agents as (first, last) pairs. Omits ranges that
@@ -143,7 +143,7 @@ pub fn shares(assignment: SubnetAssignment) -> impl Iterator<Item = Subnet> {
 pub fn remote_ranges(assignment: SubnetAssignment, in_use: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
     let assigned = u32::from(assignment.assigned).max(ALLOCATED_SHARES_MIN).next_power_of_two();
     let prefix = SHARE_PREFIX - u8::try_from(assigned.ilog2()).unwrap_or(SHARE_PREFIX);
-    let ranges = SHARED
+    let ranges = CLUSTER_RANGES
         .into_iter()
         .map(|range| Subnet::containing(range.0.network(), prefix.max(range.prefix())));
     let free = ranges.filter(|range| !in_use.iter().any(|other| other.overlaps(range)));
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn subnets_parse_or_say_why_not() {
+    fn parses_subnets_and_rejects_invalid_ones() {
         assert_eq!(subnet("172.31.240.1/20").to_string(), "172.31.240.0/20");
         assert_eq!(subnet("172.31.240.0/20").gateway(), Ipv4Addr::new(172, 31, 240, 1));
         for bad in ["", "10.0.0.0", "10.0.0/8", "10.0.0.0/x", "10.0.0.0/-1"] {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn overlap_is_symmetric_and_knows_nesting() {
+    fn overlap_is_symmetric_and_includes_nested_subnets() {
         for (a, b, overlap) in [
             ("10.0.0.0/8", "10.157.240.0/20", true),
             ("10.157.255.0/24", "10.157.240.0/20", true),
@@ -249,10 +249,10 @@ mod tests {
         assert_eq!(choose(None, &[]).expect("free"), CANDIDATES[0]);
         let in_use = [subnet("172.16.0.0/12")];
         assert_eq!(choose(None, &in_use).expect("free"), CANDIDATES[2]);
-        let wish = subnet("10.9.0.0/24");
-        assert_eq!(choose(Some(wish), &in_use).expect("free"), wish);
+        let preferred = subnet("10.9.0.0/24");
+        assert_eq!(choose(Some(preferred), &in_use).expect("free"), preferred);
         let everything = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"].map(subnet);
-        assert!(matches!(choose(Some(wish), &everything), Err(AddressError::NoneFree)));
+        assert!(matches!(choose(Some(preferred), &everything), Err(AddressError::NoneFree)));
     }
 
     #[test]
@@ -262,7 +262,7 @@ mod tests {
         let mut seen = BTreeSet::new();
         for number in 0..256 {
             let subnet = first(number).expect("a share");
-            assert!(SHARED[0].overlaps(&subnet) && subnet.prefix() == SHARE_PREFIX);
+            assert!(CLUSTER_RANGES[0].overlaps(&subnet) && subnet.prefix() == SHARE_PREFIX);
             assert!(seen.insert(subnet.base()), "{number}");
         }
         assert_eq!(first(2).map(|subnet| subnet.to_string()), Some("10.228.8.0/22".into()));
@@ -280,7 +280,7 @@ mod tests {
             let ranges = remote_ranges(assignment(0, assigned), in_use);
             ranges.iter().map(|(from, to)| format!("{from}-{to}")).collect()
         };
-        assert_eq!(ranges(3, &[]).len(), SHARED.len());
+        assert_eq!(ranges(3, &[]).len(), CLUSTER_RANGES.len());
         assert_eq!(ranges(3, &[])[0], "10.228.0.0-10.228.63.255");
         assert_eq!(ranges(17, &home_lan)[0], "10.156.0.0-10.156.127.255");
         assert_eq!(ranges(u16::MAX, &[])[3], "172.24.0.0-172.27.255.255");
@@ -294,7 +294,7 @@ mod tests {
         assert_eq!(all, [2, 3, 4, 5, 6]);
         assert!(matches!(addresses.take(), Err(AddressError::Exhausted(5))));
         addresses.release(Ipv4Addr::new(10, 9, 0, 4));
-        assert_eq!(addresses.take().expect("the one given back").octets()[3], 4);
+        assert_eq!(addresses.take().expect("the released address").octets()[3], 4);
 
         let used = BTreeSet::from([Ipv4Addr::new(10, 9, 0, 2), Ipv4Addr::new(10, 9, 0, 5)]);
         let mut adopted = AddressPool::new(small, used);

@@ -182,7 +182,7 @@ pub(super) fn subnet_is_acceptable(
     assignment: Option<SubnetAssignment>,
 ) -> bool {
     match (config.subnet, assignment) {
-        (Some(wish), _) => wish == subnet,
+        (Some(configured), _) => configured == subnet,
         (None, Some(assignment)) => {
             let mut shares = shares(assignment).peekable();
             shares.peek().is_none() || shares.any(|assignment| assignment == subnet)
@@ -202,10 +202,10 @@ async fn find_or_create(
         let address = links.address_of(index).await.map_err(BridgeError::Link)?;
         if let Some((address, prefix)) = address {
             let subnet = Subnet::containing(address, prefix);
-            let suits = subnet_is_acceptable(subnet, config, assignment);
-            let busy = !links.veths(index).await.map_err(BridgeError::Link)?.is_empty();
-            if suits || busy {
-                if !suits {
+            let acceptable = subnet_is_acceptable(subnet, config, assignment);
+            let has_veths = !links.veths(index).await.map_err(BridgeError::Link)?.is_empty();
+            if acceptable || has_veths {
+                if !acceptable {
                     tracing::warn!(%subnet, "cannot change the bridge's subnet while tasks are attached");
                 }
                 links.set_up(index).await.map_err(BridgeError::Link)?;
@@ -249,8 +249,8 @@ async fn choose_subnet(
     // A missing or corrupt file is harmless, since it only records the previous choice.
     let before = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
     let reusable = before.filter(|before| subnet_is_acceptable(*before, config, assignment));
-    let wishes = reusable.into_iter().chain(assignment.into_iter().flat_map(shares));
-    let subnet = choose(wishes, &in_use).map_err(BridgeError::Choose)?;
+    let preferred = reusable.into_iter().chain(assignment.into_iter().flat_map(shares));
+    let subnet = choose(preferred, &in_use).map_err(BridgeError::Choose)?;
     if before != Some(subnet) {
         save_subnet(&path, subnet).map_err(|source| BridgeError::SaveSubnet { path, source })?;
     }

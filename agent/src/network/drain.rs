@@ -19,10 +19,10 @@ const LISTEN: &str = "0A";
 /// process. `ports` are its listening ports; `None` means every port in the task's own network
 /// namespace.
 pub async fn drain_connections(pid: i32, ports: Option<&[u16]>) {
-    let until = Instant::now() + DRAIN_TIMEOUT;
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
     sleep(DRAIN_MIN).await;
     // An exited task has no network namespace to inspect.
-    while has_connections(pid, ports).is_ok_and(|open| open) && Instant::now() < until {
+    while has_connections(pid, ports).is_ok_and(|open| open) && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -37,12 +37,13 @@ fn has_connections(pid: i32, ports: Option<&[u16]>) -> io::Result<bool> {
             Err(error) => return Err(error),
         }
     }
-    let at = |target_state: &str| -> BTreeSet<u16> {
+    let ports_in_state = |target_state: &str| -> BTreeSet<u16> {
         let matching = sockets.iter().filter(|(_, state)| state == target_state);
         matching.map(|(port, _)| *port).collect()
     };
-    let listening_ports = ports.map_or_else(|| at(LISTEN), |ports| ports.iter().copied().collect());
-    Ok(!at(ESTABLISHED).is_disjoint(&listening_ports))
+    let listening_ports =
+        ports.map_or_else(|| ports_in_state(LISTEN), |ports| ports.iter().copied().collect());
+    Ok(!ports_in_state(ESTABLISHED).is_disjoint(&listening_ports))
 }
 
 /// Parses the local port and the state from a line of `/proc/net/tcp`.
@@ -59,7 +60,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[tokio::test]
-    async fn a_client_is_waited_for() {
+    async fn waits_for_open_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("binds");
         let address = listener.local_addr().expect("bound");
         let (pid, ports) = (std::process::id() as i32, [address.port()]);
@@ -73,6 +74,6 @@ mod tests {
         assert!(!has_connections(pid, Some(&[])).expect("reads"));
         let waiting = tokio::spawn(async move { drain_connections(pid, Some(&ports)).await });
         drop((client, server));
-        waiting.await.expect("it ends");
+        waiting.await.expect("the task completes");
     }
 }

@@ -87,7 +87,7 @@ pub struct Veth {
 pub struct Netlink {
     handle: Handle,
     /// Held during a netlink dump, because a second dump on the same socket fails with EBUSY.
-    listing: Arc<Mutex<()>>,
+    dump_lock: Arc<Mutex<()>>,
 }
 
 impl Netlink {
@@ -98,7 +98,7 @@ impl Netlink {
     pub fn open() -> Result<Netlink, LinkError> {
         let (connection, handle, _) = new_connection().map_err(LinkError::Socket)?;
         tokio::spawn(connection);
-        Ok(Netlink { handle, listing: Arc::default() })
+        Ok(Netlink { handle, dump_lock: Arc::default() })
     }
 
     /// Returns the index of an interface, if it exists.
@@ -119,7 +119,7 @@ impl Netlink {
     }
 
     async fn links(&self) -> Result<Vec<LinkMessage>, LinkError> {
-        let _guard = self.listing.lock().await;
+        let _guard = self.dump_lock.lock().await;
         let links = self.handle.link().get().execute().try_collect();
         links.await.map_err(netlink("list", "interfaces"))
     }
@@ -189,7 +189,7 @@ impl Netlink {
     }
 
     async fn addresses(&self) -> Result<Vec<(u32, Ipv4Addr, u8)>, LinkError> {
-        let _guard = self.listing.lock().await;
+        let _guard = self.dump_lock.lock().await;
         let messages: Vec<_> = self
             .handle
             .address()
@@ -224,7 +224,7 @@ impl Netlink {
             .filter(|(index, ..)| Some(*index) != except)
             .map(|(_, address, prefix)| Subnet::containing(address, prefix))
             .collect();
-        let _guard = self.listing.lock().await;
+        let _guard = self.dump_lock.lock().await;
         let request = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let routes: Vec<RouteMessage> = self
             .handle
@@ -278,9 +278,9 @@ impl Netlink {
         changed.map_err(netlink("bring up the veth of", address))?;
         // With br_netfilter (which Docker loads), a container that connects to its own published
         // port receives the response on the same bridge port that carried the request.
-        let reflect = LinkBridgePort::new(index).hairpin(true).build();
-        let reflected = self.handle.link().set_port(reflect).execute().await;
-        reflected.map_err(netlink("set hairpin mode on the veth of", address))
+        let hairpin = LinkBridgePort::new(index).hairpin(true).build();
+        let result = self.handle.link().set_port(hairpin).execute().await;
+        result.map_err(netlink("set hairpin mode on the veth of", address))
     }
 
     /// Returns the task veths attached to the bridge.

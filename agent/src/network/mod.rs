@@ -130,8 +130,8 @@ impl Network {
     ) -> Result<Network, NetworkError> {
         let name = &config.bridge;
         let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-        let dots = name.chars().all(|c| c == '.');
-        if dots || name.len() > link::INTERFACE_NAME_MAX || !name.chars().all(is_valid_char) {
+        let only_dots = name.chars().all(|c| c == '.');
+        if only_dots || name.len() > link::INTERFACE_NAME_MAX || !name.chars().all(is_valid_char) {
             return Err(NetworkError::BridgeName(name.clone()));
         }
         Ok(Network {
@@ -165,9 +165,9 @@ impl Network {
         match self.connect(&bridge, task_id, &namespace, ports).await {
             Ok(attached) => Ok(attached),
             Err(error) => {
-                if let Err(second) = self.remove_attachment(&bridge, task_id).await {
-                    let second: &dyn std::error::Error = &second;
-                    tracing::warn!(%task_id, error = second, "failed to clean up a partial network attachment");
+                if let Err(cleanup_error) = self.remove_attachment(&bridge, task_id).await {
+                    let cleanup_error: &dyn std::error::Error = &cleanup_error;
+                    tracing::warn!(%task_id, error = cleanup_error, "failed to clean up a partial network attachment");
                 }
                 Err(error)
             }
@@ -350,7 +350,7 @@ impl Network {
         &self,
         task_id: &TaskId,
         ports: &[PublishedPort],
-        look_at_host: bool,
+        check_host_ports: bool,
     ) -> Result<(), NetworkError> {
         let keys: Vec<_> = targets(ports, Ipv4Addr::UNSPECIFIED).into_keys().collect();
         let mut tasks = self.tasks();
@@ -361,7 +361,7 @@ impl Network {
                 return Err(NetworkError::PortPublished { transport, port, by: owner.clone() });
             }
         }
-        if look_at_host {
+        if check_host_ports {
             check_ports_free(&keys)?;
         }
         tasks.insert(task_id.clone(), Attachment { address: None, ports: keys });

@@ -15,10 +15,10 @@ pub(super) async fn retry_while_in_use<T, E, F>(
 where
     F: Future<Output = Result<T, E>>,
 {
-    let until = Instant::now() + PORT_RELEASE_TIMEOUT;
+    let deadline = Instant::now() + PORT_RELEASE_TIMEOUT;
     loop {
         match attempt().await {
-            Err(error) if is_in_use(&error) && Instant::now() < until => {
+            Err(error) if is_in_use(&error) && Instant::now() < deadline => {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             outcome => return outcome,

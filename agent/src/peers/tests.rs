@@ -17,7 +17,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const CONTENT_BYTES: usize = 1_500_000;
 
 async fn within<T>(work: impl Future<Output = T>) -> T {
-    timeout(TEST_TIMEOUT, work).await.expect("it takes too long")
+    timeout(TEST_TIMEOUT, work).await.expect("timed out")
 }
 
 /// How a test node serves blobs.
@@ -136,7 +136,7 @@ impl Node {
             write_frame(&mut send, &reply).await.unwrap();
             return send.finish().unwrap();
         };
-        let (file, size) = self.images.blob(&digest).await.unwrap().expect("it holds it");
+        let (file, size) = self.images.blob(&digest).await.unwrap().expect("the node has the blob");
         let mut bytes = Vec::new();
         tokio::fs::File::from_std(file).read_to_end(&mut bytes).await.unwrap();
         if bytes.len() < CONTENT_BYTES {
@@ -190,8 +190,8 @@ fn file_of(image: &ImageOnDisk) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn an_image_is_fetched_from_a_node_that_was_seen_and_can_be_passed_on() {
-    if !is_root("an_image_is_fetched_from_a_node_that_was_seen_and_can_be_passed_on") {
+async fn an_image_fetched_from_a_peer_is_served_to_other_peers() {
+    if !is_root("an_image_fetched_from_a_peer_is_served_to_other_peers") {
         return;
     }
     let ca = ClusterCa::generate("c").unwrap();
@@ -217,8 +217,8 @@ async fn an_image_is_fetched_from_a_node_that_was_seen_and_can_be_passed_on() {
 }
 
 #[tokio::test]
-async fn the_leader_says_who_holds_it_and_where_that_is() {
-    if !is_root("the_leader_says_who_holds_it_and_where_that_is") {
+async fn the_leader_provides_holders_and_their_addresses() {
+    if !is_root("the_leader_provides_holders_and_their_addresses") {
         return;
     }
     let ca = ClusterCa::generate("c").unwrap();
@@ -245,8 +245,8 @@ async fn the_leader_says_who_holds_it_and_where_that_is() {
 }
 
 #[tokio::test]
-async fn a_fetch_that_was_cut_goes_on_also_after_a_restart() {
-    if !is_root("a_fetch_that_was_cut_goes_on_also_after_a_restart") {
+async fn an_interrupted_fetch_resumes_after_a_restart() {
+    if !is_root("an_interrupted_fetch_resumes_after_a_restart") {
         return;
     }
     let ca = ClusterCa::generate("c").unwrap();
@@ -281,39 +281,40 @@ async fn a_fetch_that_was_cut_goes_on_also_after_a_restart() {
 }
 
 #[tokio::test]
-async fn when_the_giving_node_vanishes_the_next_one_goes_on() {
-    if !is_root("when_the_giving_node_vanishes_the_next_one_goes_on") {
+async fn a_fetch_resumes_from_another_peer_after_a_disconnect() {
+    if !is_root("a_fetch_resumes_from_another_peer_after_a_disconnect") {
         return;
     }
     let ca = ClusterCa::generate("c").unwrap();
     let client = node(&ca, "asking", ServeMode::Correct);
     let partials = client.dir.path().join("partial");
-    let vanishing = node(&ca, "vanishing", ServeMode::Disconnecting(500_000, partials));
+    let disconnecting = node(&ca, "vanishing", ServeMode::Disconnecting(500_000, partials));
     let healthy = node(&ca, "well", ServeMode::Correct);
     let name = format!("{NOBODY}/app:1");
     // The node with the newest image is tried first.
     healthy.load(&name, &large()).await;
     within(async {
         let first_created = healthy.images.list()[0].created_unix_s;
-        while vanishing.images.list().first().is_none_or(|i| i.created_unix_s == first_created) {
+        while disconnecting.images.list().first().is_none_or(|i| i.created_unix_s == first_created)
+        {
             tokio::time::sleep(Duration::from_millis(100)).await;
-            vanishing.load(&name, &large()).await;
+            disconnecting.load(&name, &large()).await;
         }
     })
     .await;
-    client.discover(&vanishing);
+    client.discover(&disconnecting);
     client.discover(&healthy);
     let image = client.ensure(&name).await.unwrap();
     assert_eq!(file_of(&image), large().as_bytes());
     assert_eq!(
-        (vanishing.take_requested_offsets(), healthy.take_requested_offsets()),
+        (disconnecting.take_requested_offsets(), healthy.take_requested_offsets()),
         (vec![0], vec![500_000])
     );
 }
 
 #[tokio::test]
-async fn a_corrupt_node_is_asked_once_and_not_again_for_a_while() {
-    if !is_root("a_corrupt_node_is_asked_once_and_not_again_for_a_while") {
+async fn a_peer_that_sends_corrupt_data_is_banned() {
+    if !is_root("a_peer_that_sends_corrupt_data_is_banned") {
         return;
     }
     let ca = ClusterCa::generate("c").unwrap();
@@ -325,9 +326,9 @@ async fn a_corrupt_node_is_asked_once_and_not_again_for_a_while() {
     let error = client.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("the peer sent corrupt data"), "{error}");
     assert_eq!(corrupt.take_requested_offsets(), [0]);
-    assert_eq!(length_in(&client.dir.path().join("partial")), 0, "thrown away");
+    assert_eq!(length_in(&client.dir.path().join("partial")), 0, "the partial file is discarded");
     client.ensure(&name).await.unwrap_err();
-    assert!(corrupt.take_requested_offsets().is_empty(), "not asked again");
+    assert!(corrupt.take_requested_offsets().is_empty(), "a banned peer is not used again");
     let healthy = node(&ca, "well", ServeMode::Correct);
     healthy.load(&name, &large()).await;
     client.discover(&healthy);
@@ -336,8 +337,8 @@ async fn a_corrupt_node_is_asked_once_and_not_again_for_a_while() {
 }
 
 #[tokio::test]
-async fn many_who_want_one_image_share_a_fetch_and_wait_while_its_holder_is_busy() {
-    if !is_root("many_who_want_one_image_share_a_fetch_and_wait_while_its_holder_is_busy") {
+async fn concurrent_requests_share_one_fetch_and_retry_a_busy_peer() {
+    if !is_root("concurrent_requests_share_one_fetch_and_retry_a_busy_peer") {
         return;
     }
     let ca = ClusterCa::generate("c").unwrap();
@@ -374,8 +375,8 @@ async fn a_missing_image_reports_every_source_that_was_tried() {
 }
 
 #[tokio::test]
-async fn a_forced_pull_asks_nodes_only_when_the_registry_does_not_deliver() {
-    if !is_root("a_forced_pull_asks_nodes_only_when_the_registry_does_not_deliver") {
+async fn a_forced_pull_uses_peers_only_if_the_registry_fails() {
+    if !is_root("a_forced_pull_uses_peers_only_if_the_registry_fails") {
         return;
     }
     let ca = ClusterCa::generate("c").unwrap();
@@ -407,8 +408,8 @@ async fn requests_are_bounded_and_unknown_requests_are_rejected() {
         within(call(PeerRequest::Blob { digest: digest.clone(), offset: 0 })).await,
         PeerReply::NotFound
     );
-    let odd = PeerRequest::Blob { digest: "../../etc/shadow".into(), offset: 0 };
-    assert!(matches!(within(call(odd)).await, PeerReply::Failed(_)));
+    let invalid = PeerRequest::Blob { digest: "../../etc/shadow".into(), offset: 0 };
+    assert!(matches!(within(call(invalid)).await, PeerReply::Failed(_)));
     let unknown = client.links.call::<_, PeerReply>(&other.id, Alpn::Peer, &"Sing");
     assert_eq!(within(unknown).await.unwrap(), PeerReply::NotUnderstood);
     let long = PeerRequest::Image { reference: "x".repeat(PEER_REQUEST_BYTES_MAX) };

@@ -26,11 +26,11 @@ pub(super) enum Recovery<C> {
 /// Chooses the recovery action from the assignment, the ledger record and the state of the host.
 pub(super) fn recovery<C>(
     assignment: Option<&Assignment>,
-    facts: Option<&TaskRecord>,
+    record: Option<&TaskRecord>,
     recovered: Option<RecoveredTask<C>>,
     boot_id: &str,
 ) -> Recovery<C> {
-    if facts.is_some_and(|facts| facts.state.is_terminal()) {
+    if record.is_some_and(|record| record.state.is_terminal()) {
         return match recovered {
             // A terminal status was already reported, so any remaining container must be stopped.
             Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
@@ -51,32 +51,33 @@ pub(super) fn recovery<C>(
         Some(RecoveredTask::Created(container)) => Recovery::AdoptCreated(container),
         Some(RecoveredTask::Running(container)) => Recovery::AdoptRunning(container),
         Some(RecoveredTask::Exited(exit)) => {
-            let reason = facts.and_then(|facts| facts.stop_reason.as_ref());
+            let reason = record.and_then(|record| record.stop_reason.as_ref());
             Recovery::Report(terminal_status(&exit, &assignment.spec, reason))
         }
-        // A dead executor leaves its run directory behind, so the whole of /run was cleared.
-        None if facts.is_some_and(|facts| {
-            facts.state == TaskState::Running && facts.stop_reason.is_none()
+        // Even a dead executor leaves its run directory behind. If that is missing, /run was
+        // cleared, so report a reboot.
+        None if record.is_some_and(|record| {
+            record.state == TaskState::Running && record.stop_reason.is_none()
         }) =>
         {
             Recovery::Report(host_rebooted())
         }
-        Some(RecoveredTask::Dead) | None => recover_missing(facts, boot_id),
+        Some(RecoveredTask::Dead) | None => recover_missing(record, boot_id),
     }
 }
 
 /// Chooses the recovery action for an assigned task that has no container.
-fn recover_missing<C>(facts: Option<&TaskRecord>, boot_id: &str) -> Recovery<C> {
-    let Some(facts) = facts else {
+fn recover_missing<C>(record: Option<&TaskRecord>, boot_id: &str) -> Recovery<C> {
+    let Some(record) = record else {
         return Recovery::StartFresh;
     };
-    match facts.state {
+    match record.state {
         TaskState::Staging => Recovery::StartFresh,
         // Safe only within the same boot, where a started task would still have its container.
         // After a reboot, the task may have run just before a power cut.
-        TaskState::Starting if facts.boot_id == boot_id => Recovery::StartFresh,
-        _ if facts.boot_id != boot_id => Recovery::Report(host_rebooted()),
-        _ => Recovery::Report(executor_died(facts.stop_reason.as_ref())),
+        TaskState::Starting if record.boot_id == boot_id => Recovery::StartFresh,
+        _ if record.boot_id != boot_id => Recovery::Report(host_rebooted()),
+        _ => Recovery::Report(executor_died(record.stop_reason.as_ref())),
     }
 }
 
@@ -90,7 +91,7 @@ mod tests {
 
     const CONTAINER: &str = "container";
 
-    fn facts(state: TaskState, boot_id: &str, stop_reason: Option<&str>) -> TaskRecord {
+    fn task_record(state: TaskState, boot_id: &str, stop_reason: Option<&str>) -> TaskRecord {
         TaskRecord {
             sequence: 1,
             state,
@@ -133,25 +134,25 @@ mod tests {
     #[test]
     fn assigned_tasks_after_a_restart() {
         use TaskState::{Finished, Running, Staging, Starting};
-        let running = || Some(facts(Running, "now", None));
-        let down = || Some(facts(Running, "now", Some("node went down")));
-        let before = || Some(facts(Running, "before", None));
+        let running = || Some(task_record(Running, "now", None));
+        let down = || Some(task_record(Running, "now", Some("node went down")));
+        let before = || Some(task_record(Running, "before", None));
         let cases = [
             ("never begun", None, None, Recovery::StartFresh),
-            ("was pulling", Some(facts(Staging, "now", None)), None, Recovery::StartFresh),
-            ("was starting", Some(facts(Starting, "now", None)), None, Recovery::StartFresh),
+            ("was pulling", Some(task_record(Staging, "now", None)), None, Recovery::StartFresh),
+            ("was starting", Some(task_record(Starting, "now", None)), None, Recovery::StartFresh),
             (
                 "half made",
-                Some(facts(Starting, "now", None)),
+                Some(task_record(Starting, "now", None)),
                 Some(RecoveredTask::Dead),
                 Recovery::StartFresh,
             ),
-            ("starting when the power went", Some(facts(Starting, "before", None)), None, {
+            ("starting when the power went", Some(task_record(Starting, "before", None)), None, {
                 killed(ExitReason::NodeRebooted, "the node rebooted")
             }),
             (
                 "created",
-                Some(facts(Starting, "now", None)),
+                Some(task_record(Starting, "now", None)),
                 Some(RecoveredTask::Created(CONTAINER)),
                 { Recovery::AdoptCreated(CONTAINER) },
             ),
@@ -186,24 +187,29 @@ mod tests {
             ("rebooted, run dir on disk", before(), Some(RecoveredTask::Dead), {
                 killed(ExitReason::NodeRebooted, "the node rebooted")
             }),
-            ("told already", Some(facts(Finished, "now", None)), None, Recovery::AlreadyReported),
+            (
+                "told already",
+                Some(task_record(Finished, "now", None)),
+                None,
+                Recovery::AlreadyReported,
+            ),
             (
                 "told already, traces left",
-                Some(facts(Finished, "now", None)),
+                Some(task_record(Finished, "now", None)),
                 { Some(exit(0, false)) },
                 Recovery::AlreadyReported,
             ),
         ];
         let task = assignment("a", true);
-        for (name, facts, recovered, expected) in cases {
-            let actual = recovery(Some(&task), facts.as_ref(), recovered, "now");
+        for (name, record, recovered, expected) in cases {
+            let actual = recovery(Some(&task), record.as_ref(), recovered, "now");
             assert_eq!(actual, expected, "{name}");
         }
     }
 
     #[test]
     fn unassigned_tasks_after_a_restart() {
-        let running = facts(TaskState::Running, "now", None);
+        let running = task_record(TaskState::Running, "now", None);
         let cases = [
             ("lives", Some(RecoveredTask::Running(CONTAINER)), Recovery::Discard(CONTAINER)),
             ("waits", Some(RecoveredTask::Created(CONTAINER)), Recovery::Discard(CONTAINER)),

@@ -51,7 +51,7 @@ mod tests {
     use crate::samples::assignment;
 
     #[test]
-    fn sets_follow_by_generation() {
+    fn sets_are_compared_by_generation() {
         let current: BTreeMap<_, _> = ["a", "b"]
             .map(|id| (TaskId::new(id), Arc::new(assignment(id, true))))
             .into_iter()
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_to_an_agent_that_holds_nothing_is_a_gap() {
+    fn a_delta_sent_to_a_new_agent_is_a_gap() {
         let set = AssignmentSet { generation: 9, base: Some(8), ..AssignmentSet::default() };
         assert_eq!(diff_assignments(0, &BTreeMap::new(), set), AssignmentDiff::Gap);
     }

@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 pub(super) const STARTS_MAX: usize = 8;
 /// Maximum concurrent starts of job runs. They are also limited to one per two CPUs, because status
 /// reports and the cleanup of earlier runs keep the other CPU busy.
-const RUNS_STARTED_MAX: usize = 6;
+const RUN_STARTS_MAX: usize = 6;
 /// Maximum concurrent image fetches. More would only compete for bandwidth and disk.
 const FETCHES_MAX: usize = 8;
 /// Maximum number of probes that run at the same time.
@@ -53,7 +53,7 @@ impl ConcurrencyLimits {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             starts: Semaphore::new(STARTS_MAX),
-            runs: Semaphore::new(processors.div_ceil(2).min(RUNS_STARTED_MAX)),
+            runs: Semaphore::new(processors.div_ceil(2).min(RUN_STARTS_MAX)),
             apps: watch::Sender::new(0),
             fetches: Semaphore::new(FETCHES_MAX),
             probes: Arc::new(Semaphore::new(PROBES_MAX)),
@@ -68,11 +68,11 @@ impl ConcurrencyLimits {
             let permit = self.starts.acquire().await.ok();
             return StartPermit { _run_permit: None, _permit: permit, _app: Some(app) };
         }
-        let among_runs = self.runs.acquire().await.ok();
+        let run_permit = self.runs.acquire().await.ok();
         let _fails_only_without_a_sender =
             self.apps.subscribe().wait_for(|apps| *apps == 0).await.is_ok();
         let permit = self.starts.acquire().await.ok();
-        StartPermit { _run_permit: among_runs, _permit: permit, _app: None }
+        StartPermit { _run_permit: run_permit, _permit: permit, _app: None }
     }
 }
 
@@ -82,7 +82,7 @@ mod tests {
     use futures_util::FutureExt;
 
     #[tokio::test]
-    async fn runs_wait_while_an_app_starts_and_apps_for_no_run() {
+    async fn app_starts_take_priority_over_job_runs() {
         let limits = ConcurrencyLimits::new();
         let (app, run) = (TaskId::new("web.1"), TaskId::new("@jobs_a.1"));
         let app_permit = limits.acquire_start(&app).await;
@@ -93,7 +93,7 @@ mod tests {
         while let Some(another) = limits.acquire_start(&run).now_or_never() {
             run_permits.push(another);
         }
-        assert!(run_permits.len() <= RUNS_STARTED_MAX);
+        assert!(run_permits.len() <= RUN_STARTS_MAX);
         assert!(limits.acquire_start(&app).now_or_never().is_some());
         // A cancelled waiter does not block others.
         let all: Vec<StartPermit<'_>> =

@@ -111,10 +111,10 @@ impl<P: Driver> Reconciler<P> {
     pub async fn run(mut self, shutdown: CancellationToken) {
         self.converge();
         loop {
-            let pause = self.next_disconnected_check();
+            let delay = self.next_disconnected_check();
             let disconnected_check = async {
-                match pause {
-                    Some(pause) => tokio::time::sleep(pause).await,
+                match delay {
+                    Some(delay) => tokio::time::sleep(delay).await,
                     None => std::future::pending().await,
                 }
             };
@@ -165,7 +165,7 @@ impl<P: Driver> Reconciler<P> {
     ) -> Result<ApplyOutcome, ReconcileError> {
         let sealed = self.driver.seal(&mut set, &self.task_table.assignments);
         sealed.map_err(ReconcileError::Seal)?;
-        self.settle_leases(&mut set.put);
+        self.adjust_leases(&mut set.put);
         let (generation, reported) = (set.generation, std::mem::take(&mut set.reported));
         let (put, mut remove) =
             match diff_assignments(self.task_table.generation, &self.task_table.assignments, set) {
@@ -272,8 +272,9 @@ impl<P: Driver> Reconciler<P> {
     ) {
         let TerminalStatus { state, reason, message, exit_code, containers, last_output } =
             terminal;
-        let (reason, rest) = (Some(reason), StatusUpdate::default());
-        let update = StatusUpdate { reason, message, exit_code, containers, last_output, ..rest };
+        let (reason, defaults) = (Some(reason), StatusUpdate::default());
+        let update =
+            StatusUpdate { reason, message, exit_code, containers, last_output, ..defaults };
         // The receiver is dropped only when the agent exits.
         self.report(id, state, update, move || {
             let _ = durable.send(());

@@ -21,11 +21,11 @@ pub struct PodExits {
 }
 
 impl PodExits {
-    pub(super) fn record(&mut self, at: usize, exit: ContainerExit) {
+    pub(super) fn record(&mut self, index: usize, exit: ContainerExit) {
         if self.first_failure.is_none() && !is_success(&exit) {
-            self.first_failure = Some(at);
+            self.first_failure = Some(index);
         }
-        self.exits[at] = Some(exit);
+        self.exits[index] = Some(exit);
     }
 }
 

@@ -312,9 +312,9 @@ impl Agent {
     }
 
     pub(crate) async fn until_state(&self, id: &str, state: TaskState) -> TaskStatus {
-        let is = |s: &TaskStatus| s.task_id.as_str() == id && s.state == state;
-        let statuses = self.until(|waiting| waiting.iter().any(is)).await;
-        statuses.into_iter().find(is).unwrap()
+        let is_match = |s: &TaskStatus| s.task_id.as_str() == id && s.state == state;
+        let statuses = self.until(|waiting| waiting.iter().any(is_match)).await;
+        statuses.into_iter().find(is_match).unwrap()
     }
 
     pub(crate) async fn until_logged(&self, line: &str) {
@@ -323,5 +323,5 @@ impl Agent {
 }
 
 pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(TEST_TIMEOUT, future).await.expect("it happens in time")
+    tokio::time::timeout(TEST_TIMEOUT, future).await.expect("timed out")
 }

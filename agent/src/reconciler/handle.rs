@@ -25,13 +25,13 @@ struct PodMembership {
     pod: TaskId,
     name: String,
     /// The container has exited, although the pod as a whole may run.
-    ended: bool,
+    exited: bool,
 }
 
 impl TaskStatesInner {
     fn state_of(&self, id: &TaskId) -> Option<ObservedState> {
         match self.containers.get(id) {
-            Some(container) if container.ended => Some(ObservedState::Exited),
+            Some(container) if container.exited => Some(ObservedState::Exited),
             Some(container) => self.tasks.get(&container.pod).copied(),
             None => self.tasks.get(id).copied(),
         }
@@ -76,7 +76,7 @@ impl TaskStates {
         }
         let containers = pod.spec.pod.iter().map(|task| {
             let (pod, name) = (pod.task_id.clone(), task.name.clone());
-            (task.task_id.clone(), PodMembership { pod, name, ended: false })
+            (task.task_id.clone(), PodMembership { pod, name, exited: false })
         });
         self.write().containers.extend(containers);
     }
@@ -91,7 +91,7 @@ impl TaskStates {
         for name in names {
             let mut pod_containers = states.containers.values_mut().filter(|c| c.pod == *pod);
             if let Some(container) = pod_containers.find(|container| container.name == name) {
-                container.ended = true;
+                container.exited = true;
             }
         }
     }
@@ -185,8 +185,8 @@ impl ReconcilerHandle {
     /// # Errors
     /// The reconciler has stopped.
     pub async fn stop_all(&self) -> Result<(), ReconcileError> {
-        let (done, exits_if_all_exited) = oneshot::channel();
+        let (done, all_stopped) = oneshot::channel();
         self.events.send(Event::StopAll { done }).await.map_err(|_| ReconcileError::Stopped)?;
-        exits_if_all_exited.await.map_err(|_| ReconcileError::Stopped)
+        all_stopped.await.map_err(|_| ReconcileError::Stopped)
     }
 }

@@ -79,11 +79,11 @@ impl<C: Container> Pod<C> {
     pub fn new(pod: &Assignment, parts: Vec<PodPart<C>>) -> Self {
         let mut exits = PodExits { exits: vec![None; parts.len()], first_failure: None };
         let mut members = Vec::with_capacity(parts.len());
-        for (at, (task, part)) in pod.spec.pod.iter().zip(parts).enumerate() {
+        for (index, (task, part)) in pod.spec.pod.iter().zip(parts).enumerate() {
             let container = match part {
                 PodPart::Live(container) => Some(container),
                 PodPart::Exited(exit) => {
-                    exits.record(at, exit);
+                    exits.record(index, exit);
                     None
                 }
             };
@@ -114,8 +114,8 @@ impl<C: Container> Pod<C> {
 
     async fn start(&self) -> Result<(), TerminalStatus> {
         let first_failure = self.exits.borrow().first_failure;
-        if let Some(at) = first_failure {
-            let name = &self.members[at].name;
+        if let Some(index) = first_failure {
+            let name = &self.members[index].name;
             return Err(TerminalStatus::failed(format!(
                 "container {name} exited before all containers had started"
             )));
@@ -141,9 +141,9 @@ impl<C: Container> Pod<C> {
 
     /// Waits for all containers to exit. If one fails, stops the others.
     async fn wait(&self) -> PodExits {
-        let waits = self.members.iter().enumerate().filter_map(|(at, member)| {
+        let waits = self.members.iter().enumerate().filter_map(|(index, member)| {
             let container = member.container.as_ref()?;
-            Some(async move { (at, container.wait().await) })
+            Some(async move { (index, container.wait().await) })
         });
         let mut waits: FuturesUnordered<_> = waits.collect();
         loop {
@@ -151,11 +151,11 @@ impl<C: Container> Pod<C> {
             if failed && !self.stopping.load(Ordering::Relaxed) {
                 self.stop_all(u64::MAX).await;
             }
-            let Some((at, exit)) = waits.next().await else { break };
+            let Some((index, exit)) = waits.next().await else { break };
             self.exits.send_if_modified(|exits| {
-                let new = exits.exits[at].is_none();
+                let new = exits.exits[index].is_none();
                 if new {
-                    exits.record(at, exit);
+                    exits.record(index, exit);
                 }
                 new
             });

@@ -38,7 +38,7 @@ pub(super) struct StopRequest {
 /// The reconciler's channels to a runner.
 pub(super) struct TaskControls {
     pub stop_requests: watch::Sender<Option<StopRequest>>,
-    /// The current assignment. Only the size can change while a task is running.
+    /// The current assignment. Only the size (CPU and memory) can change while a task is running.
     pub assigned: watch::Sender<Arc<Assignment>>,
 }
 
@@ -90,13 +90,13 @@ impl<P: Driver> TaskRunner<P> {
 
     async fn run_until_exit(&self, origin: Origin<P::Container>) -> TerminalStatus {
         match origin {
-            Origin::Running(container, resumed, sized) => {
+            Origin::Running(container, resumed, size_version) => {
                 // The latest size may be in the ledger without having been applied to the
                 // container.
-                self.run(container, resumed, sized, true).await
+                self.run(container, resumed, size_version, true).await
             }
             Origin::Created(container) => {
-                if !self.may_begin().await {
+                if !self.wait_for_lease().await {
                     container.stop(0).await;
                     container.wait().await;
                     return self.never_ran();
@@ -140,7 +140,7 @@ impl<P: Driver> TaskRunner<P> {
     }
 
     /// Waits for a valid lease if the task needs one. Returns false if a stop is requested first.
-    async fn may_begin(&self) -> bool {
+    async fn wait_for_lease(&self) -> bool {
         if !self.assignment.spec.disconnect.needs_lease() {
             return true;
         }
@@ -166,7 +166,7 @@ impl<P: Driver> TaskRunner<P> {
     }
 
     async fn create(&self, image: P::Image) -> TerminalStatus {
-        if !self.may_begin().await {
+        if !self.wait_for_lease().await {
             return self.never_ran();
         }
         let permit = tokio::select! {
@@ -223,17 +223,18 @@ impl<P: Driver> TaskRunner<P> {
         self.run(container, resumed, Some(version), false).await
     }
 
-    /// Monitors a running container until it exits. `sized` is the app version of the last reported
-    /// size. `resize` forces the size to be reapplied.
+    /// Monitors a running container until it exits. `size_version` is the app version of the last
+    /// reported size. `resize` forces the size to be reapplied.
     async fn run(
         &self,
         container: P::Container,
         resumed: InitialCheckState,
-        mut sized: Option<Time>,
+        mut size_version: Option<Time>,
         resize: bool,
     ) -> TerminalStatus {
-        let (driver, gate) = (&self.driver, &self.limits.probes);
-        let mut watch = TaskMonitor::begin(driver, &self.assignment, &container, resumed, gate);
+        let (driver, probe_permits) = (&self.driver, &self.limits.probes);
+        let mut monitor =
+            TaskMonitor::begin(driver, &self.assignment, &container, resumed, probe_permits);
         let mut stop_requests = self.stop_requests.clone();
         stop_requests.mark_changed();
         let mut assigned = self.assigned.clone();
@@ -243,7 +244,7 @@ impl<P: Driver> TaskRunner<P> {
         let mut lease = self.lease.clone();
         lease.mark_changed();
         let leased = self.assignment.spec.disconnect.needs_lease();
-        let mut in_force = Arc::clone(&self.assignment);
+        let mut applied = Arc::clone(&self.assignment);
         let mut exit = pin!(container.wait());
         let exit = loop {
             tokio::select! {
@@ -251,25 +252,25 @@ impl<P: Driver> TaskRunner<P> {
                 Ok(()) = stop_requests.changed() => {
                     let request = stop_requests.borrow_and_update().clone();
                     if let Some(request) = request {
-                        watch.end();
+                        monitor.end();
                         container.stop(request.grace_ms).await;
                     }
                 }
-                event = watch.next() => self.send_event(event).await,
+                event = monitor.next() => self.send_event(event).await,
                 Ok(()) = lease.changed(), if leased => {
                     let until_ms = *lease.borrow_and_update();
                     container.renew(self.assignment.spec.disconnect.deadline(until_ms)).await;
                 }
                 Ok(()) = assigned.changed() => {
                     let desired = assigned.borrow_and_update().clone();
-                    if self.resize(&container, &desired, &mut sized).await {
-                        in_force = desired;
+                    if self.resize(&container, &desired, &mut size_version).await {
+                        applied = desired;
                     }
                 }
             }
         };
         let reason = self.stop_request().and_then(|request| request.reason);
-        terminal_status(&exit, &in_force.spec, reason.as_ref())
+        terminal_status(&exit, &applied.spec, reason.as_ref())
     }
 
     /// Applies the assigned size to a running container, and reports the result once per app
@@ -278,20 +279,20 @@ impl<P: Driver> TaskRunner<P> {
         &self,
         container: &P::Container,
         desired: &Assignment,
-        sized: &mut Option<Time>,
+        size_version: &mut Option<Time>,
     ) -> bool {
         if self.stop_request().is_some() {
             return false;
         }
         let error = container.resize(&desired.spec).await.err().map(|failure| failure.message);
-        let (version, done) = (desired.app_version, error.is_none());
+        let (version, resized) = (desired.app_version, error.is_none());
         if let Some(why) = &error {
             tracing::warn!(task_id = %self.id(), why, "failed to resize task, keeping its previous size");
         }
-        if sized.replace(version) != Some(version) {
+        if size_version.replace(version) != Some(version) {
             self.send_event(TaskEvent::Resized(SizeReport { version, refused: error })).await;
         }
-        done
+        resized
     }
 
     fn never_ran(&self) -> TerminalStatus {

@@ -243,8 +243,8 @@ impl TaskTable {
     ) -> bool {
         self.records.get(id).is_none_or(|record| {
             let reported = &record.containers;
-            let carried = merge_container_statuses(reported, &[], containers, record.state, "");
-            carried != *reported || healthy.is_some() && healthy != record.healthy
+            let merged = merge_container_statuses(reported, &[], containers, record.state, "");
+            merged != *reported || healthy.is_some() && healthy != record.healthy
         })
     }
 
@@ -264,9 +264,10 @@ impl TaskTable {
     /// `Running` report is retained alongside the terminal status, because the cluster shows both.
     fn supersede(&mut self, status: &TaskStatus) -> Vec<StatusKey> {
         let reports = self.unacknowledged.entry(status.task_id.clone()).or_default();
-        let needless = |old: TaskState| old != TaskState::Running || !status.state.is_terminal();
+        let is_superseded =
+            |old: TaskState| old != TaskState::Running || !status.state.is_terminal();
         let (superseded, mut retained): (Vec<_>, Vec<_>) =
-            reports.iter().partition(|(_, old)| needless(*old));
+            reports.iter().partition(|(_, old)| is_superseded(*old));
         retained.push((status.sequence, status.state));
         *reports = retained;
         let key = |(sequence, _)| StatusKey { task_id: status.task_id.clone(), sequence };
@@ -342,12 +343,12 @@ mod tests {
     use crate::samples::assignment;
     use TaskState::{Failed, Killed, Running, Staging, Starting};
 
-    fn book() -> TaskTable {
+    fn table() -> TaskTable {
         TaskTable::new(&Contents::default(), "boot".into())
     }
 
     #[test]
-    fn newer_reports_replace_older_ones_but_running_stays_beside_the_end() {
+    fn newer_reports_supersede_older_ones_except_running_before_an_exit() {
         type Case = (&'static [TaskState], &'static [(u32, TaskState)]);
         let cases: [Case; 5] = [
             (&[Staging, Staging], &[(2, Staging)]),
@@ -358,61 +359,63 @@ mod tests {
         ];
         let id = TaskId::new("a");
         for (states, expected) in cases {
-            let mut book = book();
+            let mut table = table();
             for state in states {
-                book.report(&id, *state, StatusUpdate::default()).expect("not ended");
+                table
+                    .report(&id, *state, StatusUpdate::default())
+                    .expect("the task is not terminal");
             }
-            assert_eq!(book.unacknowledged[&id], expected, "{states:?}");
+            assert_eq!(table.unacknowledged[&id], expected, "{states:?}");
         }
     }
 
     #[test]
     fn no_report_follows_a_terminal_status() {
-        let (mut book, id) = (book(), TaskId::new("a"));
-        assert!(book.report(&id, Killed, StatusUpdate::default()).is_some());
-        assert!(book.report(&id, Running, StatusUpdate::default()).is_none());
-        assert_eq!(book.records[&id].state, Killed);
+        let (mut table, id) = (table(), TaskId::new("a"));
+        assert!(table.report(&id, Killed, StatusUpdate::default()).is_some());
+        assert!(table.report(&id, Running, StatusUpdate::default()).is_none());
+        assert_eq!(table.records[&id].state, Killed);
     }
 
     #[test]
-    fn acknowledging_drops_only_what_is_named() {
-        let (mut book, id) = (book(), TaskId::new("a"));
-        book.report(&id, Running, StatusUpdate::default());
-        book.report(&id, Killed, StatusUpdate::default());
+    fn only_acknowledged_reports_are_dropped() {
+        let (mut table, id) = (table(), TaskId::new("a"));
+        table.report(&id, Running, StatusUpdate::default());
+        table.report(&id, Killed, StatusUpdate::default());
         let key = |sequence| StatusKey { task_id: TaskId::new("a"), sequence };
-        assert_eq!(book.acknowledge(vec![key(1), key(1), key(9)]), [key(1)]);
-        assert_eq!(book.acknowledge(vec![key(2)]), [key(2)]);
-        assert!(book.unacknowledged.is_empty());
+        assert_eq!(table.acknowledge(vec![key(1), key(1), key(9)]), [key(1)]);
+        assert_eq!(table.acknowledge(vec![key(2)]), [key(2)]);
+        assert!(table.unacknowledged.is_empty());
     }
 
     #[test]
     fn known_fields_carry_over_to_later_reports() {
-        let (mut book, id) = (book(), TaskId::new("a"));
+        let (mut table, id) = (table(), TaskId::new("a"));
         let ip = Some("10.0.0.2".to_string());
-        book.report(&id, Running, StatusUpdate { ip: ip.clone(), ..StatusUpdate::default() });
+        table.report(&id, Running, StatusUpdate { ip: ip.clone(), ..StatusUpdate::default() });
         let healthy = StatusUpdate { healthy: Some(true), ..StatusUpdate::default() };
-        let report = book.report(&id, Running, healthy).expect("runs");
+        let report = table.report(&id, Running, healthy).expect("runs");
         assert_eq!((report.status.ip, report.status.healthy), (ip, Some(true)));
         assert_eq!(report.superseded.len(), 1);
     }
 
     #[test]
-    fn held_adds_up_what_assignments_take() {
-        let mut book = book();
+    fn allocated_sums_the_resources_of_assignments() {
+        let mut table = table();
         let mut second = assignment("b", false);
         second.spec.host_ports = vec![31_000];
-        book.apply(3, vec![Arc::new(assignment("a", true)), Arc::new(second)], &[]);
-        let allocated = book.allocated();
+        table.apply(3, vec![Arc::new(assignment("a", true)), Arc::new(second)], &[]);
+        let allocated = table.allocated();
         assert_eq!(
             (allocated.generation, allocated.used.cpus_milli, allocated.ports),
             (3, 200, vec![31_000])
         );
-        book.apply(4, vec![], &[TaskId::new("b")]);
-        assert_eq!(book.allocated().used.cpus_milli, 100);
+        table.apply(4, vec![], &[TaskId::new("b")]);
+        assert_eq!(table.allocated().used.cpus_milli, 100);
     }
 
     #[test]
-    fn long_messages_are_cut_between_characters() {
+    fn long_messages_are_truncated_at_a_character_boundary() {
         let text = truncate_message("ä".repeat(MESSAGE_BYTES_MAX));
         assert_eq!(text.len(), MESSAGE_BYTES_MAX);
         assert_eq!(truncate_message(format!("x{text}")).len(), MESSAGE_BYTES_MAX - 1);

@@ -300,7 +300,7 @@ async fn a_healthy_task_is_reported_once() {
     agent.assign(vec![task]).await;
     let healthy = |waiting: &[TaskStatus]| waiting.iter().any(|s| s.healthy == Some(true));
     let waiting = agent.until(healthy).await;
-    assert_eq!(waiting.len(), 1, "the earlier running is superseded");
+    assert_eq!(waiting.len(), 1, "the earlier Running status is superseded");
     assert_eq!(waiting[0].state, TaskState::Running);
     assert!(waiting[0].ip.is_some());
     agent.leave().await;

@@ -20,19 +20,24 @@ impl TaskMonitor {
         assignment: &Arc<Assignment>,
         container: &P::Container,
         resumed: InitialCheckState,
-        gate: &Arc<Semaphore>,
+        probe_permits: &Arc<Semaphore>,
     ) -> Self {
         let (mut assignment, ip) = (Arc::clone(assignment), container.ip());
         if let Some(check) = container.image_check() {
             Arc::make_mut(&mut assignment).spec.health_checks = vec![check];
         }
         match container.pod_exits() {
-            Some(exits) => {
-                TaskMonitor::Pod(PodWatch::begin(driver, assignment, ip, &resumed, gate, exits))
-            }
+            Some(exits) => TaskMonitor::Pod(PodWatch::begin(
+                driver,
+                assignment,
+                ip,
+                &resumed,
+                probe_permits,
+                exits,
+            )),
             None => {
-                let (driver, gate) = (Arc::clone(driver), Arc::clone(gate));
-                TaskMonitor::App(Checks::start(driver, assignment, ip, resumed, gate))
+                let (driver, probe_permits) = (Arc::clone(driver), Arc::clone(probe_permits));
+                TaskMonitor::App(Checks::start(driver, assignment, ip, resumed, probe_permits))
             }
         }
     }

@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn unified_asks_its_own_list() {
+    fn v2_uses_the_unified_controller_list() {
         let line = "30 1 0:20 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw";
         let mut hierarchies = Hierarchies::parse(line);
         assert!(hierarchies.is_unified() && !hierarchies.has("memory"));
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stray_v1_mount_leaves_a_unified_machine_unified() {
+    fn a_stray_v1_mount_does_not_make_a_v2_host_hybrid() {
         let lines = "30 1 0:20 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n\
                      31 1 0:21 / /run/vpn/net_cls rw - cgroup net_cls rw,net_cls\n";
         let mut hierarchies = Hierarchies::parse(lines);

@@ -73,7 +73,7 @@ pub fn oci_config(
     let confined = !privileged && !parameters.unconfined;
     // As in Docker, programs may gain privileges through setuid bits or file capabilities (sudo,
     // ping). Command tasks may not, because they run the host's binaries and do not need to.
-    let gains = launch.image.is_some() && !parameters.no_new_privileges;
+    let may_gain_privileges = launch.image.is_some() && !parameters.no_new_privileges;
     let (devices, device_rules) = devices::device_config(launch, &parameters, privileged)?;
     let hostname = parameters.hostname.as_deref().unwrap_or(&launch.hostname);
     let config = json!({
@@ -88,8 +88,8 @@ pub fn oci_config(
             "args": command(launch, &parameters)?,
             "env": environment(launch, &parameters, hostname)?,
             "cwd": working_dir(launch, &parameters),
-            "noNewPrivileges": !gains && !privileged,
-            "capabilities": capability_sets(&granted, confined && gains),
+            "noNewPrivileges": !may_gain_privileges && !privileged,
+            "capabilities": capability_sets(&granted, confined && may_gain_privileges),
             "rlimits": parameters.ulimits.iter().map(rlimit).collect::<Vec<_>>(),
             "oomScoreAdj": parameters.oom_score_adj,
             "apparmorProfile": host.apparmor_profile.filter(|_| !privileged),
@@ -165,8 +165,9 @@ fn environment(
     }
     let entries =
         image.iter().cloned().chain(task_env.map(|(name, value)| format!("{name}={value}")));
-    let firsts = launch.devices.iter().filter_map(|device| device.container_paths().next());
-    let devices = firsts.enumerate().map(|(at, (path, _))| format!("{DEVICE_VARIABLE}{at}={path}"));
+    let primary_paths = launch.devices.iter().filter_map(|device| device.container_paths().next());
+    let devices =
+        primary_paths.enumerate().map(|(at, (path, _))| format!("{DEVICE_VARIABLE}{at}={path}"));
     for entry in entries.chain([format!("MESOS_SANDBOX={SANDBOX}")]).chain(devices) {
         let name = entry.split_once('=').map(|(name, _)| name).unwrap_or_default();
         if name.is_empty() || entry.contains('\0') {
@@ -225,7 +226,7 @@ fn capabilities(
     launch: &Launch,
     host: &Host,
 ) -> Result<Vec<&'static str>, ConfigError> {
-    let bound = |name: &&str| {
+    let in_bounding_set = |name: &&str| {
         let bit = docker::CAPABILITIES.iter().position(|c| c == name);
         bit.is_some_and(|bit| host.capability_bound & (1 << bit) != 0)
     };
@@ -248,7 +249,7 @@ fn capabilities(
         }
         set.extend(capability.filter(|c| !set.contains(c)));
     }
-    set.retain(bound);
+    set.retain(in_bounding_set);
     Ok(set)
 }
 
@@ -256,12 +257,12 @@ fn capabilities(
 /// user retains none. A task that may gain privileges needs CAP_SYS_ADMIN to load the seccomp
 /// filter; execve then drops it, because it is not in the bounding set.
 fn capability_sets(granted: &[&str], loads_filter: bool) -> Value {
-    const FILTERS: &str = "CAP_SYS_ADMIN";
-    let mut before = granted.to_vec();
-    if loads_filter && !before.contains(&FILTERS) {
-        before.push(FILTERS);
+    const SECCOMP_CAPABILITY: &str = "CAP_SYS_ADMIN";
+    let mut before_exec = granted.to_vec();
+    if loads_filter && !before_exec.contains(&SECCOMP_CAPABILITY) {
+        before_exec.push(SECCOMP_CAPABILITY);
     }
-    json!({ "bounding": granted, "effective": before, "permitted": before })
+    json!({ "bounding": granted, "effective": before_exec, "permitted": before_exec })
 }
 
 fn rlimit(limit: &Ulimit) -> Value {

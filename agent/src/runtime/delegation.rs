@@ -41,7 +41,7 @@ impl Hierarchies {
 /// enabled.
 fn enable(dir: &Path, controllers: &[String]) -> Vec<String> {
     let file = dir.join("cgroup.subtree_control");
-    let missing: &[String] = if is_occupied(dir) { &[] } else { controllers };
+    let missing: &[String] = if has_own_processes(dir) { &[] } else { controllers };
     for controller in missing {
         // Enable them individually, because the kernel rejects a combined write if any controller
         // fails.
@@ -57,7 +57,7 @@ fn enable(dir: &Path, controllers: &[String]) -> Vec<String> {
 /// Returns whether a non-root cgroup has its own processes; the root is allowed to. For such a
 /// cgroup the kernel would reject `memory`, but accept `cpu` and `pids` and turn it into a threaded
 /// domain, whose children can no longer accept processes.
-fn is_occupied(dir: &Path) -> bool {
+fn has_own_processes(dir: &Path) -> bool {
     // The root cgroup has no `cgroup.type` file.
     dir.join("cgroup.type").exists()
         && fs::read_to_string(dir.join("cgroup.procs")).is_ok_and(|text| !text.is_empty())
@@ -86,24 +86,24 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_granted_is_not_known() {
+    fn controllers_that_cannot_be_enabled_are_unavailable() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let mut hierarchies = unified(dir.path());
         // A plain file enables nothing: it only stores the text written last ("+cpu", "+memory").
-        hierarchies.delegate("/outer/inner").expect("directories can be made");
+        hierarchies.delegate("/outer/inner").expect("creates the directories");
         assert!(dir.path().join("outer/inner").is_dir());
         assert!(!hierarchies.has("cpu") && !hierarchies.has("memory"));
-        hierarchies.delegate("/outer/inner").expect("directories may be there");
+        hierarchies.delegate("/outer/inner").expect("is idempotent");
         let subtree_control =
             fs::read_to_string(dir.path().join("cgroup.subtree_control")).expect("control");
         assert_eq!(subtree_control, "+memory");
-        assert!(!dir.path().join("outer/cgroup.subtree_control").exists(), "nothing to hand on");
+        assert!(!dir.path().join("outer/cgroup.subtree_control").exists(), "nothing to delegate");
         fs::write(dir.path().join("file"), "").expect("file");
         assert!(matches!(hierarchies.delegate("/file/inner"), Err(CgroupError::Create { .. })));
     }
 
     #[test]
-    fn an_occupied_level_is_not_written_to() {
+    fn a_cgroup_with_processes_is_not_modified() {
         let dir = tempfile::tempdir().expect("temporary directory");
         fs::write(dir.path().join("cgroup.procs"), "7\n").expect("procs");
         fs::write(dir.path().join("cgroup.subtree_control"), "memory\n").expect("control");

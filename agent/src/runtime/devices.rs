@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 /// File mode of a device node that an app requested.
 const DEVICE_MODE: u32 = 0o666;
 /// Entries in `/dev` that are private to each container.
-const OWN: [&str; 8] = ["pts", "shm", "mqueue", "fd", "console", "ptmx", "hugepages", "core"];
+const PRIVATE_ENTRIES: [&str; 8] =
+    ["pts", "shm", "mqueue", "fd", "console", "ptmx", "hugepages", "core"];
 /// Maximum search depth for device directories. `/dev/bus/usb/001/004` has four levels.
 const DEPTH_MAX: usize = 5;
 
@@ -50,29 +51,30 @@ pub fn device_config(
     parameters: &Parameters,
     privileged: bool,
 ) -> Result<(Vec<Value>, Vec<Value>), ConfigError> {
-    let mut placed: Vec<DeviceMapping> = launch.devices.iter().flat_map(assigned_devices).collect();
+    let mut mappings: Vec<DeviceMapping> =
+        launch.devices.iter().flat_map(assigned_devices).collect();
     for device in &parameters.devices {
         if !launch.allow_host_volumes {
             let path = device.host_path.clone();
             return Err(ConfigError::HostDevice { path, way: turn_on("allow-host-volumes") });
         }
-        placed.extend(parameter_devices(device)?);
+        mappings.extend(parameter_devices(device)?);
     }
     let mut rules = vec![json!({ "allow": privileged, "access": "rwm" })];
-    rules.extend(placed.iter().map(DeviceMapping::rule));
+    rules.extend(mappings.iter().map(DeviceMapping::rule));
     if privileged {
         let all = devices_in_dir(Path::new("/dev"), "/dev", "rwm");
-        let is_mapped = |path: &String| placed.iter().any(|device| device.path == *path);
+        let is_mapped = |path: &String| mappings.iter().any(|device| device.path == *path);
         let unmapped: Vec<DeviceMapping> =
             all.into_iter().filter(|device| !is_mapped(&device.path)).collect();
-        placed.extend(unmapped);
+        mappings.extend(unmapped);
     }
-    Ok((placed.iter().map(DeviceMapping::node).collect(), rules))
+    Ok((mappings.iter().map(DeviceMapping::node).collect(), rules))
 }
 
 /// Maps a device that the cluster assigned to this task. Every user in the container may use it.
 fn assigned_devices(device: &LaunchDevice) -> Vec<DeviceMapping> {
-    let placed = device.container_paths().map(|(path, node)| DeviceMapping {
+    let mappings = device.container_paths().map(|(path, node)| DeviceMapping {
         path,
         kind: "c",
         major: node.major,
@@ -82,7 +84,7 @@ fn assigned_devices(device: &LaunchDevice) -> Vec<DeviceMapping> {
         gid: 0,
         access: "rw".into(),
     });
-    placed.collect()
+    mappings.collect()
 }
 
 /// Maps a `device` parameter, which names either a device node or a directory of them.
@@ -93,8 +95,10 @@ fn parameter_devices(device: &HostDevice) -> Result<Vec<DeviceMapping>, ConfigEr
     if host.is_dir() {
         return Ok(devices_in_dir(&host, container_path, access));
     }
-    let placed = node(&host, container_path.clone(), access);
-    placed.map(|placed| vec![placed]).ok_or(ConfigError::DeviceAbsent { path: host_path.clone() })
+    let mapping = node(&host, container_path.clone(), access);
+    mapping
+        .map(|mapping| vec![mapping])
+        .ok_or(ConfigError::DeviceAbsent { path: host_path.clone() })
 }
 
 /// Maps every device under a directory, except those that are private to each container.
@@ -105,7 +109,7 @@ fn devices_in_dir(directory: &Path, container_path: &str, access: &str) -> Vec<D
     while let Some((directory, container_path, depth)) = pending.pop() {
         for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if depth == 1 && OWN.contains(&name.as_str()) {
+            if depth == 1 && PRIVATE_ENTRIES.contains(&name.as_str()) {
                 continue;
             }
             let path = format!("{container_path}/{name}");

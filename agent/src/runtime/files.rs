@@ -42,8 +42,11 @@ pub fn write_name_resolution_files(
     let hostname = parameters.hostname.as_deref().unwrap_or(&launch.hostname);
     // Files that the container can write go on disk next to its upper layer, because the run
     // directory is in memory.
-    let target_dir =
-        if mounts::may_write_names(launch, parameters) { &launch.work_dir } else { dir };
+    let target_dir = if mounts::may_write_name_resolution_files(launch, parameters) {
+        &launch.work_dir
+    } else {
+        dir
+    };
     let texts = [hosts(launch, parameters, hostname), format!("{hostname}\n"), String::new()];
     for (name, text) in NAME_RESOLUTION_FILES.iter().zip(texts) {
         write_readable(&target_dir.join(name), &text)?;

@@ -3,7 +3,7 @@
 
 use super::error::RuntimeError;
 use super::process;
-use bramble_protocol::codec::{self, FRAME_HEAD_BYTES};
+use bramble_protocol::codec::{self, FRAME_HEADER_BYTES};
 use bramble_protocol::executor::{
     EXIT_FILE, ExecutorSpec, ExitRecord, FromExecutor, PID_FILE, ProcessKey, SOCKET_FILE,
     SPEC_FILE, ToExecutor,
@@ -215,7 +215,7 @@ async fn open(dir: &Path) -> io::Result<(OwnedReadHalf, OwnedWriteHalf)> {
 }
 
 async fn receive(reader: &mut OwnedReadHalf) -> Result<FromExecutor, RuntimeError> {
-    let mut head = [0; FRAME_HEAD_BYTES];
+    let mut head = [0; FRAME_HEADER_BYTES];
     reader.read_exact(&mut head).await.map_err(RuntimeError::Receive)?;
     let length = codec::body_length(&head).map_err(RuntimeError::Frame)?;
     if length > STATE_BYTES_MAX {
@@ -320,7 +320,7 @@ mod tests {
         });
         executor.kill().expect("kills");
         executor.wait().expect("reaps");
-        let result = tokio::time::timeout(LIMIT, waiting).await.expect("notices").expect("returns");
+        let result = tokio::time::timeout(LIMIT, waiting).await.expect("in time").expect("returns");
         assert!(matches!(result, Err(RuntimeError::ExecutorDied)), "{result:?}");
     }
 
@@ -332,16 +332,16 @@ mod tests {
         let bytes = codec::to_bytes(&key).expect("encodes");
         std::fs::write(dir.path().join(PID_FILE), bytes).expect("writes");
         let listener = UnixListener::bind(dir.path().join(SOCKET_FILE)).expect("binds");
-        let deaf = std::thread::spawn(move || {
-            let (mut agent, _) = listener.accept().expect("a call");
+        let unresponsive = std::thread::spawn(move || {
+            let (mut agent, _) = listener.accept().expect("accepts");
             let state = codec::to_frame(&FromExecutor::Running { init: key }).expect("encodes");
-            std::io::Write::write_all(&mut agent, &state).expect("speaks once");
+            std::io::Write::write_all(&mut agent, &state).expect("sends its state");
             agent
         });
         let Ok(InitialState::Alive(handle)) = connect(dir.path()).await else {
             panic!("it is alive");
         };
-        let _held = deaf.join().expect("it spoke");
+        let _held = unresponsive.join().expect("the state was sent");
         handle.kill_unless_acknowledged(Duration::ZERO);
         let exit = tokio::task::spawn_blocking(move || executor.wait());
         let exit = tokio::time::timeout(LIMIT, exit).await.expect("killed").expect("waited");

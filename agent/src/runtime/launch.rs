@@ -106,7 +106,10 @@ impl Host {
     ///
     /// # Errors
     /// No cgroup file system is mounted, or the parent cannot be created there.
-    pub fn detect(cgroup_parent: &str) -> Result<Self, super::cgroup::CgroupError> {
+    pub fn detect(
+        cgroup_parent: &str,
+        visible: Vec<PathBuf>,
+    ) -> Result<Self, super::cgroup::CgroupError> {
         let mut hierarchies = Hierarchies::detect()?;
         hierarchies.delegate(cgroup_parent)?;
         let swap_accounting_v1 = hierarchies
@@ -115,7 +118,7 @@ impl Host {
         Ok(Self {
             hierarchies,
             swap_accounting_v1,
-            visible: super::mounts::visible_on_host(),
+            visible,
             capability_bound: capability_bound(),
             apparmor_profile: super::apparmor::load_profile(),
         })

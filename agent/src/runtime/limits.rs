@@ -163,15 +163,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_open_files_than_the_kernel_gives_are_refused_with_the_setting() {
+    fn a_nofile_limit_above_nr_open_is_rejected() {
         let limit = |hard| Ulimit { kind: "RLIMIT_NOFILE".into(), soft: 1024, hard };
         assert!(check_files(&[limit(1024)]).is_ok());
-        let error = check_files(&[limit(u64::MAX)]).expect_err("more than there are").to_string();
+        let error = check_files(&[limit(u64::MAX)]).expect_err("exceeds fs.nr_open").to_string();
         assert!(error.contains("fs.nr_open"), "{error}");
     }
 
     #[test]
-    fn weights_have_the_same_ends_and_middle_in_both_versions() {
+    fn v1_shares_map_to_v2_weights() {
         // (millicores, v1 shares, v2 weight)
         let cases = [(0, 2, 1), (1, 2, 1), (250, 256, 35), (1000, 1024, 100), (2000, 2048, 174)];
         for (milli, v1, v2) in cases {
@@ -181,12 +181,12 @@ mod tests {
     }
 
     #[test]
-    fn a_ceiling_is_never_too_small_for_the_kernel() {
+    fn the_cpu_quota_is_at_least_the_kernel_minimum() {
         assert_eq!([0, 5, 500, 2000].map(quota_us), [1000, 1000, 50_000, 200_000]);
     }
 
     #[test]
-    fn v1_limits_are_written_in_the_order_the_kernel_takes() {
+    fn v1_limits_are_written_in_a_valid_order() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let (memory, memsw) = (dir.path().join("memory"), dir.path().join("both"));
         let write = |path: &Path, value: &str| fs::write(path, value).expect("writes");

@@ -107,7 +107,7 @@ impl Runtime {
     pub fn open(config: RuntimeConfig) -> Result<Self, RuntimeError> {
         let tasks = config.run_dir.join(TASKS_DIR);
         make_private(&tasks)?;
-        let host = Host::detect(&config.cgroup_parent)?;
+        let host = Host::detect(&config.cgroup_parent, mounts::visible_on_host())?;
         // Precompile the default profile, so that typical container starts do not have to.
         seccomp::compiled(&config.run_dir, &[])?;
         if !host.hierarchies.has("memory") {
@@ -184,7 +184,7 @@ impl Runtime {
             // An executor that has just started may not have a socket yet, so retry.
             loop {
                 match handle::connect(&dir).await {
-                    Ok(greeting) => break Some(greeting),
+                    Ok(initial_state) => break Some(initial_state),
                     Err(_) if alive() && !dir.join(EXIT_FILE).exists() => {
                         tokio::time::sleep(Duration::from_millis(10)).await;
                     }
@@ -370,7 +370,7 @@ impl Shared {
             mounts::make_volumes(&launch, &configured.parameters);
         }
         limits::check_files(&configured.parameters.ulimits)?;
-        if let Some(path) = mounts::absent_volume(&launch, &configured.parameters) {
+        if let Some(path) = mounts::find_missing_volume(&launch, &configured.parameters) {
             return Err(ConfigError::VolumeAbsent { path }.into());
         }
         // A leftover cgroup (from a crash, or frozen) would block container creation.
@@ -447,14 +447,14 @@ impl Shared {
         task.kill_all()?;
         task.remove()?;
         if let Some(spec) = read_file::<ExecutorSpec>(&dir.join(SPEC_FILE)) {
-            remove_written(&spec)?;
+            remove_writable_dirs(&spec)?;
         }
         remove_dir(dir)
     }
 }
 
 /// Removes the files that a container wrote outside its sandbox.
-fn remove_written(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
+fn remove_writable_dirs(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
     let (dirs, parent) = match &spec.rootfs {
         RootFs::Overlay { upper, work, .. } => {
             (vec![PathBuf::from(upper), PathBuf::from(work)], Path::new(upper).parent())

@@ -116,10 +116,11 @@ pub fn of_image(
     let mut mounts = kernel_mounts(parameters.shm_bytes.unwrap_or(SHM_BYTES));
     mounts.push(mount("/sys", "sysfs", "sysfs", &["nosuid", "noexec", "nodev", access]));
     mounts.extend(cgroup_view(host, cgroup, access));
-    let names = if may_write_names(launch, parameters) { "rw" } else { "ro" };
-    let file = ["bind", names, "nosuid", "nodev", "noexec"];
+    let name_files_access =
+        if may_write_name_resolution_files(launch, parameters) { "rw" } else { "ro" };
+    let name_files_options = ["bind", name_files_access, "nosuid", "nodev", "noexec"];
     for name in NAME_RESOLUTION_FILES {
-        mounts.push(bind(&task_dir.join(name), &format!("/etc/{name}"), &file));
+        mounts.push(bind(&task_dir.join(name), &format!("/etc/{name}"), &name_files_options));
     }
     mounts.push(sandbox(launch));
     let mut task_mounts = volumes(launch, parameters)?;
@@ -129,7 +130,7 @@ pub fn of_image(
         task_mounts.push(mount(path, "tmpfs", "tmpfs", &all));
     }
     let mut seeds = seeds(launch)?;
-    let (implicit, implicit_seeds) = own_volumes(launch, parameters, &task_mounts);
+    let (implicit, implicit_seeds) = image_volumes(launch, parameters, &task_mounts);
     task_mounts.extend(implicit);
     seeds.extend(implicit_seeds);
     let host_devices = task_mounts.iter().any(|mount| mount["destination"] == "/dev");
@@ -155,7 +156,7 @@ fn seeds(launch: &Launch) -> Result<Vec<(PathBuf, String)>, ConfigError> {
 
 /// Handles the volumes that the image declares. With a writable root they are simply part of the
 /// root; otherwise each gets a directory that is removed with the task.
-fn own_volumes(
+fn image_volumes(
     launch: &Launch,
     parameters: &Parameters,
     existing: &[Value],
@@ -230,7 +231,7 @@ fn volumes(launch: &Launch, parameters: &Parameters) -> Result<Vec<Value>, Confi
         mounts.push(match volume {
             Volume::Host { container_path, host_path, mode } => {
                 let writable = *mode == VolumeMode::ReadWrite;
-                match own_volume(launch, host_path) {
+                match persistent_volume(launch, host_path) {
                     Some(directory) => bind_volume(directory, container_path, writable)?,
                     None => host_volume(launch, host_path, container_path, writable)?,
                 }
@@ -257,22 +258,22 @@ fn volumes(launch: &Launch, parameters: &Parameters) -> Result<Vec<Value>, Confi
 
 /// Returns whether a container may change its `/etc/hosts` and `/etc/resolv.conf`: as in Docker, if
 /// it has an image with a writable root.
-pub fn may_write_names(launch: &Launch, parameters: &Parameters) -> bool {
+pub fn may_write_name_resolution_files(launch: &Launch, parameters: &Parameters) -> bool {
     launch.image.is_some() && !parameters.read_only
 }
 
 /// Resolves a relative host path to one of the task's own volumes, to mount it at a second path (as
 /// in Mesos). Subpaths are not allowed, because the task could plant a symlink there that points
 /// anywhere.
-fn own_volume<'a>(launch: &'a Launch, host_path: &str) -> Option<&'a PathBuf> {
+fn persistent_volume<'a>(launch: &'a Launch, host_path: &str) -> Option<&'a PathBuf> {
     launch.volumes.get(host_path).filter(|_| !host_path.starts_with('/'))
 }
 
 /// Creates missing host directories that an image task mounts, as Docker does.
 pub fn make_volumes(launch: &Launch, parameters: &Parameters) {
-    while let Some(path) = absent_volume(launch, parameters) {
+    while let Some(path) = find_missing_volume(launch, parameters) {
         if let Err(error) = std::fs::create_dir_all(&path) {
-            // `absent_volume` reports the missing directory by name later.
+            // `find_missing_volume` reports the missing directory by name later.
             tracing::warn!(path, %error, "failed to create volume directory");
             return;
         }
@@ -281,10 +282,10 @@ pub fn make_volumes(launch: &Launch, parameters: &Parameters) {
 
 /// Finds a volume whose host path is missing. Without this, creating the container would fail
 /// without naming the volume.
-pub fn absent_volume(launch: &Launch, parameters: &Parameters) -> Option<String> {
+pub fn find_missing_volume(launch: &Launch, parameters: &Parameters) -> Option<String> {
     let app_paths = launch.assignment.spec.volumes.iter().filter_map(|volume| match volume {
         Volume::Host { host_path, .. } => {
-            own_volume(launch, host_path).is_none().then_some(host_path)
+            persistent_volume(launch, host_path).is_none().then_some(host_path)
         }
         _ => None,
     });

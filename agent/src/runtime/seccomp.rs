@@ -66,7 +66,7 @@ pub enum SeccompProfileError {
 /// # Errors
 /// libseccomp rejects a rule, or the run directory cannot be written.
 pub fn compiled(run_dir: &Path, granted: &[&str]) -> Result<PathBuf, SeccompProfileError> {
-    let calls = of_capabilities(granted);
+    let calls = syscalls_for_capabilities(granted);
     let path = run_dir.join(format!("seccomp-{}.bpf", version(&calls)));
     if path.is_file() {
         return Ok(path);
@@ -80,7 +80,7 @@ pub fn compiled(run_dir: &Path, granted: &[&str]) -> Result<PathBuf, SeccompProf
 }
 
 /// Returns the additional system calls that these capabilities allow.
-fn of_capabilities(granted: &[&str]) -> BTreeSet<&'static str> {
+fn syscalls_for_capabilities(granted: &[&str]) -> BTreeSet<&'static str> {
     let entries = WITH_CAPABILITY.iter().filter(|(capability, _)| granted.contains(capability));
     entries.flat_map(|(_, calls)| calls.split_whitespace()).collect()
 }
@@ -167,9 +167,9 @@ mod tests {
         assert!(bytes.len() > 800 && bytes.len().is_multiple_of(8), "{} bytes", bytes.len());
         assert!(bytes.len() / 8 < 4096, "the kernel takes at most 4096 instructions");
         let modified = fs::metadata(&path).and_then(|m| m.modified()).expect("has a time");
-        assert_eq!(compiled(dir.path(), &[]).expect("is there"), path);
-        let clocks = compiled(dir.path(), &["CAP_SYS_TIME"]).expect("compiles");
-        assert_ne!(clocks, path, "more may be called");
+        assert_eq!(compiled(dir.path(), &[]).expect("is cached"), path);
+        let with_sys_time = compiled(dir.path(), &["CAP_SYS_TIME"]).expect("compiles");
+        assert_ne!(with_sys_time, path, "the capability allows more system calls");
         assert_eq!(fs::metadata(&path).and_then(|m| m.modified()).expect("has a time"), modified);
     }
 

@@ -38,14 +38,14 @@ pub async fn executor(
         .spawn()
         .map_err(|source| RuntimeError::Spawn { executable: executable.to_path_buf(), source })?;
     let ready = child.stdout.take();
-    let feed = child.stdin.take();
+    let stdin = child.stdin.take();
     let secrets = Secret::new(codec::to_bytes(secrets).map_err(RuntimeError::Frame)?);
     // Reap the executor when it exits. The handle detects the exit through its connection.
     tokio::spawn(async move { child.wait().await });
-    let greeting = timeout(Duration::from_secs(CREATE_TIMEOUT_S), async {
-        if let Some(mut feed) = feed {
+    let initial_state = timeout(Duration::from_secs(CREATE_TIMEOUT_S), async {
+        if let Some(mut stdin) = stdin {
             // If the executor has exited already, the error below gives the reason.
-            let _broken = feed.write_all(secrets.expose()).await;
+            let _broken = stdin.write_all(secrets.expose()).await;
         }
         // The executor closes stdout once it has bound its socket or exited, which avoids polling
         // for the socket file.
@@ -54,7 +54,7 @@ pub async fn executor(
         }
         handle::connect(dir).await
     });
-    match greeting.await {
+    match initial_state.await {
         Ok(Ok(InitialState::Alive(handle))) => Ok(handle),
         Ok(Ok(InitialState::Failed(reason))) => Err(RuntimeError::NotCreated(reason)),
         Ok(Ok(InitialState::Exited(record))) => {

@@ -207,25 +207,25 @@ impl LogReader {
         let current = sandbox.join(name);
         // Open the current file first, so that a concurrent rotation can duplicate lines but never
         // lose them.
-        let mut part = LogSegment::open(&current)?;
+        let mut segment = LogSegment::open(&current)?;
         let mut rotated = LogSegment::open(&sandbox.join(format!("{name}.1")))?;
-        if let (Some(old), Some(new)) = (&rotated, &part)
+        if let (Some(old), Some(new)) = (&rotated, &segment)
             && old.inode == new.inode
         {
             rotated = None;
         }
         if let Some(lines) = tail_lines {
             let mut remaining = u64::from(lines);
-            for part in [&mut part, &mut rotated].into_iter().flatten() {
+            for segment in [&mut segment, &mut rotated].into_iter().flatten() {
                 let (begin, line_count) = match remaining {
-                    0 => (part.length()?, 0),
-                    _ => part.tail(remaining)?,
+                    0 => (segment.length()?, 0),
+                    _ => segment.tail(remaining)?,
                 };
-                part.seek(begin)?;
+                segment.seek(begin)?;
                 remaining -= line_count;
             }
         }
-        Ok(Self { current, rotated, active: part, stamps: None, since: None })
+        Ok(Self { current, rotated, active: segment, stamps: None, since: None })
     }
 
     /// Skips the lines that were written before `time`.
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_lines_are_found_over_both_parts() {
+    fn tail_spans_the_rotated_and_current_files() {
         let cases = [
             ("", "", None, ""),
             ("", "", Some(3), ""),
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn long_tails_are_found_over_chunks() {
+    fn tail_spans_several_chunks() {
         let sandbox = tempfile::tempdir().unwrap();
         let lines: Vec<String> = (0..20_000).map(|n| format!("line {n}\n")).collect();
         append(sandbox.path(), "stderr", &lines.concat());
@@ -374,11 +374,11 @@ mod tests {
         append(sandbox.path(), "stdout", "two\n");
         fs::rename(path("stdout"), path("stdout.1")).unwrap();
         append(sandbox.path(), "stdout", "three\n");
-        assert_eq!(all(&mut reader), "two\nthree\n", "the end of the rotated part is not lost");
+        assert_eq!(all(&mut reader), "two\nthree\n", "the end of the rotated file is not lost");
         fs::write(path("stdout"), "4\n").unwrap();
-        assert_eq!(all(&mut reader), "4\n", "cut by the task itself");
+        assert_eq!(all(&mut reader), "4\n", "truncated by the task");
         fs::remove_file(path("stdout")).unwrap();
-        assert_eq!(all(&mut reader), "", "gone is no error");
+        assert_eq!(all(&mut reader), "", "a deleted log is not an error");
     }
 
     #[test]
@@ -423,7 +423,7 @@ mod tests {
         assert_eq!(read(None, 2001, true), "03.000Z d\n");
         assert_eq!(read(None, 3001, false), "");
         assert_eq!(read(Some(1), 0, false), "d\n");
-        // A follower waits for the first line of a time that has not come yet.
+        // With a start time in the future, a follower waits for the first line from that time.
         let mut follower = LogReader::open(sandbox.path(), "stderr", None).unwrap();
         follower.skip_before(Time(5000)).unwrap();
         write_indexed(sandbox.path(), "stderr", "e\n", &[(0, 4000)]);

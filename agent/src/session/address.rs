@@ -57,7 +57,7 @@ fn choose_address(
     all: &[LocalAddress],
     peers: &[Vec<SocketAddr>],
     previous: &AdvertisedAddress,
-    speaks_from: fn(SocketAddr) -> Option<IpAddr>,
+    source_for: fn(SocketAddr) -> Option<IpAddr>,
 ) -> Option<IpAddr> {
     // Use only each node's latest address, because an older address may now belong to this node.
     let latest = || peers.iter().filter_map(|node| node.first());
@@ -69,7 +69,7 @@ fn choose_address(
     let mut vote_counts: BTreeMap<IpAddr, u32> = BTreeMap::new();
     for peer in latest().take(ROUTE_LOOKUPS_MAX) {
         let ip = peer.ip().to_canonical();
-        if let Some(from) = speaks_from(*peer).filter(local) {
+        if let Some(from) = source_for(*peer).filter(local) {
             let on_link = all.iter().any(|local| local.ip == from && local.is_on_link(ip));
             *vote_counts.entry(from).or_default() += if on_link { ON_LINK } else { 1 };
         }
@@ -80,7 +80,7 @@ fn choose_address(
     let default_route = || {
         DEFAULT_ROUTE_PROBES
             .iter()
-            .filter_map(|ip| speaks_from(SocketAddr::new(*ip, PORT)))
+            .filter_map(|ip| source_for(SocketAddr::new(*ip, PORT)))
             .find(local)
     };
     previous
@@ -137,14 +137,14 @@ fn addresses() -> Vec<LocalAddress> {
     };
     let mut all: Vec<LocalAddress> = Vec::new();
     for interface in getifaddrs().into_iter().flatten() {
-        let inner =
+        let is_virtual =
             VIRTUAL_INTERFACES.iter().any(|name| interface.interface_name.starts_with(name));
         let up = interface.flags.contains(InterfaceFlags::IFF_UP);
         let address = interface.address.as_ref().and_then(ip);
         let mask = interface.netmask.as_ref().and_then(ip);
         if let (Some(ip), Some(mask)) = (address, mask)
             && up
-            && !inner
+            && !is_virtual
             && is_usable(ip)
         {
             all.push(LocalAddress { ip, mask });
@@ -205,8 +205,8 @@ mod tests {
             (&[], "10.77.0.1", "10.77.0.1"),
             (&[vec![at("127.0.0.1")]], "10.0.2.15", "10.0.2.15"),
         ];
-        for (on_link, before, want) in rows {
-            let address = choose_address(&all, on_link, &advertised(before), source_for);
+        for (on_link, previous_ip, want) in rows {
+            let address = choose_address(&all, on_link, &advertised(previous_ip), source_for);
             assert_eq!(address, Some(want.parse().unwrap()), "{on_link:?}");
         }
         assert_eq!(choose_address(&[], &[], &advertised("10.77.0.1"), source_for), Some(all[1].ip));

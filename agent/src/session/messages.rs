@@ -26,15 +26,20 @@ const PORT_SCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// Capacity of the resync request queue. One pending request is enough.
 const RESYNCS_MAX: usize = 1;
 
-/// Sends the agent's record and waits for `Welcome`. `serves` is whether the gateway routes service
-/// ports.
+/// Sends the agent's record and waits for `Welcome`. `routes_services` is whether the gateway
+/// routes service ports.
 pub(super) async fn handshake(
     agent: &Agent,
-    (incarnation, serves): (u64, bool),
+    (incarnation, routes_services): (u64, bool),
     send: &mut (impl AsyncWrite + Unpin),
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(), SessionError> {
-    let hello = ToMaster::Hello { agent: agent.clone(), incarnation, services: true, serves };
+    let hello = ToMaster::Hello {
+        agent: agent.clone(),
+        incarnation,
+        services: true,
+        serves: routes_services,
+    };
     write_frame(send, &hello).await?;
     let response = tokio::time::timeout(HANDSHAKE_TIMEOUT, read_frame(receive));
     match response.await.map_err(|_| SessionError::HandshakeTimeout)?? {
@@ -57,7 +62,7 @@ pub(super) struct MessageContext<'a> {
     pub endpoint: Option<&'a Endpoint>,
     pub hardware: &'a watch::Receiver<Arc<Hardware>>,
     /// The agent's record without the attributes of its hardware.
-    pub bare: &'a Agent,
+    pub base_agent: &'a Agent,
     pub withheld: &'a Withheld,
     /// Receives service table updates. `None` in tests.
     pub gateway: Option<&'a Gateway>,
@@ -172,8 +177,8 @@ async fn send_loop(
     let mut hardware = context.hardware.clone();
     let mut statuses = reconciling.outbox.watch();
     let mut allocated = reconciling.allocated.clone();
-    // Without a gateway, these never change.
-    let (mut occupied, (mut serves, mut numbered)) = match context.gateway {
+    // Without a gateway, these watch channels never change.
+    let (mut occupied, (mut table_number, mut is_table_numbered)) = match context.gateway {
         Some(gateway) => (gateway.occupied(), gateway.applied_table()),
         None => (watch::channel(Vec::new()).1, (watch::channel(0).1, watch::channel(false).1)),
     };
@@ -188,11 +193,12 @@ async fn send_loop(
     // Run the first scan now instead of on the interval's first tick.
     port_scans.reset();
     offers.scan_ports();
-    let mut renew = Instant::now();
-    let has_moved = || context.reach.is_some_and(|detect| detect(&agent.reach) != agent.reach);
+    let mut next_renewal = Instant::now();
+    let address_has_changed =
+        || context.reach.is_some_and(|detect| detect(&agent.reach) != agent.reach);
     let mut nodes = context.directory.changes();
     // A new node may have been discovered since the address was chosen.
-    let mut moved = has_moved();
+    let mut address_changed = address_has_changed();
     loop {
         statuses.mark_unchanged();
         loop {
@@ -211,15 +217,16 @@ async fn send_loop(
         reported_removed = all_removed;
         image_reporter.send_updates(&mut send).await?;
         let reading = hardware.borrow_and_update().clone();
-        let now = Agent { reach: agent.reach.clone(), ..with_hardware(context.bare, &reading) };
-        if now != *agent || moved {
+        let current_record =
+            Agent { reach: agent.reach.clone(), ..with_hardware(context.base_agent, &reading) };
+        if current_record != *agent || address_changed {
             // Attributes are part of the agent's record, which is updated only by a new session's
             // handshake.
             return Err(SessionError::Changed);
         }
         offers.set_hardware(reading);
-        let applied_number = *serves.borrow_and_update();
-        if *numbered.borrow_and_update() && applied_number != reported_table {
+        let applied_number = *table_number.borrow_and_update();
+        if *is_table_numbered.borrow_and_update() && applied_number != reported_table {
             write_frame(&mut send, &ToMaster::TableApplied(applied_number)).await?;
             reported_table = applied_number;
         }
@@ -229,10 +236,10 @@ async fn send_loop(
             write_frame(&mut send, &ToMaster::Offer(offer)).await?;
         }
         let leased = allocated.borrow().leased;
-        if leased && renew <= Instant::now() {
+        if leased && next_renewal <= Instant::now() {
             // Take the time before sending, so that a slow response cannot extend the lease.
             write_frame(&mut send, &ToMaster::Renew { requested_ms: uptime_ms() }).await?;
-            renew = Instant::now() + Duration::from_millis(LEASE_RENEW_MS);
+            next_renewal = Instant::now() + Duration::from_millis(LEASE_RENEW_MS);
         }
         send.flush().await.map_err(|error| SessionError::Frame(FrameError::Write(error)))?;
         // The senders outlive the session unless the agent is exiting.
@@ -242,18 +249,18 @@ async fn send_loop(
             Ok(()) = allocated.changed() => offers.scan_ports(),
             Ok(()) = removed.changed() => {}
             Ok(()) = occupied.changed() => {}
-            Ok(()) = serves.changed() => {}
-            Ok(()) = numbered.changed() => {}
+            Ok(()) = table_number.changed() => {}
+            Ok(()) = is_table_numbered.changed() => {}
             Ok(()) = hardware.changed() => {}
             () = image_reporter.changed() => {}
             Some(()) = resyncs.recv() => write_frame(&mut send, &ToMaster::Resync).await?,
             _ = port_scans.tick() => {
                 offers.scan_ports();
-                moved = has_moved();
+                address_changed = address_has_changed();
             }
-            // The address of a new node shows which of this host's networks the cluster shares.
-            Ok(()) = nodes.changed() => moved = has_moved(),
-            () = tokio::time::sleep_until(renew), if leased => {}
+            // A new node's address may reveal which of this host's networks the cluster uses.
+            Ok(()) = nodes.changed() => address_changed = address_has_changed(),
+            () = tokio::time::sleep_until(next_renewal), if leased => {}
         }
     }
 }

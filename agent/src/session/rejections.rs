@@ -4,7 +4,7 @@
 //! never get that response, so masters that rejected it are tried last.
 
 use bramble_core::model::NodeId;
-use bramble_net::Dismissal;
+use bramble_net::CloseReason;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ impl RejectingMasters {
         if self.should_log(master, Instant::now()) {
             tracing::error!(
                 "no leader is reachable, and the reachable masters report: {}",
-                Dismissal::Removed.message()
+                CloseReason::Removed.message()
             );
         }
     }

@@ -37,7 +37,7 @@ pub async fn run_session(
         endpoint: None,
         hardware: &hardware,
         withheld: &Withheld::default(),
-        bare: agent,
+        base_agent: agent,
         gateway: None,
         reach: None,
     };

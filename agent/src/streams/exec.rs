@@ -38,11 +38,11 @@ pub(super) async fn serve(
             );
         };
         tokio::pin!(reading);
-        let mut input_done = false;
+        let mut output_done = false;
         let exit = loop {
             tokio::select! {
                 exit = session.wait() => break exit,
-                () = &mut reading, if !input_done => input_done = true,
+                () = &mut reading, if !output_done => output_done = true,
                 Some((rows, columns)) = sizes.recv() => {
                     if let Err(error) = session.resize(rows, columns) {
                         tracing::debug!(%error, "failed to resize terminal");
@@ -50,7 +50,7 @@ pub(super) async fn serve(
                 }
             }
         };
-        if !input_done {
+        if !output_done {
             // Any later output comes from a child that outlived the command, and is dropped.
             let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
         }
@@ -69,7 +69,7 @@ pub(super) async fn serve(
         // Wait for both the command to exit and its output to be written.
         (result, ()) = async { tokio::join!(write_all(frames, send), command) } => result,
         // When the reader is gone, dropping the session kills the command.
-        Err(error) = take_input(receive, stdin, resizes) => Err(error.into()),
+        Err(error) = forward_input(receive, stdin, resizes) => Err(error.into()),
     }
 }
 
@@ -117,7 +117,7 @@ async fn write_all(
 
 /// Forwards input to the command. Resolves only on error, because the command keeps running after
 /// EOF.
-async fn take_input(
+async fn forward_input(
     mut receive: impl AsyncRead + Unpin,
     mut stdin: Option<Writer>,
     resizes: mpsc::Sender<(u16, u16)>,

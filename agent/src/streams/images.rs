@@ -34,7 +34,7 @@ pub(super) async fn load(
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reported = 0;
-    let last = loop {
+    let final_frame = loop {
         tokio::select! {
             loaded = &mut loading => break match loaded {
                 Ok(images) => LoadProgress::Done(images),
@@ -42,10 +42,10 @@ pub(super) async fn load(
             },
             Some(line) = lines.recv() => write_frame(send, &LoadProgress::Note(line)).await?,
             _ = ticks.tick() => {
-                let now = bytes_read.load(Ordering::Relaxed);
-                if now != reported {
-                    reported = now;
-                    write_frame(send, &LoadProgress::Read(now)).await?;
+                let total_read = bytes_read.load(Ordering::Relaxed);
+                if total_read != reported {
+                    reported = total_read;
+                    write_frame(send, &LoadProgress::Read(total_read)).await?;
                 }
             }
         }
@@ -54,7 +54,7 @@ pub(super) async fn load(
         write_frame(send, &LoadProgress::Note(line)).await?;
     }
     write_frame(send, &LoadProgress::Read(bytes_read.load(Ordering::Relaxed))).await?;
-    Ok(write_frame(send, &last).await?)
+    Ok(write_frame(send, &final_frame).await?)
 }
 
 /// Counts the bytes that are read through it.

@@ -30,25 +30,26 @@ pub(super) struct LogRequest {
 pub(super) async fn serve(
     sandboxes: &Sandboxes,
     task_states: &TaskStates,
-    wanted: LogRequest,
+    request: LogRequest,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
-    let reader = match open(sandboxes, &wanted).await? {
+    let reader = match open(sandboxes, &request).await? {
         Ok(reader) => reader,
         Err(reply) => return Ok(write_frame(send, &reply).await?),
     };
     write_frame(send, &StreamReply::Ready).await?;
     let mut reader = Some(reader);
     loop {
-        // Check before reading, because a task that has already exited has written its last lines.
-        let active = is_active(task_states, &wanted.task_id);
+        // Check the state before reading, so that the read includes the final lines of a task that
+        // has exited.
+        let active = is_active(task_states, &request.task_id);
         let bytes = read(&mut reader).await?;
         if !bytes.is_empty() {
             send.write_all(&bytes).await.map_err(StreamError::Write)?;
             continue;
         }
         send.flush().await.map_err(StreamError::Write)?;
-        if !wanted.follow || !active {
+        if !request.follow || !active {
             return Ok(());
         }
         tokio::time::sleep(FOLLOW_POLL_INTERVAL).await;
@@ -58,12 +59,12 @@ pub(super) async fn serve(
 /// Opens the log, or returns the error response to send.
 async fn open(
     sandboxes: &Sandboxes,
-    wanted: &LogRequest,
+    request: &LogRequest,
 ) -> Result<Result<LogReader, StreamReply>, StreamError> {
-    let id = &wanted.task_id;
+    let id = &request.task_id;
     let missing = || StreamReply::NotFound(format!("task {id} has no sandbox on this node"));
     let Ok(sandbox) = sandboxes.sandbox(id) else { return Ok(Err(missing())) };
-    let LogRequest { name, tail_lines, since, timestamps, .. } = *wanted;
+    let LogRequest { name, tail_lines, since, timestamps, .. } = *request;
     let open = move |sandbox: &Path| {
         let mut reader = LogReader::open(sandbox, name, tail_lines)?;
         if timestamps {
@@ -110,16 +111,16 @@ mod tests {
     struct Fixture {
         _data: tempfile::TempDir,
         sandboxes: Sandboxes,
-        roster: Arc<TaskStates>,
+        states: Arc<TaskStates>,
     }
 
     fn fixture() -> Fixture {
         let data = tempfile::tempdir().unwrap();
         let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
-        Fixture { sandboxes, roster: Arc::default(), _data: data }
+        Fixture { sandboxes, states: Arc::default(), _data: data }
     }
 
-    fn wanted(id: &str, follow: bool, tail_lines: Option<u32>) -> LogRequest {
+    fn log_request(id: &str, follow: bool, tail_lines: Option<u32>) -> LogRequest {
         LogRequest {
             task_id: TaskId::new(id),
             name: "stdout",
@@ -131,14 +132,14 @@ mod tests {
     }
 
     /// Serves a log into a pipe; returns the pipe's reading end.
-    fn begin(fixture: &Fixture, wanted: LogRequest) -> tokio::io::DuplexStream {
+    fn spawn_serve(fixture: &Fixture, request: LogRequest) -> tokio::io::DuplexStream {
         let (mut send, receive) = tokio::io::duplex(64);
-        let (sandboxes, task_states) = (fixture.sandboxes.clone(), Arc::clone(&fixture.roster));
-        tokio::spawn(async move { serve(&sandboxes, &task_states, wanted, &mut send).await });
+        let (sandboxes, task_states) = (fixture.sandboxes.clone(), Arc::clone(&fixture.states));
+        tokio::spawn(async move { serve(&sandboxes, &task_states, request, &mut send).await });
         receive
     }
 
-    async fn rest(mut receive: tokio::io::DuplexStream) -> String {
+    async fn read_remaining(mut receive: tokio::io::DuplexStream) -> String {
         let mut text = String::new();
         receive.read_to_string(&mut text).await.unwrap();
         text
@@ -150,10 +151,10 @@ mod tests {
         let (sandbox, _) = env.sandboxes.create(&TaskId::new("a")).unwrap();
         std::fs::write(sandbox.join("stdout"), "one\ntwo\n").unwrap();
         for (tail, expected) in [(None, "one\ntwo\n"), (Some(1), "two\n")] {
-            let mut receive = begin(&env, wanted("a", false, tail));
+            let mut receive = spawn_serve(&env, log_request("a", false, tail));
             let reply: Option<StreamReply> = read_frame(&mut receive).await.unwrap();
             assert_eq!(reply, Some(StreamReply::Ready));
-            assert_eq!(rest(receive).await, expected);
+            assert_eq!(read_remaining(receive).await, expected);
         }
     }
 
@@ -161,7 +162,7 @@ mod tests {
     async fn unknown_tasks_and_hostile_ids_are_not_found() {
         let env = fixture();
         for id in ["nobody", "../../etc"] {
-            let mut receive = begin(&env, wanted(id, false, None));
+            let mut receive = spawn_serve(&env, log_request(id, false, None));
             let reply: Option<StreamReply> = read_frame(&mut receive).await.unwrap();
             assert!(matches!(reply, Some(StreamReply::NotFound(_))), "{reply:?}");
         }
@@ -172,8 +173,8 @@ mod tests {
         let env = fixture();
         let id = TaskId::new("a");
         let (sandbox, _) = env.sandboxes.create(&id).unwrap();
-        env.roster.set(&id, ObservedState::Running);
-        let mut receive = begin(&env, wanted("a", true, None));
+        env.states.set(&id, ObservedState::Running);
+        let mut receive = spawn_serve(&env, log_request("a", true, None));
         let reply: Option<StreamReply> = read_frame(&mut receive).await.unwrap();
         assert_eq!(reply, Some(StreamReply::Ready));
         std::fs::write(sandbox.join("stdout"), "one\n").unwrap();
@@ -182,7 +183,7 @@ mod tests {
         assert_eq!(&first, b"one\n");
         std::fs::rename(sandbox.join("stdout"), sandbox.join("stdout.1")).unwrap();
         std::fs::write(sandbox.join("stdout"), "two\n").unwrap();
-        env.roster.set(&id, ObservedState::Exited);
-        assert_eq!(rest(receive).await, "two\n");
+        env.states.set(&id, ObservedState::Exited);
+        assert_eq!(read_remaining(receive).await, "two\n");
     }
 }

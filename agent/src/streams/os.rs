@@ -30,7 +30,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(900);
 /// master's log, wait for each sync.
 const FLUSH_BYTES: u64 = 2 << 20;
 const UPDATE_FILE: &str = "update";
-const NO_IMAGE: &str =
+const NO_IMAGE_MESSAGE: &str =
     "this node was not booted from a bramble image. Update it the same way it was installed";
 
 /// Returns whether this node was started from a node image, on which only bramble runs.
@@ -60,7 +60,9 @@ impl InitClient {
     pub(super) async fn request(&self, request: OsRequest) -> OsReply {
         let request = match request {
             OsRequest::Slots => Request::Slots,
-            OsRequest::Try { self_confirm: alone, drained } => Request::Try { alone, drained },
+            OsRequest::Try { self_confirm, drained } => {
+                Request::Try { alone: self_confirm, drained }
+            }
             OsRequest::Confirm => Request::Confirm,
         };
         match self.call(&request, REQUEST_TIMEOUT).await {
@@ -112,7 +114,7 @@ impl Drop for RemoveOnDrop {
 
 fn describe_error(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => NO_IMAGE.into(),
+        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => NO_IMAGE_MESSAGE.into(),
         io::ErrorKind::TimedOut => "the node's init process is not responding".into(),
         _ => format!("request to the node's init process failed: {error}"),
     }
@@ -199,27 +201,27 @@ pub(super) async fn stage(
         return Ok(write_frame(send, &busy).await?);
     };
     let (reader, bytes_read) = CountingReader::new(file);
-    let taking = system.install(reader);
-    tokio::pin!(taking);
+    let installing = system.install(reader);
+    tokio::pin!(installing);
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reported = 0;
-    let last = loop {
+    let final_frame = loop {
         tokio::select! {
-            result = &mut taking => break match result {
+            result = &mut installing => break match result {
                 Ok(()) => LoadProgress::Done(Vec::new()),
                 Err(reason) => LoadProgress::Failed(reason),
             },
             _ = ticks.tick() => {
-                let now = bytes_read.load(Ordering::Relaxed);
-                if now != reported {
-                    reported = now;
-                    write_frame(send, &LoadProgress::Read(now)).await?;
+                let total_read = bytes_read.load(Ordering::Relaxed);
+                if total_read != reported {
+                    reported = total_read;
+                    write_frame(send, &LoadProgress::Read(total_read)).await?;
                 }
             }
         }
     };
-    Ok(write_frame(send, &last).await?)
+    Ok(write_frame(send, &final_frame).await?)
 }
 
 #[cfg(test)]
@@ -292,9 +294,9 @@ mod tests {
     async fn requests_fail_without_a_node_image() {
         let dir = tempfile::tempdir().unwrap();
         let response = system(&dir).request(OsRequest::Slots).await;
-        assert_eq!(response, OsReply::Refused(NO_IMAGE.into()));
+        assert_eq!(response, OsReply::Refused(NO_IMAGE_MESSAGE.into()));
         let last = staged(&system(&dir), b"good").await;
-        assert_eq!(last, LoadProgress::Failed(NO_IMAGE.into()));
+        assert_eq!(last, LoadProgress::Failed(NO_IMAGE_MESSAGE.into()));
     }
 
     #[tokio::test]

@@ -6,7 +6,7 @@ use bramble_protocol::gateway::AppTraffic;
 use bramble_protocol::usage::{Span, UsageReport, UsageStep};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Maximum number of tracked apps. Each takes 5 kB.
+/// Maximum number of tracked apps. The history of each app uses 5 kB of memory.
 const APPS_MAX: usize = 200;
 
 /// Usage history of the node and of each app.
@@ -17,7 +17,7 @@ pub struct History {
     last: Option<UsageReport>,
 }
 
-/// The usage steps of one app or node, newest first.
+/// The usage of one app or node, as one sample per time step, newest first.
 #[derive(Debug, Default)]
 struct TimeSeries {
     hour: VecDeque<UsageStep>,
@@ -47,7 +47,7 @@ impl History {
             step.memory_kib += clamp(task.memory_bytes >> 10);
         }
         for (app, traffic) in &now.traffic {
-            let requests = since(last.traffic.get(app), traffic);
+            let requests = traffic_since(last.traffic.get(app), traffic);
             total.add(&UsageStep { latency_ms: 0, ..requests });
             if requests.requests > 0 || apps.contains_key(app) {
                 apps.entry(app.clone()).or_default().add(&requests);
@@ -59,19 +59,20 @@ impl History {
                 self.apps.insert(app.clone(), TimeSeries::default());
             }
         }
-        self.apps.iter_mut().for_each(|(app, track)| {
-            track.push(apps.get(app).copied().unwrap_or_default());
+        self.apps.iter_mut().for_each(|(app, series)| {
+            series.push(apps.get(app).copied().unwrap_or_default());
         });
-        self.apps.retain(|_, track| !track.is_idle());
+        self.apps.retain(|_, series| !series.is_idle());
     }
 
     /// Returns the steps of an app, or of the host if `app` is `None`, newest first.
     pub fn steps(&self, app: Option<&AppId>, span: Span) -> Vec<UsageStep> {
-        let track = match app {
+        let series = match app {
             Some(app) => self.apps.get(app),
             None => Some(&self.host),
         };
-        let steps = track.map(|track| if span == Span::Hour { &track.hour } else { &track.day });
+        let steps =
+            series.map(|series| if span == Span::Hour { &series.hour } else { &series.day });
         steps.into_iter().flatten().copied().collect()
     }
 }
@@ -108,7 +109,7 @@ fn mean(steps: &[UsageStep]) -> UsageStep {
 }
 
 /// Returns the request statistics since the previous step.
-fn since(before: Option<&AppTraffic>, now: &AppTraffic) -> UsageStep {
+fn traffic_since(before: Option<&AppTraffic>, now: &AppTraffic) -> UsageStep {
     // A counter that went down means that the gateway was restarted.
     let zero = AppTraffic::default();
     let before = before.filter(|before| before.requests <= now.requests).unwrap_or(&zero);
@@ -140,7 +141,7 @@ mod tests {
     use bramble_core::model::TaskId;
     use bramble_protocol::usage::{HostUsage, TaskUsage};
 
-    fn measured(busy_ms: u64, requests: u64) -> UsageReport {
+    fn usage_report(busy_ms: u64, requests: u64) -> UsageReport {
         let task = |id: &str, divisor| TaskUsage {
             id: TaskId::new(id),
             app: AppId::new("/web"),
@@ -165,7 +166,7 @@ mod tests {
     fn steps_become_coarser_with_age_and_idle_apps_are_forgotten() {
         let (mut history, web) = (History::default(), AppId::new("/web"));
         for step in 0..=200 {
-            history.record(measured(step * 15_000, step * 100));
+            history.record(usage_report(step * 15_000, step * 100));
         }
         let hour = history.steps(Some(&web), Span::Hour);
         let expected = UsageStep {
@@ -182,7 +183,7 @@ mod tests {
         let host = history.steps(None, Span::Hour)[0];
         assert_eq!((host.cpu_milli, host.memory_kib, host.requests), (500, 3, 100));
         // The gateway restarts and its counters reset. Then all activity stops.
-        history.record(measured(201 * 15_000, 7));
+        history.record(usage_report(201 * 15_000, 7));
         assert_eq!(history.steps(Some(&web), Span::Hour)[0].requests, 7);
         let steps = Span::Day.steps() * 20 + 20;
         (0..steps).for_each(|_| history.record(UsageReport::default()));

@@ -11,7 +11,7 @@ const TICK_MS: u64 = 10;
 /// Measures the host's usage. Unreadable values are 0. `data` is a directory on the disk to
 /// measure.
 pub fn measure(data: &Path, sysfs: &Path) -> HostUsage {
-    let (cpus, busy_ms) = processors(&read_to_string("/proc/stat").unwrap_or_default());
+    let (cpus, busy_ms) = parse_cpu_stat(&read_to_string("/proc/stat").unwrap_or_default());
     let memory = read_to_string("/proc/meminfo").unwrap_or_default();
     let (disk_bytes, disk_free_bytes) = disk(data).unwrap_or_default();
     HostUsage {
@@ -26,15 +26,15 @@ pub fn measure(data: &Path, sysfs: &Path) -> HostUsage {
 }
 
 /// Returns the number of CPUs and their total busy time in milliseconds.
-fn processors(stat: &str) -> (u64, u64) {
+fn parse_cpu_stat(stat: &str) -> (u64, u64) {
     let all = stat.lines().next().unwrap_or_default().split_whitespace().skip(1);
     // Columns: user, nice, system, idle, iowait, irq, softirq, steal. Guest time is included in
     // user.
     let times: Vec<u64> = all.take(8).filter_map(|time| time.parse().ok()).collect();
     let idle: u64 = times.iter().skip(3).take(2).sum();
     let busy = times.iter().sum::<u64>().saturating_sub(idle);
-    let is_one = |line: &&str| line.starts_with("cpu") && !line.starts_with("cpu ");
-    (stat.lines().filter(is_one).count() as u64, busy * TICK_MS)
+    let is_per_cpu_line = |line: &&str| line.starts_with("cpu") && !line.starts_with("cpu ");
+    (stat.lines().filter(is_per_cpu_line).count() as u64, busy * TICK_MS)
 }
 
 fn kib(meminfo: &str, name: &str) -> u64 {
@@ -56,8 +56,8 @@ mod tests {
     #[test]
     fn the_kernels_numbers_are_read() {
         let stat = "cpu  100 1 50 1000 30 2 3 4 0 0\ncpu0 1 2\ncpu1 1 2\nintr 5\n";
-        assert_eq!(processors(stat), (2, 1600));
-        assert_eq!(processors(""), (0, 0));
+        assert_eq!(parse_cpu_stat(stat), (2, 1600));
+        assert_eq!(parse_cpu_stat(""), (0, 0));
         assert_eq!(kib("MemTotal:   1000 kB\nMemAvailable: 7 kB\n", "MemAvailable:"), 7);
         let usage = measure(Path::new("/"), Path::new("/sys"));
         assert!(usage.cpus > 0 && usage.busy_ms > 0 && usage.memory_bytes > 0, "{usage:?}");

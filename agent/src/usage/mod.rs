@@ -70,8 +70,8 @@ impl UsageMeter {
         let (host, tasks): (HostUsage, Vec<TaskUsage>) =
             tokio::task::spawn_blocking(read).await.unwrap_or_default();
         let vitals = self.hardware.borrow().vitals.clone();
-        let ended_busy_ms = self.ended(&tasks);
-        UsageReport { host, tasks, exited_busy_ms: ended_busy_ms, vitals, traffic }
+        let exited_busy_ms = self.ended(&tasks);
+        UsageReport { host, tasks, exited_busy_ms, vitals, traffic }
     }
 
     fn ended(&self, now: &[TaskUsage]) -> BTreeMap<AppId, u64> {

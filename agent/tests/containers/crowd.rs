@@ -4,16 +4,18 @@ use crate::Case;
 use crate::fixture::{Fixture, Outcome, expect, text};
 use std::time::Instant;
 
-pub const CASES: &[Case] = &[Case { name: "a_crowd_starts_and_leaves", run: crowd }];
+pub const CASES: &[Case] = &[Case { name: "many_containers_start_and_stop", run: crowd }];
 
-/// Number of containers, unless [`VARIABLE`] overrides it. An emulated host needs minutes for this
-/// many.
+/// Number of containers, unless [`COUNT_VARIABLE`] overrides it. An emulated host needs minutes to
+/// start this many containers.
 const CONTAINERS: usize = 40;
-const VARIABLE: &str = "BRAMBLE_TEST_CROWD";
+const COUNT_VARIABLE: &str = "BRAMBLE_TEST_CROWD";
 
 fn crowd(fixture: Fixture) -> Outcome {
-    let crowd = match std::env::var(VARIABLE) {
-        Ok(count) => count.parse().map_err(|_| format!("{VARIABLE} is not a number: {count:?}"))?,
+    let crowd = match std::env::var(COUNT_VARIABLE) {
+        Ok(count) => {
+            count.parse().map_err(|_| format!("{COUNT_VARIABLE} is not a number: {count:?}"))?
+        }
         Err(_) => CONTAINERS,
     };
     let single_start = Instant::now();
@@ -23,7 +25,7 @@ fn crowd(fixture: Fixture) -> Outcome {
     fixture.exited(&mut first)?;
     fixture.clean("first")?;
 
-    let before = Instant::now();
+    let started_at = Instant::now();
     let launches: Vec<_> =
         (0..crowd).map(|n| fixture.command(&format!("t{n}"), "sleep 1000; true")).collect();
     let runtime = fixture.runtime.clone();
@@ -40,8 +42,8 @@ fn crowd(fixture: Fixture) -> Outcome {
         starting.join_all().await
     })?;
     let mut handles = handles.into_iter().collect::<Outcome<Vec<_>>>()?;
-    println!("    {crowd} containers running: {} ms", before.elapsed().as_millis());
-    let before = Instant::now();
+    println!("    {crowd} containers running: {} ms", started_at.elapsed().as_millis());
+    let started_at = Instant::now();
     let result = fixture.block(async {
         for handle in &handles {
             handle.stop(0).await.map_err(text)?;
@@ -54,7 +56,7 @@ fn crowd(fixture: Fixture) -> Outcome {
         }
         Ok::<(), String>(())
     })?;
-    println!("    all gone: {} ms", before.elapsed().as_millis());
+    println!("    all gone: {} ms", started_at.elapsed().as_millis());
     result?;
     expect(fixture.runtime.list().map_err(text)?.is_empty(), "nothing is listed")
 }

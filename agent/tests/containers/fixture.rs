@@ -62,8 +62,8 @@ impl Fixture {
     }
 
     pub fn block<T>(&self, future: impl Future<Output = T>) -> Outcome<T> {
-        let bounded = async { tokio::time::timeout(TEST_TIMEOUT, future).await };
-        self.tokio.block_on(bounded).map_err(|_| "timed out".to_string())
+        let with_timeout = async { tokio::time::timeout(TEST_TIMEOUT, future).await };
+        self.tokio.block_on(with_timeout).map_err(|_| "timed out".to_string())
     }
 
     /// Opens a second runtime on the same run directory, as after an agent restart.

@@ -9,15 +9,18 @@ use tokio::io::AsyncWriteExt;
 
 pub const CASES: &[Case] = &[
     Case { name: "an_image_runs_as_docker_would", run: an_image_runs_as_docker_would },
-    Case { name: "users_are_the_images", run: users_are_the_images },
-    Case { name: "command_tasks_see_little", run: command_tasks_see_little },
-    Case { name: "command_tasks_take_host_users", run: command_tasks_take_host_users },
-    Case { name: "an_absent_volume_is_named", run: an_absent_volume_is_named },
-    Case { name: "devices_are_out_of_reach", run: devices_are_out_of_reach },
-    Case { name: "seccomp_confines", run: seccomp_confines },
+    Case { name: "users_are_resolved_in_the_image", run: users_are_resolved_in_the_image },
+    Case { name: "command_tasks_cannot_see_host_files", run: command_tasks_cannot_see_host_files },
+    Case { name: "command_tasks_run_as_host_users", run: command_tasks_run_as_host_users },
+    Case {
+        name: "a_missing_volume_is_named_in_the_error",
+        run: a_missing_volume_is_named_in_the_error,
+    },
+    Case { name: "host_devices_are_inaccessible", run: host_devices_are_inaccessible },
+    Case { name: "seccomp_blocks_system_calls", run: seccomp_blocks_system_calls },
     Case { name: "bridge_tasks_have_their_own_network", run: own_network },
     Case { name: "host_volumes_follow_their_mode", run: host_volumes_follow_their_mode },
-    Case { name: "exec_sees_the_inside", run: exec_sees_the_inside },
+    Case { name: "exec_runs_inside_the_container", run: exec_runs_inside_the_container },
     Case { name: "exec_on_a_terminal", run: exec_on_a_terminal },
     Case { name: "a_task_with_a_terminal", run: a_task_with_a_terminal },
 ];
@@ -50,10 +53,10 @@ fn an_image_runs_as_docker_would(fixture: Fixture) -> Outcome {
     let want = format!("box\n{host}box\nhello /root\nwritable\nsh\ncgroup\n");
     expect(out == want, format!("{out}{}", fixture.log("u", "stderr")))?;
     expect(fixture.dir.path().join("sandboxes/u/file").exists(), "the sandbox is mounted")?;
-    expect(!fixture.dir.path().join("layer/written").exists(), "the layer stays as it was")
+    expect(!fixture.dir.path().join("layer/written").exists(), "the layer is unchanged")
 }
 
-fn users_are_the_images(fixture: Fixture) -> Outcome {
+fn users_are_resolved_in_the_image(fixture: Fixture) -> Outcome {
     let line = "id; touch /mnt/mesos/sandbox/mine && echo mine; echo $HOME; \
                 cat /proc/self/status | grep -E 'CapEff|NoNewPrivs'; echo again > /dev/stdout";
     let mut launch = fixture.image("t", shell(line))?;
@@ -75,7 +78,7 @@ fn users_are_the_images(fixture: Fixture) -> Outcome {
     expect(out == "0\nCapEff:\t00000000a00425fb\n", out)
 }
 
-fn command_tasks_see_little(fixture: Fixture) -> Outcome {
+fn command_tasks_cannot_see_host_files(fixture: Fixture) -> Outcome {
     let secret = fixture.dir.path().join("secret");
     fs::write(&secret, "key").map_err(text)?;
     let line = format!(
@@ -106,7 +109,7 @@ fn command_tasks_see_little(fixture: Fixture) -> Outcome {
     expect(result.is_err(), "a data directory that tasks can read is refused")
 }
 
-fn an_absent_volume_is_named(fixture: Fixture) -> Outcome {
+fn a_missing_volume_is_named_in_the_error(fixture: Fixture) -> Outcome {
     let mut launch = fixture.command("t", "true");
     launch.assignment.spec.volumes = vec![Volume::Host {
         container_path: "/data".into(),
@@ -119,7 +122,7 @@ fn an_absent_volume_is_named(fixture: Fixture) -> Outcome {
     }
 }
 
-fn command_tasks_take_host_users(fixture: Fixture) -> Outcome {
+fn command_tasks_run_as_host_users(fixture: Fixture) -> Outcome {
     let mut launch = fixture.command("t", "id -un; pwd; touch mine && echo mine");
     launch.assignment.spec.user = Some("nobody".into());
     fixture.run(launch)?;
@@ -130,24 +133,25 @@ fn command_tasks_take_host_users(fixture: Fixture) -> Outcome {
     )
 }
 
-fn devices_are_out_of_reach(fixture: Fixture) -> Outcome {
-    // 254:0 and 8:0 are disks, 4:0 a console, 1:1 memory; 1:3 is /dev/null, refused as a node.
+fn host_devices_are_inaccessible(fixture: Fixture) -> Outcome {
+    // 254:0 and 8:0 are disks, 4:0 a console, 1:1 memory; 1:3 is /dev/null, for which mknod is also
+    // denied.
     let line = "for d in 'b 254 0' 'b 8 0' 'c 4 0' 'c 1 1' 'c 1 3' 'c 10 200'; do \
                 for dir in /tmp /dev /mnt/mesos/sandbox; do \
                 mknod $dir/n $d 2>/dev/null && echo MADE $dir $d; done; done; \
                 head -c 1 /dev/kcore 2>/dev/null | grep -q . && echo MEMORY; \
                 ls /dev | sort | tr '\\n' ' '; echo x > /dev/null && echo null works";
-    let sorted =
+    let allowed_devices =
         "core fd full kcore mqueue null ptmx pts random shm stderr stdin stdout tty urandom zero";
     for (id, launch) in [("t", fixture.command("t", line)), ("u", fixture.image("u", shell(line))?)]
     {
-        let launch_log = fixture.run(launch)?;
+        let record = fixture.run(launch)?;
         let out = fixture.log(id, "stdout");
         let is_expected =
-            |w: &str| sorted.split(' ').any(|s| s == w) || ["null", "works"].contains(&w);
-        let odd: Vec<&str> = out.split_whitespace().filter(|w| !is_expected(w)).collect();
-        let stranger = odd.iter().any(|w| !["sort:", "tr:"].contains(w));
-        expect(!out.contains("MADE") && !stranger, format!("{id} {launch_log:?} {out}"))?;
+            |w: &str| allowed_devices.split(' ').any(|s| s == w) || ["null", "works"].contains(&w);
+        let unexpected: Vec<&str> = out.split_whitespace().filter(|w| !is_expected(w)).collect();
+        let has_unexpected = unexpected.iter().any(|w| !["sort:", "tr:"].contains(w));
+        expect(!out.contains("MADE") && !has_unexpected, format!("{id} {record:?} {out}"))?;
         expect(out.contains("null works"), out)?;
     }
     // A device node that another program created in a writable place cannot be opened.
@@ -160,7 +164,7 @@ fn devices_are_out_of_reach(fixture: Fixture) -> Outcome {
     expect(fixture.log("v", "stdout") == "done\n", fixture.log("v", "stdout"))
 }
 
-fn seccomp_confines(fixture: Fixture) -> Outcome {
+fn seccomp_blocks_system_calls(fixture: Fixture) -> Outcome {
     // perl, which every Debian has, makes system calls by number; busybox covers mount.
     let line = "mount -t tmpfs none /tmp 2>/dev/null && echo MOUNTED; \
                 unshare -m true 2>/dev/null && echo UNSHARED; \
@@ -221,7 +225,7 @@ fn request(command: &[&str], tty: bool) -> ExecRequest {
     ExecRequest { command, tty, rows: 33, columns: 77 }
 }
 
-fn exec_sees_the_inside(fixture: Fixture) -> Outcome {
+fn exec_runs_inside_the_container(fixture: Fixture) -> Outcome {
     let mut launch = fixture.image("t", shell("echo up; sleep 1000; true"))?;
     launch.assignment.spec.user = Some("web".into());
     let mut handle = fixture.start(launch)?;

@@ -9,14 +9,17 @@ use std::time::Duration;
 pub const CASES: &[Case] = &[
     Case { name: "exit_codes_and_output", run: exit_codes_and_output },
     Case { name: "creation_fails_cleanly", run: creation_fails_cleanly },
-    Case { name: "stop_kills_an_init_that_ignores", run: stop_kills_an_init_that_ignores },
+    Case {
+        name: "stop_kills_an_init_that_ignores_sigterm",
+        run: stop_kills_an_init_that_ignores_sigterm,
+    },
     Case { name: "stop_lets_a_handler_finish", run: stop_lets_a_handler_finish },
-    Case { name: "stop_ends_the_grace", run: stop_ends_the_grace },
+    Case { name: "stop_can_shorten_the_grace_period", run: stop_can_shorten_the_grace_period },
     Case { name: "stop_reaches_every_process", run: stop_reaches_every_process },
     Case { name: "stop_before_start", run: stop_before_start },
-    Case { name: "executor_death_takes_the_container", run: executor_death_takes_the_container },
+    Case { name: "executor_death_kills_the_container", run: executor_death_kills_the_container },
     Case { name: "container_death_is_an_exit", run: container_death_is_an_exit },
-    Case { name: "a_new_agent_adopts", run: a_new_agent_adopts },
+    Case { name: "a_restarted_agent_adopts_tasks", run: a_restarted_agent_adopts_tasks },
     Case { name: "long_task_ids", run: long_task_ids },
 ];
 
@@ -49,13 +52,13 @@ fn creation_fails_cleanly(fixture: Fixture) -> Outcome {
     expect(fixture.runtime.list().map_err(text)?.is_empty(), "run directories are gone")
 }
 
-fn stop_kills_an_init_that_ignores(fixture: Fixture) -> Outcome {
+fn stop_kills_an_init_that_ignores_sigterm(fixture: Fixture) -> Outcome {
     let mut handle = fixture.start(fixture.command("t", "sleep 1000; true"))?;
     let before = std::time::Instant::now();
     fixture.block(handle.stop(600_000))?.map_err(text)?;
     let record = fixture.exited(&mut handle)?;
     expect(record.stopped && record.code == 137, format!("{record:?}"))?;
-    expect(before.elapsed() < Duration::from_secs(120), "the grace was not waited for")?;
+    expect(before.elapsed() < Duration::from_secs(120), "the grace period was skipped")?;
     fixture.clean("t")
 }
 
@@ -76,7 +79,7 @@ fn stop_lets_a_handler_finish(fixture: Fixture) -> Outcome {
     Ok(())
 }
 
-fn stop_ends_the_grace(fixture: Fixture) -> Outcome {
+fn stop_can_shorten_the_grace_period(fixture: Fixture) -> Outcome {
     let line = "trap 'echo no' TERM; echo ready; while :; do sleep 0.05; done";
     let mut handle = fixture.start(fixture.command("t", line))?;
     fixture.wait_log("t", "ready")?;
@@ -99,7 +102,7 @@ fn stop_reaches_every_process(fixture: Fixture) -> Outcome {
     fixture.block(handle.stop(20_000))?.map_err(text)?;
     let record = fixture.exited(&mut handle)?;
     expect(record.stopped, format!("{record:?}"))?;
-    expect(fixture.log("t", "stdout").contains("child ends"), "the child had its grace")?;
+    expect(fixture.log("t", "stdout").contains("child ends"), "the child got its grace period")?;
     fixture.clean("t")
 }
 
@@ -113,7 +116,7 @@ fn stop_before_start(fixture: Fixture) -> Outcome {
     fixture.clean("t")
 }
 
-fn executor_death_takes_the_container(fixture: Fixture) -> Outcome {
+fn executor_death_kills_the_container(fixture: Fixture) -> Outcome {
     let image = fixture.image("u", TaskCommand::Shell("echo up; sleep 1000 & wait".into()))?;
     for (id, launch) in [("t", fixture.command("t", "echo up; sleep 1000; true")), ("u", image)] {
         let handle = fixture.start(launch)?;
@@ -141,7 +144,7 @@ fn container_death_is_an_exit(fixture: Fixture) -> Outcome {
     fixture.clean("t")
 }
 
-fn a_new_agent_adopts(fixture: Fixture) -> Outcome {
+fn a_restarted_agent_adopts_tasks(fixture: Fixture) -> Outcome {
     let line = "trap 'exit 5' TERM; echo up; while :; do sleep 0.05; done";
     let first = fixture.start(fixture.command("t", line))?;
     fixture.wait_log("t", "up")?;
@@ -154,7 +157,7 @@ fn a_new_agent_adopts(fixture: Fixture) -> Outcome {
     let Adopted::Live(mut handle) = adopted else { return Err(format!("{adopted:?}")) };
     expect(handle.init() == init && handle.phase() == Some(Phase::Running), "the same init runs")?;
     fixture.block(handle.stop(20_000))?.map_err(text)?;
-    expect(fixture.exited(&mut handle)?.code == 5, "its code")?;
+    expect(fixture.exited(&mut handle)?.code == 5, "the task's exit code is reported")?;
 
     // The exit record is on disk even if no agent was running.
     let second = fixture.restart()?;

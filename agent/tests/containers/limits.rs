@@ -7,14 +7,17 @@ use std::fs;
 
 pub const CASES: &[Case] = &[
     Case { name: "two_mib_are_enough_for_hello", run: two_mib_are_enough_for_hello },
-    Case { name: "out_of_memory_is_named", run: out_of_memory_is_named },
+    Case { name: "oom_kill_is_reported", run: oom_kill_is_reported },
     Case { name: "processes_are_limited", run: processes_are_limited },
     Case { name: "cpu_is_limited_after_the_start", run: cpu_is_limited_after_the_start },
     Case { name: "limits_change_in_a_running_container", run: limits_change },
-    Case { name: "memory_in_use_is_not_taken_away", run: memory_in_use },
-    Case { name: "swap_is_no_way_out", run: swap_is_no_way_out },
-    Case { name: "a_removed_parent_is_made_anew", run: a_removed_parent_is_made_anew },
-    Case { name: "undelegated_controllers_are_done_without", run: undelegated_controllers },
+    Case { name: "a_limit_below_current_usage_is_rejected", run: memory_in_use },
+    Case { name: "swap_cannot_bypass_the_memory_limit", run: swap_cannot_bypass_the_memory_limit },
+    Case {
+        name: "a_removed_parent_cgroup_is_recreated",
+        run: a_removed_parent_cgroup_is_recreated,
+    },
+    Case { name: "tasks_run_without_delegated_controllers", run: undelegated_controllers },
     Case { name: "logs_are_rotated", run: logs_are_rotated },
     Case { name: "an_executor_stays_small", run: an_executor_stays_small },
 ];
@@ -61,7 +64,7 @@ fn two_mib_are_enough_for_hello(fixture: Fixture) -> Outcome {
     Ok(())
 }
 
-fn out_of_memory_is_named(fixture: Fixture) -> Outcome {
+fn oom_kill_is_reported(fixture: Fixture) -> Outcome {
     let line = "x=$(head -c 100000000 /dev/zero | tr '\\0' x); echo survived";
     let mut launch = fixture.command("t", line);
     launch.assignment.spec.mem_limit_bytes = Some(16 * MIB);
@@ -134,11 +137,11 @@ fn limits_change(fixture: Fixture) -> Outcome {
         (true, 1000) => "100".into(),
         (true, _) => "59".into(),
     };
-    for (mib, milli, ceiling, quota) in sizes {
+    for (mib, milli, cpu_limit, quota) in sizes {
         spec.mem_limit_bytes = mib.map(|mib: u64| mib * MIB);
         spec.resources.cpus_milli = milli;
-        spec.cpu_limit_milli = ceiling;
-        // Twice: setting limits that are set already must work.
+        spec.cpu_limit_milli = cpu_limit;
+        // Resize twice, because setting the same limits again must succeed.
         for _ in 0..2 {
             fixture.block(fixture.runtime.resize("t", &spec))?.map_err(text)?;
         }
@@ -185,21 +188,21 @@ fn memory_in_use(fixture: Fixture) -> Outcome {
         let high = cgroup_file(&fixture, "t", "memory", "", "memory.high")?;
         expect(high == "max", high)?;
     }
-    expect(handle.phase().is_some(), "it runs")?;
+    expect(handle.phase().is_some(), "the container is still running")?;
     fixture.block(handle.stop(0))?.map_err(text)?;
     fixture.exited(&mut handle)?;
     fixture.clean("t")
 }
 
-fn swap_is_no_way_out(fixture: Fixture) -> Outcome {
+fn swap_cannot_bypass_the_memory_limit(fixture: Fixture) -> Outcome {
     let hierarchies = fixture.runtime.hierarchies();
-    let counted_v1 = hierarchies
+    let v1_accounts_swap = hierarchies
         .v1_mount("memory")
         .is_some_and(|mount| mount.join("memory.memsw.limit_in_bytes").exists());
     let mut handle = fixture.start(fixture.command("t", "sleep 1000; true"))?;
     let files = ("memory.memsw.limit_in_bytes", "memory.swap.max");
     let limit = || cgroup_file(&fixture, "t", "memory", files.0, files.1);
-    match (hierarchies.is_unified(), counted_v1) {
+    match (hierarchies.is_unified(), v1_accounts_swap) {
         (true, _) => {
             let swap = limit()?;
             expect(swap == "0", format!("memory.swap.max {swap}"))?;
@@ -217,7 +220,7 @@ fn swap_is_no_way_out(fixture: Fixture) -> Outcome {
 }
 
 /// Limits are enforced again after the parent cgroup was removed while the agent ran.
-fn a_removed_parent_is_made_anew(fixture: Fixture) -> Outcome {
+fn a_removed_parent_cgroup_is_recreated(fixture: Fixture) -> Outcome {
     for id in ["t", "u"] {
         let parent = fixture.runtime.hierarchies().task(&fixture.parent);
         parent.remove().map_err(text)?;
@@ -243,14 +246,14 @@ fn undelegated_controllers(fixture: Fixture) -> Outcome {
     let mut occupant = std::process::Command::new("sleep").arg("1000").spawn().map_err(text)?;
     let outcome = fs::write(dir.join("cgroup.procs"), occupant.id().to_string())
         .map_err(text)
-        .and_then(|()| below_an_occupied_level(&fixture, &outer, is_unified));
+        .and_then(|()| run_below_populated_cgroup(&fixture, &outer, is_unified));
     let _gone = occupant.kill();
     occupant.wait().map_err(text)?;
     let group = fixture.runtime.hierarchies().task(&outer);
     outcome.and(group.kill_all().and_then(|()| group.remove()).map_err(text))
 }
 
-fn below_an_occupied_level(fixture: &Fixture, outer: &str, is_unified: bool) -> Outcome {
+fn run_below_populated_cgroup(fixture: &Fixture, outer: &str, is_unified: bool) -> Outcome {
     let runtime = fixture.runtime_below(&format!("{outer}/inner"))?;
     let limited = fixture.runtime.limits_memory() && !is_unified;
     expect(runtime.limits_memory() == limited, format!("limits: {}", runtime.limits_memory()))?;
@@ -271,11 +274,14 @@ fn logs_are_rotated(fixture: Fixture) -> Outcome {
     let line = "i=0; while [ $i -lt 4000 ]; do i=$((i+1)); echo line $i of a long log; done";
     let record = fixture.run(fixture.command("t", &format!("{line}; echo the end")))?;
     expect(record.code == 0, format!("{record:?}"))?;
-    let (now, before) = (fixture.log("t", "stdout"), fixture.log("t", "stdout.1"));
-    expect(now.len() <= 64 * 1024 && before.len() <= 64 * 1024, "both are bounded")?;
-    expect(now.ends_with("the end\n"), "the newest lines are kept")?;
+    let (current, rotated) = (fixture.log("t", "stdout"), fixture.log("t", "stdout.1"));
+    expect(current.len() <= 64 * 1024 && rotated.len() <= 64 * 1024, "both are bounded")?;
+    expect(current.ends_with("the end\n"), "the newest lines are kept")?;
     let all: String = (1..=4000).map(|n| format!("line {n} of a long log\n")).collect();
-    expect(!before.is_empty() && before + &now == all + "the end\n", "one rotation loses nothing")?;
+    expect(
+        !rotated.is_empty() && rotated + &current == all + "the end\n",
+        "one rotation loses nothing",
+    )?;
     let files = fs::read_dir(fixture.dir.path().join("sandboxes/t")).map_err(text)?.count();
     expect(files == 6, format!("{files} files in the sandbox; expected 3 logs and 3 indexes"))?;
 

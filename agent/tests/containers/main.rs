@@ -26,7 +26,7 @@ fn cases() -> impl Iterator<Item = &'static Case> {
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    // Before anything that could start a thread.
+    // Dispatch to the executor before any other thread can start.
     match (args.first().map(String::as_str), args.get(1)) {
         (Some("executor"), Some(dir)) => exit_with(bramble_agent::executor::main(Path::new(dir))),
         (Some("exec-in"), Some(dir)) => {
@@ -76,15 +76,15 @@ fn skip() -> ExitCode {
 }
 
 fn passes(case: &Case) -> bool {
-    let before = std::time::Instant::now();
+    let started_at = std::time::Instant::now();
     let outcome = Fixture::new(case.name).and_then(|fixture| {
-        let watch = fixture.watch();
+        let leak_check = fixture.watch();
         let outcome = (case.run)(fixture);
-        outcome.and(watch.assert_no_leaks())
+        outcome.and(leak_check.assert_no_leaks())
     });
     match outcome {
         Ok(()) => {
-            println!("test {} ... ok ({} ms)", case.name, before.elapsed().as_millis());
+            println!("test {} ... ok ({} ms)", case.name, started_at.elapsed().as_millis());
             true
         }
         Err(reason) => {

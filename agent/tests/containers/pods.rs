@@ -12,13 +12,13 @@ use bramble_protocol::executor::ProcessKey;
 use std::fs;
 
 pub const CASES: &[Case] = &[
-    Case { name: "a_network_is_shared_and_outlives_its_maker", run: a_network_is_shared },
+    Case { name: "a_network_is_shared_and_outlives_its_creator", run: a_network_is_shared },
     Case { name: "a_network_that_is_gone_is_not_joined", run: a_network_that_is_gone },
     Case { name: "waiting_containers_are_adopted_in_their_network", run: waiting_containers },
     Case { name: "directories_are_shared_by_users_and_modes", run: directories_are_shared },
 ];
 
-fn networked(
+fn bridge_launch(
     fixture: &Fixture,
     id: &str,
     line: &str,
@@ -50,7 +50,7 @@ fn exec(fixture: &Fixture, id: &str, line: &str) -> Outcome<String> {
     })?
 }
 
-fn end(fixture: &Fixture, id: &str, handle: &mut TaskHandle) -> Outcome {
+fn stop_and_clean(fixture: &Fixture, id: &str, handle: &mut TaskHandle) -> Outcome {
     fixture.block(handle.stop(0))?.map_err(text)?;
     fixture.exited(handle)?;
     fixture.clean(id)
@@ -58,39 +58,42 @@ fn end(fixture: &Fixture, id: &str, handle: &mut TaskHandle) -> Outcome {
 
 fn a_network_is_shared(fixture: Fixture) -> Outcome {
     let wait = "echo up; while [ ! -f /mnt/mesos/sandbox/go ]; do sleep 0.05; done";
-    let mut first = fixture.start(networked(&fixture, "first", wait, None)?)?;
+    let mut first = fixture.start(bridge_launch(&fixture, "first", wait, None)?)?;
     let network_owner = Some(first.init());
     let mut second =
-        fixture.start(networked(&fixture, "second", "sleep 1000; true", network_owner)?)?;
+        fixture.start(bridge_launch(&fixture, "second", "sleep 1000; true", network_owner)?)?;
     let host = network_of(std::process::id() as i32)?;
     let shared = network_of(first.init().pid)?;
-    expect(shared != host, "a network of its own")?;
+    expect(shared != host, "a separate network namespace")?;
     expect(network_of(second.init().pid)? == shared, "the same network")?;
     let pids = |pid: i32| fs::read_link(format!("/proc/{pid}/ns/pid")).map_err(text);
-    expect(pids(first.init().pid)? != pids(second.init().pid)?, "other process ids")?;
+    expect(pids(first.init().pid)? != pids(second.init().pid)?, "separate PID namespaces")?;
 
     fixture.wait_log("first", "up")?;
     fs::write(fixture.dir.path().join("sandboxes/first/go"), "").map_err(text)?;
     let record = fixture.exited(&mut first)?;
     expect(record.code == 0, format!("{record:?}"))?;
     fixture.clean("first")?;
-    expect(network_of(second.init().pid)? == shared, "it stays")?;
+    expect(network_of(second.init().pid)? == shared, "the network outlives its creator")?;
     let output = exec(&fixture, "second", "readlink /proc/self/ns/net; ls /sys/class/net")?;
     expect(output == format!("{shared}\nlo\n"), output)?;
     let network_owner = Some(second.init());
     let mut third =
-        fixture.start(networked(&fixture, "third", "sleep 1000; true", network_owner)?)?;
-    expect(network_of(third.init().pid)? == shared, "by any of them")?;
-    end(&fixture, "second", &mut second)?;
-    end(&fixture, "third", &mut third)
+        fixture.start(bridge_launch(&fixture, "third", "sleep 1000; true", network_owner)?)?;
+    expect(
+        network_of(third.init().pid)? == shared,
+        "the network can be joined through any member",
+    )?;
+    stop_and_clean(&fixture, "second", &mut second)?;
+    stop_and_clean(&fixture, "third", &mut third)
 }
 
 fn a_network_that_is_gone(fixture: Fixture) -> Outcome {
-    let mut first = fixture.start(networked(&fixture, "first", "sleep 1000; true", None)?)?;
+    let mut first = fixture.start(bridge_launch(&fixture, "first", "sleep 1000; true", None)?)?;
     let key = first.init();
     let other = ProcessKey { start_ticks: key.start_ticks + 1, ..key };
     let expect_failure = |key| {
-        let launch = networked(&fixture, "second", "true", Some(key))?;
+        let launch = bridge_launch(&fixture, "second", "true", Some(key))?;
         match fixture.block(fixture.runtime.create(launch))? {
             Err(RuntimeError::NotCreated(reason)) => {
                 expect(reason.contains("the process has exited"), reason)
@@ -100,7 +103,7 @@ fn a_network_that_is_gone(fixture: Fixture) -> Outcome {
     };
     // Simulates PID reuse.
     expect_failure(other)?;
-    end(&fixture, "first", &mut first)?;
+    stop_and_clean(&fixture, "first", &mut first)?;
     expect_failure(key)?;
     expect(fixture.runtime.list().map_err(text)?.is_empty(), "nothing is left")
 }
@@ -108,8 +111,8 @@ fn a_network_that_is_gone(fixture: Fixture) -> Outcome {
 fn waiting_containers(fixture: Fixture) -> Outcome {
     let line = "echo ran; sleep 1000; true";
     let create = |launch| fixture.block(fixture.runtime.create(launch))?.map_err(text);
-    let first = create(networked(&fixture, "first", line, None)?)?;
-    let second = create(networked(&fixture, "second", line, Some(first.init()))?)?;
+    let first = create(bridge_launch(&fixture, "first", line, None)?)?;
+    let second = create(bridge_launch(&fixture, "second", line, Some(first.init()))?)?;
     let shared = network_of(first.init().pid)?;
     drop((first, second));
     let agent = fixture.restart()?;
@@ -119,7 +122,7 @@ fn waiting_containers(fixture: Fixture) -> Outcome {
             Adopted::Live(handle) => adopted.push(handle),
             other => return Err(format!("{id}: {other:?}")),
         }
-        expect(fixture.log(id, "stdout").is_empty(), "it does not run yet")?;
+        expect(fixture.log(id, "stdout").is_empty(), "the container has not started")?;
     }
     for handle in &adopted {
         expect(handle.phase() == Some(Phase::Created), format!("{:?}", handle.phase()))?;
@@ -132,7 +135,7 @@ fn waiting_containers(fixture: Fixture) -> Outcome {
     wait_dead(adopted[0].init())?;
     expect(process::is_alive(adopted[1].init()), "the other container keeps running")?;
     fixture.clean("first")?;
-    end(&fixture, "second", &mut adopted[1])
+    stop_and_clean(&fixture, "second", &mut adopted[1])
 }
 
 fn directories_are_shared(fixture: Fixture) -> Outcome {

@@ -25,7 +25,7 @@ const BUSYBOX: &str = "/bin/busybox";
 pub const IMAGE: &str = "bramble.test/busybox:latest";
 const BRIDGE: &str = "brtest0";
 
-/// An error with its causes.
+/// Formats an error with its causes.
 pub fn text(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> String {
     let error = error.into();
     let causes = std::iter::successors(error.source(), |cause| cause.source());
@@ -129,13 +129,13 @@ impl Fixture {
         let hierarchies = Hierarchies::detect().map_err(text)?;
         let mounts = hierarchies.v1.iter().map(|m| &m.mount).chain(&hierarchies.unified);
         let cgroups = mounts.map(|mount| mount.join(self.parent.trim_start_matches('/')));
-        let mut traces = Vec::new();
+        let mut leaked = Vec::new();
         for parent in cgroups.chain([self.dir.path().join("run/tasks")]) {
             let entries = fs::read_dir(parent).into_iter().flatten().flatten();
             let directories = entries.filter(|entry| entry.path().is_dir());
-            traces.extend(directories.map(|entry| entry.path().display().to_string()));
+            leaked.extend(directories.map(|entry| entry.path().display().to_string()));
         }
-        Ok(traces)
+        Ok(leaked)
     }
 
     pub fn assert_no_leaks(&self) -> Outcome {
@@ -213,7 +213,8 @@ pub fn command_task(id: &str, line: &str) -> Assignment {
     }
 }
 
-/// The image's own server on the bridge, with a health check on its published port.
+/// Builds a task that runs the image's HTTP server on the bridge, with a health check on its
+/// published port.
 pub fn bridge_task(id: &str, host_port: u16) -> Assignment {
     let mut task = command_task(id, "");
     let published = PublishedPort { host_port, container_port: 80, tcp: true, udp: false };

@@ -22,9 +22,9 @@ pub struct Leader {
 }
 
 impl Leader {
-    pub fn new(parts: &Fixture) -> Outcome<Leader> {
+    pub fn new(fixture: &Fixture) -> Outcome<Leader> {
         let local = ([127, 0, 0, 1], 0).into();
-        let endpoint = Endpoint::bind(local, Some(parts.master.clone())).map_err(text)?;
+        let endpoint = Endpoint::bind(local, Some(fixture.master.clone())).map_err(text)?;
         let address = endpoint.local_addr().map_err(text)?;
         Ok(Leader { endpoint, at: address })
     }
@@ -38,8 +38,8 @@ impl Leader {
     pub async fn welcome(&self) -> Outcome<LeaderSession> {
         loop {
             let link = self.endpoint.accept().await.ok_or("the endpoint is closed")?;
-            let greeted = greet(&link).await;
-            match greeted {
+            let handshake = accept_handshake(&link).await;
+            match handshake {
                 Ok((send, receive)) => {
                     return Ok(LeaderSession {
                         link,
@@ -56,7 +56,7 @@ impl Leader {
     }
 }
 
-async fn greet(link: &Link) -> Outcome<(SendStream, RecvStream)> {
+async fn accept_handshake(link: &Link) -> Outcome<(SendStream, RecvStream)> {
     let (mut send, mut receive) = link.connection.accept_bi().await.map_err(text)?;
     match read_frame(&mut receive).await.map_err(text)? {
         Some(ToMaster::Hello { agent, .. }) if agent.total.cpus_milli > 0 => {}
@@ -94,8 +94,8 @@ impl LeaderSession {
         self.until_where(name, |status| status.state == state).await
     }
 
-    /// Reads until a status of the task `name...` matches `predicate`. Fails if the task terminates
-    /// first.
+    /// Reads until a status of the task whose ID starts with `name` matches `predicate`. Fails if
+    /// the task terminates first.
     pub async fn until_where(
         &mut self,
         name: &str,

@@ -27,7 +27,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    // Before anything that could start a thread.
+    // Dispatch to the executor before any other thread can start.
     match (args.first().map(String::as_str), args.get(1)) {
         (Some("executor"), Some(dir)) => exit_with(bramble_agent::executor::main(Path::new(dir))),
         (Some("exec-in"), Some(dir)) => {
@@ -61,17 +61,17 @@ fn main() -> ExitCode {
 }
 
 fn passes(name: &str) -> bool {
-    let outcome = Fixture::new().and_then(|parts| {
+    let outcome = Fixture::new().and_then(|fixture| {
         let tokio = tokio::runtime::Runtime::new().map_err(text)?;
         let run = async {
             match name == pods::NAME {
-                true => pods::scenario(&parts).await,
-                false => scenario(&parts).await,
+                true => pods::scenario(&fixture).await,
+                false => scenario(&fixture).await,
             }
         };
-        let bounded = async { tokio::time::timeout(TEST_TIMEOUT, run).await };
-        let outcome = tokio.block_on(bounded).unwrap_or_else(|_| Err("timed out".into()));
-        outcome.and(parts.assert_no_leaks())
+        let with_timeout = async { tokio::time::timeout(TEST_TIMEOUT, run).await };
+        let outcome = tokio.block_on(with_timeout).unwrap_or_else(|_| Err("timed out".into()));
+        outcome.and(fixture.assert_no_leaks())
     });
     match &outcome {
         Ok(()) => println!("test {name} ... ok"),
@@ -92,10 +92,10 @@ struct RunningAgent {
 }
 
 impl RunningAgent {
-    async fn begin(parts: &Fixture, at: SocketAddr) -> Outcome<RunningAgent> {
+    async fn begin(fixture: &Fixture, at: SocketAddr) -> Outcome<RunningAgent> {
         let local = ([127, 0, 0, 1], 0).into();
-        let endpoint = Endpoint::bind(local, Some(parts.agent.clone())).map_err(text)?;
-        let agent = Agent::open(parts.config(), &parts.agent.key).await.map_err(text)?;
+        let endpoint = Endpoint::bind(local, Some(fixture.agent.clone())).map_err(text)?;
+        let agent = Agent::open(fixture.config(), &fixture.agent.key).await.map_err(text)?;
         let handle = agent.handle();
         let shutdown = CancellationToken::new();
         let (endpoint, directory) = (Arc::new(endpoint), Arc::new(Directory::default()));
@@ -112,11 +112,11 @@ impl RunningAgent {
     }
 }
 
-async fn scenario(parts: &Fixture) -> Outcome {
-    let leader = Leader::new(parts)?;
-    let serving = RunningAgent::begin(parts, leader.at()?).await?;
+async fn scenario(fixture: &Fixture) -> Outcome {
+    let leader = Leader::new(fixture)?;
+    let running_agent = RunningAgent::begin(fixture, leader.at()?).await?;
     let mut session = leader.welcome().await?;
-    load_image(parts, &session).await?;
+    load_image(fixture, &session).await?;
     let tasks = vec![
         command_task("cmd.instance-1._app.1", "echo to be heard; echo $$; exec sleep 1000"),
         bridge_task("web.instance-2._app.1", 31_080),
@@ -130,10 +130,10 @@ async fn scenario(parts: &Fixture) -> Outcome {
     fixture::get("127.0.0.1:31080").await?;
     session.acknowledge_all().await?;
     drop(session);
-    serving.leave().await?;
+    running_agent.leave().await?;
 
     fixture::get("127.0.0.1:31080").await.map_err(|e| format!("without an agent: {e}"))?;
-    let serving = RunningAgent::begin(parts, leader.at()?).await?;
+    let running_agent = RunningAgent::begin(fixture, leader.at()?).await?;
     let mut session = leader.welcome().await?;
     session.assign(None, tasks).await?;
     let after = logs_and_exec(&session, &command).await?;
@@ -144,7 +144,7 @@ async fn scenario(parts: &Fixture) -> Outcome {
         format!("nothing new is reported: {:?}", session.statuses),
     )?;
 
-    serving.handle.stop_all().await.map_err(text)?;
+    running_agent.handle.stop_all().await.map_err(text)?;
     for name in ["cmd", "web"] {
         let killed = session.until(name, TaskState::Killed).await?;
         expect(killed.message == "node went down", killed.message)?;
@@ -152,8 +152,8 @@ async fn scenario(parts: &Fixture) -> Outcome {
     let logs = session.read_log(&command.task_id).await?;
     expect(logs.starts_with("to be heard\n"), format!("logs outlive their task: {logs:?}"))?;
     drop(session);
-    serving.leave().await?;
-    let stopped = Agent::stop_all(parts.config(), &parts.agent.key).await;
+    running_agent.leave().await?;
+    let stopped = Agent::stop_all(fixture.config(), &fixture.agent.key).await;
     expect(stopped.map_err(text)? == 0, "nothing was left to stop")
 }
 
@@ -183,8 +183,8 @@ async fn logs_and_exec(session: &LeaderSession, status: &TaskStatus) -> Outcome<
     Ok((logs, stdout))
 }
 
-async fn load_image(parts: &Fixture, session: &LeaderSession) -> Outcome {
-    let archive = parts.archive()?;
+async fn load_image(fixture: &Fixture, session: &LeaderSession) -> Outcome {
+    let archive = fixture.archive()?;
     let (mut send, mut receive) = session.open(StreamRequest::LoadImage).await?;
     send.write_all(&archive).await.map_err(text)?;
     send.shutdown().await.map_err(text)?;

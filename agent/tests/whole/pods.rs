@@ -84,25 +84,26 @@ fn website(port: u16) -> Assignment {
     pod
 }
 
-pub async fn scenario(parts: &Fixture) -> Outcome {
-    let leader = Leader::new(parts)?;
-    let serving = RunningAgent::begin(parts, leader.at()?).await?;
+pub async fn scenario(fixture: &Fixture) -> Outcome {
+    let leader = Leader::new(fixture)?;
+    let running_agent = RunningAgent::begin(fixture, leader.at()?).await?;
     let mut session = leader.welcome().await?;
-    load_image(parts, &session).await?;
+    load_image(fixture, &session).await?;
     let pod = website(31_081);
     session.assign(None, vec![pod.clone()]).await?;
-    let one_is_done =
-        |s: &TaskStatus| s.healthy == Some(true) && is(s, "once", TaskState::Finished);
-    let status = session.until_where("site", one_is_done).await?;
+    let once_has_finished = |s: &TaskStatus| {
+        s.healthy == Some(true) && has_container_state(s, "once", TaskState::Finished)
+    };
+    let status = session.until_where("site", once_has_finished).await?;
     expect(status.state == TaskState::Running && status.ip.is_some(), format!("{status:?}"))?;
     let before = inspect_containers(&session, &pod).await?;
     fixture::get("127.0.0.1:31081").await?;
     session.acknowledge_all().await?;
     drop(session);
-    serving.leave().await?;
+    running_agent.leave().await?;
 
     fixture::get("127.0.0.1:31081").await.map_err(|e| format!("without an agent: {e}"))?;
-    let serving = RunningAgent::begin(parts, leader.at()?).await?;
+    let running_agent = RunningAgent::begin(fixture, leader.at()?).await?;
     let mut session = leader.welcome().await?;
     session.assign(None, vec![pod.clone()]).await?;
     let after = inspect_containers(&session, &pod).await?;
@@ -113,20 +114,21 @@ pub async fn scenario(parts: &Fixture) -> Outcome {
         format!("nothing new is reported: {:?}", session.statuses),
     )?;
 
-    process::kill(executor_of(parts, id_of(&pod, 2))?).map_err(text)?;
+    process::kill(executor_of(fixture, id_of(&pod, 2))?).map_err(text)?;
     let failed = session.until("site", TaskState::Failed).await?;
     expect(failed.message == "container writer: executor died", &failed.message)?;
-    let web_was_stopped = is(&failed, "web", TaskState::Killed) && failed.healthy == Some(true);
+    let web_was_stopped =
+        has_container_state(&failed, "web", TaskState::Killed) && failed.healthy == Some(true);
     expect(web_was_stopped, format!("{failed:?}"))?;
     let logs = session.read_log(id_of(&pod, 0)).await?;
     expect(logs == "made\n", format!("logs outlive their pod: {logs:?}"))?;
-    nothing_runs(parts).await?;
+    wait_for_cleanup(fixture).await?;
 
-    starts_that_fail(parts, &mut session).await?;
-    partially_exited_pod(parts, &leader, serving, session).await
+    failed_starts_are_reported(fixture, &mut session).await?;
+    partially_exited_pod(fixture, &leader, running_agent, session).await
 }
 
-fn is(status: &TaskStatus, name: &str, state: TaskState) -> bool {
+fn has_container_state(status: &TaskStatus, name: &str, state: TaskState) -> bool {
     status.containers.iter().any(|c: &ContainerStatus| c.name == name && c.state == state)
 }
 
@@ -169,24 +171,25 @@ async fn run(session: &LeaderSession, task_id: &TaskId, command: &[&str]) -> Out
     }
 }
 
-fn executor_of(parts: &Fixture, task_id: &TaskId) -> Outcome<ProcessKey> {
-    let path = parts.dir.path().join("run/tasks").join(task_id.as_str()).join("pid");
+fn executor_of(fixture: &Fixture, task_id: &TaskId) -> Outcome<ProcessKey> {
+    let path = fixture.dir.path().join("run/tasks").join(task_id.as_str()).join("pid");
     codec::from_bytes(&std::fs::read(path).map_err(text)?).map_err(text)
 }
 
 /// Waits for cleanup, which happens after the exit is reported. Only the overall test timeout
 /// applies.
-async fn nothing_runs(parts: &Fixture) -> Outcome {
-    while !parts.leftovers()?.is_empty() {
+async fn wait_for_cleanup(fixture: &Fixture) -> Outcome {
+    while !fixture.leftovers()?.is_empty() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let work_dir = parts.dir.path().join("data/work");
+    let work_dir = fixture.dir.path().join("data/work");
     let leftovers = std::fs::read_dir(work_dir).map_err(text)?.count();
     expect(leftovers == 0, format!("{leftovers} work directories are left"))
 }
 
-/// A missing image and a missing program: the error names them, and no other container is left.
-async fn starts_that_fail(parts: &Fixture, session: &mut LeaderSession) -> Outcome {
+/// Checks that the error names a missing image or executable, and that the pod's other containers
+/// are removed.
+async fn failed_starts_are_reported(fixture: &Fixture, session: &mut LeaderSession) -> Outcome {
     let mut absent = container("noimage.instance-2", "absent", "");
     absent.spec.image = Some(TaskImage {
         reference: "127.0.0.1:1/nothing:here".into(),
@@ -203,24 +206,24 @@ async fn starts_that_fail(parts: &Fixture, session: &mut LeaderSession) -> Outco
     let file = pod_of("nofile.instance-3", vec![good, missing]);
     let good = id_of(&file, 0).clone();
     session.assign(None, vec![image, file]).await?;
-    for (name, begins, fragment) in [
+    for (name, prefix, fragment) in [
         ("noimage", "container absent: ", "127.0.0.1:1/nothing:here"),
         ("nofile", "container missing: ", "/no/such/file"),
     ] {
         let failed = session.until(name, TaskState::Failed).await?;
-        let matches = failed.message.starts_with(begins) && failed.message.contains(fragment);
+        let matches = failed.message.starts_with(prefix) && failed.message.contains(fragment);
         expect(matches, failed.message)?;
     }
-    nothing_runs(parts).await?;
+    wait_for_cleanup(fixture).await?;
     let logs = session.read_log(&good).await?;
     expect(logs.is_empty(), format!("it ran: {logs:?}"))
 }
 
 /// One container exits while no agent is running. The other uses its grace period when stopped.
 async fn partially_exited_pod(
-    parts: &Fixture,
+    fixture: &Fixture,
     leader: &Leader,
-    serving: RunningAgent,
+    running_agent: RunningAgent,
     mut session: LeaderSession,
 ) -> Outcome {
     let instance = "half.instance-4";
@@ -237,27 +240,29 @@ async fn partially_exited_pod(
     session.acknowledge_all().await?;
     let generation = session.generation;
     drop(session);
-    let executor = executor_of(parts, id_of(&pod, 0))?;
-    serving.leave().await?;
-    let sandbox = parts.dir.path().join("data/sandboxes").join(id_of(&pod, 0).as_str());
+    let executor = executor_of(fixture, id_of(&pod, 0))?;
+    running_agent.leave().await?;
+    let sandbox = fixture.dir.path().join("data/sandboxes").join(id_of(&pod, 0).as_str());
     std::fs::write(sandbox.join("go"), "").map_err(text)?;
     while process::is_alive(executor) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 
-    let serving = RunningAgent::begin(parts, leader.at()?).await?;
+    let running_agent = RunningAgent::begin(fixture, leader.at()?).await?;
     let mut session = leader.welcome().await?;
     session.generation = generation;
     session.assign(None, vec![pod.clone()]).await?;
-    let status = session.until_where("half", |s| is(s, "first", TaskState::Finished)).await?;
-    expect(is(&status, "second", TaskState::Running), format!("{status:?}"))?;
+    let status = session
+        .until_where("half", |s| has_container_state(s, "first", TaskState::Finished))
+        .await?;
+    expect(has_container_state(&status, "second", TaskState::Running), format!("{status:?}"))?;
     session.assign(None, vec![Assignment { run: false, ..pod.clone() }]).await?;
     let killed = session.until("half", TaskState::Killed).await?;
-    expect(is(&killed, "first", TaskState::Finished), format!("{killed:?}"))?;
+    expect(has_container_state(&killed, "first", TaskState::Finished), format!("{killed:?}"))?;
     let logs = session.read_log(id_of(&pod, 1)).await?;
     expect(logs == "ready\nbye\n", logs)?;
-    nothing_runs(parts).await?;
-    serving.handle.stop_all().await.map_err(text)?;
+    wait_for_cleanup(fixture).await?;
+    running_agent.handle.stop_all().await.map_err(text)?;
     drop(session);
-    serving.leave().await
+    running_agent.leave().await
 }

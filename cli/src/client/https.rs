@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-fn other(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+fn io_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::other(error)
 }
 
@@ -23,16 +23,16 @@ fn other(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Erro
 /// # Errors
 /// The certificate is signed by another CA, or the handshake fails.
 pub async fn handshake(stream: TcpStream, ca: &str) -> io::Result<TlsStream<TcpStream>> {
-    let certificate = CertificateDer::from_pem_slice(ca.as_bytes()).map_err(other)?;
-    connect(stream, Arc::new(signed_by(certificate)?)).await
+    let certificate = CertificateDer::from_pem_slice(ca.as_bytes()).map_err(io_error)?;
+    connect(stream, Arc::new(verifier_for_ca(certificate)?)).await
 }
 
-fn signed_by(ca: CertificateDer<'_>) -> io::Result<AnyNameVerifier> {
+fn verifier_for_ca(ca: CertificateDer<'_>) -> io::Result<AnyNameVerifier> {
     let mut roots = RootCertStore::empty();
-    roots.add(ca.into_owned()).map_err(other)?;
+    roots.add(ca.into_owned()).map_err(io_error)?;
     let provider = Arc::new(default_provider());
     let chain = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
-    Ok(AnyNameVerifier(chain.map_err(other)?))
+    Ok(AnyNameVerifier(chain.map_err(io_error)?))
 }
 
 /// Returns the cluster's new CA (PEM), if the known CA cross-signed it.
@@ -41,7 +41,7 @@ pub fn successor(stream: &TlsStream<TcpStream>, known_ca: &str) -> Option<String
     let (node, chain) = stream.get_ref().1.peer_certificates()?.split_first()?;
     let last = chain.last().filter(|last| **last != known_ca)?;
     let name = ServerName::IpAddress(stream.get_ref().0.peer_addr().ok()?.ip().into());
-    let verifier = signed_by(last.clone()).ok()?;
+    let verifier = verifier_for_ca(last.clone()).ok()?;
     verifier.verify_server_cert(node, chain, &name, &[], UnixTime::now()).ok()?;
     Some(certificate_pem(last))
 }
@@ -54,7 +54,7 @@ pub async fn fetch_pinned_ca(stream: TcpStream, expected: &str) -> io::Result<St
     let ca = fetch_unverified_ca(stream).await?;
     match is_fingerprint(&ca, expected) {
         true => Ok(certificate_pem(&ca)),
-        false => Err(other(format!("the CA's fingerprint is {}", fingerprint(&ca)))),
+        false => Err(io_error(format!("the CA's fingerprint is {}", fingerprint(&ca)))),
     }
 }
 
@@ -74,7 +74,7 @@ pub async fn fetch_unverified_ca(stream: TcpStream) -> io::Result<CertificateDer
     let stream = connect(stream, Arc::new(AnyCertificate(default_provider().into()))).await?;
     let last = stream.get_ref().1.peer_certificates().and_then(|chain| chain.last());
     last.map(|last| last.clone().into_owned())
-        .ok_or_else(|| other("the node presented no CA certificate"))
+        .ok_or_else(|| io_error("the node presented no CA certificate"))
 }
 
 async fn connect(
@@ -84,7 +84,7 @@ async fn connect(
     let name = ServerName::IpAddress(stream.peer_addr()?.ip().to_canonical().into());
     let config = ClientConfig::builder_with_provider(default_provider().into())
         .with_safe_default_protocol_versions()
-        .map_err(other)?
+        .map_err(io_error)?
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();

@@ -145,11 +145,11 @@ pub fn address(url: &str) -> Result<(bool, String), ClientError> {
 pub async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
     request: impl Fn() -> F,
 ) -> Result<T, ClientError> {
-    let since = Instant::now();
+    let started_at = Instant::now();
     loop {
         match request().await {
             Err(error)
-                if since.elapsed() < RETRY_TIMEOUT
+                if started_at.elapsed() < RETRY_TIMEOUT
                     && error.status().is_none_or(|status| status.is_server_error()) =>
             {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -211,7 +211,7 @@ impl Client {
                     })?;
                 if let Some(next) = https::successor(&stream, &login.authority) {
                     // If saving fails, the previous CA still cross-signs the new CA next time.
-                    let _unwritten = Logins::update_ca(&login.address, next);
+                    let _save_result = Logins::update_ca(&login.address, next);
                 }
                 self.handshake(TokioIo::new(stream)).await
             }
@@ -307,10 +307,11 @@ impl Client {
         let (status, headers) = (response.status(), response.headers().clone());
         let bytes = response.into_body().collect().await.map_err(ClientError::Http)?.to_bytes();
         let value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
-        let by_token = self.authorization.as_ref().is_some_and(|sent| sent.starts_with("Bearer "));
+        let uses_token =
+            self.authorization.as_ref().is_some_and(|sent| sent.starts_with("Bearer "));
         if status.is_success() {
             Ok((headers, value))
-        } else if status == StatusCode::UNAUTHORIZED && by_token {
+        } else if status == StatusCode::UNAUTHORIZED && uses_token {
             let target = self.target.name();
             Err(match variable(TOKEN_VARIABLE) {
                 Some(_) => ClientError::TokenRefused { target, variable: TOKEN_VARIABLE },

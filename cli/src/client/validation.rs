@@ -29,11 +29,11 @@ pub(super) fn describe(field: &FieldError) -> String {
     format!(
         "{}: {}",
         field.path,
-        errors.map(|error| sentence(error)).collect::<Vec<_>>().join("; ")
+        errors.map(|error| readable_message(error)).collect::<Vec<_>>().join("; ")
     )
 }
 
-fn sentence(error: &str) -> &str {
+fn readable_message(error: &str) -> &str {
     if let Some(pattern) = error.strip_prefix(PATTERN_PREFIX) {
         let entry = PATTERNS.iter().find(|(start, _)| pattern.starts_with(start));
         return entry.map_or(error, |(_, meaning)| meaning);

@@ -107,7 +107,7 @@ pub enum ClientCommand {
     Agents(cluster::agents::AgentsArgs),
     /// Stop scheduling on a node and migrate its tasks
     ///
-    /// Tasks are migrated as fast as their apps allow.
+    /// Tasks are migrated as fast as each app's `upgradeStrategy` allows.
     #[command(after_help = "Examples:\n  bramble drain pi-2 --wait; bramble undrain pi-2")]
     Drain(cluster::drain::DrainArgs),
     /// Resume scheduling on a drained node
@@ -154,8 +154,8 @@ pub enum ClientCommand {
     /// Show or change cluster-wide settings
     ///
     /// dropout-tolerance: how long a node may be unreachable before its tasks are replaced. With
-    /// `auto`, that is about 3 seconds, or 20 for nodes on Wi-Fi and nodes that dropped out in the
-    /// last 24 hours.
+    /// `auto`, that is about 3 seconds, or 20 seconds for nodes on Wi-Fi and nodes that temporarily
+    /// lost their connection in the last 24 hours.
     #[command(
         after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s"
     )]

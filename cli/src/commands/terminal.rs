@@ -58,7 +58,7 @@ impl Drop for EchoGuard {
 
 /// Prompts for a line with echo disabled. Ctrl-C cancels the prompt and restores the terminal.
 pub async fn prompt_hidden(prompt: &str) -> Result<String> {
-    let _silent = EchoGuard::begin()?;
+    let _echo_guard = EchoGuard::begin()?;
     let mut output = stderr();
     write!(output, "{prompt}")
         .and_then(|()| output.flush())

@@ -23,8 +23,8 @@ pub(crate) const SETTLE_MS: u128 = 1_000;
 
 #[derive(Args, Debug)]
 pub struct WaitArgs {
-    /// Wait until all tasks are running and healthy. Exits with 5 if a canary or blue/green
-    /// deployment is waiting for `promote` or `withdraw`
+    /// Wait until the deployment finishes and any new tasks are healthy. Exits with 5 if a canary
+    /// or blue/green deployment is waiting for `promote` or `withdraw`
     #[arg(long)]
     pub(crate) wait: bool,
     /// Maximum time to wait, in seconds
@@ -44,7 +44,7 @@ pub async fn report(
     let result = response.parse().unwrap_or_default();
     let mut deployment = deployment_of(&result);
     if deployment.is_empty() && wait.wait {
-        // The 2015 response format has no deployment ID in its body.
+        // Marathon's legacy (2015) response format has no deployment ID in its body.
         deployment = running_deployment(client, apps).await?;
     }
     if wait.wait {
@@ -114,7 +114,7 @@ async fn wait_for_deployment(
             // If nothing changed, earlier failures of the current version count too.
             let since =
                 if finished && shortfall.is_some() { status.version.as_str() } else { version };
-            if let Some(failure) = failed(&status, app, since) {
+            if let Some(failure) = describe_failure(&status, app, since) {
                 bail!("{failure}");
             }
             if just_finished && is_superseded(&status, version) {
@@ -190,9 +190,9 @@ async fn fetch_app(client: &Client, app: &str) -> Result<Option<App>> {
 /// soon as they start, even though they may fail immediately afterwards.
 fn has_new_unchecked_tasks(app: &App, version: &str) -> bool {
     let version = timestamp::parse(version);
-    let new = |task: &Task| timestamp::parse(&task.version) >= version;
+    let is_new = |task: &Task| timestamp::parse(&task.version) >= version;
     app.health_checks.is_empty()
-        && (app.tasks.is_empty() || app.tasks.iter().any(new))
+        && (app.tasks.is_empty() || app.tasks.iter().any(is_new))
         && app.instances > 0
 }
 
@@ -210,7 +210,7 @@ fn missing(app: &App, id: &str) -> Option<String> {
 }
 
 /// Describes the last task failure, unless it belongs to an earlier version.
-fn failed(app: &App, id: &str, version: &str) -> Option<String> {
+fn describe_failure(app: &App, id: &str, version: &str) -> Option<String> {
     let failure = app.last_task_failure.as_ref()?;
     let at = timestamp::parse(&failure.version);
     if at.is_none() || at < timestamp::parse(version) {
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_version_is_another_deployment() {
+    fn a_later_version_supersedes_the_deployment() {
         for (now, desired, later) in [(OLD, NEW, false), (NEW, NEW, false), (NEW, OLD, true)] {
             assert_eq!(
                 is_superseded(&fixture(json!({ "version": now })), desired),
@@ -323,7 +323,7 @@ mod tests {
         }
         assert!(
             !is_superseded(&fixture(json!({ "version": NEW })), ""),
-            "nothing was to be deployed"
+            "no version was being deployed"
         );
     }
 
@@ -333,8 +333,8 @@ mod tests {
             json!({"lastTaskFailure": {"version": version, "state": "TASK_FAILED", "host": "pi",
                 "message": "Command exited with status 3"}})
         };
-        assert_eq!(failed(&fixture(app(OLD)), "a", NEW), None);
-        let failure = failed(&fixture(app(NEW)), "a", NEW);
+        assert_eq!(describe_failure(&fixture(app(OLD)), "a", NEW), None);
+        let failure = describe_failure(&fixture(app(NEW)), "a", NEW);
         assert_eq!(failure.as_deref(), Some("a: TASK_FAILED on pi: Command exited with status 3"));
     }
 }

@@ -25,10 +25,10 @@ fn flag_beats_variable_beats_file_beats_default() {
         assert_eq!(settings.expect("resolves").values["run-dir"].1, from);
     }
     assert_eq!(settings.values["quic"], ("0.0.0.0:7443".into(), "default".into()));
-    assert!(settings.node().expect("good").rebalance);
+    assert!(settings.node().expect("valid settings").rebalance);
     let args = NodeArgs { no_rebalance: true, ..NodeArgs::default() };
     let off = resolve(&args, &[], "rebalance = true").expect("resolves");
-    assert!(!off.node().expect("good").rebalance, "the flag beats the file");
+    assert!(!off.node().expect("valid settings").rebalance, "the flag beats the file");
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn an_empty_token_does_not_bootstrap_a_cluster() {
         }
     }
     let defaults = resolve(&NodeArgs::default(), &[], "").expect("resolves");
-    assert!(defaults.node().expect("good").token.is_none());
+    assert!(defaults.node().expect("valid settings").token.is_none());
 }
 
 #[test]

@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between searches for a cluster that a network outage may have hidden.
 const REQUERY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Bootstraps or joins the cluster of a bootstrap file.
+/// Bootstraps or joins the cluster that a bootstrap file defines.
 pub struct Bootstrapper {
     /// `None` if the data directory already holds everything that is needed from the file.
     file: Option<BootstrapFile>,
@@ -78,14 +78,14 @@ pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Bootstrappe
     }
     let key = NodeKey::load_or_create(&key_path)?;
     if let (Some(ca), Some(token)) = (provisional.authority(&key)?, provisional.token()?) {
-        let (cluster_id, founded) = (Some(ca.cluster_id()?), existing.is_some());
+        let (cluster_id, bootstrapped) = (Some(ca.cluster_id()?), existing.is_some());
         let bootstrapper = Bootstrapper {
             file: None,
             token,
             cluster_id,
             key,
             provisional,
-            bootstrapped: founded,
+            bootstrapped,
             can_bootstrap: true,
         };
         return Ok(Some(bootstrapper));
@@ -99,30 +99,30 @@ pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Bootstrappe
         return Ok(None);
     };
     let cluster_id = existing.map(|existing| cluster_id_of(&existing.ca)).transpose()?;
-    let (founded, can_found) = (false, false);
+    let (bootstrapped, can_bootstrap) = (false, false);
     Ok(Some(Bootstrapper {
         file: None,
         token,
         cluster_id,
         key,
         provisional,
-        bootstrapped: founded,
-        can_bootstrap: can_found,
+        bootstrapped,
+        can_bootstrap,
     }))
 }
 
 impl Bootstrapper {
     fn of(file: BootstrapFile, key: NodeKey, provisional: Provisional) -> Bootstrapper {
         let (token, cluster_id) = (file.token.clone(), Some(file.cluster_id.clone()));
-        let (founded, can_found) = (false, true);
+        let (bootstrapped, can_bootstrap) = (false, true);
         Bootstrapper {
             file: Some(file),
             token,
             cluster_id,
             key,
             provisional,
-            bootstrapped: founded,
-            can_bootstrap: can_found,
+            bootstrapped,
+            can_bootstrap,
         }
     }
 
@@ -149,15 +149,15 @@ impl Bootstrapper {
             node_id: self.key.node_id(),
             bootstrapped: self.bootstrapped,
         };
-        let nobody_else = async {
+        let quiet_period_elapsed = async {
             match self.can_bootstrap {
                 true => quiet_period::wait_until_quiet(finder, &candidate, port).await,
                 false => std::future::pending().await,
             }
         };
-        let (token, key, may) = (&self.token, self.key.clone(), self.can_bootstrap);
+        let (token, key, may_bootstrap) = (&self.token, self.key.clone(), self.can_bootstrap);
         tokio::select! {
-            joined = joining::request_admission(config, role, finder, token, key, signals, may) => {
+            joined = joining::request_admission(config, role, finder, token, key, signals, may_bootstrap) => {
                 let (identity, name) = joined?;
                 joining::save_name(config, &name)?;
                 if self.bootstrapped {
@@ -167,7 +167,7 @@ impl Bootstrapper {
                 self.abandon(config, &identity)?;
                 Ok((Keys::joined(identity)?, None))
             }
-            candidacy = nobody_else => {
+            candidacy = quiet_period_elapsed => {
                 if let Some(file) = &self.file {
                     tracing::info!(cluster = %file.cluster_id, name = %file.name,
                         "no existing cluster found, bootstrapping");
@@ -199,9 +199,10 @@ pub async fn superseded(master: &Master, finder: &PeerFinder, local_id: &NodeId)
             finder.requery().await;
         }
         let node_ids = directory.observations().into_iter().map(|observation| observation.node_id);
-        if let Some(stranger) = node_ids.into_iter().find(|id| id != local_id && !master.knows(id))
+        if let Some(unknown_node) =
+            node_ids.into_iter().find(|id| id != local_id && !master.knows(id))
         {
-            return stranger;
+            return unknown_node;
         }
         // The timeout is needed because `changes` does not report that the bootstrap became final.
         let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
@@ -216,8 +217,8 @@ pub async fn superseded(master: &Master, finder: &PeerFinder, local_id: &NodeId)
 pub fn reexec(peer_cache: &Path) -> anyhow::Error {
     let _ = std::fs::remove_file(peer_cache);
     let arguments = std::env::args_os().skip(1);
-    let failed = Command::new("/proc/self/exe").args(arguments).exec();
-    anyhow::Error::new(failed).context("failed to restart the node")
+    let error = Command::new("/proc/self/exe").args(arguments).exec();
+    anyhow::Error::new(error).context("failed to restart the node")
 }
 
 /// Withdraws the candidacy after a delay that lets all other candidates discover the cluster.

@@ -46,17 +46,17 @@ pub async fn run(as_json: bool) -> Result<u8> {
             mount_new(kind, &format!("{SCRATCH}/{kind}"), options),
         );
     }
-    record("bridge, veth and NAT", done(bramble_agent::network::self_test().await));
-    record("nftables rules for service ports", done(bramble_gateway::self_test().await));
-    record("nftables netlink", done(bramble_net::has_table("inet check")));
-    record("conntrack netlink", done(bramble_net::delete_flows(Ipv4Addr::UNSPECIFIED)));
-    record("socket diagnostics netlink", done(bramble_net::check_socket_diagnostics()));
-    record("eBPF device filter", done(device_filter::load(&[])));
+    record("bridge, veth and NAT", discard_value(bramble_agent::network::self_test().await));
+    record("nftables rules for service ports", discard_value(bramble_gateway::self_test().await));
+    record("nftables netlink", discard_value(bramble_net::has_table("inet check")));
+    record("conntrack netlink", discard_value(bramble_net::delete_flows(Ipv4Addr::UNSPECIFIED)));
+    record("socket diagnostics netlink", discard_value(bramble_net::check_socket_diagnostics()));
+    record("eBPF device filter", discard_value(device_filter::load(&[])));
     report(&checks, as_json)?;
     Ok(u8::from(checks.iter().any(|(_, result)| result.is_err())))
 }
 
-fn done<T>(result: Result<T, impl Into<anyhow::Error>>) -> Result<()> {
+fn discard_value<T>(result: Result<T, impl Into<anyhow::Error>>) -> Result<()> {
     result.map(drop).map_err(Into::into)
 }
 

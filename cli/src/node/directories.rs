@@ -33,7 +33,7 @@ fn write_pid(file: &File, pid: u32) -> std::io::Result<()> {
 /// # Errors
 /// Another bramble process holds the lock, or a directory cannot be created.
 pub fn claim(config: &NodeConfig) -> Result<DataDirLock> {
-    make(&config.run_dir)?;
+    create_directory(&config.run_dir)?;
     // A shared directory (`--run-dir /tmp`) keeps its mode, because bramble's own files in it are
     // private anyway.
     if is_empty(&config.run_dir)? {
@@ -47,7 +47,7 @@ pub fn claim(config: &NodeConfig) -> Result<DataDirLock> {
 /// # Errors
 /// Same as [`claim`].
 pub fn claim_data(data_dir: &Path) -> Result<DataDirLock> {
-    make(data_dir)?;
+    create_directory(data_dir)?;
     restrict_permissions(data_dir)?;
     match try_claim(data_dir)? {
         Ok(claim) => Ok(claim),
@@ -59,7 +59,7 @@ pub fn claim_data(data_dir: &Path) -> Result<DataDirLock> {
     }
 }
 
-fn make(dir: &Path) -> Result<()> {
+fn create_directory(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))
 }
 
@@ -125,12 +125,12 @@ mod tests {
     #[test]
     fn a_directory_is_claimed_once() {
         let dir = std::env::temp_dir().join(format!("bramble-claim-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("made");
-        let first = try_claim(&dir).expect("works").expect("free");
-        let second = try_claim(&dir).expect("works");
+        std::fs::create_dir_all(&dir).expect("creates the directory");
+        let first = try_claim(&dir).expect("opens the lock file").expect("free");
+        let second = try_claim(&dir).expect("opens the lock file");
         assert_eq!(second.err(), Some(std::process::id() as i32));
         drop(first);
-        assert!(try_claim(&dir).expect("works").is_ok());
+        assert!(try_claim(&dir).expect("opens the lock file").is_ok());
         std::fs::remove_dir_all(&dir).expect("removed");
     }
 }

@@ -19,8 +19,8 @@ pub async fn run(config: NodeConfig) -> Result<u8> {
         print(&format!("nothing to stop: {} does not exist\n", config.data_dir.display()))?;
         return Ok(0);
     }
-    let (claim, stopped) = stop(&config).await?;
-    drop(claim);
+    let (lock, stopped) = stop(&config).await?;
+    drop(lock);
     print(&match stopped {
         0 => "down: no apps are running on this node\n".to_string(),
         count => format!("down: stopped {count} tasks; run `bramble up` to restart them\n"),
@@ -32,7 +32,7 @@ pub async fn run(config: NodeConfig) -> Result<u8> {
 /// systems. Unlike `down`, this leaves the tasks assigned, so they start again at boot.
 pub async fn stop_for_shutdown(config: NodeConfig) -> Result<u8> {
     if config.data_dir.exists() {
-        let _claim = stop_node(&config, false).await?;
+        let _lock = stop_node(&config, false).await?;
         let count = bramble_agent::runtime::stop_for_shutdown(&config.run_dir).await;
         print(&format!("stopped {count} containers for shutdown\n"))?;
     }
@@ -45,10 +45,10 @@ pub async fn stop_for_shutdown(config: NodeConfig) -> Result<u8> {
 /// # Errors
 /// The node does not exit, or a task cannot be stopped.
 pub(super) async fn stop(config: &NodeConfig) -> Result<(DataDirLock, usize)> {
-    let claim = stop_node(config, true).await?;
+    let lock = stop_node(config, true).await?;
     // Stop any tasks that remain because the node was killed or failed to stop them.
     let stopped = stop_tasks(config).await?;
-    Ok((claim, stopped))
+    Ok((lock, stopped))
 }
 
 /// Stops the node if it is running and locks its data directory. With `apps`, also stops its apps.
@@ -57,7 +57,7 @@ pub(super) async fn stop(config: &NodeConfig) -> Result<(DataDirLock, usize)> {
 /// The node does not exit.
 pub(super) async fn stop_node(config: &NodeConfig, apps: bool) -> Result<DataDirLock> {
     match try_claim(&config.data_dir)? {
-        Ok(claim) => Ok(claim),
+        Ok(lock) => Ok(lock),
         Err(pid) if pid > 0 => {
             if apps {
                 write_down_marker(&config.run_dir)?;
@@ -74,7 +74,7 @@ async fn wait_for_exit(config: &NodeConfig) -> Result<DataDirLock> {
     let start = Instant::now();
     loop {
         match try_claim(&config.data_dir)? {
-            Ok(claim) => return Ok(claim),
+            Ok(lock) => return Ok(lock),
             Err(pid) if start.elapsed() > STOP_TIMEOUT => {
                 bail!("bramble (pid {pid}) is still stopping after {} s", STOP_TIMEOUT.as_secs())
             }

@@ -144,22 +144,22 @@ pub async fn request_admission(
     token: &JoinToken,
     key: NodeKey,
     signals: &mut ShutdownSignals,
-    may_found: bool,
+    may_bootstrap: bool,
 ) -> Result<(Identity, String)> {
     let mut changes = finder.directory().changes();
-    let mut waiting = JoinProgress::begin();
+    let mut progress = JoinProgress::begin();
     let default_name = config.default_name;
-    let applicant = JoiningNode { key: &key, name: &config.name, default_name, role };
+    let joining_node = JoiningNode { key: &key, name: &config.name, default_name, role };
     loop {
         changes.mark_unchanged();
         let masters = finder.directory().masters();
         let attempt = async |index: u32, address| {
             tokio::time::sleep(ATTEMPT_STAGGER * index).await;
-            (address, join(address, token, applicant).await)
+            (address, join(address, token, joining_node).await)
         };
         let attempts = (0..).zip(&masters).map(|(index, (_, address))| attempt(index, *address));
         let mut attempts: FuturesUnordered<_> = attempts.collect();
-        let (mut met, mut strangers) = (false, false);
+        let (mut found_cluster, mut ca_mismatch) = (false, false);
         while let Some((address, response)) = attempts.next().await {
             match response {
                 Ok(joined) => {
@@ -179,9 +179,9 @@ pub async fn request_admission(
                 Err(error) => {
                     if matches!(error, JoinError::Unavailable { .. }) {
                         finder.record_cluster_found();
-                        met = true;
+                        found_cluster = true;
                     }
-                    strangers |= error.is_ca_mismatch();
+                    ca_mismatch |= error.is_ca_mismatch();
                     let error: &dyn std::error::Error = &error;
                     tracing::info!(%address, error, "join attempt failed");
                 }
@@ -189,11 +189,11 @@ pub async fn request_admission(
         }
         finder.record_round();
         // A bootstrap candidate does not have to join, and logs its own progress.
-        if !may_found {
+        if !may_bootstrap {
             if masters.is_empty() && !finder.has_mdns() && config.join.is_none() {
                 bail!("no master is known and mDNS is unavailable. Use --join HOST:PORT");
             }
-            waiting.log(masters.is_empty(), strangers && !met);
+            progress.log(masters.is_empty(), ca_mismatch && !found_cluster);
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() {

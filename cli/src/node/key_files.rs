@@ -1,6 +1,6 @@
 //! Maintains backup copies of a node's identity files, and restores the files if they are corrupt.
 
-use bramble_host::SpareCopy;
+use bramble_host::BackupCopy;
 use bramble_master::membership::bootstrap::{CA_FILE, TOKEN_FILE, identity_dir};
 use bramble_net::{ClusterCa, Identity, JoinToken};
 use std::path::Path;
@@ -11,7 +11,7 @@ const NAME_FILE: &str = "identity/name";
 
 /// Restores any file that fails to load from its backup copy.
 pub fn repair(data_dir: &Path) {
-    let spare_copy = |file: &str| SpareCopy::of(data_dir.join(file));
+    let spare_copy = |file: &str| BackupCopy::of(data_dir.join(file));
     if Identity::load(&identity_dir(data_dir)).is_err() {
         IDENTITY_FILES.iter().for_each(|file| spare_copy(file).restore());
     }
@@ -30,6 +30,6 @@ pub fn repair(data_dir: &Path) {
 /// Updates the backup copies. Call this after the files have loaded successfully.
 pub fn save(data_dir: &Path) {
     for file in IDENTITY_FILES.into_iter().chain([CA_FILE, TOKEN_FILE, NAME_FILE]) {
-        SpareCopy::of(data_dir.join(file)).save();
+        BackupCopy::of(data_dir.join(file)).save();
     }
 }

@@ -105,13 +105,13 @@ impl Levels {
     /// Starts a timer that reverts the temporary change to `logger`.
     fn restore_after(&self, logger: String, duration: Duration) -> AbortHandle {
         let weak = self.this.clone();
-        let waiting = async move {
+        let timer = async move {
             tokio::time::sleep(duration).await;
             if let Some(levels) = weak.upgrade() {
                 levels.restore(&logger);
             }
         };
-        tokio::spawn(waiting).abort_handle()
+        tokio::spawn(timer).abort_handle()
     }
 }
 
@@ -226,9 +226,13 @@ mod tests {
             assert_eq!(shown(&levels), want);
         }
         tokio::time::sleep(second * 11).await;
-        assert_eq!(shown(&levels), "ROOT=debug a=error b::c=off", "a change starts anew");
+        assert_eq!(
+            shown(&levels),
+            "ROOT=debug a=error b::c=off",
+            "a second change restarts the timer"
+        );
         tokio::time::sleep(second * 11).await;
-        assert_eq!(shown(&levels), "ROOT=debug a=warn b::c=off", "back to before both");
+        assert_eq!(shown(&levels), "ROOT=debug a=warn b::c=off", "the original level is restored");
         // A permanent change cancels a temporary change.
         levels.set("a", LogLevel::Trace, Some(second)).unwrap();
         levels.set("a", LogLevel::Info, None).unwrap();

@@ -36,7 +36,7 @@ use bramble_master::membership::bootstrap::identity_dir;
 use bramble_master::relay::{Relay, RelayConfig};
 use bramble_master::server::{Master, MasterConfig};
 use bramble_net::{
-    Alpn, Announcement, Directory, Dismissal, Endpoint, EndpointOptions, Identity, Link, Links,
+    Alpn, Announcement, CloseReason, Directory, Endpoint, EndpointOptions, Identity, Link, Links,
     NodeKey, Port,
 };
 use log_levels::Levels;
@@ -139,7 +139,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let cleanup_task = tokio::spawn(async move { links_handle.close_stale_links().await });
     let state_source =
         local_state::state_source(agents.clone(), local_id.agent(), config.name.clone());
-    directory.record(&local_id, role, reachable(quic));
+    directory.record(&local_id, role, local_connect_address(quic));
     // The component that serves the API takes the listeners.
     let mut pending_api = Some((api, listeners));
     let master = match pending_api.take_if(|_| role != NodeRole::Agent) {
@@ -165,11 +165,11 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             Some(Arc::new(Master::start(config).await?))
         }
     };
-    // If there is an agent, it serves these requests itself.
+    // Only a master-only node needs this client, because an agent serves OS requests itself.
     let system =
         (role == NodeRole::Master).then(|| Arc::new(streams::InitClient::new(&config.data_dir)));
-    let parts = Components { master: master.clone(), agent: agents.clone(), system };
-    let accept_task = tokio::spawn(accept_links(endpoint.clone(), directory.clone(), parts));
+    let components = Components { master: master.clone(), agent: agents.clone(), system };
+    let accept_task = tokio::spawn(accept_links(endpoint.clone(), directory.clone(), components));
     let agent = match role {
         NodeRole::Master => None,
         NodeRole::Full | NodeRole::Agent => {
@@ -210,21 +210,21 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             None => std::future::pending().await,
         }
     };
-    let outvoted = async {
+    let superseded = async {
         match &master {
             Some(master) => bootstrap::superseded(master, &finder, &local_id).await,
             None => std::future::pending().await,
         }
     };
-    let mut anew = false;
+    let mut should_reexec = false;
     let result = tokio::select! {
         () = signals.received() => Ok(()),
         reason = failed => Err(anyhow::anyhow!("the replicated log stopped: {reason}")),
         () = cloned(&endpoint) => Err(reset_identity::mark_cloned(&config.data_dir)),
-        other = outvoted => {
+        other = superseded => {
             tracing::warn!(%other, "cluster already exists and no node has joined this node's bootstrap; \
                  restarting to join");
-            anew = true;
+            should_reexec = true;
             Ok(())
         }
     };
@@ -241,7 +241,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         master.stop().await;
     }
     endpoint.close().await;
-    if anew {
+    if should_reexec {
         return Err(bootstrap::reexec(&peer_cache));
     }
     result.map(|()| 0)
@@ -265,7 +265,7 @@ fn endpoint(port: Port, key: &NodeKey) -> Result<Endpoint> {
 /// Resolves when the cluster reports that another host is using this node's key.
 async fn cloned(endpoint: &Endpoint) {
     let mut dismissal_rx = endpoint.dismissal();
-    if dismissal_rx.wait_for(|dismissal| *dismissal == Some(Dismissal::Cloned)).await.is_err() {
+    if dismissal_rx.wait_for(|dismissal| *dismissal == Some(CloseReason::Cloned)).await.is_err() {
         std::future::pending().await
     }
 }
@@ -284,12 +284,12 @@ struct Components {
 }
 
 /// Accepts links from other nodes and dispatches each to its component.
-async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, parts: Components) {
-    let Components { master, agent, system } = parts;
+async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, components: Components) {
+    let Components { master, agent, system } = components;
     while let Some(link) = endpoint.accept().await {
         match (&master, link.alpn) {
             (_, Alpn::Peer) if is_removed(&directory, &link) => {
-                link.connection.close(1u32.into(), Dismissal::Removed.reason().as_bytes());
+                link.connection.close(1u32.into(), CloseReason::Removed.reason().as_bytes());
             }
             (_, Alpn::Peer) if agent.get().is_some() => {
                 let agent = agent.get().cloned();
@@ -350,7 +350,7 @@ fn artifacts(config: &NodeConfig) -> Result<Option<Arc<Artifacts>>> {
 }
 
 /// Returns the address at which local processes can reach a socket bound to `bound`.
-fn reachable(bound: SocketAddr) -> SocketAddr {
+fn local_connect_address(bound: SocketAddr) -> SocketAddr {
     let ip = match bound.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),

@@ -55,36 +55,36 @@ pub async fn restore(config: NodeConfig, options: Restore, as_json: bool) -> Res
         }
         (None, None) => bail!("specify a FILE created by `bramble backup`"),
     };
-    let (_claim, ran) = match &damaged {
+    let (_lock, was_running) = match &damaged {
         Some(identity) if cluster_id_of(&identity.ca)? != backup.cluster_id => {
             bail!("the backup belongs to a different cluster ({})", backup.cluster_id)
         }
-        Some(identity) => claim_leaderless(&config, &identity.key.node_id()).await?,
+        Some(identity) => lock_leaderless_master(&config, &identity.key.node_id()).await?,
         None => (directories::claim_data(data_dir)?, false),
     };
-    let (made_at, clock) = (timestamp::format(backup.created_at), WallClock::default().now());
-    let restored = backup::restore(data_dir, &config.name, backup, clock).await;
+    let (created_at, now) = (timestamp::format(backup.created_at), WallClock::default().now());
+    let restored = backup::restore(data_dir, &config.name, backup, now).await;
     let restored = restored.with_context(|| match damaged {
         Some(_) => "nothing was restored".into(),
         None => format!("restore is incomplete; empty {} before retrying", data_dir.display()),
     })?;
     if as_json {
         print_json(&json!({
-            "cluster": restored.cluster_id, "node": restored.node, "madeAt": made_at,
-            "removed": named(&restored.removed), "agents": restored.agents,
+            "cluster": restored.cluster_id, "node": restored.node, "madeAt": created_at,
+            "removed": masters_json(&restored.removed), "agents": restored.agents,
             "apps": restored.apps, "secrets": restored.secrets,
         }))?;
         return Ok(0);
     }
     let mut text = format!(
-        "{} is now the only master of cluster {}, as of {made_at}: {} apps, {} secrets\n",
+        "{} is now the only master of cluster {}, as of {created_at}: {} apps, {} secrets\n",
         restored.name, restored.cluster_id, restored.apps, restored.secrets
     );
     if !restored.agents.is_empty() {
         text.push_str(&agents_notice(&restored.agents));
     }
     text.push_str(&removed_masters_notice(&restored.removed));
-    text.push_str(&start_hint(ran, data_dir));
+    text.push_str(&start_hint(was_running, data_dir));
     print(&text)?;
     Ok(0)
 }
@@ -109,19 +109,19 @@ fn damaged_master(data_dir: &Path) -> Result<Option<Identity>> {
     }
 }
 
-fn confirm(yes: bool, cluster_id: &str, made_at: Time) -> Result<()> {
+fn confirm(yes: bool, cluster_id: &str, created_at: Time) -> Result<()> {
     ensure!(
         yes,
         "this makes this node the only master of cluster {cluster_id} as of {}. Later \
          changes are lost and the other masters are removed. Stop them permanently, then \
          rerun with --yes",
-        timestamp::format(made_at)
+        timestamp::format(created_at)
     );
     Ok(())
 }
 
-fn start_hint(ran: bool, data_dir: &Path) -> String {
-    let start = match ran {
+fn start_hint(was_running: bool, data_dir: &Path) -> String {
+    let start = match was_running {
         true => "the node was stopped; start it again unless a service manager does",
         false => "start the node",
     };
@@ -151,16 +151,16 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
              permanently, then rerun with --yes"
         );
     }
-    let (_claim, ran) = claim_leaderless(&config, &log.node).await?;
+    let (_lock, was_running) = lock_leaderless_master(&config, &log.node).await?;
     let recovered = consensus::recover(&log, WallClock::default().now()).await;
-    let recovered = recovered.with_context(|| match ran {
+    let recovered = recovered.with_context(|| match was_running {
         true => "nothing was recovered; the node was stopped, so start it again",
         false => "nothing was recovered",
     })?;
     let last_change = timestamp::format(recovered.last_change);
     if as_json {
         print_json(&json!({
-            "node": identity.key.node_id(), "removed": named(&recovered.removed),
+            "node": identity.key.node_id(), "removed": masters_json(&recovered.removed),
             "lastIndex": recovered.last_index, "lastChange": last_change,
         }))?;
         return Ok(0);
@@ -170,7 +170,7 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
          {})\n{}{}",
         recovered.last_index,
         removed_masters_notice(&recovered.removed),
-        start_hint(ran, data_dir)
+        start_hint(was_running, data_dir)
     ))?;
     Ok(0)
 }
@@ -178,7 +178,10 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
 /// Locks a master's data directory and returns whether the master was running. A running master
 /// without a leader is stopped, while its apps keep running. It is stopped here rather than by the
 /// user, because systemd could otherwise restart it before the data is changed.
-async fn claim_leaderless(config: &NodeConfig, local_id: &NodeId) -> Result<(DataDirLock, bool)> {
+async fn lock_leaderless_master(
+    config: &NodeConfig,
+    local_id: &NodeId,
+) -> Result<(DataDirLock, bool)> {
     let claimed = directories::claim_data(&config.data_dir);
     let (Err(_), Some(target)) = (&claimed, Target::socket(&config.run_dir)) else {
         return Ok((claimed?, false));
@@ -230,7 +233,7 @@ fn removed_masters_notice(removed: &[(NodeId, String)]) -> String {
     )
 }
 
-fn named(removed: &[(NodeId, String)]) -> serde_json::Value {
+fn masters_json(removed: &[(NodeId, String)]) -> serde_json::Value {
     removed.iter().map(|(id, name)| json!({ "id": id, "name": name })).collect()
 }
 

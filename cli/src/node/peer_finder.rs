@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-/// Maximum number of addresses stored in the file.
+/// Maximum number of addresses stored in the peer cache file.
 const ADDRESSES_MAX: usize = 16;
 /// Delays between DNS lookups of the `--join` name, after a failure and after a success.
 const RESOLVE_RETRY: Duration = Duration::from_secs(3);
@@ -66,7 +66,11 @@ impl PeerFinder {
         if let Some(seed) = seed {
             split_address(seed).context("--join")?;
             let (attempted, first_attempt) = oneshot::channel();
-            tasks.push(tokio::spawn(follow_seed(seed.to_owned(), directory.clone(), attempted)));
+            tasks.push(tokio::spawn(resolve_seed_periodically(
+                seed.to_owned(),
+                directory.clone(),
+                attempted,
+            )));
             // A node that may bootstrap must first check with the seed whether the cluster exists.
             // Members do not wait, so their tasks start without a network.
             if cluster.is_some() || seed.parse::<SocketAddr>().is_ok() {
@@ -87,7 +91,11 @@ impl PeerFinder {
         if let Some(discovery) = &discovery {
             match discovery.browse().await {
                 Ok(browse) => {
-                    tasks.push(tokio::spawn(follow(browse, directory.clone(), cluster.clone())));
+                    tasks.push(tokio::spawn(record_mdns_peers(
+                        browse,
+                        directory.clone(),
+                        cluster.clone(),
+                    )));
                 }
                 Err(error) => tracing::warn!(%error, "failed to browse mDNS"),
             }
@@ -171,7 +179,11 @@ impl Drop for PeerFinder {
 
 /// Periodically resolves the `--join` name and records its addresses in the directory. The name may
 /// not resolve until the network is up or the other node is running, and its address may change.
-async fn follow_seed(seed: String, directory: Arc<Directory>, attempted: oneshot::Sender<()>) {
+async fn resolve_seed_periodically(
+    seed: String,
+    directory: Arc<Directory>,
+    attempted: oneshot::Sender<()>,
+) {
     let (mut attempted, mut previous) = (Some(attempted), None);
     loop {
         let result = resolve_address(&seed).await.map_err(|error| error.to_string());
@@ -188,7 +200,11 @@ async fn follow_seed(seed: String, directory: Arc<Directory>, attempted: oneshot
     }
 }
 
-async fn follow(mut browse: Browse, directory: Arc<Directory>, cluster: Arc<OnceLock<String>>) {
+async fn record_mdns_peers(
+    mut browse: Browse,
+    directory: Arc<Directory>,
+    cluster: Arc<OnceLock<String>>,
+) {
     while let Some(peer) = browse.next().await {
         if cluster.get().is_some_and(|local_cluster| *local_cluster != peer.cluster) {
             continue;

@@ -102,8 +102,8 @@ mod tests {
     #[test]
     fn marked_clone_refuses_to_start() {
         let dir = std::env::temp_dir().join(format!("bramble-clone-{}", std::process::id()));
-        std::fs::create_dir_all(bootstrap::identity_dir(&dir)).expect("made");
-        check(&dir).expect("no mark yet");
+        std::fs::create_dir_all(bootstrap::identity_dir(&dir)).expect("creates the directory");
+        check(&dir).expect("no marker yet");
         let error = mark_cloned(&dir).to_string();
         assert!(error.contains("reset-identity"), "{error}");
         assert_eq!(check(&dir).expect_err("marked").to_string(), error);

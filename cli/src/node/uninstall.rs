@@ -22,9 +22,9 @@ const ADMIN_UNIT_DIR: &str = "/etc/systemd/system";
 /// Exists only if systemd is running.
 const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 /// A node's data directory contains at least one of these.
-const DATA_MARKS: [&str; 4] = ["lock", "identity", "agent", "master"];
+const DATA_MARKERS: [&str; 4] = ["lock", "identity", "agent", "master"];
 /// A node's run directory contains at least one of these.
-const RUN_MARKS: [&str; 3] = ["node", "tasks", "bramble.sock"];
+const RUN_MARKERS: [&str; 3] = ["node", "tasks", "bramble.sock"];
 /// Directories that are never removed, regardless of the settings.
 const PROTECTED_DIRS: [&str; 12] = [
     "/", "/bin", "/boot", "/dev", "/etc", "/home", "/root", "/run", "/tmp", "/usr", "/var",
@@ -46,19 +46,20 @@ struct Report {
 }
 
 pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -> Result<u8> {
-    let mut directories = vec![(config.run_dir.clone(), &RUN_MARKS[..])];
+    let mut directories = vec![(config.run_dir.clone(), &RUN_MARKERS[..])];
     if !options.keep_data {
-        directories.push((config.data_dir.clone(), &DATA_MARKS[..]));
+        directories.push((config.data_dir.clone(), &DATA_MARKERS[..]));
     }
-    for (directory, marks) in &directories {
-        check(directory, marks)?;
+    for (directory, markers) in &directories {
+        check(directory, markers)?;
     }
     if !options.yes && !confirm(&config, options).await? {
         bail!("nothing was removed");
     }
     let mut report = Report::default();
-    let managed = config.data_dir == Path::new(DATA_DIR) && Path::new(SYSTEMD_RUNTIME_DIR).exists();
-    if managed {
+    let managed_by_systemd =
+        config.data_dir == Path::new(DATA_DIR) && Path::new(SYSTEMD_RUNTIME_DIR).exists();
+    if managed_by_systemd {
         disable_unit(&mut report)?;
     }
     let cgroup = CgroupParent::of(&config.cgroup_parent);
@@ -75,15 +76,15 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
     if restore_forwarding(&config.run_dir).await.unwrap_or(false) {
         report.removed.push("the ip_forward kernel setting (reset to 0)".into());
     }
-    cgroup.report(&mut report)?;
-    CgroupParent::of(&executors_cgroup(&config.cgroup_parent)).report(&mut report)?;
+    cgroup.remove(&mut report)?;
+    CgroupParent::of(&executors_cgroup(&config.cgroup_parent)).remove(&mut report)?;
     for (directory, _) in directories {
         remove(&directory, &mut report)?;
     }
     if options.keep_data && config.data_dir.exists() {
         report.kept.push(format!("{} (--keep-data)", config.data_dir.display()));
     }
-    if managed {
+    if managed_by_systemd {
         remove_unit(options.keep_data, &mut report)?;
     }
     list_leftovers(&mut report);
@@ -92,7 +93,7 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
 }
 
 /// Checks that a directory is safe to remove. A missing directory is not an error.
-fn check(directory: &Path, marks: &[&str]) -> Result<()> {
+fn check(directory: &Path, markers: &[&str]) -> Result<()> {
     let display_path = directory.display();
     let canonical = match directory.canonicalize() {
         Ok(canonical) => canonical,
@@ -104,7 +105,7 @@ fn check(directory: &Path, marks: &[&str]) -> Result<()> {
     let mut entries =
         std::fs::read_dir(&canonical).with_context(|| format!("failed to list {display_path}"))?;
     let empty = entries.next().is_none();
-    let has_marker = marks.iter().any(|marker| canonical.join(marker).exists());
+    let has_marker = markers.iter().any(|marker| canonical.join(marker).exists());
     if PROTECTED_DIRS.iter().any(|protected| canonical == Path::new(protected))
         || !(empty || has_marker)
     {
@@ -141,7 +142,7 @@ async fn confirm(config: &NodeConfig, options: UninstallOptions) -> Result<bool>
             config.data_dir.display()
         ),
         false => format!(
-            "{} will be deleted, including this node's log, keys, images and all volume \
+            "{} will be deleted, including this node's Raft log, keys, images and all volume \
              data. If this is the only master and you have no backup, the cluster's \
              definitions and secrets are permanently lost.",
             config.data_dir.display()
@@ -186,7 +187,7 @@ impl CgroupParent {
     }
 
     /// Removes the cgroup after all tasks have exited, and records the result.
-    fn report(&self, report: &mut Report) -> Result<()> {
+    fn remove(&self, report: &mut Report) -> Result<()> {
         for directory in &self.directories {
             match std::fs::remove_dir(directory) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -236,10 +237,11 @@ fn disable_unit(report: &mut Report) -> Result<()> {
 /// them along with the data.
 fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
     let unit = Path::new(ADMIN_UNIT_DIR).join(UNIT);
-    let added = Some(unit.with_extension("service.d")).filter(|_| !keep_data);
+    let drop_in_dir = Some(unit.with_extension("service.d")).filter(|_| !keep_data);
     // The exit status is ignored, because this fails only if the unit is not installed.
     systemctl(&["stop", SHUTDOWN_UNIT])?;
-    for path in [unit, Path::new(ADMIN_UNIT_DIR).join(SHUTDOWN_UNIT)].into_iter().chain(added) {
+    for path in [unit, Path::new(ADMIN_UNIT_DIR).join(SHUTDOWN_UNIT)].into_iter().chain(drop_in_dir)
+    {
         let removed = match path.is_dir() {
             true => std::fs::remove_dir_all(&path),
             false => std::fs::remove_file(&path),
@@ -299,15 +301,16 @@ mod tests {
     fn refuses_unrelated_directories() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path();
-        check(path, &DATA_MARKS).expect("an empty one holds nothing");
-        check(&path.join("absent"), &DATA_MARKS).expect("one that is not there, neither");
+        check(path, &DATA_MARKERS).expect("an empty directory is accepted");
+        check(&path.join("absent"), &DATA_MARKERS).expect("a missing directory is accepted");
         std::fs::write(path.join("thesis.tex"), "").expect("written");
-        let error = check(path, &DATA_MARKS).expect_err("somebody's").to_string();
+        let error =
+            check(path, &DATA_MARKERS).expect_err("unrelated files are protected").to_string();
         assert!(error.contains("not a bramble directory"), "{error}");
         std::fs::write(path.join("lock"), "").expect("written");
-        check(path, &DATA_MARKS).expect("a node's");
+        check(path, &DATA_MARKERS).expect("a node's directory is accepted");
         for protected in PROTECTED_DIRS.iter().filter(|path| Path::new(path).exists()) {
-            assert!(check(Path::new(protected), &DATA_MARKS).is_err(), "{protected}");
+            assert!(check(Path::new(protected), &DATA_MARKERS).is_err(), "{protected}");
         }
     }
 }

@@ -31,9 +31,9 @@ impl JoinProgress {
         }
     }
 
-    /// Logs why the node is waiting. `no_nodes`: no address is known. `strangers`: the responding
-    /// nodes have a different CA than the token.
-    pub fn log(&mut self, no_nodes: bool, strangers: bool) {
+    /// Logs why the node is waiting. `no_nodes` means that no address is known. `ca_mismatch` means
+    /// that the responding nodes have a different CA than the token.
+    pub fn log(&mut self, no_nodes: bool, ca_mismatch: bool) {
         if no_nodes && !self.logged_discovery {
             self.logged_discovery = true;
             tracing::info!(
@@ -41,14 +41,14 @@ impl JoinProgress {
                  specify one"
             );
         }
-        let why = if strangers { OTHER_CLUSTER_HINT } else { NO_NODE_HINT };
+        let hint = if ca_mismatch { OTHER_CLUSTER_HINT } else { NO_NODE_HINT };
         // After a power outage, other nodes may start responding only after the first warning, so
         // log the new reason immediately.
-        let reason_changed = strangers && self.warned == Some(NO_NODE_HINT);
+        let reason_changed = ca_mismatch && self.warned == Some(NO_NODE_HINT);
         if reason_changed || self.next <= Instant::now() {
             self.next = Instant::now() + HINT_INTERVAL;
-            self.warned = Some(why);
-            tracing::warn!("still waiting: {why}");
+            self.warned = Some(hint);
+            tracing::warn!("still waiting: {hint}");
         }
     }
 }

@@ -14,14 +14,14 @@ fn translated(text: &str) -> Translation {
 /// Translates a file with a single service named `a`.
 fn one(keys: &str) -> (Value, Translation) {
     let text = format!("services:\n  a:\n    image: x\n    {}\n", keys.replace('\n', "\n    "));
-    let done = translated(&text);
-    assert_eq!(done.apps.len(), 1, "{text}");
-    (done.apps[0].clone(), done)
+    let translation = translated(&text);
+    assert_eq!(translation.apps.len(), 1, "{text}");
+    (translation.apps[0].clone(), translation)
 }
 
 #[test]
 fn a_whole_file_becomes_a_group() {
-    let done = translated(
+    let translation = translated(
         "version: '3'\n\
          services:\n\
          \x20 db:\n\
@@ -38,18 +38,18 @@ fn a_whole_file_becomes_a_group() {
          volumes: {db: }\n",
     );
     let cluster = json!({ "BRAMBLE_SERVICE": "cluster" });
-    let doors = json!([{ "containerPort": 3306, "servicePort": 3306, "labels": cluster }]);
+    let mappings = json!([{ "containerPort": 3306, "servicePort": 3306, "labels": cluster }]);
     let db = json!({
         "args": ["--a=b", "c d"],
         "env": { "MYSQL_DATABASE": "nextcloud" },
-        "container": { "portMappings": doors, "volumes": [persistent_volume_json("/var/lib/mysql")] },
+        "container": { "portMappings": mappings, "volumes": [persistent_volume_json("/var/lib/mysql")] },
     });
     let web = with(published(&[(80, 8081)]), parameters(&[("add-host", "db:host-gateway")]));
     let web = with(web, json!({ "env": { "MYSQL_HOST": "db" }, "dependencies": ["/shop/db"] }));
     let apps = [app("/shop/db", "mariadb:lts", db), app("/shop/app", "nextcloud:2", web)];
-    assert_eq!(done.apps, apps);
-    assert_eq!(done.notes.len(), 1, "{:?}", done.notes);
-    noted(&done, &["db:3306", "Service ports are unique"]);
+    assert_eq!(translation.apps, apps);
+    assert_eq!(translation.notes.len(), 1, "{:?}", translation.notes);
+    noted(&translation, &["db:3306", "Service ports are unique"]);
 }
 
 #[test]
@@ -153,13 +153,13 @@ fn every_supported_key_is_translated() {
 
 #[test]
 fn secrets_and_files_come_from_the_cluster() {
-    let done = translated(
+    let translation = translated(
         "services:\n  db:\n    image: postgres\n    secrets: [pw, {source: key, target: k}]\n    \
          environment: {POSTGRES_PASSWORD_FILE: /run/secrets/pw}\n    configs: [conf]\n    \
          volumes: ['./init.sql:/docker-entrypoint-initdb.d/init.sql', 'd:/var/lib/postgresql']\n\
          secrets: {pw: {file: ./pw.txt}, key: {external: true}}\nconfigs: {conf: {content: x}}\n",
     );
-    let actual = &done.apps[0];
+    let actual = &translation.apps[0];
     assert_eq!(actual["env"], json!({ "POSTGRES_PASSWORD": { "secret": "pw" } }));
     let sources = ["conf", "init.sql", "key", "pw"];
     let sources =
@@ -172,9 +172,9 @@ fn secrets_and_files_come_from_the_cluster() {
         paths,
         ["/conf", script, "/run/secrets/k", "/run/secrets/pw", "/var/lib/postgresql"]
     );
-    noted(&done, &["secret put shop/pw ./pw.txt", "secret put shop/init.sql ./init.sql"]);
-    noted(&done, &["secret put shop/conf` with configs.conf.content"]);
-    noted(&done, &["POSTGRES_PASSWORD_FILE of db", "POSTGRES_PASSWORD"]);
+    noted(&translation, &["secret put shop/pw ./pw.txt", "secret put shop/init.sql ./init.sql"]);
+    noted(&translation, &["secret put shop/conf` with configs.conf.content"]);
+    noted(&translation, &["POSTGRES_PASSWORD_FILE of db", "POSTGRES_PASSWORD"]);
 }
 
 #[test]
@@ -241,35 +241,35 @@ fn a_route_is_published_with_its_restrictions_or_not_at_all() {
         (&["http.routers.a.tls.options=mtls@file"], "tls.options"),
         (&["http.routers.0.rule=Host(`a.com`) && ClientIP(`10.0.0.1`)"], "0.rule"),
     ] {
-        let (actual, done) = translate(labels);
+        let (actual, translation) = translate(labels);
         assert!(actual["labels"]["HAPROXY_0_VHOST"].is_null(), "{labels:?}: {actual}");
-        noted(&done, &["a.com is not published", fragment]);
+        noted(&translation, &["a.com is not published", fragment]);
     }
 }
 
 #[test]
 fn web_apps_keep_their_host_names() {
-    let (actual, done) = one(
+    let (actual, translation) = one(
         "labels:\n  - traefik.http.routers.a.rule=Host(`a.com`, `b.com`) && PathPrefix(`/x`)\n  \
          - traefik.http.services.a.loadbalancer.server.port=3000",
     );
     assert_eq!(actual["labels"]["HAPROXY_0_VHOST"], "a.com,b.com");
     assert_eq!(actual["labels"]["HAPROXY_0_PATH"], "/x");
     assert_eq!(actual["container"]["portMappings"][0]["containerPort"], 3000);
-    noted(&done, &["a.com,b.com", "Traefik"]);
+    noted(&translation, &["a.com,b.com", "Traefik"]);
     let (actual, _) = one("environment: {VIRTUAL_HOST: c.com, VIRTUAL_PORT: 81}\nports: [80, 81]");
     assert_eq!(actual["labels"]["HAPROXY_1_VHOST"], "c.com");
 }
 
 #[test]
 fn lifecycle_hooks_produce_a_note() {
-    let (_, done) = one("post_start: [{command: ./init}]\npre_stop: [{command: ./flush}]");
-    noted(&done, &["services.a.post_start", "not supported"]);
-    noted(&done, &["services.a.pre_stop", "not supported"]);
+    let (_, translation) = one("post_start: [{command: ./init}]\npre_stop: [{command: ./flush}]");
+    noted(&translation, &["services.a.post_start", "not supported"]);
+    noted(&translation, &["services.a.pre_stop", "not supported"]);
 }
 
 #[test]
 fn one_off_services_are_referred_to_jobs() {
-    let (_, done) = one("restart: \"no\"");
-    noted(&done, &["services.a.restart", "a job", "`bramble run`"]);
+    let (_, translation) = one("restart: \"no\"");
+    noted(&translation, &["services.a.restart", "a job", "`bramble run`"]);
 }

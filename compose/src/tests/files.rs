@@ -121,7 +121,7 @@ fn large_files_take_little_time() {
         "y".repeat(9999),
         "*x, ".repeat(9999)
     );
-    refused(translate(&big), "a bomb", "4 MiB");
+    refused(translate(&big), "a YAML alias bomb", "4 MiB");
     let base =
         format!("services:\n  a0: {{image: x, labels: [{}]}}\n", "'yyyyyyyyyyyy', ".repeat(50_000));
     let services = (1..100).map(|n| format!("  a{n}: {{extends: a0}}\n"));

@@ -5,9 +5,9 @@ use crate::{looks_like_run, run_line, run_words};
 
 /// The only app of a line, and its notes.
 fn one(line: &str) -> (Value, Translation) {
-    let done = run_line(line).unwrap_or_else(|error| panic!("{line}: {error}"));
-    assert_eq!(done.apps.len(), 1, "{line}");
-    (done.apps[0].clone(), done)
+    let translation = run_line(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+    assert_eq!(translation.apps.len(), 1, "{line}");
+    (translation.apps[0].clone(), translation)
 }
 
 #[test]
@@ -116,13 +116,13 @@ fn options_of_the_container_go_to_its_parameters() {
         ("tmpfs", "/run:size=1m"),
         ("entrypoint", "/run.sh"),
     ];
-    let (actual, done) = one(line);
+    let (actual, translation) = one(line);
     assert_eq!(actual, app("/x", "x", with(parameters(&want), json!({ "args": ["a", "b"] }))));
-    assert_eq!(done.notes, Vec::<String>::new());
+    assert_eq!(translation.notes, Vec::<String>::new());
 }
 
 #[test]
-fn lines_are_understood_as_people_copy_them() {
+fn pasted_commands_are_normalized() {
     let want = app("/web", "nginx", with(published(&[(80, 81)]), json!({ "env": { "A": "b c" } })));
     for line in [
         "docker run -d --name web -p 81:80 -e \"A=b c\" nginx",
@@ -159,7 +159,7 @@ fn shell_variables_and_local_paths_are_noted() {
     let line = "docker run -d --user $(id -u) -v \"$PWD/data\":/data -v ~/site:/site -e TOKEN -e \
                 HOST=`hostname` -v C:\\Users\\me:/me:ro \
                 -v ./nginx.conf:/etc/nginx/nginx.conf:ro web $X";
-    let (actual, done) = one(line);
+    let (actual, translation) = one(line);
     let volumes = json!([
         persistent_volume_json("/data"),
         { "containerPath": "/etc/nginx/nginx.conf", "secret": "nginx.conf" },
@@ -172,12 +172,12 @@ fn shell_variables_and_local_paths_are_noted() {
         "container": { "volumes": volumes },
     });
     assert_eq!(actual, app("/web", "web", want));
-    noted(&done, &["--user $(id -u)", "ignored"]);
-    noted(&done, &["$PWD/data", "~/site", "C:\\Users\\me", "hostPath"]);
-    noted(&done, &["TOKEN", "not set"]);
-    noted(&done, &["HOST=`hostname`", "ignored"]);
-    noted(&done, &["bramble secret put web/nginx.conf ./nginx.conf"]);
-    noted(&done, &["$X in the command"]);
+    noted(&translation, &["--user $(id -u)", "ignored"]);
+    noted(&translation, &["$PWD/data", "~/site", "C:\\Users\\me", "hostPath"]);
+    noted(&translation, &["TOKEN", "not set"]);
+    noted(&translation, &["HOST=`hostname`", "ignored"]);
+    noted(&translation, &["bramble secret put web/nginx.conf ./nginx.conf"]);
+    noted(&translation, &["$X in the command"]);
 }
 
 #[test]
@@ -217,14 +217,14 @@ fn containers_in_one_input_reach_each_other() {
     let text = "docker network create wp\n\
                 docker run --name db --network wp -v db:/var/lib/mysql -d mysql\n\
                 docker run -p 81:80 --network wp --link db:mysql -e DB_HOST=db -d wordpress";
-    let done = run_line(text).unwrap();
+    let translation = run_line(text).unwrap();
     let cluster = json!({ "BRAMBLE_SERVICE": "cluster" });
-    let doors = json!([{ "containerPort": 3306, "servicePort": 3306, "labels": cluster }]);
-    let db = json!({ "container": { "portMappings": doors, "volumes": [persistent_volume_json("/var/lib/mysql")] } });
+    let mappings = json!([{ "containerPort": 3306, "servicePort": 3306, "labels": cluster }]);
+    let db = json!({ "container": { "portMappings": mappings, "volumes": [persistent_volume_json("/var/lib/mysql")] } });
     let names = parameters(&[("add-host", "db:host-gateway"), ("add-host", "mysql:host-gateway")]);
     let web = with(with(published(&[(80, 81)]), names), json!({ "env": { "DB_HOST": "db" } }));
-    assert_eq!(done.apps, [app("/db", "mysql", db), app("/wordpress", "wordpress", web)]);
-    noted(&done, &["db:3306", "service port"]);
+    assert_eq!(translation.apps, [app("/db", "mysql", db), app("/wordpress", "wordpress", web)]);
+    noted(&translation, &["db:3306", "service port"]);
     let duplicates = run_line(&format!(
         "docker run x; docker run x; docker run --name {0} y; docker run --name {0} y",
         "n".repeat(99)

@@ -76,9 +76,9 @@ fn every_situation_has_its_next_change() {
         ("v -o", ""),
     ];
     for (text, want) in rows {
-        let want_removed_leader = text == "-v v v";
+        let is_leader_removed = text == "-v v v";
         let got = change(text);
-        if want_removed_leader {
+        if is_leader_removed {
             // Either of the other two may stay: the rules treat both alike.
             assert!(got == "voters 1" || got == "voters 2", "{text}: {got}");
             continue;
@@ -112,7 +112,7 @@ proptest! {
     /// Changes terminate, always leave a voter, never turn an odd number of voters into an even
     /// one, and promote only masters that are ready.
     #[test]
-    fn changes_end_and_never_lower_availability(start in masters()) {
+    fn changes_terminate_and_never_lower_availability(start in masters()) {
         let leader_id = NodeId::new("0");
         let mut masters = start;
         for _ in 0..64 {
@@ -140,11 +140,11 @@ proptest! {
                         prop_assert!(voters.len() % 2 == 1, "{before:?} -> {voters:?}");
                     }
                     for master in &mut masters {
-                        let votes = voters.contains(&master.id);
-                        if votes && master.raft_role != RaftRole::Voter {
+                        let is_voter = voters.contains(&master.id);
+                        if is_voter && master.raft_role != RaftRole::Voter {
                             prop_assert!(master.admitted && master.liveness == Liveness::Ready);
                         }
-                        if votes {
+                        if is_voter {
                             master.raft_role = RaftRole::Voter;
                         } else if master.raft_role == RaftRole::Voter {
                             master.raft_role = RaftRole::Learner;

@@ -62,8 +62,8 @@ pub fn remaining_tasks<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Remai
         if !instance.owner.is_app() {
             return DrainStatus::Run;
         }
-        let data = state.app_of(instance).is_some_and(App::is_resident);
-        if data || instance.reservation.is_some() {
+        let is_resident = state.app_of(instance).is_some_and(App::is_resident);
+        if is_resident || instance.reservation.is_some() {
             return DrainStatus::Data;
         }
         if state.is_unreachable(task) {
@@ -97,9 +97,10 @@ fn simulate_migrations(state: &State) -> BTreeMap<InstanceId, DrainStatus> {
             continue;
         }
         let Some(app) = sets.app else { continue };
-        let Some(movers) = plan_migration(state, app, &sets, &mut plan) else { continue };
-        for instance in movers.unmovable {
-            statuses.insert(instance.id.clone(), DrainStatus::NoCapacity(movers.blockers.clone()));
+        let Some(migration) = plan_migration(state, app, &sets, &mut plan) else { continue };
+        for instance in migration.unmovable {
+            statuses
+                .insert(instance.id.clone(), DrainStatus::NoCapacity(migration.blockers.clone()));
         }
     }
     statuses

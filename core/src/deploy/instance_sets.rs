@@ -53,8 +53,8 @@ impl<'a> InstanceSets<'a> {
                 continue;
             }
             let current = record.is_none_or(|r| r.is_current(instance.assigned_version()));
-            let side = if current { &mut sets.new } else { &mut sets.old };
-            side.push(instance);
+            let set = if current { &mut sets.new } else { &mut sets.old };
+            set.push(instance);
             // An old task is judged by the checks that it was started with.
             let instance_app = state.app_of(instance).or(app);
             if let (Some(instance_app), Some(task)) = (instance_app, &instance.task)
@@ -91,7 +91,7 @@ impl<'a> InstanceSets<'a> {
     }
 
     /// Counts the instances in `new` that have been ready for long enough at `now`.
-    pub fn proven_count(&self, state: &State, now: Time) -> u32 {
+    pub fn available_count(&self, state: &State, now: Time) -> u32 {
         let Some(app) = self.app else { return self.new_ready_count() };
         let proven = |i: &&&Instance| {
             let task = i.task.as_ref().filter(|_| self.is_ready(i));

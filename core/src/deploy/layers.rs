@@ -2,8 +2,8 @@
 //!
 //! A group's dependency applies to every app in the group, and a dependency on a group covers every
 //! app of that group. With app-to-app edges, two groups of a thousand apps would need a million
-//! edges, so groups are graph nodes too: [`Node::Whole`] is resolved once all apps of a group are,
-//! and [`Node::Gate`] once all dependencies of a group are.
+//! edges, so groups are graph nodes too: [`Node::GroupDone`] is resolved once all apps of a group
+//! are, and [`Node::GroupReady`] once all dependencies of a group are.
 
 use crate::model::{AppId, Group, GroupId};
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Node<'a> {
     App(&'a str),
-    Whole(&'a str),
-    Gate(&'a str),
+    GroupDone(&'a str),
+    GroupReady(&'a str),
 }
 
 #[derive(Default)]
@@ -31,28 +31,28 @@ pub(super) struct Layers<'a> {
 impl<'a> Graph<'a> {
     fn of(group: &'a Group) -> Self {
         let mut graph = Graph::default();
-        let gated: Vec<(&str, &[AppId])> = group
+        let dependent_groups: Vec<(&str, &[AppId])> = group
             .groups
             .iter()
             .filter(|(_, record)| !record.dependencies.is_empty())
             .map(|(id, record)| (id.as_str(), record.dependencies.as_slice()))
             .collect();
-        for (gate, dependencies) in &gated {
-            graph.needs(group, Node::Gate(gate), dependencies);
+        for (gate, dependencies) in &dependent_groups {
+            graph.add_dependencies(group, Node::GroupReady(gate), dependencies);
         }
         for (id, app) in &group.apps {
             graph.nodes.entry(Node::App(id.as_str())).or_default();
-            graph.needs(group, Node::App(id.as_str()), &app.dependencies);
+            graph.add_dependencies(group, Node::App(id.as_str()), &app.dependencies);
         }
         for id in group.apps.keys() {
             let app = Node::App(id.as_str());
             for ancestor in GroupId::ancestors(id.as_str()) {
                 // A group has a graph node only if it takes part in a dependency.
-                if graph.nodes.contains_key(&Node::Gate(ancestor)) {
-                    graph.edge(app, Node::Gate(ancestor));
+                if graph.nodes.contains_key(&Node::GroupReady(ancestor)) {
+                    graph.edge(app, Node::GroupReady(ancestor));
                 }
-                if graph.nodes.contains_key(&Node::Whole(ancestor)) {
-                    graph.edge(Node::Whole(ancestor), app);
+                if graph.nodes.contains_key(&Node::GroupDone(ancestor)) {
+                    graph.edge(Node::GroupDone(ancestor), app);
                 }
             }
         }
@@ -60,22 +60,22 @@ impl<'a> Graph<'a> {
     }
 
     /// Makes a node depend on each entry of `dependencies`: an app, or all apps of a group.
-    fn needs(&mut self, group: &'a Group, node: Node<'a>, dependencies: &'a [AppId]) {
+    fn add_dependencies(&mut self, group: &'a Group, node: Node<'a>, dependencies: &'a [AppId]) {
         for dependency in dependencies {
             let is_app = group.apps.contains_key(dependency);
-            let needed = if is_app {
+            let prerequisite = if is_app {
                 Node::App(dependency.as_str())
             } else {
-                Node::Whole(dependency.as_str())
+                Node::GroupDone(dependency.as_str())
             };
-            self.edge(node, needed);
+            self.edge(node, prerequisite);
         }
     }
 
-    fn edge(&mut self, node: Node<'a>, needed: Node<'a>) {
-        self.nodes.entry(needed).or_default();
+    fn edge(&mut self, node: Node<'a>, prerequisite: Node<'a>) {
+        self.nodes.entry(prerequisite).or_default();
         self.nodes.entry(node).or_default().0 += 1;
-        self.dependants.entry(needed).or_default().push(node);
+        self.dependants.entry(prerequisite).or_default().push(node);
     }
 }
 
@@ -86,23 +86,23 @@ pub(super) fn layers(group: &Group) -> Layers<'_> {
     let mut ready: Vec<Node<'_>> =
         nodes.iter().filter(|(_, (in_degree, _))| *in_degree == 0).map(|(node, _)| *node).collect();
     let mut of = BTreeMap::new();
-    let mut reached = 0;
-    let mut last = 0;
+    let mut visited = 0;
+    let mut last_layer = 0;
     while let Some(node) = ready.pop() {
-        reached += 1;
+        visited += 1;
         let layer = nodes.get(&node).map_or(0, |(_, layer)| *layer);
         // Only apps add a layer.
-        let after = match node {
+        let next_layer = match node {
             Node::App(id) => {
                 of.insert(id, layer);
                 layer + 1
             }
-            Node::Whole(_) | Node::Gate(_) => layer,
+            Node::GroupDone(_) | Node::GroupReady(_) => layer,
         };
-        last = last.max(after);
+        last_layer = last_layer.max(next_layer);
         for dependant in dependants.get(&node).into_iter().flatten() {
             if let Some((in_degree, layer)) = nodes.get_mut(dependant) {
-                *layer = after.max(*layer);
+                *layer = next_layer.max(*layer);
                 *in_degree -= 1;
                 if *in_degree == 0 {
                     ready.push(*dependant);
@@ -111,9 +111,9 @@ pub(super) fn layers(group: &Group) -> Layers<'_> {
         }
     }
     for id in group.apps.keys() {
-        of.entry(id.as_str()).or_insert(last);
+        of.entry(id.as_str()).or_insert(last_layer);
     }
-    Layers { of, cyclic: reached < nodes.len() }
+    Layers { of, cyclic: visited < nodes.len() }
 }
 
 /// Returns whether any app depends on itself, directly or transitively.

@@ -43,8 +43,8 @@ pub(super) fn plan_migration<'a>(
     sets: &InstanceSets<'a>,
     plan: &mut Option<CapacityPlan<'a>>,
 ) -> Option<Migration<'a>> {
-    // Data cannot move, and the state does not know which other agents have the device, so these
-    // tasks stay.
+    // Tasks with volumes or devices stay, because data cannot move and the state does not record
+    // which other agents have the device.
     if app.is_resident() || app.wants_devices() {
         return None;
     }
@@ -60,14 +60,14 @@ pub(super) fn plan_migration<'a>(
     let pending = waiting.saturating_add(app.instances.saturating_sub(total));
     let needed =
         app.instances.saturating_sub(well_placed.saturating_add(pending)).min(count(&candidates));
-    let promise = plan.get_or_insert_with(|| CapacityPlan::of(state)).reserve(app, needed);
+    let outcome = plan.get_or_insert_with(|| CapacityPlan::of(state)).reserve(app, needed);
     // A task that fits nowhere else is neither stopped nor replaced, because a misplaced task is
-    // better than none. Enough of them stay to reach the app's count together with its well-placed
-    // and migrated tasks.
-    let unmovable_count = app.instances.saturating_sub(well_placed.saturating_add(promise.placed));
+    // better than none. Enough such tasks stay to keep the app at its instance count, together with
+    // its well-placed and migrated tasks.
+    let unmovable_count = app.instances.saturating_sub(well_placed.saturating_add(outcome.placed));
     candidates.sort_by_key(|i| (sets.is_ready(i), age_order(app, i), &i.id));
     let unmovable = candidates.split_off(candidates.len().saturating_sub(unmovable_count as usize));
-    Some(Migration { migrating: candidates, unmovable, blockers: promise.blockers, all, cause })
+    Some(Migration { migrating: candidates, unmovable, blockers: outcome.blockers, all, cause })
 }
 
 /// Returns the tasks that should migrate next, and the reason.
@@ -92,8 +92,9 @@ fn migration_candidates<'a>(
     }
     let misplaced: Vec<&Instance> =
         sets.new.iter().copied().filter(|i| agent(i).is_some()).collect();
-    let evens = |i: &Instance| i.task.as_ref().is_some_and(|task| task.rebalanced.is_some());
-    match misplaced.iter().find(|i| !evens(i)) {
+    let is_rebalancing =
+        |i: &Instance| i.task.as_ref().is_some_and(|task| task.rebalanced.is_some());
+    match misplaced.iter().find(|i| !is_rebalancing(i)) {
         Some(candidate) => Some((vec![*candidate], Cause::Misplaced)),
         None => Some((vec![*misplaced.first()?], Cause::Rebalance)),
     }
@@ -107,22 +108,23 @@ pub(super) fn moves<'a>(
     sets: &InstanceSets<'a>,
     plan: &mut Option<CapacityPlan<'a>>,
 ) -> Option<Moves> {
-    let movers = plan_migration(state, app, sets, plan)?;
-    if movers.migrating.is_empty() {
+    let migration = plan_migration(state, app, sets, plan)?;
+    if migration.migrating.is_empty() {
         return None;
     }
-    let going: BTreeSet<&InstanceId> = movers.migrating.iter().map(|going| &going.id).collect();
+    let migrating: BTreeSet<&InstanceId> =
+        migration.migrating.iter().map(|instance| &instance.id).collect();
     let mut migration_sets = sets.clone();
-    migration_sets.new = movers.all;
-    migration_sets.new.retain(|instance| !going.contains(&instance.id));
-    migration_sets.old = movers.migrating;
-    Some(match movers.cause {
+    migration_sets.new = migration.all;
+    migration_sets.new.retain(|instance| !migrating.contains(&instance.id));
+    migration_sets.old = migration.migrating;
+    Some(match migration.cause {
         Cause::Misplaced => restart::moves(app, &migration_sets, migration_sets.new_ready_count()),
         Cause::Rebalance => {
             // Rebalancing keeps all instances healthy, even if the upgrade strategy allows fewer.
-            let mut all = app.clone();
-            all.upgrade.min_health_ppm = PPM;
-            restart::moves(&all, &migration_sets, migration_sets.new_ready_count())
+            let mut strict_app = app.clone();
+            strict_app.upgrade.min_health_ppm = PPM;
+            restart::moves(&strict_app, &migration_sets, migration_sets.new_ready_count())
         }
     })
 }

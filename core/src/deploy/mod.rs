@@ -33,7 +33,7 @@ pub use rebalance::{
     REBALANCE_PAUSE_MS, cancel_rebalance, next_rebalance, rebalance,
 };
 pub use reconcile::reconcile;
-pub use review::{next_deadline, next_proven, roll_back_overdue};
+pub use review::{next_available, next_deadline, roll_back_overdue};
 pub(crate) use review::{overdue, review};
 pub use stuck::{LAUNCH_TIMEOUT_MS, next_stuck, stuck};
 pub use unreachable::{next_unreachable_deadline, unreachable_commands};
@@ -134,13 +134,14 @@ fn moves(deployment: &Deployment, state: &State, action: &DeploymentAction, now:
         ActionKind::Start => Moves { done: true, ..Moves::default() },
         ActionKind::Stop => sets.stop_all(),
         ActionKind::Scale => {
-            let before = deployment.original.apps.get(&action.app_id).map_or(0, |a| a.instances);
-            scale::moves(state, app, &sets, app.instances > before)
+            let previous_count =
+                deployment.original.apps.get(&action.app_id).map_or(0, |a| a.instances);
+            scale::moves(state, app, &sets, app.instances > previous_count)
         }
         ActionKind::Restart => match rollout {
             Some(rollout) => staged::moves(record, rollout, &sets),
             None => {
-                let proven = sets.proven_count(state, now);
+                let proven = sets.available_count(state, now);
                 let moves = resize::moves(state, app, &sets);
                 moves.unwrap_or_else(|| restart::moves(app, &sets, proven))
             }
@@ -148,22 +149,23 @@ fn moves(deployment: &Deployment, state: &State, action: &DeploymentAction, now:
     }
 }
 
-/// Maintains the count of apps whose step is done while later steps run. [`reconcile`] does not, because
-/// it skips the apps of a deployment.
+/// Maintains the instance count of each app whose step is done while later steps run. [`reconcile`]
+/// does not, because it skips the apps of a deployment.
 fn reconcile_finished(
     deployment: &Deployment,
     state: &State,
     ids: &mut dyn IdSource,
 ) -> Vec<Command> {
-    let behind = deployment.plan.steps.iter().take(deployment.current_step as usize);
+    let finished_steps = deployment.plan.steps.iter().take(deployment.current_step as usize);
     // A set is used because a step may contain a thousand apps and this runs on every pass.
-    let to_come = deployment.plan.steps.iter().skip(deployment.current_step as usize);
-    let to_come: BTreeSet<&AppId> = to_come.flat_map(|s| &s.actions).map(|a| &a.app_id).collect();
+    let remaining = deployment.plan.steps.iter().skip(deployment.current_step as usize);
+    let remaining: BTreeSet<&AppId> =
+        remaining.flat_map(|s| &s.actions).map(|a| &a.app_id).collect();
     let mut commands = Vec::new();
-    for action in behind.flat_map(|s| &s.actions) {
+    for action in finished_steps.flat_map(|s| &s.actions) {
         let id = &action.app_id;
         // A new app's Start step is done long before its Scale step.
-        if to_come.contains(id) {
+        if remaining.contains(id) {
             continue;
         }
         commands.extend(to_commands(state, id, reconcile::maintain_count(state, id), ids));

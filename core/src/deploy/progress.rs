@@ -58,21 +58,23 @@ pub fn progress<'a>(deployment: &'a Deployment, state: &'a State) -> Vec<Progres
     // A new app is started in one step and scaled in a later step. Use its current action; failing
     // that, its next action; failing that, its last action.
     let mut all: Vec<(usize, &DeploymentAction)> = Vec::new();
-    for (at, step) in deployment.plan.steps.iter().enumerate() {
+    for (step_index, step) in deployment.plan.steps.iter().enumerate() {
         for action in &step.actions {
             match all.iter_mut().find(|(_, existing)| existing.app_id == action.app_id) {
                 Some(existing) if existing.0 < deployment.current_step as usize => {
-                    *existing = (at, action)
+                    *existing = (step_index, action)
                 }
                 Some(_) => {}
-                None => all.push((at, action)),
+                None => all.push((step_index, action)),
             }
         }
     }
-    all.into_iter().map(|(at, action)| of_app(deployment, state, at, action)).collect()
+    all.into_iter()
+        .map(|(step_index, action)| app_progress(deployment, state, step_index, action))
+        .collect()
 }
 
-fn of_app<'a>(
+fn app_progress<'a>(
     deployment: &'a Deployment,
     state: &'a State,
     step: usize,
@@ -89,16 +91,16 @@ fn of_app<'a>(
     let desired = sets.app.map_or(0, |app| app.instances);
     let original = deployment.original.apps.get(app_id);
     let staged = rollout.filter(|rollout| rollout.is_staged());
-    let mut old = set(&sets, &sets.old);
+    let mut old = version_progress(&sets, &sets.old);
     old.version = rollout.map(|r| r.stable).or(original.map(|app| app.version));
     old.desired = staged.map_or(0, |rollout| rollout.stable_instances);
-    let mut new = set(&sets, &sets.new);
+    let mut new = version_progress(&sets, &sets.new);
     new.version = sets.app.map(|app| app.version);
     new.desired = staged.map_or(desired, |rollout| rollout.desired_new_instances(desired));
     // The green set receives traffic once it is promoted, and all traffic once it is fully ready.
-    let second = rollout.is_some_and(|rollout| rollout.kind == RolloutKind::BlueGreen);
-    new.live = !(second && staged.is_some());
-    old.live = !second || staged.is_some() || new.ready < new.desired;
+    let is_blue_green = rollout.is_some_and(|rollout| rollout.kind == RolloutKind::BlueGreen);
+    new.live = !(is_blue_green && staged.is_some());
+    old.live = !is_blue_green || staged.is_some() || new.ready < new.desired;
     Progress { app_id, stage, old, new, stopping: sets.stopping, rollout }
 }
 
@@ -121,7 +123,7 @@ fn stage(kind: ActionKind, rollout: Option<&Rollout>) -> Stage {
     }
 }
 
-fn set(sets: &InstanceSets<'_>, instances: &[&Instance]) -> VersionProgress {
+fn version_progress(sets: &InstanceSets<'_>, instances: &[&Instance]) -> VersionProgress {
     VersionProgress {
         instances: count(instances),
         ready: sets.count_ready(instances),

@@ -1,9 +1,10 @@
 //! Gradually rebalances tasks after an agent joins, reconnects or is undrained.
 //!
 //! The scheduler chooses where a task would go; this module only checks whether the cluster would
-//! be clearly better balanced. A move must either spread an app over more hosts, or relieve an
-//! agent that is much fuller than the target and stays at least as full. Every move therefore
-//! reduces the pair (app skew, agent load) lexicographically, so tasks cannot oscillate.
+//! be clearly better balanced. A move must either spread an app over more hosts, or take load off
+//! an agent that is much more loaded than the destination, without leaving the destination more
+//! loaded than the source. Every move therefore reduces the pair (app skew, agent load)
+//! lexicographically, so tasks cannot oscillate.
 
 use super::INSTANCES_PER_COMMAND_MAX;
 use super::instance_sets::{InstanceSets, count};
@@ -53,7 +54,7 @@ pub fn rebalance(state: &State, now: Time) -> Option<Command> {
         return None;
     }
     let view = ClusterView::of(state, targets);
-    let task_id = view.to_spread().or_else(|| view.to_relieve())?;
+    let task_id = view.task_to_spread().or_else(|| view.task_to_offload())?;
     Some(Command::Rebalance { task_id })
 }
 
@@ -68,8 +69,8 @@ pub fn cancel_rebalance(state: &State, now: Time) -> Vec<Command> {
     let migrating =
         migrating.filter(|_| any_rebalanced).filter_map(|i| Some((&i.app_id, i.task.as_ref()?)));
     let migrating = migrating.filter(|(_, task)| task.rebalanced.is_some());
-    let finished = migrating.filter(|(app_id, task)| timed_out(task) || is_locked(*app_id));
-    let ids: Vec<TaskId> = finished.map(|(_, task)| task.id.clone()).collect();
+    let cancelled = migrating.filter(|(app_id, task)| timed_out(task) || is_locked(*app_id));
+    let ids: Vec<TaskId> = cancelled.map(|(_, task)| task.id.clone()).collect();
     let chunks = ids.chunks(INSTANCES_PER_COMMAND_MAX);
     chunks.map(|ids| Command::EndRebalance { task_ids: ids.to_vec() }).collect()
 }
@@ -132,10 +133,10 @@ impl<'a> ClusterView<'a> {
             let sum = used.entry(&task.agent_id).or_default();
             *sum = sum.plus(&task.resources);
         }
-        for landing in plan.placements() {
-            let Some((id, _)) = totals.get_key_value(&landing.agent_id) else { continue };
+        for placement in plan.placements() {
+            let Some((id, _)) = totals.get_key_value(&placement.agent_id) else { continue };
             let sum = used.entry(id).or_default();
-            *sum = sum.plus(&landing.need);
+            *sum = sum.plus(&placement.need);
         }
         let loads = totals
             .iter()
@@ -151,7 +152,7 @@ impl<'a> ClusterView<'a> {
 
     /// Finds a task whose app has at least two more tasks on its current agent than on the
     /// destination.
-    fn to_spread(&self) -> Option<TaskId> {
+    fn task_to_spread(&self) -> Option<TaskId> {
         let gap = |app: &SettledApp<'_>, from: &AgentId| {
             let min_count = self.targets.iter().map(|to| app.on(to)).min()?;
             app.on(from).checked_sub(min_count)
@@ -167,13 +168,14 @@ impl<'a> ClusterView<'a> {
         uneven.into_iter().take(CANDIDATES_MAX).find_map(|(_, app, from)| {
             let (instance, task) = app.instances.iter().find(|(_, task)| task.agent_id == *from)?;
             let to = self.plan.destination_of(app.app, instance)?;
-            let wider = self.targets.contains(&to) && app.on(from) >= app.on(&to) + SPREAD_GAP;
-            wider.then(|| task.id.clone())
+            let improves_spread =
+                self.targets.contains(&to) && app.on(from) >= app.on(&to) + SPREAD_GAP;
+            improves_spread.then(|| task.id.clone())
         })
     }
 
     /// Finds a task whose agent has a much higher load than the destination.
-    fn to_relieve(&self) -> Option<TaskId> {
+    fn task_to_offload(&self) -> Option<TaskId> {
         let emptiest = self.targets.iter().filter_map(|to| self.loads.get(*to)).min()?;
         let is_overloaded = |load: &u64| *load >= emptiest.saturating_add(LOAD_GAP_PPM);
         let mut sources: Vec<(&AgentId, u64)> = self
@@ -217,8 +219,8 @@ impl<'a> ClusterView<'a> {
         let gap = *before >= target_load.saturating_add(LOAD_GAP_PPM);
         let stays_fuller =
             target_load.saturating_add(target_increase) <= before.saturating_sub(source_decrease);
-        let as_spread = app.on(&to) < app.on(from);
-        self.targets.contains(&to) && gap && source_decrease > 0 && stays_fuller && as_spread
+        let preserves_spread = app.on(&to) < app.on(from);
+        self.targets.contains(&to) && gap && source_decrease > 0 && stays_fuller && preserves_spread
     }
 }
 
@@ -227,14 +229,18 @@ fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<SettledApp<'a
     let app = sets.app?;
     let opted_out = app.labels.get(LABEL_REBALANCE).is_some_and(|value| value == "never");
     // The state does not record whether another node grants the permissions that the app needs.
-    let bound = opted_out
+    let is_pinned = opted_out
         || app.is_single_instance()
         || app.wants_devices()
         || !app.permissions().is_empty()
         || !allows_surge(app);
-    let rests = sets.stopping == 0 && sets.old.is_empty();
+    let is_stable = sets.stopping == 0 && sets.old.is_empty();
     let fully_ready = count(&sets.new) == app.instances && sets.ready_count() == app.instances;
-    if bound || !rests || !fully_ready || state.deployments_touching(&app.id).next().is_some() {
+    if is_pinned
+        || !is_stable
+        || !fully_ready
+        || state.deployments_touching(&app.id).next().is_some()
+    {
         return None;
     }
     let mut instances: Vec<(&Instance, &Task)> =

@@ -50,8 +50,8 @@ pub(super) fn held_by<'a>(
     app_id: &'a AppId,
 ) -> impl Iterator<Item = &'a Deployment> {
     state.deployments_touching(app_id).filter(move |deployment| {
-        let to_come = deployment.plan.steps.iter().skip(deployment.current_step as usize);
-        to_come.flat_map(|step| &step.actions).any(|action| action.app_id == *app_id)
+        let remaining_steps = deployment.plan.steps.iter().skip(deployment.current_step as usize);
+        remaining_steps.flat_map(|step| &step.actions).any(|action| action.app_id == *app_id)
     })
 }
 
@@ -59,9 +59,9 @@ pub(super) fn held_by<'a>(
 /// task has to migrate, [`reconcile`] handles both the count and the migration.
 pub(super) fn maintain_count(state: &State, app_id: &AppId) -> Moves {
     let sets = InstanceSets::of(state, app_id);
-    let moves = |i: &Instance| i.goal == Goal::Running && !has_valid_placement(i);
+    let must_migrate = |i: &Instance| i.goal == Goal::Running && !has_valid_placement(i);
     match sets.app {
-        Some(_) if state.instances_of(app_id).any(moves) => Moves::default(),
+        Some(_) if state.instances_of(app_id).any(must_migrate) => Moves::default(),
         Some(app) => scale::to_count(state, app, &sets),
         None => sets.stop_all(),
     }

@@ -12,7 +12,7 @@ pub(super) fn moves(state: &State, app: &App, sets: &InstanceSets<'_>) -> Option
     if missing == 0 || sets.old.is_empty() {
         return None;
     }
-    let possible = state.resizable(&app.id).into_iter().filter(|(_, result)| result.is_ok());
-    let resize: Vec<InstanceId> = possible.map(|(id, _)| id).take(missing as usize).collect();
+    let resizable = state.resizable(&app.id).into_iter().filter(|(_, result)| result.is_ok());
+    let resize: Vec<InstanceId> = resizable.map(|(id, _)| id).take(missing as usize).collect();
     (!resize.is_empty()).then(|| Moves { resize, ..Moves::default() })
 }

@@ -18,7 +18,7 @@ fn active_rollouts<'a>(
         let id = &action.app_id;
         let rollout = deployment.rollouts.get(id)?;
         let app = &state.apps.get(id)?.app;
-        let ready = InstanceSets::of(state, id).proven_count(state, now)
+        let ready = InstanceSets::of(state, id).available_count(state, now)
             >= rollout.desired_new_instances(app.instances);
         Some((id, rollout, ready))
     })
@@ -58,8 +58,8 @@ pub(crate) fn overdue(deployment: &Deployment, state: &State, now: Time) -> Opti
 
 /// Returns the command that rolls back a deployment whose deadline has passed at `now`.
 ///
-/// It supersedes the commands from [`advance`](super::advance), which would serve the version being
-/// withdrawn.
+/// It supersedes the commands from [`advance`](super::advance), which would keep deploying the
+/// version being rolled back.
 pub fn roll_back_overdue(
     deployment: &Deployment,
     state: &State,
@@ -72,7 +72,7 @@ pub fn roll_back_overdue(
 }
 
 /// Returns the next time after `now` at which a new instance will have been ready for long enough.
-pub fn next_proven(state: &State, now: Time) -> Option<Time> {
+pub fn next_available(state: &State, now: Time) -> Option<Time> {
     let actions = state.deployments.values().flat_map(|deployment| deployment.current_actions());
     let restarts = actions.filter(|action| action.kind == ActionKind::Restart);
     let deadlines = restarts.flat_map(|action| {

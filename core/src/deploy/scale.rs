@@ -6,13 +6,13 @@ use super::select::choose_to_stop;
 use super::upgrade::Bounds;
 use crate::model::{App, State};
 
-/// Returns the next moves of a Scale action. Scaling `scaling_up` waits until all instances are ready.
+/// Returns the next moves of a Scale action. Scaling up waits until all instances are ready.
 /// Scaling down does not wait, because it must also work for an app whose tasks keep failing.
 pub(super) fn moves(state: &State, app: &App, sets: &InstanceSets<'_>, scaling_up: bool) -> Moves {
     let Moves { add, stop, .. } = to_count(state, app, sets);
     let settled = sets.desired_count() == app.instances && sets.stopping == 0;
-    let working = !scaling_up || sets.ready_count() >= app.instances;
-    let done = add == 0 && stop.is_empty() && settled && working;
+    let is_ready = !scaling_up || sets.ready_count() >= app.instances;
+    let done = add == 0 && stop.is_empty() && settled && is_ready;
     Moves { add, stop, done, ..Moves::default() }
 }
 
@@ -21,12 +21,12 @@ pub(super) fn to_count(state: &State, app: &App, sets: &InstanceSets<'_>) -> Mov
     let current = sets.desired_count();
     let surplus = current.saturating_sub(app.instances);
     // A single-instance app starts its next task only after the previous task has exited.
-    let still_there = if app.is_single_instance() { sets.stopping } else { 0 };
+    let still_stopping = if app.is_single_instance() { sets.stopping } else { 0 };
     // The app's bounds apply during a migration, so a stopping task counts until it has exited.
     let headroom = match sets.leaving {
         false => u32::MAX,
         true => Bounds::of(app).max_capacity.saturating_sub(current.saturating_add(sets.stopping)),
     };
-    let add = app.instances.saturating_sub(current.saturating_add(still_there)).min(headroom);
+    let add = app.instances.saturating_sub(current.saturating_add(still_stopping)).min(headroom);
     Moves { add, stop: choose_to_stop(state, app, sets, surplus), ..Moves::default() }
 }

@@ -27,23 +27,29 @@ pub(super) fn choose_to_stop(
     let field = app.constraints.iter().find(|c| c.operator == Operator::GroupBy).map(|c| &c.field);
     let mut chosen = Vec::new();
     while chosen.len() < surplus as usize && !candidates.is_empty() {
-        let equals = candidates.iter().take_while(|i| rank(i) == rank(candidates[0])).count();
-        let index = field.map_or(0, |field| of_largest_group(state, field, &candidates, equals));
+        let tied = candidates.iter().take_while(|i| rank(i) == rank(candidates[0])).count();
+        let index =
+            field.map_or(0, |field| index_in_largest_group(state, field, &candidates, tied));
         chosen.push(candidates.remove(index).id.clone());
     }
     chosen
 }
 
-/// Among the first `equals` instances in `candidates`, returns the index of the first whose group is
+/// Among the first `tied` instances in `candidates`, returns the index of the first whose group is
 /// largest. Group sizes are counted over all of `candidates`.
-fn of_largest_group(state: &State, field: &str, candidates: &[&Instance], equals: usize) -> usize {
+fn index_in_largest_group(
+    state: &State,
+    field: &str,
+    candidates: &[&Instance],
+    tied: usize,
+) -> usize {
     let groups: Vec<Option<String>> = candidates.iter().map(|i| group(state, field, i)).collect();
     let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
     for group in groups.iter().flatten() {
         *sizes.entry(group).or_default() += 1;
     }
     let size = |at: usize| groups[at].as_deref().map_or(0, |g| sizes[g]);
-    (0..equals).fold(0, |best, at| if size(at) > size(best) { at } else { best })
+    (0..tied).fold(0, |best, at| if size(at) > size(best) { at } else { best })
 }
 
 fn group(state: &State, field: &str, instance: &Instance) -> Option<String> {

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 ///
 /// An instance is expunged only after it has been replaced: if its agent returns earlier, the task
 /// continues and the replacement is stopped. An instance that must not run twice is expunged first,
-/// but only after the leader has waited out the lease on a monotonic clock. `waited` returns
-/// whether that wait is complete for an agent.
+/// but only after the leader has waited out the lease on a monotonic clock. `lease_expired` returns
+/// whether an agent's lease has expired on that clock.
 pub fn unreachable_commands(
     state: &State,
     now: Time,
-    waited: &dyn Fn(&AgentId) -> bool,
+    lease_expired: &dyn Fn(&AgentId) -> bool,
 ) -> Vec<Command> {
     let (mut inactive, mut expunged) = (Vec::new(), Vec::new());
     let mut served: BTreeMap<&AppId, bool> = BTreeMap::new();
@@ -24,7 +24,7 @@ pub fn unreachable_commands(
         let expired = toleration.expunge.is_some_and(|at| at <= now);
         if expired && leased {
             let agent = instance.task.as_ref().map(|task| &task.agent_id);
-            if agent.is_none_or(waited) {
+            if agent.is_none_or(lease_expired) {
                 expunged.push(id);
             }
         } else if expired

@@ -15,15 +15,15 @@ impl Bounds {
     /// Computes the bounds for an app's desired count.
     ///
     /// Equal bounds would block the update. In that case an ordinary app may temporarily have one
-    /// extra instance, and an app bound to data or a device one fewer.
+    /// extra instance, and an app with volumes or devices may have one fewer.
     pub fn of(app: &App) -> Bounds {
         let is_singleton = app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true");
-        let bound = app.is_resident() || app.wants_devices();
+        let is_pinned = app.is_resident() || app.wants_devices();
         let (min_ppm, over_ppm) = match is_singleton {
             true => (0, 0),
             // Persistent data is on one agent, so an extra instance would have no data to start
             // from. Likewise, a device serves only one task at a time.
-            false if bound => (app.upgrade.min_health_ppm.min(PPM), 0),
+            false if is_pinned => (app.upgrade.min_health_ppm.min(PPM), 0),
             false => (app.upgrade.min_health_ppm.min(PPM), app.upgrade.max_over_ppm),
         };
         let n = u128::from(app.instances);
@@ -36,7 +36,9 @@ impl Bounds {
         };
         match bounds {
             Bounds { min_healthy, max_capacity } if min_healthy < max_capacity => bounds,
-            _ if bound => Bounds { min_healthy: bounds.min_healthy.saturating_sub(1), ..bounds },
+            _ if is_pinned => {
+                Bounds { min_healthy: bounds.min_healthy.saturating_sub(1), ..bounds }
+            }
             _ => Bounds { max_capacity: bounds.max_capacity.saturating_add(1), ..bounds },
         }
     }

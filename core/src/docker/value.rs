@@ -124,17 +124,17 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
     let units = [('k', 10), ('m', 20), ('g', 30), ('t', 40), ('p', 50)];
     let unit = units.iter().find_map(|(unit, shift)| Some((lower.strip_suffix(*unit)?, *shift)));
     let (number, shift) = unit.unwrap_or((lower, 0));
-    let (integer, part) = number.trim_end().split_once('.').unwrap_or((number.trim_end(), "0"));
+    let (integer, fraction) = number.trim_end().split_once('.').unwrap_or((number.trim_end(), "0"));
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    if !digits(integer) || !digits(part) {
+    if !digits(integer) || !digits(fraction) {
         return None;
     }
     // Further digits amount to about a byte at most.
-    let part = &part[..part.len().min(15)];
-    let scale = 10u128.pow(u32::try_from(part.len()).ok()?);
-    let part = (part.parse::<u128>().ok()? << shift) / scale;
+    let fraction = &fraction[..fraction.len().min(15)];
+    let scale = 10u128.pow(u32::try_from(fraction.len()).ok()?);
+    let fraction = (fraction.parse::<u128>().ok()? << shift) / scale;
     let integer = integer.parse::<u64>().ok()?.checked_mul(1 << shift)?;
-    integer.checked_add(u64::try_from(part).ok()?)
+    integer.checked_add(u64::try_from(fraction).ok()?)
 }
 
 pub(super) fn volume(text: &str) -> Option<(String, String, bool)> {

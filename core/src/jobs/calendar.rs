@@ -98,10 +98,10 @@ fn read_cron(text: &str) -> Result<Cron, ScheduleError> {
     let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
     let parser = parser.dom_and_dow(match_both_days).build();
     let text = if text.eq_ignore_ascii_case("@midnight") { "@daily" } else { text };
-    let refuse = |cause: String| ScheduleError::Cron { text: text.into(), cause };
+    let invalid = |cause: String| ScheduleError::Cron { text: text.into(), cause };
     if text.starts_with('@') {
         let hint = "supported aliases are @hourly, @daily, @weekly, @monthly and @yearly";
-        return parser.parse(text).map_err(|_| refuse(hint.into()));
+        return parser.parse(text).map_err(|_| invalid(hint.into()));
     }
     let fields: Vec<&str> = text.split_whitespace().collect();
     if fields.len() != FIELDS.len() {
@@ -109,14 +109,14 @@ fn read_cron(text: &str) -> Result<Cron, ScheduleError> {
     }
     parser.parse(text).map_err(|error| {
         // The parser's error does not identify the invalid field.
-        let is_wrong = |at: &usize| {
+        let is_invalid = |at: &usize| {
             let mut isolated = ["*"; FIELDS.len()];
             isolated[*at] = fields[*at];
             parser.parse(&isolated.join(" ")).is_err()
         };
-        match (0..FIELDS.len()).find(is_wrong) {
-            Some(at) => refuse(format!("'{}' is not a valid {}", fields[at], FIELDS[at])),
-            None => refuse(error.to_string()),
+        match (0..FIELDS.len()).find(is_invalid) {
+            Some(at) => invalid(format!("'{}' is not a valid {}", fields[at], FIELDS[at])),
+            None => invalid(error.to_string()),
         }
     })
 }
@@ -129,14 +129,14 @@ pub fn period_ms(text: &str) -> Option<u64> {
 }
 
 fn read_period(text: &str) -> Result<Span, ScheduleError> {
-    let refuse = |cause: String| ScheduleError::Period { text: text.into(), cause };
+    let invalid = |cause: String| ScheduleError::Period { text: text.into(), cause };
     if !text.starts_with(['P', 'p']) {
-        return Err(refuse("must begin with P".into()));
+        return Err(invalid("must begin with P".into()));
     }
-    let span: Span = text.parse().map_err(|error: jiff::Error| refuse(error.to_string()))?;
+    let span: Span = text.parse().map_err(|error: jiff::Error| invalid(error.to_string()))?;
     // Any reference month will do, because only very short periods are rejected.
     let reference = SpanRelativeTo::from(civil::date(2000, 1, 1));
-    let ms = span.total((Unit::Millisecond, reference)).map_err(|e| refuse(e.to_string()))?;
+    let ms = span.total((Unit::Millisecond, reference)).map_err(|e| invalid(e.to_string()))?;
     if ms < PERIOD_MIN_MS {
         return Err(ScheduleError::TooShort(text.into()));
     }
@@ -145,16 +145,16 @@ fn read_period(text: &str) -> Result<Span, ScheduleError> {
 
 /// Parses a start time and returns it with the UTC offset that it specifies.
 fn read_start(text: &str, zone: Option<&TimeZone>) -> Result<(Time, String), ScheduleError> {
-    let refuse = |error: &dyn fmt::Display| ScheduleError::Start {
+    let invalid = |error: &dyn fmt::Display| ScheduleError::Start {
         text: text.into(),
         cause: error.to_string(),
     };
-    let pieces = jiff::fmt::temporal::Pieces::parse(text).map_err(|error| refuse(&error))?;
+    let pieces = jiff::fmt::temporal::Pieces::parse(text).map_err(|error| invalid(&error))?;
     let local = pieces.date().to_datetime(pieces.time().unwrap_or(civil::Time::midnight()));
     let offset = pieces.to_numeric_offset();
     let offset_zone = offset.map_or(TimeZone::UTC, TimeZone::fixed);
     let start =
-        local.to_zoned(zone.unwrap_or(&offset_zone).clone()).map_err(|error| refuse(&error))?;
+        local.to_zoned(zone.unwrap_or(&offset_zone).clone()).map_err(|error| invalid(&error))?;
     let ms = start.timestamp().as_millisecond();
     let ms = u64::try_from(ms).map_err(|_| ScheduleError::TooEarly(text.into()))?;
     let offset = offset.filter(|offset| *offset != Offset::UTC);
@@ -223,8 +223,8 @@ impl Schedule {
     }
 
     /// Returns the first start and the repeat count of a job created at `now`. Starts up to `after`
-    /// are in the past. Only a run uses up a repeat, so a limited schedule that began in the past
-    /// starts now.
+    /// are in the past. Only an actual run consumes a repeat, so a schedule with limited repeats
+    /// whose start is in the past starts now.
     pub fn begin(&self, after: Time, now: Time) -> (Option<Time>, Option<u32>) {
         let next = match (&self.rule, self.times) {
             (_, Some(0)) => None,
@@ -264,7 +264,7 @@ fn zoned(time: Time, zone: TimeZone) -> Option<Zoned> {
     Some(Timestamp::from_millisecond(ms).ok()?.to_zoned(zone))
 }
 
-fn stored(zoned: &Zoned) -> Option<Time> {
+fn to_time(zoned: &Zoned) -> Option<Time> {
     u64::try_from(zoned.timestamp().as_millisecond()).ok().map(Time)
 }
 
@@ -272,11 +272,11 @@ fn stored(zoned: &Zoned) -> Option<Time> {
 /// that a short month does not permanently shift a job on the 31st, nor a daylight saving gap a job
 /// at 02:30.
 fn next_repeat(start: &Zoned, period: &Span, after: Time) -> Option<Time> {
-    let at = |n: i64| stored(&start.checked_add(period.checked_mul(n).ok()?).ok()?);
-    let first = stored(start)?;
+    let at = |n: i64| to_time(&start.checked_add(period.checked_mul(n).ok()?).ok()?);
+    let first = to_time(start)?;
     // The period's length varies with daylight saving and months, so the repeat is found by binary
     // search.
-    let length = stored(&start.checked_add(*period).ok()?)?.since_ms(first).max(1);
+    let length = to_time(&start.checked_add(*period).ok()?)?.since_ms(first).max(1);
     let guess = i64::try_from(after.since_ms(first) / length).ok()?;
     let (mut low, mut high) = (guess - guess / 8 - 2, guess + guess / 8 + 2);
     while low > 0 && at(low)? > after {
@@ -312,15 +312,17 @@ fn next_match(cron: &Cron, zone: &TimeZone, after: Time) -> Option<Time> {
 
 fn next_by_elapsed_time(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
     let (mut from, mut offset) = (after, zone.to_offset(after));
-    let mut changes = zone.following(after);
+    let mut transitions = zone.following(after);
     loop {
         let found = offset.to_timestamp(next_local(cron, offset.to_datetime(from))?).ok()?;
-        let Some(change) = changes.next().filter(|change| change.timestamp() <= found) else {
+        let Some(transition) =
+            transitions.next().filter(|transition| transition.timestamp() <= found)
+        else {
             return Some(found);
         };
         // Resume one second earlier, because the transition itself may match.
-        from = Timestamp::from_second(change.timestamp().as_second() - 1).ok()?;
-        offset = change.offset();
+        from = Timestamp::from_second(transition.timestamp().as_second() - 1).ok()?;
+        offset = transition.offset();
     }
 }
 
@@ -345,8 +347,8 @@ fn next_by_wall_clock(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<
 
 /// Returns the next match in civil time, ignoring time zones.
 fn next_local(cron: &Cron, from: civil::DateTime) -> Option<civil::DateTime> {
-    let label = Offset::UTC.to_timestamp(from).ok()?;
-    let label: DateTime<Utc> = DateTime::from_timestamp(label.as_second(), 0)?;
-    let next = cron.find_next_occurrence(&label, false).ok()?;
+    let as_utc = Offset::UTC.to_timestamp(from).ok()?;
+    let as_utc: DateTime<Utc> = DateTime::from_timestamp(as_utc.as_second(), 0)?;
+    let next = cron.find_next_occurrence(&as_utc, false).ok()?;
     Some(Offset::UTC.to_datetime(Timestamp::from_second(next.timestamp()).ok()?))
 }

@@ -26,41 +26,41 @@ pub struct JobPass {
 /// twice.
 const CLOCK_STEP_BACK_MAX_MS: u64 = 24 * 3_600_000;
 
-/// Returns everything that is due at `date`, a wall-clock time that may jump in either direction;
-/// `now` is cluster time.
+/// Returns everything that is due at `wall_time`, a wall-clock time that may jump in either
+/// direction; `now` is cluster time.
 ///
 /// Once the commands are applied, another call for the same time returns none, except for jobs that
 /// catch up on every missed run and for runs beyond the batch limit.
-pub fn due(state: &State, date: Time, now: Time) -> JobPass {
+pub fn due(state: &State, wall_time: Time, now: Time) -> JobPass {
     let mut pass = JobPass::default();
     let mut runs = Vec::new();
-    let went_back = state.jobs_at > date.plus_ms(CLOCK_STEP_BACK_MAX_MS);
-    if went_back {
-        runs.extend(state.jobs.values().filter_map(|record| corrected(record, date)));
+    let clock_stepped_back = state.jobs_at > wall_time.plus_ms(CLOCK_STEP_BACK_MAX_MS);
+    if clock_stepped_back {
+        runs.extend(state.jobs.values().filter_map(|record| corrected(record, wall_time)));
     }
-    for record in state.jobs.values().filter(|_| !went_back) {
+    for record in state.jobs.values().filter(|_| !clock_stepped_back) {
         let Some(at) = record.next.filter(|_| !record.job.disabled) else { continue };
-        match at > date {
+        match at > wall_time {
             true => pass.next = Some(pass.next.map_or(at, |next| next.min(at))),
             // Computing the next start is slow and blocks state changes.
             false if runs.len() == RUNS_PER_COMMAND_MAX => break,
-            false => match due_run(state, record, at, date) {
+            false => match due_run(state, record, at, wall_time) {
                 Some(run) => runs.push(run),
                 None => {
-                    // The job waits for its active runs, but no longer than the start may be late.
-                    let too_late = at.plus_ms(record.job.late_ms + 1);
-                    let too_late = (record.job.missed == MissedRunPolicy::Skip).then_some(too_late);
-                    pass.next = pass.next.into_iter().chain(too_late).min();
+                    // The job waits for its active runs, but only until this start is too late.
+                    let skip_at = at.plus_ms(record.job.late_ms + 1);
+                    let skip_at = (record.job.missed == MissedRunPolicy::Skip).then_some(skip_at);
+                    pass.next = pass.next.into_iter().chain(skip_at).min();
                 }
             },
         }
     }
     let chunks = runs.chunks(RUNS_PER_COMMAND_MAX);
-    pass.commands.extend(chunks.map(|due| Command::StartRuns { due: due.to_vec(), at: date }));
-    if went_back && runs.is_empty() {
-        pass.commands.push(Command::StartRuns { due: Vec::new(), at: date });
+    pass.commands.extend(chunks.map(|due| Command::StartRuns { due: due.to_vec(), at: wall_time }));
+    if clock_stepped_back && runs.is_empty() {
+        pass.commands.push(Command::StartRuns { due: Vec::new(), at: wall_time });
     }
-    pass.next = pass.next.map(|next| now.plus_ms(next.since_ms(date)));
+    pass.next = pass.next.map(|next| now.plus_ms(next.since_ms(wall_time)));
     let (overdue_ids, next) = overdue(state, now);
     pass.next = pass.next.into_iter().chain(next).min();
     let chunks = overdue_ids.chunks(RUNS_PER_COMMAND_MAX);
@@ -69,11 +69,11 @@ pub fn due(state: &State, date: Time, now: Time) -> JobPass {
 }
 
 /// Recomputes a job's next start if it was derived from a clock far in the future.
-fn corrected(record: &JobRecord, date: Time) -> Option<DueRun> {
+fn corrected(record: &JobRecord, wall_time: Time) -> Option<DueRun> {
     let (Trigger::Schedule(schedule), Some(due)) = (&record.job.trigger, record.next) else {
         return None;
     };
-    let next = schedule.next_after(date).filter(|next| *next < due)?;
+    let next = schedule.next_after(wall_time).filter(|next| *next < due)?;
     Some(DueRun { job: record.job.name.clone(), due, action: DueAction::Correct, next: Some(next) })
 }
 
@@ -82,26 +82,26 @@ fn corrected(record: &JobRecord, date: Time) -> Option<DueRun> {
 fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<DueRun> {
     let job = &record.job;
     let Trigger::Schedule(schedule) = &job.trigger else { return None };
-    let (under_way, max_active) = (state.runs_of(&job.name), ACTIVE_RUNS_MAX as usize);
+    let (active_runs, max_active) = (state.runs_of(&job.name), ACTIVE_RUNS_MAX as usize);
     let (start, from) = match job.missed {
-        MissedRunPolicy::Once => (under_way.len() < max_active, now),
+        MissedRunPolicy::Once => (active_runs.len() < max_active, now),
         MissedRunPolicy::Skip => {
             // Skipping this start must not skip a later start that is still on time.
-            let in_time = Time(now.0.saturating_sub(job.late_ms));
-            let can_start = job.concurrent || under_way.is_empty();
-            if at >= in_time && !(can_start && under_way.len() < max_active) {
+            let on_time_cutoff = Time(now.0.saturating_sub(job.late_ms));
+            let can_start = job.concurrent || active_runs.is_empty();
+            if at >= on_time_cutoff && !(can_start && active_runs.len() < max_active) {
                 return None;
             }
-            (at >= in_time, in_time.max(at))
+            (at >= on_time_cutoff, on_time_cutoff.max(at))
         }
         MissedRunPolicy::All => {
             let max_active = if job.concurrent { max_active } else { 1 };
-            (under_way.len() < max_active).then_some((true, at))?
+            (active_runs.len() < max_active).then_some((true, at))?
         }
     };
     let next = schedule.next_after(from);
-    let deal = if start { DueAction::Start } else { DueAction::Skip };
-    Some(DueRun { job: job.name.clone(), due: at, action: deal, next })
+    let action = if start { DueAction::Start } else { DueAction::Skip };
+    Some(DueRun { job: job.name.clone(), due: at, action, next })
 }
 
 /// Returns the runs that exceeded their time limit, and the next such deadline.

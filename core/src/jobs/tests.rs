@@ -15,7 +15,7 @@ const ZONES: [&str; 6] = [
 ];
 
 fn at(text: &str) -> Time {
-    let timestamp: Timestamp = text.parse().expect("a moment");
+    let timestamp: Timestamp = text.parse().expect("a valid timestamp");
     Time(u64::try_from(timestamp.as_millisecond()).expect("after 1970"))
 }
 
@@ -130,7 +130,7 @@ fn the_start_time_round_trips_in_its_time_zone() {
         assert_eq!(first, Some(at(start)), "{text} {zone}");
         let serialized = schedule.to_text(first, schedule.times);
         assert_eq!(serialized, format!("R5/{formatted}/P1D"));
-        let reparsed = parse(&serialized, zone, now).expect("its own text");
+        let reparsed = parse(&serialized, zone, now).expect("the formatted schedule parses");
         assert_eq!(reparsed.next_after(Time(0)), first, "{serialized}");
     }
 }
@@ -165,7 +165,7 @@ fn days_and_weekdays_count_as_in_cron() {
 }
 
 #[test]
-fn bad_schedules_say_what_is_wrong() {
+fn invalid_schedules_report_the_cause() {
     let parse_error = |text: &str, zone: &str| match parse(text, zone, at("2026-01-01T00:00:00Z")) {
         Ok(schedule) => panic!("{text} is read as {schedule:?}"),
         Err(error) => error,
@@ -234,7 +234,7 @@ proptest! {
 
     /// Around both DST transitions, no due time is early, skipped or duplicated.
     #[test]
-    fn cron_agrees_with_a_look_at_each_minute(
+    fn cron_matches_a_brute_force_search(
         zone in 0..ZONES.len(),
         day in 0i64..366,
         minutes in prop::collection::btree_set(0i8..60, 1..4),
@@ -262,7 +262,7 @@ proptest! {
 
     /// After a clock jump of any length, the next repetition equals the one found by iterating.
     #[test]
-    fn repeats_agree_with_counting(
+    fn repeats_match_iteration(
         zone in 0..ZONES.len(),
         start in 0u64..1_000_000_000,
         jump in 0u64..4_000_000_000,

@@ -94,8 +94,8 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
         reject(LABEL_AUTOSCALE_MIN, &problem);
     }
     let labels = TARGETS.iter().map(|(label, ..)| *label).chain([LABEL_AUTOSCALE_METRIC]);
-    let first = labels.clone().find(|label| label_value(label).is_some());
-    match (label_value(LABEL_AUTOSCALE_MAX), first) {
+    let first_target = labels.clone().find(|label| label_value(label).is_some());
+    match (label_value(LABEL_AUTOSCALE_MAX), first_target) {
         (None, Some(label)) => {
             reject(label, &format!("requires {LABEL_AUTOSCALE_MAX} (the maximum instance count)"));
         }
@@ -111,8 +111,8 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
         }
         _ => {}
     }
-    // An app that only scales to zero otherwise runs at its minimum.
-    let default_max = if first.is_none() { min.unwrap_or(1) } else { MAX };
+    // An app with an idle timeout but no target runs at its minimum while it is active.
+    let default_max = if first_target.is_none() { min.unwrap_or(1) } else { MAX };
     let (min, max) = (min.unwrap_or(1), max.unwrap_or(default_max));
     if min > max {
         reject(LABEL_AUTOSCALE_MIN, &format!("must not be above {LABEL_AUTOSCALE_MAX}, {max}"));
@@ -121,9 +121,9 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
     if max > 1 && is_singleton && label_value(LABEL_AUTOSCALE_MAX).is_some() {
         reject(LABEL_AUTOSCALE_MAX, "must be 1: the app allows a single instance");
     }
-    let scales =
+    let is_enabled =
         errors.is_empty() && (!targets.is_empty() || metric.is_some() || idle_ms.is_some());
-    (scales.then_some(Policy { min, max, targets, metric, idle_ms }), errors)
+    (is_enabled.then_some(Policy { min, max, targets, metric, idle_ms }), errors)
 }
 
 /// Parses `queue_length=10` or `max(queue_length)=10`, optionally preceded by a path.
@@ -164,7 +164,7 @@ mod tests {
             |(name, value): &(&str, &str)| (format!("BRAMBLE_{name}"), value.to_string());
         app.labels = labels.iter().map(to_label).collect();
         let (policy, errors) = policy(&app);
-        (policy, errors.into_iter().map(|errors| errors.label).collect())
+        (policy, errors.into_iter().map(|error| error.label).collect())
     }
 
     #[test]
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn each_mistake_names_its_label() {
+    fn each_error_names_its_label() {
         let max = ("AUTOSCALE_MAX", "5");
         for (labels, invalid_label) in [
             (vec![max], LABEL_AUTOSCALE_MAX),

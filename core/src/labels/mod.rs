@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn ineffective_labels_cause_warnings() {
-        for (name, value, doubtful) in [
+        for (name, value, warns) in [
             ("BRAMBLE_RESIZE", "restart", false),
             ("BRAMBLE_RESIZE", "Restart", true),
             ("BRAMBLE_REBALANCE", "no", true),
@@ -90,7 +90,7 @@ mod tests {
             ("bramble_canary", "10%", true),
             ("HAPROXY_GROUP", "external", false),
         ] {
-            assert_eq!(label_warning(name, value).is_some(), doubtful, "{name}={value}");
+            assert_eq!(label_warning(name, value).is_some(), warns, "{name}={value}");
         }
     }
 }

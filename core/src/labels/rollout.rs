@@ -67,9 +67,9 @@ pub fn rollout_options(app: &App) -> (RolloutOptions, Vec<BadLabel>) {
     let mut errors = Vec::new();
     let mut options = RolloutOptions::default();
     let mut parse_label =
-        |label: &'static str, take: &mut dyn FnMut(&str) -> Result<(), String>| {
+        |label: &'static str, apply: &mut dyn FnMut(&str) -> Result<(), String>| {
             let value = app.labels.get(label).map(|value| value.trim());
-            if let Some(Err(message)) = value.map(take) {
+            if let Some(Err(message)) = value.map(apply) {
                 errors.push(BadLabel { label, message });
             }
         };
@@ -80,9 +80,11 @@ pub fn rollout_options(app: &App) -> (RolloutOptions, Vec<BadLabel>) {
         let ms = if value == "0s" { Ok(0) } else { duration_ms(value) };
         ms.map(|ms| options.ready_after_ms = Some(ms))
     });
-    parse_label(LABEL_CANARY, &mut |value| share(value).map(|share| options.canary = Some(share)));
+    parse_label(LABEL_CANARY, &mut |value| {
+        canary_size(value).map(|canary_size| options.canary = Some(canary_size))
+    });
     parse_label(LABEL_BLUE_GREEN, &mut |value| {
-        parse_bool(value).map(|truth| options.blue_green = truth)
+        parse_bool(value).map(|enabled| options.blue_green = enabled)
     });
     if options.blue_green
         && let Some(message) = blue_green_conflict(app, &options)
@@ -106,16 +108,16 @@ fn blue_green_conflict(app: &App, options: &RolloutOptions) -> Option<String> {
         return Some(format!("cannot be used together with {LABEL_CANARY}: choose one of them"));
     }
     if app.is_resident() {
-        let why = "the new instances would need the data that the old ones hold";
-        return Some(format!("cannot be used with persistent volumes: {why}"));
+        let reason = "the new instances would need the data that the old ones hold";
+        return Some(format!("cannot be used with persistent volumes: {reason}"));
     }
     if app.wants_devices() {
-        let why = "the new instances would need the devices that the old ones hold";
-        return Some(format!("cannot be used with {LABEL_DEVICES}: {why}"));
+        let reason = "the new instances would need the devices that the old ones hold";
+        return Some(format!("cannot be used with {LABEL_DEVICES}: {reason}"));
     }
     app.is_single_instance().then(|| {
-        let why = "blue/green would start a second instance";
-        format!("cannot be used with {LABEL_SINGLE_INSTANCE}: {why}")
+        let reason = "blue/green would start a second instance";
+        format!("cannot be used with {LABEL_SINGLE_INSTANCE}: {reason}")
     })
 }
 
@@ -139,16 +141,16 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
     })
 }
 
-fn share(text: &str) -> Result<CanarySize, String> {
+fn canary_size(text: &str) -> Result<CanarySize, String> {
     let number = |text: &str| {
         let is_numeric = !text.is_empty() && text.bytes().all(|c| c.is_ascii_digit());
         text.parse::<u32>().ok().filter(|number| is_numeric && *number > 0)
     };
-    let share = match text.strip_suffix('%') {
+    let canary_size = match text.strip_suffix('%') {
         Some(percent) => number(percent).filter(|n| *n <= 100).map(CanarySize::Percent),
         None => number(text).map(CanarySize::Count),
     };
-    share.ok_or_else(|| {
+    canary_size.ok_or_else(|| {
         "must be a percentage from 1% to 100% or an instance count of at least 1, for \
          example 10% or 2"
             .to_string()
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn times_have_a_unit_and_bounds() {
+    fn durations_have_a_unit_and_bounds() {
         let rows = [
             ("60s", Some(60_000)),
             (" 5m ", Some(300_000)),
@@ -198,12 +200,12 @@ mod tests {
             let (options, errors) = rollout_options(&with(&[(LABEL_ROLLBACK_AFTER, text)]));
             assert_eq!(options.rollback_after_ms, ms, "{text:?}");
             assert_eq!(errors.len(), usize::from(ms.is_none()), "{text:?}");
-            assert!(errors.iter().all(|errors| errors.label == LABEL_ROLLBACK_AFTER), "{text:?}");
+            assert!(errors.iter().all(|error| error.label == LABEL_ROLLBACK_AFTER), "{text:?}");
         }
     }
 
     #[test]
-    fn shares_are_rounded_up() {
+    fn canary_percentages_are_rounded_up() {
         let canary = |count| Some(RolloutKind::Canary { count });
         let rows = [
             ("10%", 10, canary(1)),
@@ -244,7 +246,7 @@ mod tests {
         }
         let (invalid, errors) = rollout_options(&with(&[(LABEL_BLUE_GREEN, "green")]));
         assert_eq!((invalid.kind(2), errors.len()), (RolloutKind::Rolling, 1));
-        for (label, value, why) in [
+        for (label, value, reason) in [
             (LABEL_CANARY, "1", "choose one"),
             (LABEL_SINGLE_INSTANCE, "true", "a second instance"),
             (LABEL_DEVICES, "i2c:1", "the devices"),
@@ -252,7 +254,7 @@ mod tests {
             let (_, errors) = rollout_options(&with(&[(LABEL_BLUE_GREEN, "true"), (label, value)]));
             assert_eq!(errors.len(), 1, "{label}");
             assert_eq!(errors[0].label, LABEL_BLUE_GREEN);
-            assert!(errors[0].message.contains(why), "{}", errors[0].message);
+            assert!(errors[0].message.contains(reason), "{}", errors[0].message);
         }
     }
 }

@@ -94,7 +94,7 @@ impl Deployment {
     }
 
     /// Whether an app of the deployment is a pod.
-    pub fn is_of_pod(&self, id: &AppId) -> bool {
+    pub fn affects_pod(&self, id: &AppId) -> bool {
         let app = self.target.apps.get(id).or_else(|| self.original.apps.get(id));
         app.is_some_and(|app| app.is_pod())
     }

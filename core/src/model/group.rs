@@ -41,7 +41,7 @@ pub struct GroupChangeRecord {
 
 impl Group {
     /// Adds the groups that exist only implicitly, through app paths.
-    fn imply(&mut self) {
+    fn add_implicit_groups(&mut self) {
         for (id, app) in &self.apps {
             for path in GroupId::ancestors(id.as_str()) {
                 let group = GroupId::new(path);
@@ -77,7 +77,7 @@ impl State {
     pub fn root(&self) -> Group {
         let apps = self.apps.iter().map(|(id, r)| (id.clone(), r.app.clone())).collect();
         let mut root = Group { apps, groups: self.groups.clone() };
-        root.imply();
+        root.add_implicit_groups();
         root
     }
 
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_have_groups_around_them() {
+    fn paths_have_ancestor_groups() {
         let rows: [(&str, &[&str], Option<&str>); 4] = [
             ("/", &[], None),
             ("/a", &["/"], Some("/")),
@@ -172,7 +172,7 @@ mod tests {
             let app = App { version: Time(version), ..App::with_defaults(AppId::new(id)) };
             root.apps.insert(app.id.clone(), app.into());
         }
-        root.imply();
+        root.add_implicit_groups();
         let all: Vec<&str> = root.groups.keys().map(GroupId::as_str).collect();
         assert_eq!(all, ["/", "/a", "/a/b"]);
         let descendants = |id: &str| {

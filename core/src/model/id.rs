@@ -88,9 +88,9 @@ impl GroupId {
 
     /// Returns the ancestor groups of an app or group path, root first.
     pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
-        let cuts = path.char_indices().filter(|(at, c)| *c == '/' && *at > 0);
+        let separators = path.char_indices().filter(|(at, c)| *c == '/' && *at > 0);
         let root = (path != "/").then_some("/");
-        root.into_iter().chain(cuts.map(|(at, _)| &path[..at]))
+        root.into_iter().chain(separators.map(|(at, _)| &path[..at]))
     }
 
     /// Returns the parent group of `path`; the root has none.
@@ -173,7 +173,7 @@ mod tests {
     fn task_ids_name_their_instance() {
         let instance = InstanceId::compose(&AppId::new("/prod/web.x"), "u-1");
         let pod = instance.pod_task(3);
-        let container = pod.of_container("side-car").expect("it is a task of ours");
+        let container = pod.of_container("side-car").expect("a valid task id");
         assert_eq!(container.0, "prod_web.x.instance-u-1.side-car.3");
         assert_eq!(
             container.of_container("b").map(|id| id.0).as_deref(),

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_completed_as_docker_does() {
+    fn names_are_qualified_as_in_docker() {
         for (input, qualified) in [
             ("nginx", "docker.io/library/nginx:latest"),
             ("shop/web:2", "docker.io/shop/web:2"),

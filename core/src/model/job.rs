@@ -91,8 +91,8 @@ pub struct Job {
     pub concurrent: bool,
     /// Whether dependent jobs start even if this job fails.
     pub soft_error: bool,
-    /// Whether a run whose command succeeded has no outcome until one is reported (Chronos 2's
-    /// `async`).
+    /// Whether a run must report its outcome through the API after its command succeeds (Chronos
+    /// 2's `async`).
     pub reports_end: bool,
     /// The time limit of a run.
     pub stop_after_ms: Option<u64>,
@@ -376,9 +376,12 @@ impl State {
     pub fn runs_of(&self, name: &JobName) -> Vec<&super::Instance> {
         let path = name.path();
         let prefix = InstanceId::prefix(&path);
-        let like = self.instances.range(InstanceId(prefix.clone())..);
-        let like = like.take_while(|(id, _)| id.0.starts_with(&prefix));
-        like.map(|(_, instance)| instance).filter(|candidate| candidate.app_id == path).collect()
+        let matching = self.instances.range(InstanceId(prefix.clone())..);
+        let matching = matching.take_while(|(id, _)| id.0.starts_with(&prefix));
+        matching
+            .map(|(_, instance)| instance)
+            .filter(|candidate| candidate.app_id == path)
+            .collect()
     }
 
     /// Whether a job has or has had a run.

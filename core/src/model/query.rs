@@ -86,12 +86,12 @@ impl State {
         // A run that is being retried goes first; the others follow in due order.
         let queue_key =
             |queued: &Instance| (queued.incarnation == 1, queued.owner.run().map(|run| run.due));
-        let goes_on = |other: &&Instance| {
+        let runs_first = |other: &&Instance| {
             other.task.is_some()
                 || (queue_key(other), &other.id) < (queue_key(instance), &instance.id)
         };
         let others = self.runs_of(&run.job).into_iter().filter(|other| other.id != instance.id);
-        !concurrent && others.into_iter().any(|other| goes_on(&other))
+        !concurrent && others.into_iter().any(|other| runs_first(&other))
     }
 
     /// Returns an app's instances in id order, regardless of their goal.
@@ -137,8 +137,8 @@ impl State {
     pub fn attributes_of(&self, agent_id: &AgentId) -> BTreeMap<String, String> {
         let mut attributes =
             self.agents.get(agent_id).map(|agent| agent.attributes.clone()).unwrap_or_default();
-        let changed = self.agent_settings.get(agent_id).map(|settings| &settings.attributes);
-        for (name, value) in changed.into_iter().flatten() {
+        let overrides = self.agent_settings.get(agent_id).map(|settings| &settings.attributes);
+        for (name, value) in overrides.into_iter().flatten() {
             match value {
                 Some(value) => attributes.insert(name.clone(), value.clone()),
                 None => attributes.remove(name),
@@ -148,7 +148,7 @@ impl State {
     }
 
     /// The attributes of an agent that constraints can use.
-    pub fn place_attributes(&self, agent_id: &AgentId) -> BTreeMap<String, String> {
+    pub fn placement_attributes(&self, agent_id: &AgentId) -> BTreeMap<String, String> {
         let mut attributes = self.attributes_of(agent_id);
         let advertised_host = self.agents.get(agent_id).map(|agent| &agent.reach.host);
         if let Some(host) = advertised_host.filter(|host| !host.is_empty()) {
@@ -164,7 +164,7 @@ impl State {
 
     /// Returns a task's placement as constraints see it.
     pub(crate) fn place_of(&self, task: &Task) -> TaskPlacement {
-        (task.host.clone(), self.place_attributes(&task.agent_id))
+        (task.host.clone(), self.placement_attributes(&task.agent_id))
     }
 
     /// Returns the total of an agent's task resources and reservations.
@@ -275,7 +275,7 @@ impl State {
         waiting.sort_by_key(|(i, _)| (i.reservation.is_none(), i.since));
         let apps: BTreeSet<&AppId> = waiting.iter().map(|(i, _)| &i.app_id).collect();
         let placements = self.places_of(&apps);
-        let closed: BTreeMap<&AppId, BTreeMap<AgentId, Ineligibility>> =
+        let ineligible: BTreeMap<&AppId, BTreeMap<AgentId, Ineligibility>> =
             apps.iter().map(|id| (*id, self.ineligible_agents(id))).collect();
         let avoided: BTreeMap<&AppId, BTreeMap<AgentId, u32>> =
             apps.iter().filter_map(|id| Some((*id, self.apps.get(*id)?.avoided(now)))).collect();
@@ -290,7 +290,7 @@ impl State {
                 reservation: instance.reservation.as_ref(),
                 missing_secrets: self.missing_secrets(app),
                 avoided: avoided.get(&instance.app_id).cloned().unwrap_or_default(),
-                ineligible: closed.get(&instance.app_id).cloned().unwrap_or_default(),
+                ineligible: ineligible.get(&instance.app_id).cloned().unwrap_or_default(),
                 placed: placements
                     .get(&instance.app_id)
                     .into_iter()
@@ -376,11 +376,11 @@ mod tests {
             let instance = Instance::waiting(id.clone(), app_id, Time(1), Time(1));
             state.instances.insert(id, instance);
         }
-        for (app, looked_at) in [("/a0", 1), ("/a1", 3), ("/a999", 1), ("/a1000", 0)] {
+        for (app, scanned) in [("/a0", 1), ("/a1", 3), ("/a999", 1), ("/a1000", 0)] {
             let app_id = AppId::new(app);
-            assert_eq!(state.instances_with_app_prefix(&app_id).count(), looked_at, "{app}");
+            assert_eq!(state.instances_with_app_prefix(&app_id).count(), scanned, "{app}");
             let found = state.instances_of(&app_id).filter(|i| i.app_id == app_id).count();
-            assert_eq!(found, looked_at.min(1), "{app}");
+            assert_eq!(found, scanned.min(1), "{app}");
         }
     }
 }

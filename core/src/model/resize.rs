@@ -64,11 +64,11 @@ impl Unresizable {
 }
 
 impl App {
-    /// Returns whether a resize is enough to turn tasks of `previous` into tasks of this app. Always
-    /// false for a pod, whose containers each have their own size. Labels for which `is_ignored_label` is
-    /// true do not affect tasks.
+    /// Returns whether a resize is enough to turn tasks of `previous` into tasks of this app.
+    /// Always false for a pod, whose containers each have their own size. Labels for which
+    /// `is_ignored_label` is true do not affect tasks.
     pub fn only_resizes(&self, previous: &App, is_ignored_label: impl Fn(&str) -> bool) -> bool {
-        let sized = |app: &App| {
+        let without_size = |app: &App| {
             let mut config = app.config();
             config.labels.retain(|label, _| !is_ignored_label(label));
             App {
@@ -78,7 +78,7 @@ impl App {
             }
         };
         let by_restart = self.labels.get(LABEL_RESIZE).is_some_and(|v| v == RESIZE_BY_RESTART);
-        !by_restart && self.pod.is_none() && sized(self) == sized(previous)
+        !by_restart && self.pod.is_none() && without_size(self) == without_size(previous)
     }
 
     /// Returns the earliest version whose tasks differ from new tasks only in size.

@@ -30,7 +30,8 @@ impl State {
     pub fn dropout_tolerance_ms(&self, id: &AgentId, now: Time) -> u64 {
         self.settings.dropout_tolerance_ms.unwrap_or_else(|| {
             let (name, wifi) = WIFI_ATTRIBUTE;
-            let on_wifi = self.place_attributes(id).get(name).is_some_and(|value| value == wifi);
+            let on_wifi =
+                self.placement_attributes(id).get(name).is_some_and(|value| value == wifi);
             let dropped =
                 self.dropouts.get(id).is_some_and(|at| now.since_ms(*at) < DROPOUT_MEMORY_MS);
             if on_wifi || dropped { UNRELIABLE_TOLERANCE_MS } else { 0 }

@@ -9,12 +9,12 @@ const DAYS_PER_ERA: u64 = 146_097;
 /// Days from 0000-03-01 to 1970-01-01.
 const DAYS_BEFORE_1970: u64 = 719_468;
 /// 9999-12-31T23:59:59.999Z, the latest time that the format can represent.
-const LAST: u64 = 253_402_300_799_999;
+const LATEST_MS: u64 = 253_402_300_799_999;
 
 impl Time {
     /// Formats the time as `2016-01-02T03:04:05.678Z`, like Marathon since 1.5.
     pub fn to_timestamp(self) -> String {
-        let ms = self.0.min(LAST);
+        let ms = self.0.min(LATEST_MS);
         let (year, month, day) = civil(ms / MS_PER_DAY);
         let ms_of_day = ms % MS_PER_DAY;
         let (hour, minute) = (ms_of_day / 3_600_000, ms_of_day / 60_000 % 60);
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_become_text() {
+    fn times_are_formatted_as_rfc_3339() {
         let cases = [
             (0, "1970-01-01T00:00:00.000Z"),
             (951_782_399_999, "2000-02-28T23:59:59.999Z"),

@@ -99,26 +99,27 @@ impl State {
 
     /// Returns the state as visible with these permissions: only the user's apps and secrets.
     pub fn filtered_for(&self, permissions: &Permissions) -> State {
-        let sees = |path: &str| role_at(permissions, path).is_some();
-        let app = |id: &AppId| sees(id.as_str());
+        let is_visible = |path: &str| role_at(permissions, path).is_some();
+        let is_app_visible = |id: &AppId| is_visible(id.as_str());
         // Ancestor groups stay visible, because they are part of an app's path.
-        let leads_to = |group: &GroupId| {
+        let is_group_visible = |group: &GroupId| {
             let is_ancestor = |granted: &GroupId| {
-                GroupId::ancestors(granted.as_str())
-                    .any(|is_ancestor| is_ancestor == group.as_str())
+                GroupId::ancestors(granted.as_str()).any(|ancestor| ancestor == group.as_str())
             };
-            sees(group.as_str()) || permissions.keys().any(is_ancestor)
+            is_visible(group.as_str()) || permissions.keys().any(is_ancestor)
         };
         let mut filtered = self.clone();
-        filtered.apps.retain(|id, _| app(id));
-        filtered.terminating.retain(|id, _| app(id));
-        filtered.instances.retain(|_, instance| app(&instance.app_id));
-        filtered.deployments.retain(|_, deployment| deployment.affected().iter().all(app));
-        filtered.groups.retain(|id, _| leads_to(id));
+        filtered.apps.retain(|id, _| is_app_visible(id));
+        filtered.terminating.retain(|id, _| is_app_visible(id));
+        filtered.instances.retain(|_, instance| is_app_visible(&instance.app_id));
+        filtered
+            .deployments
+            .retain(|_, deployment| deployment.affected().iter().all(is_app_visible));
+        filtered.groups.retain(|id, _| is_group_visible(id));
         filtered.group_history.clear();
-        filtered.secrets.retain(|name, _| sees(name));
-        filtered.retained_data.retain(|_, retained| app(&retained.app_id));
-        filtered.jobs.retain(|name, _| app(&name.path()));
+        filtered.secrets.retain(|name, _| is_visible(name));
+        filtered.retained_data.retain(|_, retained| is_app_visible(&retained.app_id));
+        filtered.jobs.retain(|name, _| is_app_visible(&name.path()));
         filtered.callbacks.clear();
         filtered.users.clear();
         filtered

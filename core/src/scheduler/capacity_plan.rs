@@ -35,8 +35,9 @@ impl AgentFit {
             Operator::Unique | Operator::GroupBy | Operator::MaxPer => false,
         });
         let mut constraints = constraints;
-        let broken = constraints.find(|rule| !self.rules.is_satisfied(rule, host, &empty_tally))?;
-        Some(format!("constraint [{}] does not hold there any more", constraint::text(broken)))
+        let violated =
+            constraints.find(|rule| !self.rules.is_satisfied(rule, host, &empty_tally))?;
+        Some(format!("constraint [{}] does not hold there any more", constraint::text(violated)))
     }
 }
 
@@ -73,7 +74,7 @@ impl<'a> CapacityPlan<'a> {
     /// Builds a plan. Pending instances are placed first, regardless of their launch delay, along
     /// with the replacements of tasks that are still stopping.
     pub fn of(state: &'a State) -> Self {
-        let offers = offers_by_state(state);
+        let offers = offers_from_state(state);
         let mut plan = Self { state, offers, ports: BTreeMap::new(), placements: Vec::new() };
         let mut demands = state.demands(Time(u64::MAX));
         demands.extend(missing(state));
@@ -84,16 +85,21 @@ impl<'a> CapacityPlan<'a> {
     /// Reserves capacity in the plan for `count` more instances of an existing app.
     pub fn reserve(&mut self, app: &'a App, count: u32) -> ReserveOutcome {
         let demand = extra_demand(self.state, app, None);
-        let placed = self.placements.iter().filter(|landing| landing.app.id == app.id);
-        let placed = placed.map(|landing| self.place_on(&landing.agent_id));
+        let placed = self.placements.iter().filter(|placement| placement.app.id == app.id);
+        let placed = placed.map(|placement| self.placement_on(&placement.agent_id));
         let placed: Vec<TaskPlacement> = demand.placed.iter().cloned().chain(placed).collect();
-        let number = |n: u32| InstanceId::compose(&app.id, &format!("paper-{n}"));
+        let instance_id = |n: u32| InstanceId::compose(&app.id, &format!("paper-{n}"));
         let demands: Vec<Demand<'a>> = (0..count.min(INSTANCES_CONSIDERED_MAX))
-            .map(|n| Demand { instance_id: number(n), placed: placed.clone(), ..demand.clone() })
+            .map(|n| Demand {
+                instance_id: instance_id(n),
+                placed: placed.clone(),
+                ..demand.clone()
+            })
             .collect();
-        let in_the_way = self.place(&demands);
-        let landing = self.placements.iter().filter(|landing| landing.app.id == app.id).count();
-        ReserveOutcome { placed: u32::try_from(landing).unwrap_or(u32::MAX), blockers: in_the_way }
+        let blockers = self.place(&demands);
+        let placed_count =
+            self.placements.iter().filter(|placement| placement.app.id == app.id).count();
+        ReserveOutcome { placed: u32::try_from(placed_count).unwrap_or(u32::MAX), blockers }
     }
 
     /// Returns where the scheduler would place a task that has to leave its agent. Reserves
@@ -103,7 +109,7 @@ impl<'a> CapacityPlan<'a> {
         let from = migrating.task.as_ref()?.agent_id.clone();
         demand.ineligible.insert(from, Ineligibility::Leaving);
         let demands = [demand];
-        let offers = self.offers_to(&demands);
+        let offers = self.offers_for(&demands);
         let placement = place(&offers, &demands, &Policy::default());
         placement.decisions.into_iter().next().map(|placed| placed.agent_id)
     }
@@ -119,7 +125,7 @@ impl<'a> CapacityPlan<'a> {
         if demands.is_empty() {
             return Vec::new();
         }
-        let offers = self.offers_to(demands);
+        let offers = self.offers_for(demands);
         let placement = place(&offers, demands, &Policy::default());
         let by_id: BTreeMap<&InstanceId, &Demand<'a>> =
             demands.iter().map(|demand| (&demand.instance_id, demand)).collect();
@@ -135,19 +141,19 @@ impl<'a> CapacityPlan<'a> {
         placement.refused.into_iter().last().map(|refusal| refusal.per_agent).unwrap_or_default()
     }
 
-    fn offers_to(&self, demands: &[Demand<'_>]) -> Vec<Offer> {
+    fn offers_for(&self, demands: &[Demand<'_>]) -> Vec<Offer> {
         let mut offers = enrich_offers(self.state, self.offers.clone(), demands);
         for offer in &mut offers {
-            if let Some(promised) = self.ports.get(&offer.agent_id) {
-                offer.ports = without_ports(&offer.ports, promised);
+            if let Some(reserved_ports) = self.ports.get(&offer.agent_id) {
+                offer.ports = without_ports(&offer.ports, reserved_ports);
             }
         }
         offers
     }
 
-    fn place_on(&self, agent_id: &AgentId) -> TaskPlacement {
+    fn placement_on(&self, agent_id: &AgentId) -> TaskPlacement {
         let name = self.state.agents.get(agent_id).map(|agent| agent.name.clone());
-        (name.unwrap_or_default(), self.state.place_attributes(agent_id))
+        (name.unwrap_or_default(), self.state.placement_attributes(agent_id))
     }
 }
 
@@ -195,7 +201,7 @@ fn missing(state: &State) -> Vec<Demand<'_>> {
 }
 
 /// An offer for each reachable agent, computed from the state.
-fn offers_by_state(state: &State) -> Vec<Offer> {
+fn offers_from_state(state: &State) -> Vec<Offer> {
     let reserved = state.reserved();
     let mut used: BTreeMap<&AgentId, Usage> = BTreeMap::new();
     for task in state.instances.values().filter_map(|i| i.task.as_ref()) {

@@ -18,7 +18,7 @@ pub(crate) fn field_value<'a>(
     name: &'a str,
     attributes: &'a BTreeMap<String, String>,
 ) -> Option<Cow<'a, str>> {
-    let attribute = |key: &str| attributes.get(key).map(|text| printed(text));
+    let attribute = |key: &str| attributes.get(key).map(|text| format_attribute(text));
     match field {
         "hostname" | "@hostname" => Some(Cow::Borrowed(name)),
         // A node's region and zone are ordinary attributes here.
@@ -83,7 +83,7 @@ impl Rules {
                 Some(operand) => names().any(|name| name == operand),
                 None => tally.values(&rule.field).next().is_none_or(|first| first == value),
             },
-            Operator::GroupBy => spreads(operand, &rule.field, value, tally),
+            Operator::GroupBy => satisfies_group_by(operand, &rule.field, value, tally),
             Operator::Like => operand.is_some_and(|operand| {
                 names().any(|name| self.matches(operand, name) == Some(true))
             }),
@@ -112,7 +112,7 @@ impl Rules {
 
 /// Evaluates `GROUP_BY`. A new group is always accepted. An existing group is accepted only once
 /// the desired number of groups exists, and only if it is among the smallest.
-fn spreads(operand: Option<&str>, field: &str, value: &str, tally: &Tally) -> bool {
+fn satisfies_group_by(operand: Option<&str>, field: &str, value: &str, tally: &Tally) -> bool {
     let min_groups = match operand.map(|w| w.trim().parse::<u64>()) {
         None => 0,
         Some(Ok(groups)) => groups,
@@ -128,7 +128,7 @@ fn spreads(operand: Option<&str>, field: &str, value: &str, tally: &Tally) -> bo
 
 /// Formats an attribute as Marathon does: scalars get at most three decimals and no trailing zeros,
 /// while ranges, sets and text are unchanged.
-fn printed(text: &str) -> Cow<'_, str> {
+fn format_attribute(text: &str) -> Cow<'_, str> {
     let Some(thousandths) = decimal(text) else { return Cow::Borrowed(text) };
     let sign = if thousandths < 0 { "-" } else { "" };
     let (integer, rest) = (thousandths.abs() / 1000, thousandths.abs() % 1000);

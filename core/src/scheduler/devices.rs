@@ -3,7 +3,7 @@
 use super::Reason;
 use crate::model::{DeviceRequest, HeldDevice, Offer, OfferedDevice};
 
-/// The devices of an offer during placement; true = taken.
+/// The devices of an offer during placement, each with a flag that is set if it is in use.
 pub(super) struct FreeDevices<'a> {
     devices: Vec<(&'a OfferedDevice, bool)>,
 }
@@ -20,8 +20,7 @@ impl<'a> FreeDevices<'a> {
             return Ok(());
         }
         let assignments = self.match_requests(requests);
-        let missing =
-            requests.iter().zip(&assignments).filter(|(_, assignments)| assignments.is_none());
+        let missing = requests.iter().zip(&assignments).filter(|(_, assigned)| assigned.is_none());
         let reason = |(request, _): (&DeviceRequest, _)| Reason::DeviceMissing {
             id: request.id.clone(),
             in_use: self.devices.iter().any(|(device, _)| device.ids.contains(&request.id)),

@@ -53,21 +53,21 @@ fn simulate(
     state: &State,
     offers: Vec<Offer>,
     app: &App,
-    (retained, going): (Vec<&Instance>, Vec<&Instance>),
+    (retained, replaced): (Vec<&Instance>, Vec<&Instance>),
     desired: u32,
 ) -> Forecast {
     let mut offers = without_reserved(state, offers);
     let without_offer = state.agents.keys().filter(|id| !offers.iter().any(|o| o.agent_id == **id));
     let without_offer = without_offer.cloned().collect();
     let mut forecast = Forecast { without_offer, desired, ..Forecast::default() };
-    return_resources(&mut offers, &going);
+    return_resources(&mut offers, &replaced);
     // Like the scheduler, consider only tasks of this configuration for constraints.
     let is_misplaced = |i: &Instance| i.task.as_ref().is_some_and(|task| task.misplaced.is_some());
     let current = retained.iter().copied().filter(|i| state.is_current(i) && !is_misplaced(i));
     let current: Vec<&Instance> = current.collect();
-    let placed = places(state, &current);
-    let mut reservations = idle(state, app, &retained);
-    let (missing, closed) = (state.missing_secrets(app), state.ineligible_agents(&app.id));
+    let placed = task_placements(state, &current);
+    let mut reservations = unused_reservations(state, app, &retained);
+    let (missing, ineligible) = (state.missing_secrets(app), state.ineligible_agents(&app.id));
     let demands: Vec<Demand<'_>> = (0..forecast.desired.min(INSTANCES_CONSIDERED_MAX))
         .map(|number| Demand {
             instance_id: InstanceId::compose(&app.id, &number.to_string()),
@@ -75,11 +75,12 @@ fn simulate(
             reservation: reservations.next(),
             placed: placed.clone(),
             missing_secrets: missing.clone(),
-            ineligible: closed.clone(),
+            ineligible: ineligible.clone(),
             avoided: BTreeMap::new(),
         })
         .collect();
-    let offers = enrich_offers(&without(state, &app.id, &retained), offers, &demands);
+    let offers =
+        enrich_offers(&state_without_replaced(state, &app.id, &retained), offers, &demands);
     let placement = place(&offers, &demands, &Policy::default());
     for decision in &placement.decisions {
         *forecast.placements.entry(decision.agent_id.clone()).or_default() += 1;
@@ -100,8 +101,9 @@ fn split<'a>(state: &'a State, app: &'a App) -> (Vec<&'a Instance>, Vec<&'a Inst
     placed.partition(|i| i.goal == Goal::Running && unchanged.is_some() && state.is_current(i))
 }
 
-/// Returns the app's reservations that no instance in `retained` uses. Its next tasks are placed there.
-fn idle<'a>(
+/// Returns the app's reservations that no instance in `retained` uses. Its next tasks are placed
+/// there.
+fn unused_reservations<'a>(
     state: &'a State,
     app: &'a App,
     retained: &[&Instance],
@@ -125,14 +127,14 @@ fn return_resources(offers: &mut [Offer], instances: &[&Instance]) {
 }
 
 /// Returns the placements of instances, in placement order.
-fn places(state: &State, instances: &[&Instance]) -> Vec<TaskPlacement> {
+fn task_placements(state: &State, instances: &[&Instance]) -> Vec<TaskPlacement> {
     let mut tasks: Vec<_> = instances.iter().filter_map(|i| i.task.as_ref()).collect();
     tasks.sort_by_key(|task| task.staged_at);
     tasks.into_iter().map(|task| state.place_of(task)).collect()
 }
 
 /// The part of the state on which ports depend, without the replaced instances of an app.
-fn without(state: &State, app_id: &AppId, retained: &[&Instance]) -> State {
+fn state_without_replaced(state: &State, app_id: &AppId, retained: &[&Instance]) -> State {
     let others = state.instances.values().filter(|i| i.app_id != *app_id);
     let instances = others.chain(retained.iter().copied());
     State {

@@ -118,20 +118,20 @@ pub fn of_reachable_agents(state: &State, mut offers: Vec<Offer>) -> Vec<Offer> 
     offers
 }
 
-type Objections = Vec<(AgentId, Vec<Reason>)>;
+type OfferRejections = Vec<(AgentId, Vec<Reason>)>;
 
 fn choose(
     open_offers: &[OpenOffer<'_>],
     demand: &Demand<'_>,
     tally: &Tally,
     rules: &mut Rules,
-) -> Result<usize, Objections> {
+) -> Result<usize, OfferRejections> {
     let max_free = open_offers.iter().fold(Resources::default(), |max_free, o| Resources {
         cpus_milli: max_free.cpus_milli.max(o.free.cpus_milli),
         mem_bytes: max_free.mem_bytes.max(o.free.mem_bytes),
         ..max_free
     });
-    let mut objections = Vec::new();
+    let mut rejections = Vec::new();
     let mut best = None;
     for (index, candidate) in open_offers.iter().enumerate() {
         let reasons = rejection_reasons(candidate, demand, tally, rules);
@@ -147,9 +147,9 @@ fn choose(
                 best = Some((key, index));
             }
         }
-        objections.push((candidate.offer.agent_id.clone(), reasons));
+        rejections.push((candidate.offer.agent_id.clone(), reasons));
     }
-    best.map(|(_, index)| index).ok_or(objections)
+    best.map(|(_, index)| index).ok_or(rejections)
 }
 
 /// Returns the roles whose resources an app accepts: its `acceptedResourceRoles` if set, otherwise
@@ -164,8 +164,8 @@ fn accepted_roles(app: &App) -> impl Iterator<Item = &str> {
 
 /// Whether an app accepts the resources of an agent with these roles.
 fn accepts_role(app: &App, roles: &BTreeSet<String>) -> bool {
-    let lends = |role: &str| roles.contains(role) || (roles.is_empty() && role == ROLE_ANY);
-    accepted_roles(app).any(lends)
+    let is_offered = |role: &str| roles.contains(role) || (roles.is_empty() && role == ROLE_ANY);
+    accepted_roles(app).any(is_offered)
 }
 
 /// Whether the constraints of an app allow one more task at `place`, besides the tasks in `placed`.

@@ -9,9 +9,9 @@ pub(super) struct FreePorts {
     /// All free ports, for fixed port requests.
     all: Vec<PortRange>,
     /// The ports for dynamic requests: `all` minus the ports that any demand requests by number.
-    any: Vec<PortRange>,
-    /// The index in `any` of the next allocation. An allocated port is removed, so the index then
-    /// points to the following port.
+    dynamic: Vec<PortRange>,
+    /// The index in `dynamic` of the next allocation. An allocated port is removed, so the index
+    /// then points to the following port.
     start: u64,
     /// Ports on which the node itself listens.
     node_ports: Vec<u16>,
@@ -22,7 +22,7 @@ impl FreePorts {
         let ranges = without_ports(&offer.ports, &offer.own_ports);
         let fixed_ports: Vec<u16> = fixed_ports.iter().copied().collect();
         let dynamic = without_ports(&ranges, &fixed_ports);
-        Self { all: ranges, any: dynamic, start: seed, node_ports: offer.own_ports.clone() }
+        Self { all: ranges, dynamic, start: seed, node_ports: offer.own_ports.clone() }
     }
 
     /// Whether a task with these requests can get its ports.
@@ -31,21 +31,21 @@ impl FreePorts {
         let mut missing = Vec::new();
         for request in requests {
             let Some(port) = request.fixed else { continue };
-            let twice =
+            let is_duplicate =
                 requested.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
-            if twice || !self.all.iter().any(|range| range.contains(port)) {
+            if is_duplicate || !self.all.iter().any(|range| range.contains(port)) {
                 missing.push(port);
             }
             requested.push((port, request.protocol));
         }
         let dynamic_count = requests.iter().filter(|r| r.fixed.is_none()).count() as u64;
-        if missing.is_empty() && dynamic_count <= count(&self.any) {
+        if missing.is_empty() && dynamic_count <= count(&self.dynamic) {
             return Ok(());
         }
         let required = u32::try_from(requests.len()).unwrap_or(u32::MAX);
-        let system_ports =
+        let node_ports =
             missing.iter().filter(|port| self.node_ports.contains(port)).copied().collect();
-        Err(Reason::InsufficientPorts { required, missing, node_ports: system_ports })
+        Err(Reason::InsufficientPorts { required, missing, node_ports })
     }
 
     /// Allocates ports for requests that [`FreePorts::check`] accepted.
@@ -53,10 +53,10 @@ impl FreePorts {
         let mut allocated = Vec::new();
         for request in requests {
             let port = request.fixed.or_else(|| {
-                let free = count(&self.any);
+                let free = count(&self.dynamic);
                 self.start = self.start.checked_rem(free)?;
-                let port = nth(&self.any, self.start);
-                self.any = without_ports(&self.any, port.as_slice());
+                let port = nth(&self.dynamic, self.start);
+                self.dynamic = without_ports(&self.dynamic, port.as_slice());
                 port
             });
             allocated.extend(port);
@@ -86,7 +86,7 @@ pub fn enrich_offers(state: &State, mut offers: Vec<Offer>, demands: &[Demand<'_
     for offer in &mut offers {
         offer.roles = state.roles_of(&offer.agent_id);
         if state.agents.contains_key(&offer.agent_id) {
-            offer.attributes = state.place_attributes(&offer.agent_id);
+            offer.attributes = state.placement_attributes(&offer.agent_id);
         }
     }
     with_fixed_ports(state, offers, demands)
@@ -110,11 +110,11 @@ pub(super) fn with_fixed_ports(
     for offer in &mut offers {
         let Some(agent) = state.agents.get(&offer.agent_id) else { continue };
         let used = state.used_on(&offer.agent_id).ports;
-        let lent =
+        let is_in_range =
             |port: u16| agent.ports.iter().chain(&offer.ports).any(|range| range.contains(port));
         let extra: Vec<PortRange> = fixed_ports
             .iter()
-            .filter(|port| !lent(**port) && !used.contains(port))
+            .filter(|port| !is_in_range(**port) && !used.contains(port))
             .map(|port| PortRange { begin: *port, end: *port })
             .collect();
         offer.ports.extend(extra);

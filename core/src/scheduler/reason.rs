@@ -1,4 +1,4 @@
-//! The reasons for declining an offer, based on Marathon's list (section 2.5 of its contract).
+//! The reasons for declining an offer, based on the list in Marathon's contract, section 2.5.
 
 use crate::model::{BYTES_PER_MIB, Permission, ROLE_ANY};
 
@@ -50,7 +50,7 @@ pub enum Reason {
         need: u32,
         free: u32,
     },
-    /// `wanted` is the total number of ports requested, and `missing` lists the fixed ports that
+    /// `required` is the total number of ports requested, and `missing` lists the fixed ports that
     /// are not free.
     InsufficientPorts {
         required: u32,
@@ -58,8 +58,8 @@ pub enum Reason {
         /// The missing ports on which the node itself listens.
         node_ports: Vec<u16>,
     },
-    /// Marathon has no name for this; it is reported as an unfulfilled constraint. `taken`: the
-    /// agent has the device, but another task holds it.
+    /// Marathon has no name for this; it is reported as an unfulfilled constraint. `in_use` means
+    /// that the agent has the device, but another task holds it.
     DeviceMissing {
         id: String,
         in_use: bool,
@@ -144,10 +144,8 @@ impl Reason {
             Reason::InsufficientPorts { required, missing, .. } if missing.is_empty() => {
                 format!("not enough free host ports (needs {required})")
             }
-            Reason::InsufficientPorts { node_ports: system_ports, .. }
-                if !system_ports.is_empty() =>
-            {
-                format!("host port {} is used by bramble", numbers(system_ports))
+            Reason::InsufficientPorts { node_ports, .. } if !node_ports.is_empty() => {
+                format!("host port {} is used by bramble", numbers(node_ports))
             }
             Reason::InsufficientPorts { missing, .. } => {
                 format!("host port {} is in use", numbers(missing))
@@ -166,7 +164,7 @@ impl Reason {
     }
 
     /// Suggests the smallest change that would resolve this reason.
-    pub fn smallest_change(&self) -> String {
+    pub fn suggested_fix(&self) -> String {
         match self {
             Reason::UnfulfilledRole { roles, .. } => {
                 let role = roles.first().map_or(ROLE_ANY, String::as_str);
@@ -206,9 +204,7 @@ impl Reason {
             Reason::InsufficientPorts { missing, .. } if missing.is_empty() => {
                 "request fewer host ports".to_string()
             }
-            Reason::InsufficientPorts { node_ports: system_ports, .. }
-                if !system_ports.is_empty() =>
-            {
+            Reason::InsufficientPorts { node_ports, .. } if !node_ports.is_empty() => {
                 "choose another port, or start the node with a different --http (API) or \
                  --quic (cluster)"
                     .to_string()
@@ -235,22 +231,22 @@ fn list(roles: &[String]) -> String {
 }
 
 /// Suggests both remedies: lowering the request to the free amount, or freeing the missing amount.
-fn shortage_remedy(field: &str, required: u64, free: u64, unit: u64, name: &str) -> String {
-    let missing = up(required.saturating_sub(free), unit);
+fn shortage_remedy(field: &str, required: u64, free: u64, unit: u64, suffix: &str) -> String {
+    let missing = format_rounded_up(required.saturating_sub(free), unit);
     // Rounded down, so that the demand fits.
-    let available = down(free, unit);
+    let available = format_rounded_down(free, unit);
     if available == "0" {
-        return format!("free {missing}{name} {field}");
+        return format!("free {missing}{suffix} {field}");
     }
-    format!("set {field} to {available} or less, or free {missing}{name}")
+    format!("set {field} to {available} or less, or free {missing}{suffix}")
 }
 
-fn describe_shortage(resource: &str, required: u64, free: u64, unit: u64, name: &str) -> String {
-    let missing = up(required.saturating_sub(free), unit);
+fn describe_shortage(resource: &str, required: u64, free: u64, unit: u64, suffix: &str) -> String {
+    let missing = format_rounded_up(required.saturating_sub(free), unit);
     format!(
-        "{resource}: needs {}{name}, {}{name} free, {missing}{name} short",
-        up(required, unit),
-        down(free, unit)
+        "{resource}: needs {}{suffix}, {}{suffix} free, {missing}{suffix} short",
+        format_rounded_up(required, unit),
+        format_rounded_down(free, unit)
     )
 }
 
@@ -258,14 +254,14 @@ fn describe_shortage(resource: &str, required: u64, free: u64, unit: u64, name: 
 const NO_DECIMALS_MIN: u128 = 100;
 
 /// Formats `value / unit`, rounded up. Small values keep their decimals.
-fn up(value: u64, unit: u64) -> String {
+fn format_rounded_up(value: u64, unit: u64) -> String {
     let thousandths = (u128::from(value) * 1000).div_ceil(u128::from(unit));
     let integer = thousandths.div_ceil(1000);
     if integer >= NO_DECIMALS_MIN { integer.to_string() } else { decimal(thousandths) }
 }
 
-/// Like [`up`], but rounds down.
-fn down(value: u64, unit: u64) -> String {
+/// Like [`format_rounded_up`], but rounds down.
+fn format_rounded_down(value: u64, unit: u64) -> String {
     let thousandths = u128::from(value) * 1000 / u128::from(unit);
     let integer = thousandths / 1000;
     if integer >= NO_DECIMALS_MIN { integer.to_string() } else { decimal(thousandths) }

@@ -27,12 +27,12 @@ pub fn run_pending_reason(
     if let Some(secret) = state.missing_secrets(&run.app).first() {
         return format!("waiting for the missing secret {secret}");
     }
-    let outlook = forecast_pending(state, offers, &run.app);
-    if outlook.unplaced == 0 {
+    let forecast = forecast_pending(state, offers, &run.app);
+    if forecast.unplaced == 0 {
         return String::new();
     }
     let name = |id| state.agents.get(id).map_or("", |agent| agent.name.as_str());
-    let reasons = outlook.blockers.iter().map(|(id, reasons)| {
+    let reasons = forecast.blockers.iter().map(|(id, reasons)| {
         let reasons: Vec<String> = reasons.iter().map(super::Reason::describe).collect();
         format!("{}: {}", name(id), reasons.join(", "))
     });

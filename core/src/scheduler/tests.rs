@@ -48,9 +48,9 @@ fn constraints_follow_the_contract() {
         let tally = Tally::of(placed.iter());
         let racks = [attributes(&[("rack", "a")]), attributes(&[("rack", "b")]), attributes(&[])];
         let rule = rule("rack", *operator, *value);
-        let hold =
+        let is_satisfied =
             |a| Rules::default().is_satisfied(&rule, Host { name: "h", attributes: a }, &tally);
-        assert_eq!(racks.each_ref().map(hold), *accepted, "{rule:?} {placed:?}");
+        assert_eq!(racks.each_ref().map(is_satisfied), *accepted, "{rule:?} {placed:?}");
     }
 }
 
@@ -96,7 +96,7 @@ fn values_are_compared_as_they_are_printed() {
 
 /// An agent without the field accepts a task only for UNLIKE, whatever the operator.
 #[test]
-fn an_agent_without_the_field_is_accepted_by_unlike_alone() {
+fn only_unlike_accepts_an_agent_without_the_field() {
     use Operator::*;
     let no_attributes = BTreeMap::new();
     for (operator, value) in [
@@ -143,18 +143,18 @@ fn roles_are_matched_between_apps_and_agents() {
         (Some(&["a", "gpu"]), None, &["b", "gpu"], true),
         (Some(&["a"]), Some("gpu"), &["gpu"], false),
     ];
-    for (accepted, app_role, lent, matches) in rows {
+    for (accepted, app_role, offered, matches) in rows {
         let mut app = small("/a");
         app.accepted_resource_roles =
             accepted.map(|roles| roles.iter().map(|r| r.to_string()).collect());
         app.role = app_role.map(str::to_string);
         let mut offer = offer("n1", 100, 100);
-        offer.roles = lent.iter().map(|r| r.to_string()).collect();
+        offer.roles = offered.iter().map(|r| r.to_string()).collect();
         let placement = place(&[offer], &demands(&[leak(app)]), &Policy::default());
         let reasons: Vec<&str> =
             placement.refused.iter().flat_map(|r| &r.per_agent[0].1).map(Reason::as_str).collect();
         let expected: &[&str] = if *matches { &[] } else { &["UnfulfilledRole"] };
-        assert_eq!(reasons, expected, "{accepted:?} {app_role:?} {lent:?}");
+        assert_eq!(reasons, expected, "{accepted:?} {app_role:?} {offered:?}");
     }
 }
 
@@ -271,28 +271,31 @@ fn tasks_spread_then_prefer_the_most_free_resources() {
 
 #[test]
 fn an_app_is_placed_only_on_agents_that_grant_its_permissions() {
-    let mut careful = offer("n1", 300, 300);
-    careful.denied = [Permission::HostVolumes, Permission::Privileged].into();
+    let mut restrictive = offer("n1", 300, 300);
+    restrictive.denied = [Permission::HostVolumes, Permission::Privileged].into();
     let permissive = offer("n2", 100, 100);
     let mut app = small("/a");
     let (extract, executable, cache) = (false, false, false);
     let uri = "file:///etc/motd".into();
     app.fetch = vec![Fetch { uri, extract, executable, cache, dest_path: None }];
     let (app, unprivileged) = (leak(app), leak(small("/b")));
-    let placement =
-        place(&[careful.clone(), permissive], &demands(&[app, unprivileged]), &Policy::default());
+    let placement = place(
+        &[restrictive.clone(), permissive],
+        &demands(&[app, unprivileged]),
+        &Policy::default(),
+    );
     assert_eq!(hosts(&placement), ["n2", "n1"]);
-    let refusal = place(&[careful], &demands(&[app]), &Policy::default()).refused.remove(0);
+    let refusal = place(&[restrictive], &demands(&[app]), &Policy::default()).refused.remove(0);
     let reason = &refusal.per_agent[0].1[0];
     assert_eq!(
         reason.describe(),
         "apps that use host files or devices are not allowed on this node"
     );
-    assert!(reason.smallest_change().contains("--allow-host-volumes"), "{reason:?}");
+    assert!(reason.suggested_fix().contains("--allow-host-volumes"), "{reason:?}");
 }
 
 #[test]
-fn a_refusal_names_all_that_is_missing() {
+fn a_rejection_lists_every_reason() {
     let mut large = small("/a");
     large.resources = Resources { cpus_milli: 500, mem_bytes: 500, disk_bytes: 500, gpus: 1 };
     large.accepted_resource_roles = Some(vec!["public".into()]);

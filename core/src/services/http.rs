@@ -69,7 +69,7 @@ impl HttpRoute {
     /// Returns the route of the port with this index, if it has one.
     pub fn of(labels: &BTreeMap<String, String>, index: usize) -> Option<HttpRoute> {
         let get = |name| label(labels, index, name);
-        let is = |name| get(name).is_some_and(is_true);
+        let is_enabled = |name| get(name).is_some_and(is_true);
         let text = |name| get(name).map(str::to_string);
         let hosts = get("VHOST")?.split(',').map(|host| ascii_host(host.trim()));
         let hosts: Vec<String> = hosts.filter(|host| !host.is_empty()).collect();
@@ -86,9 +86,9 @@ impl HttpRoute {
             weight: if weight == 0 && !paths.is_empty() { 1 } else { weight },
             paths,
             any_case,
-            to_https: is("REDIRECT_TO_HTTPS"),
-            sticky: is("STICKY"),
-            hsts: is("USE_HSTS"),
+            to_https: is_enabled("REDIRECT_TO_HTTPS"),
+            sticky: is_enabled("STICKY"),
+            hsts: is_enabled("USE_HSTS"),
             user: get("AUTH").map(user),
             strip: text("HTTP_BACKEND_PROXYPASS_PATH"),
             location: text("HTTP_BACKEND_REVPROXY_PATH"),
@@ -100,7 +100,7 @@ impl HttpRoute {
 
     /// Returns the length of the matched path prefix; `None` if the route does not match.
     pub fn matches(&self, path: &str) -> Option<usize> {
-        let begins = |prefix: &&String| match self.any_case {
+        let has_prefix = |prefix: &&String| match self.any_case {
             true => {
                 path.get(..prefix.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(prefix))
             }
@@ -108,7 +108,7 @@ impl HttpRoute {
         };
         match self.paths.is_empty() {
             true => Some(0),
-            false => self.paths.iter().filter(begins).map(String::len).max(),
+            false => self.paths.iter().filter(has_prefix).map(String::len).max(),
         }
     }
 }
@@ -170,9 +170,9 @@ impl<T> Default for HttpRoutes<T> {
 }
 
 impl<T: Clone> HttpRoutes<T> {
-    pub fn add(&mut self, routed: &RouteEntry<T>) {
-        for host in &routed.route.hosts {
-            self.0.entry(host.clone()).or_default().push(routed.clone());
+    pub fn add(&mut self, entry: &RouteEntry<T>) {
+        for host in &entry.route.hosts {
+            self.0.entry(host.clone()).or_default().push(entry.clone());
         }
     }
 
@@ -190,7 +190,7 @@ impl<T: Clone> HttpRoutes<T> {
     }
 
     pub fn targets(&self) -> impl Iterator<Item = &T> {
-        self.0.values().flatten().map(|routed| &routed.target)
+        self.0.values().flatten().map(|entry| &entry.target)
     }
 
     pub fn has_host(&self, host: &str) -> bool {
@@ -200,15 +200,15 @@ impl<T: Clone> HttpRoutes<T> {
     /// Finds the route for a request: the highest weight wins, then the longest path prefix.
     pub fn find(&self, host: &str, path: &str) -> Option<&RouteEntry<T>> {
         let mut best: Option<(&RouteEntry<T>, usize)> = None;
-        for routed in self.0.get(host)? {
-            let Some(length) = routed.route.matches(path) else { continue };
+        for entry in self.0.get(host)? {
+            let Some(length) = entry.route.matches(path) else { continue };
             match best {
-                Some((current, _)) if current.route.weight > routed.route.weight => break,
+                Some((current, _)) if current.route.weight > entry.route.weight => break,
                 Some((_, current)) if current >= length => {}
-                _ => best = Some((routed, length)),
+                _ => best = Some((entry, length)),
             }
         }
-        best.map(|(routed, _)| routed)
+        best.map(|(entry, _)| entry)
     }
 }
 
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_of_marathon_lb_are_read_as_it_does() {
+    fn labels_are_parsed_as_in_marathon_lb() {
         let found = route(&[
             ("VHOST", " Shop.example.com, b.com"),
             ("PATH", "-i /Api /v2"),
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_closest_route_gets_a_request() {
+    fn the_most_specific_route_wins() {
         let mut routes = HttpRoutes::default();
         let mut add = |app: &str, labels: &[(&str, &str)]| {
             let labels = [&[("VHOST", "a.com")], labels].concat();
@@ -267,8 +267,7 @@ mod tests {
         add("/c", &[("PATH", "/api")]);
         add("/first", &[("PATH", "/api/v2"), ("BACKEND_WEIGHT", "5")]);
         routes.sort();
-        let app =
-            |host: &str, path: &str| routes.find(host, path).map(|routed| routed.app.0.clone());
+        let app = |host: &str, path: &str| routes.find(host, path).map(|entry| entry.app.0.clone());
         for (path, want) in [
             ("/", "/a"),
             ("/x", "/a"),

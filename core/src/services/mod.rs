@@ -141,8 +141,8 @@ impl Service {
     }
 }
 
-/// Builds the services of a state at `now`, sharing unchanged ones with `before`. Also returns when
-/// the passage of time next changes them.
+/// Builds the services of a state at `now`, sharing unchanged ones with `before`. Also returns the
+/// next time at which they change even if the state does not.
 pub fn services(
     state: &State,
     before: &BTreeMap<AppId, Arc<Service>>,
@@ -166,11 +166,11 @@ pub fn services(
     }
     let ports_entry = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
     let ports: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(ports_entry).collect();
-    let holders = PortOwners::of(state, &ports);
+    let owners = PortOwners::of(state, &ports);
     let mut table = BTreeMap::new();
     for (id, app_ports) in &ports {
         let mut ports = app_ports.clone();
-        ports.iter_mut().for_each(|port| port.conflicts = holders.taken(id, port));
+        ports.iter_mut().for_each(|port| port.conflicts = owners.taken(id, port));
         let tasks = backends.remove(id).unwrap_or_default().into_iter();
         let service = Service { ports, backends: tasks.map(|(task, _)| task).collect() };
         let cached = before.get(*id).filter(|cached| ***cached == service);
@@ -184,13 +184,13 @@ pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
     let app_ports = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
     let all: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(app_ports).collect();
     let mut ports = all.get(id).cloned().unwrap_or_default();
-    let holders = PortOwners::of(state, &all);
-    ports.iter_mut().for_each(|port| port.conflicts = holders.taken(id, port));
+    let owners = PortOwners::of(state, &all);
+    ports.iter_mut().for_each(|port| port.conflicts = owners.taken(id, port));
     ports
 }
 
-/// Returns the backend for a running task and, if it only needs to run for longer, when it will be
-/// ready.
+/// Returns the backend for a running task and, if it is only waiting out its minimum run time, the
+/// time at which it becomes ready.
 fn backend(state: &State, instance: &Instance, now: Time) -> Option<(Backend, Option<Time>)> {
     let task = instance.task.as_ref().filter(|task| task.state == TaskState::Running)?;
     if state.is_unreachable(task) {
@@ -199,13 +199,13 @@ fn backend(state: &State, instance: &Instance, now: Time) -> Option<(Backend, Op
     // A node without a network is disconnected, and reaches its tasks on loopback.
     let ip = address(state, &task.agent_id).unwrap_or(Ipv4Addr::LOCALHOST.into());
     let (readiness, ready_at) = readiness(state, instance, task, now);
-    let ports = own_ports(state, instance, task);
+    let ports = backend_ports(state, instance, task);
     Some((Backend { task_id: task.id.clone(), ip, ports, readiness, weight: 1 }, ready_at))
 }
 
 /// Returns a task's ports in the order of the current definition, with 0 for ports that the task
 /// was started without.
-fn own_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
+fn backend_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
     let (Some(record), Some(instance_app)) =
         (state.apps.get(&instance.app_id), state.app_of(instance))
     else {
@@ -214,7 +214,7 @@ fn own_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
     if record.app.version == instance_app.version {
         return task.ports.clone();
     }
-    let (now, instance_ports) = (ports::ports(&record.app), ports::ports(instance_app));
+    let (current_ports, instance_ports) = (ports::ports(&record.app), ports::ports(instance_app));
     let is_same_port = |port: &ServicePort, other: &ServicePort| {
         (port.number != 0 && port.number == other.number)
             || (port.name.is_some() && port.name == other.name)
@@ -222,10 +222,11 @@ fn own_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
     let port_index = |(at, port): (usize, &ServicePort)| {
         let matched = instance_ports.iter().position(|other| is_same_port(port, other));
         // The app has a single port, whose number has changed.
-        let port_index = matched.or((now.len() == 1 && instance_ports.len() == 1).then_some(at));
+        let port_index =
+            matched.or((current_ports.len() == 1 && instance_ports.len() == 1).then_some(at));
         port_index.and_then(|port_index| task.ports.get(port_index)).copied().unwrap_or(0)
     };
-    now.iter().enumerate().map(port_index).collect()
+    current_ports.iter().enumerate().map(port_index).collect()
 }
 
 /// Returns the advertised IP address of an agent, if it has reported one.

@@ -111,8 +111,8 @@ impl ServicePort {
         let (mut options, route) = (options(app, port_labels).0, HttpRoute::of(app, index));
         // A plain TCP port would bypass the route's password, so it must be exposed explicitly.
         let explicit = port_labels.contains_key(LABEL_SERVICE) || app.contains_key(LABEL_SERVICE);
-        let guarded = route.as_ref().is_some_and(|route| route.user.is_some());
-        options.route_only |= (guarded && !explicit) || http::is_disabled(app, index);
+        let has_auth = route.as_ref().is_some_and(|route| route.user.is_some());
+        options.route_only |= (has_auth && !explicit) || http::is_disabled(app, index);
         ServicePort {
             vips: vips.filter_map(|(_, value)| Vip::parse(value)).collect(),
             options,
@@ -135,10 +135,10 @@ pub(crate) fn options(app: &Labels, port: &Labels) -> (PortOptions, Vec<BadLabel
     let wakes = app.contains_key(LABEL_AUTOSCALE_IDLE);
     let (mut options, mut errors) = (PortOptions { wakes, ..PortOptions::default() }, Vec::new());
     let mut parse_label =
-        |label: &'static str, expected: &str, take: &mut dyn FnMut(&str) -> bool| {
+        |label: &'static str, expected: &str, apply: &mut dyn FnMut(&str) -> bool| {
             let value = port.get(label).or_else(|| app.get(label));
             let value = value.map(|value| value.trim().to_ascii_lowercase());
-            if value.is_some_and(|value| !take(&value)) {
+            if value.is_some_and(|value| !apply(&value)) {
                 errors.push(BadLabel { label, message: format!("must be {expected}") });
             }
         };
@@ -175,8 +175,8 @@ pub(super) fn ports(app: &App) -> Vec<ServicePort> {
 pub(crate) fn can_be_woken(app: &App) -> bool {
     ports(app).iter().any(|port| {
         // An app gets its service ports after validation; a pod has none.
-        let is_led = app.pod.is_none() || port.http.is_some() || !port.vips.is_empty();
-        is_led && port.protocol != Protocol::Udp && port.options.open_to != PortExposure::Nobody
+        let is_proxied = app.pod.is_none() || port.http.is_some() || !port.vips.is_empty();
+        is_proxied && port.protocol != Protocol::Udp && port.options.open_to != PortExposure::Nobody
     })
 }
 
@@ -187,18 +187,27 @@ fn labelled_ports(app: &App) -> Vec<ServicePort> {
         let on_host = endpoints.enumerate().filter(|(_, endpoint)| endpoint.host_port.is_some());
         let port =
             |endpoint: &Endpoint| ServicePort::new(Some(&endpoint.name), endpoint.protocol, 0);
-        return on_host.map(|(n, at)| port(at).with_labels(n, &app.labels, &at.labels)).collect();
+        return on_host
+            .map(|(n, definition)| port(definition).with_labels(n, &app.labels, &definition.labels))
+            .collect();
     }
     if app.is_host_network() {
         let ports = app.port_definitions.iter().enumerate();
-        let port = |at: &PortDefinition| ServicePort::new(at.name.as_deref(), at.protocol, at.port);
-        return ports.map(|(n, at)| port(at).with_labels(n, &app.labels, &at.labels)).collect();
+        let port = |definition: &PortDefinition| {
+            ServicePort::new(definition.name.as_deref(), definition.protocol, definition.port)
+        };
+        return ports
+            .map(|(n, definition)| port(definition).with_labels(n, &app.labels, &definition.labels))
+            .collect();
     }
     let mappings = app.port_mappings().iter().enumerate();
     let published = mappings.filter(|(_, mapping)| mapping.host_port.is_some());
-    let port =
-        |at: &PortMapping| ServicePort::new(at.name.as_deref(), at.protocol, at.service_port);
-    published.map(|(n, at)| port(at).with_labels(n, &app.labels, &at.labels)).collect()
+    let port = |definition: &PortMapping| {
+        ServicePort::new(definition.name.as_deref(), definition.protocol, definition.service_port)
+    };
+    published
+        .map(|(n, definition)| port(definition).with_labels(n, &app.labels, &definition.labels))
+        .collect()
 }
 
 /// The owner of each service port, for resolving conflicts.
@@ -215,7 +224,7 @@ impl<'a> PortOwners<'a> {
     /// Assigns each port to the oldest app that uses it. Apps with the same virtual address share
     /// the port.
     pub fn of(state: &State, ports: &'a BTreeMap<&'a AppId, Vec<ServicePort>>) -> PortOwners<'a> {
-        let mut holders = PortOwners::default();
+        let mut owners = PortOwners::default();
         for (app, ports) in ports {
             let Some(record) = state.apps.get(*app) else { continue };
             let since = record.versions.first().unwrap_or(&record.app).version;
@@ -227,15 +236,15 @@ impl<'a> PortOwners<'a> {
                 }
                 let vip = port.vips.iter().find(|vip| vip.port == number);
                 for udp in transports(port.protocol) {
-                    let holder = holders.0.entry((udp, number));
-                    let holder = holder.or_insert(PortOwner { since, app, vip });
-                    if since < holder.since {
-                        *holder = PortOwner { since, app, vip };
+                    let owner = owners.0.entry((udp, number));
+                    let owner = owner.or_insert(PortOwner { since, app, vip });
+                    if since < owner.since {
+                        *owner = PortOwner { since, app, vip };
                     }
                 }
             }
         }
-        holders
+        owners
     }
 
     /// Returns the numbers of `port` that another app owns, each with its owner.
@@ -244,9 +253,9 @@ impl<'a> PortOwners<'a> {
         for number in port.numbers() {
             let vip = port.vips.iter().find(|vip| vip.port == number);
             for udp in transports(port.protocol) {
-                let Some(holder) = self.0.get(&(udp, number)) else { continue };
-                if holder.app != app && (vip.is_none() || holder.vip != vip) {
-                    conflicts.insert(number, holder.app.clone());
+                let Some(owner) = self.0.get(&(udp, number)) else { continue };
+                if owner.app != app && (vip.is_none() || owner.vip != vip) {
+                    conflicts.insert(number, owner.app.clone());
                 }
             }
         }

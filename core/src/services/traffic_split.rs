@@ -5,7 +5,7 @@ use super::{Backend, Readiness};
 use crate::labels::rollout_options;
 use crate::model::{App, Rollout, RolloutKind};
 
-const WHOLE: u32 = 100;
+const TOTAL_PERCENT: u32 = 100;
 
 /// A backend, and whether it runs the new version.
 pub(super) type Versioned = (Backend, bool);
@@ -28,11 +28,11 @@ pub(super) fn weigh(app: &App, rollout: &Rollout, tasks: &mut [Versioned]) {
                 tasks.iter().filter(ready).count() as u32
             };
             // The tasks of each version share that version's percentage.
-            let (new, old) = (percent * ready(false), (WHOLE - percent) * ready(true));
+            let (new, old) = (percent * ready(false), (TOTAL_PERCENT - percent) * ready(true));
             if new == 0 || old == 0 {
                 return;
             }
-            let divisor = greatest_divisor(new, old);
+            let divisor = gcd(new, old);
             for (task, is_new) in tasks {
                 task.weight = if *is_new { new / divisor } else { old / divisor };
             }
@@ -41,6 +41,6 @@ pub(super) fn weigh(app: &App, rollout: &Rollout, tasks: &mut [Versioned]) {
     }
 }
 
-fn greatest_divisor(value: u32, other: u32) -> u32 {
-    if other == 0 { value } else { greatest_divisor(other, value % other) }
+fn gcd(value: u32, other: u32) -> u32 {
+    if other == 0 { value } else { gcd(other, value % other) }
 }

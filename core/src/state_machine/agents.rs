@@ -50,24 +50,25 @@ pub(super) fn mark_misplaced(state: &mut State, agent_id: &AgentId) {
     if ids.is_empty() {
         return;
     }
-    let (attributes, roles) = (state.place_attributes(agent_id), state.roles_of(agent_id));
-    let mut judge = scheduler::AgentFit::new(attributes, roles);
+    let (attributes, roles) = (state.placement_attributes(agent_id), state.roles_of(agent_id));
+    let mut fit = scheduler::AgentFit::new(attributes, roles);
     let draining = state.is_draining(agent_id);
     let results: Vec<(InstanceId, Option<String>)> = ids
         .into_iter()
         .filter_map(|id| {
-            // A stopping task keeps its mark, which decides whether the task still counts.
+            // A stopping task keeps its `misplaced` mark, which decides whether it still counts
+            // towards the app's capacity.
             let instance = state.instances.get(&id).filter(|i| i.goal == Goal::Running)?;
             let task = instance.task.as_ref()?;
-            let broken = || judge.first_violation(state.assigned_app(instance)?, &task.host);
+            let violation = || fit.first_violation(state.assigned_app(instance)?, &task.host);
             let drained = draining.then(|| "its agent is drained".to_string());
-            let evened = || task.rebalanced.map(|_| drain::REBALANCE_REASON.to_string());
-            Some((id, drained.or_else(broken).or_else(evened)))
+            let rebalanced = || task.rebalanced.map(|_| drain::REBALANCE_REASON.to_string());
+            Some((id, drained.or_else(violation).or_else(rebalanced)))
         })
         .collect();
-    for (id, broken) in results {
+    for (id, violation) in results {
         if let Some(task) = state.instances.get_mut(&id).and_then(|i| i.task.as_mut()) {
-            task.misplaced = broken;
+            task.misplaced = violation;
         }
     }
 }

@@ -134,7 +134,11 @@ fn resolved_draft(
 ) -> Result<Draft, Rejection> {
     let mut draft = draft(state, groups, apps)?;
     service_ports::assign(state, &mut draft.apps)?;
-    draft.apps.values_mut().flatten().for_each(|app| scaling::keep_serving(state, app));
+    draft
+        .apps
+        .values_mut()
+        .flatten()
+        .for_each(|app| scaling::raise_stale_instance_count(state, app));
     draft.set_versions(state, restores);
     groups::stamp(state, &mut draft);
     Ok(draft)
@@ -161,10 +165,10 @@ fn deployment(
     draft: &Draft,
     rollback_of: Option<RollbackOf>,
 ) -> Result<Deployment, Rejection> {
-    let (plan, original, target) = planned(scope::of(state, draft), draft)?;
+    let (plan, original, target) = plan_draft(scope::of(state, draft), draft)?;
     debug_assert_eq!(
         Ok((&plan, &original, &target)),
-        planned(state.root(), draft).as_ref().map(|(plan, from, to)| (plan, from, to)),
+        plan_draft(state.root(), draft).as_ref().map(|(plan, from, to)| (plan, from, to)),
         "omitting unrelated apps must not change the plan"
     );
     let (id, version, rollouts) = (id.clone(), draft.version, BTreeMap::new());
@@ -180,7 +184,7 @@ fn deployment(
 
 /// Plans the steps from `original` to the result of the draft. Also returns the original and target
 /// groups, reduced to the affected apps.
-fn planned(mut original: Group, draft: &Draft) -> Result<(Plan, Group, Group), Rejection> {
+fn plan_draft(mut original: Group, draft: &Draft) -> Result<(Plan, Group, Group), Rejection> {
     let mut target = original.clone();
     overlay(&mut target.apps, &draft.apps);
     overlay(&mut target.groups, &draft.groups);
@@ -191,21 +195,21 @@ fn planned(mut original: Group, draft: &Draft) -> Result<(Plan, Group, Group), R
     let plan = deploy::plan_with_restarts(&original, &target, &draft.restarts);
     let touched: BTreeSet<&AppId> =
         plan.steps.iter().flat_map(|s| &s.actions).map(|a| &a.app_id).collect();
-    let regrouped = groups::differing(&original, &target);
+    let changed_groups = groups::differing(&original, &target);
     let only_touched = |group: &mut Group| {
         group.apps.retain(|app_id, _| touched.contains(app_id));
-        group.groups.retain(|group_id, _| regrouped.contains(group_id));
+        group.groups.retain(|group_id, _| changed_groups.contains(group_id));
     };
     only_touched(&mut original);
     only_touched(&mut target);
     Ok((plan, original, target))
 }
 
-fn overlay<K: Ord + Clone, V: Clone>(now: &mut BTreeMap<K, V>, drafted: &BTreeMap<K, Option<V>>) {
+fn overlay<K: Ord + Clone, V: Clone>(base: &mut BTreeMap<K, V>, drafted: &BTreeMap<K, Option<V>>) {
     for (key, value) in drafted {
         match value {
-            Some(value) => now.insert(key.clone(), value.clone()),
-            None => now.remove(key),
+            Some(value) => base.insert(key.clone(), value.clone()),
+            None => base.remove(key),
         };
     }
 }
@@ -213,14 +217,14 @@ fn overlay<K: Ord + Clone, V: Clone>(now: &mut BTreeMap<K, V>, drafted: &BTreeMa
 fn put(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
     let id = app.id.clone();
     let version = app.version;
-    let works = state.level >= level::HISTORY && state.has_healthy_task(&id);
+    let is_healthy = state.level >= level::HISTORY && state.has_healthy_task(&id);
     let Some(record) = state.apps.get_mut(&id) else {
         return create(state, app, events);
     };
     if record.app == app {
         return;
     }
-    if works {
+    if is_healthy {
         record.known_good.insert(record.app.last_config_change);
     }
     let (mut added_checks, mut removed_checks) = (Vec::new(), 0);
@@ -228,7 +232,7 @@ fn put(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
         record.delay = LaunchDelay::default();
         record.failures.clear();
         added_checks.clone_from(&app.health_checks);
-        removed_checks = checks_of(&record.app);
+        removed_checks = health_check_count(&record.app);
     }
     record.scaled_to_zero &= app.instances == 0;
     let previous = std::mem::replace(&mut record.app, app);
@@ -264,7 +268,7 @@ fn create(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
 /// Removes an app. Its instances stay in the state until they have stopped.
 fn remove(state: &mut State, id: &AppId, events: &mut Vec<Event>) {
     let Some(record) = state.apps.remove(id) else { return };
-    let removed_checks = checks_of(&record.app);
+    let removed_checks = health_check_count(&record.app);
     events.push(Event::AppRemoved { app_id: id.clone(), removed_checks });
     if state.instances_of(id).next().is_some() {
         state.terminating.insert(id.clone(), record);
@@ -273,14 +277,14 @@ fn remove(state: &mut State, id: &AppId, events: &mut Vec<Event>) {
     }
 }
 
-fn checks_of(app: &App) -> u32 {
+fn health_check_count(app: &App) -> u32 {
     u32::try_from(app.health_checks.len()).unwrap_or(u32::MAX)
 }
 
 fn used_versions(state: &State, id: &AppId) -> BTreeSet<Time> {
-    let trials = state.deployments.values().filter_map(|deployment| deployment.rollouts.get(id));
-    let run = state.instances_of(id).flat_map(|i| [i.version, i.assigned_version()]);
-    run.chain(trials.map(|rollout| rollout.stable)).collect()
+    let rollouts = state.deployments.values().filter_map(|deployment| deployment.rollouts.get(id));
+    let running = state.instances_of(id).flat_map(|i| [i.version, i.assigned_version()]);
+    running.chain(rollouts.map(|rollout| rollout.stable)).collect()
 }
 
 /// Retains the latest versions, those that an instance runs, and the rollback targets of rollouts.
@@ -303,9 +307,9 @@ fn prune_versions(state: &mut State, id: &AppId) {
             })
             .map(|app| app.version)
             .collect();
-        let first: BTreeSet<Time> = duplicate.into_iter().take(surplus).collect();
-        record.versions.retain(|app| !first.contains(&app.version));
-        surplus -= first.len();
+        let pruned: BTreeSet<Time> = duplicate.into_iter().take(surplus).collect();
+        record.versions.retain(|app| !pruned.contains(&app.version));
+        surplus -= pruned.len();
     }
     let mut position = 0;
     record.versions.retain(|app| {
@@ -326,8 +330,8 @@ fn prune_versions(state: &mut State, id: &AppId) {
             keep
         });
     }
-    let AppRecord { app, versions, known_good: worked, .. } = record;
-    worked.retain(|at| {
+    let AppRecord { app, versions, known_good, .. } = record;
+    known_good.retain(|at| {
         app.last_config_change == *at || versions.iter().any(|v| v.last_config_change == *at)
     });
 }

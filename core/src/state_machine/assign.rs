@@ -72,9 +72,9 @@ fn check(
     if !state.missing_secrets(app).is_empty() {
         return Err(RefusedAssignment::SecretMissing);
     }
-    let mut judge =
-        scheduler::AgentFit::new(state.place_attributes(&agent.id), state.roles_of(&agent.id));
-    if judge.first_violation(app, &agent.name).is_some() {
+    let mut fit =
+        scheduler::AgentFit::new(state.placement_attributes(&agent.id), state.roles_of(&agent.id));
+    if fit.first_violation(app, &agent.name).is_some() {
         return Err(RefusedAssignment::Unsuitable);
     }
     let new_reservation = match &instance.reservation {
@@ -139,9 +139,9 @@ fn ports_are_valid(app: &App, agent: &Agent, used: &Usage, ports: &[u16]) -> boo
             Some(fixed) => fixed == port,
             None => agent.ports.iter().any(|range| range.contains(port)),
         };
-        let twice =
+        let is_duplicate =
             requested.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
-        if port == 0 || !allowed || twice || used.ports.contains(&port) {
+        if port == 0 || !allowed || is_duplicate || used.ports.contains(&port) {
             return false;
         }
         requested.push((port, request.protocol));

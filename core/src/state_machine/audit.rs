@@ -21,7 +21,7 @@ pub(super) fn record_request(
     if state.level < level::AUDIT_LOG {
         return;
     }
-    let mut deeds: BTreeMap<AppId, AuditEntry> = BTreeMap::new();
+    let mut entries: BTreeMap<AppId, AuditEntry> = BTreeMap::new();
     match command {
         Command::ChangeApps { .. } | Command::ChangeGroup { .. } | Command::RollBack { .. } => {
             let entry = match command {
@@ -32,16 +32,16 @@ pub(super) fn record_request(
                 Event::DeploymentStarted { deployment, .. } => Some(deployment),
                 _ => None,
             });
-            deeds.extend(
+            entries.extend(
                 started.flat_map(|active| active.affected()).map(|app| (app, entry.clone())),
             );
         }
         Command::StayStopped { app_id } => {
-            deeds.insert(app_id.clone(), AuditEntry::Stopped { tasks: 0 });
+            entries.insert(app_id.clone(), AuditEntry::Stopped { tasks: 0 });
         }
         Command::Promote { id } => {
             let apps = state.deployments.get(id).map(|active| active.affected());
-            deeds.extend(apps.into_iter().flatten().map(|app| (app, AuditEntry::Promoted)));
+            entries.extend(apps.into_iter().flatten().map(|app| (app, AuditEntry::Promoted)));
         }
         Command::Decommission { ids } => {
             // The instances may already be removed, so the app id is derived from the instance id.
@@ -50,7 +50,7 @@ pub(super) fn record_request(
                 let app = app.map(|app| AppId::new(format!("/{}", app.replace('_', "/"))));
                 let Some(app) = app else { continue };
                 if let AuditEntry::Stopped { tasks } =
-                    deeds.entry(app).or_insert(AuditEntry::Stopped { tasks: 0 })
+                    entries.entry(app).or_insert(AuditEntry::Stopped { tasks: 0 })
                 {
                     *tasks += 1;
                 }
@@ -59,23 +59,24 @@ pub(super) fn record_request(
         _ => {}
     }
     let at = state.now;
-    for (id, entry) in deeds {
+    for (id, entry) in entries {
         let Some(record) = state.apps.get_mut(&id) else { continue };
-        let note = AuditRecord {
+        let audit_record = AuditRecord {
             at,
             user: requester.user.clone(),
             from: requester.client_ip.clone(),
             entry,
         };
-        add(&mut record.notes, note);
+        add(&mut record.notes, audit_record);
     }
 }
 
 /// Appends a record. Frequent autoscaling never displaces all other records.
-pub(super) fn add(notes: &mut VecDeque<AuditRecord>, note: AuditRecord) {
-    let scaled = |note: &AuditRecord| matches!(note.entry, AuditEntry::Scaled { .. });
-    notes.push_back(note);
-    if notes.iter().filter(|note| scaled(note)).count() > SCALINGS_MAX {
+pub(super) fn add(notes: &mut VecDeque<AuditRecord>, audit_record: AuditRecord) {
+    let scaled =
+        |audit_record: &AuditRecord| matches!(audit_record.entry, AuditEntry::Scaled { .. });
+    notes.push_back(audit_record);
+    if notes.iter().filter(|audit_record| scaled(audit_record)).count() > SCALINGS_MAX {
         let oldest = notes.iter().position(scaled);
         oldest.and_then(|index| notes.remove(index));
     }

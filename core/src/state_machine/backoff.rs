@@ -1,4 +1,4 @@
-//! Marathon's launch backoff (section 8 of its contract).
+//! Launch backoff (Marathon's contract, section 8).
 
 use crate::model::{BackoffStrategy, LaunchDelay, PPM, Time};
 
@@ -13,8 +13,8 @@ pub(crate) fn after_failure(
     now: Time,
 ) -> LaunchDelay {
     let failed_at = Time(previous.until.0.saturating_sub(previous.delay_ms));
-    let forgotten = now > failed_at.plus_ms(strategy.max_ms);
-    let delay_ms = if previous.delay_ms == 0 || forgotten {
+    let expired = now > failed_at.plus_ms(strategy.max_ms);
+    let delay_ms = if previous.delay_ms == 0 || expired {
         strategy.initial_ms
     } else {
         let grown =
@@ -35,11 +35,11 @@ mod tests {
     }
 
     #[test]
-    fn delays_grow_are_capped_and_forgotten() {
+    fn delays_grow_are_capped_and_reset() {
         let capped = BackoffStrategy { initial_ms: 1000, factor_ppm: 2 * PPM, max_ms: 3000 };
         let flat = BackoffStrategy { initial_ms: 0, factor_ppm: PPM, max_ms: 300_000 };
         let huge = BackoffStrategy { initial_ms: 9000, factor_ppm: PPM, max_ms: 500 };
-        let wild = BackoffStrategy { initial_ms: 1, factor_ppm: u64::MAX, max_ms: u64::MAX };
+        let overflowing = BackoffStrategy { initial_ms: 1, factor_ppm: u64::MAX, max_ms: u64::MAX };
         let cases = [
             // (name, earlier, strategy, now, expected)
             ("first", delay(0, 0), BACKOFF_DEFAULT, 10_000, delay(1000, 11_000)),
@@ -49,7 +49,7 @@ mod tests {
             ("forgotten", delay(1000, 11_000), capped, 13_001, delay(1000, 14_001)),
             ("no delay wanted", delay(0, 0), flat, 5, delay(0, 5)),
             ("initial above maximum", delay(0, 0), huge, 5, delay(500, 505)),
-            ("never overflows", delay(u64::MAX, 7), wild, 9, delay(u64::MAX, u64::MAX)),
+            ("never overflows", delay(u64::MAX, 7), overflowing, 9, delay(u64::MAX, u64::MAX)),
         ];
         for (name, previous, strategy, now, expected) in cases {
             assert_eq!(after_failure(previous, &strategy, Time(now)), expected, "{name}");

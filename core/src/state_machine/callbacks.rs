@@ -33,7 +33,7 @@ mod tests {
         }
         let full = Err(Rejection::CallbacksFull { max: CALLBACKS_MAX });
         assert_eq!(add(&mut state, "http://x/one-more"), full);
-        assert_eq!(add(&mut state, "http://x/0"), Ok(vec![]), "known already");
+        assert_eq!(add(&mut state, "http://x/0"), Ok(vec![]), "already registered");
         remove(&mut state, "http://x/0");
         remove(&mut state, "http://x/0");
         assert_eq!(add(&mut state, "http://x/one-more"), Ok(vec![]));

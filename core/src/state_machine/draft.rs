@@ -200,16 +200,16 @@ fn restored_config(state: &State, app: &App) -> Option<(Time, Time)> {
     let by_version = record.at_version(app.version).filter(|earlier| earlier.has_config_of(app));
     // Resubmitting an earlier definition also counts as a rollback while some of its tasks still
     // run.
-    let sent = || {
+    let resubmitted = || {
         let running = state.instances_of(&app.id).filter(|i| i.goal == Goal::Running);
-        let run = running.filter_map(|i| record.at_version(i.assigned_version()));
-        let run: BTreeSet<Time> = run.map(|version| version.last_config_change).collect();
+        let in_use = running.filter_map(|i| record.at_version(i.assigned_version()));
+        let in_use: BTreeSet<Time> = in_use.map(|version| version.last_config_change).collect();
         let versions = record.versions.iter().map(Arc::as_ref).rev();
         let versions = versions.filter(|_| state.level >= level::HISTORY);
-        let mut versions = versions.filter(|earlier| run.contains(&earlier.last_config_change));
+        let mut versions = versions.filter(|earlier| in_use.contains(&earlier.last_config_change));
         versions.find(|earlier| earlier.has_config_of(app))
     };
-    let earlier = by_version.or_else(sent)?;
+    let earlier = by_version.or_else(resubmitted)?;
     Some((earlier.last_config_change, earlier.tasks_since()))
 }
 

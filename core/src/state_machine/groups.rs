@@ -112,11 +112,12 @@ pub(super) fn check_paths(
     for (id, _) in new {
         let group = GroupId::new(id.as_str());
         let prefix = group.prefix();
-        let in_the_way = |other: &GroupId| *other == group || other.0.starts_with(&prefix);
+        let is_blocking = |other: &GroupId| *other == group || other.0.starts_with(&prefix);
         let stored = state.groups.range(group.clone()..).map(|(other, _)| other);
         // Paths that merely share the prefix (`/a-b`) may sort between a group and its members.
-        let alike = stored.take_while(|other| other.0.starts_with(id.as_str()));
-        let conflicting: Vec<GroupId> = alike.filter(|other| in_the_way(other)).cloned().collect();
+        let same_prefix = stored.take_while(|other| other.0.starts_with(id.as_str()));
+        let conflicting: Vec<GroupId> =
+            same_prefix.filter(|other| is_blocking(other)).cloned().collect();
         for other in conflicting {
             let record = drafted_or_stored(state, groups, &other);
             if record.is_some_and(|record| !record.dependencies.is_empty()) {
@@ -143,9 +144,11 @@ pub(super) fn stamp(state: &State, draft: &mut Draft) {
         let groups = draft.groups.iter().filter(move |(_, g)| g.is_some() == alive);
         apps.chain(groups.map(|(id, _)| id.0.clone())).collect::<Vec<String>>()
     };
-    let (dead, alive) = (paths(false), paths(true));
+    let (removed_paths, alive) = (paths(false), paths(true));
     let version = draft.version;
-    for (path, revives) in dead.iter().map(|p| (p, false)).chain(alive.iter().map(|p| (p, true))) {
+    for (path, recreates) in
+        removed_paths.iter().map(|p| (p, false)).chain(alive.iter().map(|p| (p, true)))
+    {
         let own_group =
             draft.groups.contains_key(&GroupId::new(path.as_str())).then_some(path.as_str());
         for ancestor in GroupId::ancestors(path).chain(own_group) {
@@ -154,7 +157,7 @@ pub(super) fn stamp(state: &State, draft: &mut Draft) {
             }
             let id = GroupId::new(ancestor);
             let removed = draft.groups.get(&id).is_some_and(Option::is_none);
-            if removed && !revives {
+            if removed && !recreates {
                 continue;
             }
             let record = drafted_or_stored(state, &draft.groups, &id).unwrap_or_default();
@@ -163,7 +166,7 @@ pub(super) fn stamp(state: &State, draft: &mut Draft) {
     }
 }
 
-/// The part of a record that is not bookkeeping.
+/// Returns the fields of a record other than its version.
 fn settings_of(record: &GroupRecord) -> (&[AppId], Option<bool>) {
     (&record.dependencies, record.enforce_role)
 }

@@ -15,8 +15,8 @@ pub(super) fn name(state: &mut State, images: &BTreeMap<String, BTreeSet<String>
         }
     }
     while state.image_names.len() > IMAGE_NAMES_MAX as usize {
-        let first = state.image_names.iter().min_by_key(|(name, image)| (image.since, *name));
-        let Some(name) = first.map(|(name, _)| name.clone()) else { break };
+        let oldest = state.image_names.iter().min_by_key(|(name, image)| (image.since, *name));
+        let Some(name) = oldest.map(|(name, _)| name.clone()) else { break };
         state.image_names.remove(&name);
     }
     Vec::new()

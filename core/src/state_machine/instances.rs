@@ -60,9 +60,9 @@ fn add_instances_of_version(
     if let Some(id) = ids.iter().find(|id| !id.0.starts_with(&prefix)) {
         return Err(Rejection::InstanceMisnamed(id.clone(), app_id.clone()));
     }
-    let (woken, fresh) = addable(state, &state.apps[app_id], version, desired, ids.len());
+    let (reused, new_count) = addable(state, &state.apps[app_id], version, desired, ids.len());
     let mut events = Vec::new();
-    for id in woken.iter().chain(ids.iter().take(fresh)) {
+    for id in reused.iter().chain(ids.iter().take(new_count)) {
         let now = state.now;
         retention::revive(state, id);
         let instance = state
@@ -162,7 +162,7 @@ pub(super) fn release_volume(
             Err(Rejection::AgentUnknown(agent_id.clone()))
         }
         None => {
-            // Its size on disk was never counted.
+            // An orphaned volume has no reservation, so its size is recorded as 0.
             state
                 .released_volumes
                 .entry(agent_id.clone())

@@ -55,11 +55,11 @@ pub(super) fn put(
                 record.succeeded_parents.clear();
             }
             // Resubmitting a job must not repeat a start.
-            let goes_on = same_trigger && (!record.job.disabled || record.left == Some(0));
+            let keeps_schedule = same_trigger && (!record.job.disabled || record.left == Some(0));
             record.job = job;
             (record.next, record.left) = match before {
                 Some(_) if record.left == Some(0) && !has_run => (next, remaining),
-                _ if goes_on => (record.next, record.left),
+                _ if keeps_schedule => (record.next, record.left),
                 // A re-enabled job keeps its remaining repeats.
                 Some(_) if same_trigger => (next, record.left),
                 _ => (next, remaining),
@@ -153,22 +153,22 @@ pub(super) fn remove(state: &mut State, name: &JobName) -> Result<Vec<Event>, Re
 }
 
 /// Starts the jobs that are due. Each due time is consumed once, even across leader changes.
-pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Event> {
+pub(super) fn start_due(state: &mut State, due_runs: &[DueRun], at: Time) -> Vec<Event> {
     state.jobs_at = at;
     let mut events = Vec::new();
-    for DueRun { job: name, due, action: deal, next } in all {
+    for DueRun { job: name, due, action, next } in due_runs {
         let already_ran = has_run_for_due_time(state, name, *due);
         let has_queue = state.level >= level::JOB_QUEUE;
         let merged = has_queue
-            && *deal == DueAction::Start
+            && *action == DueAction::Start
             && !already_ran
-            && runs::shared_run(state, name).is_some();
+            && runs::mergeable_run(state, name).is_some();
         let Some(record) = state.jobs.get_mut(name).filter(|r| r.next == Some(*due)) else {
             continue;
         };
         let record = Arc::make_mut(record);
         record.next = *next;
-        match if merged { &DueAction::Skip } else { deal } {
+        match if merged { &DueAction::Skip } else { action } {
             DueAction::Start if already_ran => continue,
             DueAction::Start => {}
             DueAction::Skip => {
@@ -194,10 +194,10 @@ pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Even
 /// Returns whether a due time already had a run. A due time can recur if a clock steps far back or
 /// the schedule is changed at that moment.
 fn has_run_for_due_time(state: &State, name: &JobName, due: Time) -> bool {
-    let present = state.runs_of(name).into_iter().filter_map(|instance| instance.owner.run());
+    let active = state.runs_of(name).into_iter().filter_map(|instance| instance.owner.run());
     let history = state.jobs.get(name).into_iter().flat_map(|record| &record.runs);
     let mut all =
-        present.map(|run| (run.cause, run.due)).chain(history.map(|run| (run.cause, run.due)));
+        active.map(|run| (run.cause, run.due)).chain(history.map(|run| (run.cause, run.due)));
     all.any(|run| run == (Cause::Schedule, due))
 }
 
@@ -226,5 +226,5 @@ pub(super) fn succeed(state: &mut State, name: &JobName) -> Result<Vec<Event>, R
     };
     record.succeeded_parents.clear();
     runs::count_success(&mut record.counts, now);
-    Ok(runs::release_children(state, name))
+    Ok(runs::start_ready_dependents(state, name))
 }

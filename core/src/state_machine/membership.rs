@@ -25,8 +25,8 @@ pub(super) fn bootstrap(
 }
 
 pub(super) fn admit(state: &mut State, node: &Node) -> Result<Vec<Event>, Rejection> {
-    // The join secret was rotated on removal, so a node that knows the current secret was given it
-    // afterwards.
+    // A removed node may rejoin: removal rotated the join secret, so the node must have been given
+    // the new secret.
     state.removed.remove(&node.id);
     match state.nodes.get_mut(&node.id) {
         // The key cannot differ (the id is its hash), and the time of the first admission is kept.
@@ -79,8 +79,8 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
     if !state.nodes.contains_key(&NodeId(agent.id.0.clone())) {
         return Err(Rejection::NotAdmitted(agent.id.clone()));
     }
-    let was_here = state.agents.get(&agent.id).is_none_or(|record| record.reachable);
-    let mut record = Agent { reachable: was_here, ..agent.clone() };
+    let was_reachable = state.agents.get(&agent.id).is_none_or(|record| record.reachable);
+    let mut record = Agent { reachable: was_reachable, ..agent.clone() };
     if state.level < level::REACH {
         record.reach = AdvertisedAddress::default();
     }
@@ -103,10 +103,10 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
 }
 
 /// Returns whether constraints may evaluate differently for the agent than before.
-fn affects_constraints(previous: &Agent, now: &Agent) -> bool {
+fn affects_constraints(previous: &Agent, current: &Agent) -> bool {
     let constraint_fields =
         |agent: &Agent| (agent.attributes.clone(), agent.name.clone(), agent.reach.clone());
-    constraint_fields(previous) != constraint_fields(now)
+    constraint_fields(previous) != constraint_fields(current)
 }
 
 /// Updates an agent's tasks with its current name and address.

@@ -15,10 +15,10 @@ pub(super) fn begin(
     let app = state.apps.get(app_id).ok_or_else(|| Rejection::AppUnknown(app_id.clone()))?;
     let (version, resources) = (app.app.version, app.app.resources);
     let results = state.resizable(app_id).into_iter();
-    let possible: BTreeSet<InstanceId> =
+    let resizable: BTreeSet<InstanceId> =
         results.filter(|(_, result)| result.is_ok()).map(|(id, _)| id).collect();
     let mut events = Vec::new();
-    for id in ids.iter().filter(|id| possible.contains(id)) {
+    for id in ids.iter().filter(|id| resizable.contains(id)) {
         let task = state.instances.get_mut(id).and_then(|i| i.task.as_mut());
         let Some(task) = task else { continue };
         let before = task.resizing().map_or(task.resources, |in_progress| in_progress.before);

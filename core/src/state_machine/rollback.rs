@@ -34,7 +34,7 @@ pub(super) fn roll_back(
     let (apps, groups) = undo(state, deployment);
     let rollback_of = RollbackOf { id: id.clone(), reason: reason.clone() };
     let unlocks = Unlocks { replaces: Some(id), unchanged: false };
-    let regroups = !groups.is_empty();
+    let changes_groups = !groups.is_empty();
     let before: Vec<(AppId, Time)> = apps
         .iter()
         .filter_map(|change| match change {
@@ -61,7 +61,7 @@ pub(super) fn roll_back(
             }
         }
     }
-    if regroups {
+    if changes_groups {
         events.insert(0, Event::GroupChanged { group_id: GroupId::root(), version });
     }
     Ok(events)
@@ -72,7 +72,7 @@ pub(super) fn roll_back(
 fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupChange>) {
     let restore = |id: AppId| {
         let exists = state.apps.contains_key(&id);
-        match (earlier(state, deployment, &id), exists) {
+        match (previous_definition(state, deployment, &id), exists) {
             (Some(app), true) => Some(AppChange::Update(app)),
             (Some(app), false) => Some(AppChange::Create(app)),
             (None, true) => Some(AppChange::Remove(id)),
@@ -80,19 +80,21 @@ fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupCha
         }
     };
     let mut apps: Vec<AppChange> = deployment.affected().into_iter().filter_map(restore).collect();
-    let new = |app: &AppId| !deployment.original.apps.contains_key(app) && deployment.touches(app);
+    let is_new_app =
+        |app: &AppId| !deployment.original.apps.contains_key(app) && deployment.touches(app);
     let mut removed: Vec<GroupId> = Vec::new();
     for id in deployment.target.groups.keys() {
         // A group that the deployment created is removed, unless other apps use it now.
-        let came = !deployment.original.groups.contains_key(id) && state.groups.contains_key(id);
-        let apart = !removed.iter().any(|above| id.0.starts_with(&above.prefix()));
+        let was_created =
+            !deployment.original.groups.contains_key(id) && state.groups.contains_key(id);
+        let is_outermost = !removed.iter().any(|ancestor| id.0.starts_with(&ancestor.prefix()));
         let prefix = id.prefix();
         let inner = state.groups.keys().filter(|group| group.0.starts_with(&prefix));
         let mut inner = inner.map(|group| deployment.target.groups.contains_key(group));
-        if came
-            && apart
+        if was_created
+            && is_outermost
             && inner.all(|in_target| in_target)
-            && state.apps_below(id).all(|(app, _)| new(app))
+            && state.apps_below(id).all(|(app, _)| is_new_app(app))
         {
             removed.push(id.clone());
         }
@@ -112,7 +114,7 @@ fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupCha
 
 /// Returns an app as it was before the deployment. For an app with a rollout this is the stable
 /// version, which is older if the deployment superseded another rollout.
-fn earlier(state: &State, deployment: &Deployment, id: &AppId) -> Option<App> {
+fn previous_definition(state: &State, deployment: &Deployment, id: &AppId) -> Option<App> {
     let stable = || {
         let rollout = deployment.rollouts.get(id)?;
         let app = state.apps.get(id)?.at_version(rollout.stable)?;

@@ -62,10 +62,13 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
 /// another version did.
 fn stable_version(state: &State, old: &App) -> Time {
     let record = state.apps.get(&old.id).filter(|_| state.level >= level::HISTORY);
-    let fails = |record: &&AppRecord| {
+    let never_worked = |record: &&AppRecord| {
         !record.known_good.contains(&old.last_config_change) && !state.has_healthy_task(&old.id)
     };
-    record.filter(fails).and_then(AppRecord::rollback_target).map_or(old.version, |app| app.version)
+    record
+        .filter(never_worked)
+        .and_then(AppRecord::rollback_target)
+        .map_or(old.version, |app| app.version)
 }
 
 /// Starts the rollouts of the deployment's current step.

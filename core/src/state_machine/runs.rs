@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 /// The message of a run whose node was lost.
 const NODE_LOST: &str = "the node became unreachable, so the outcome is unknown";
-/// The same message before [`level::EXIT_REASONS`]. Masters of all versions must store the same text.
+/// The same message before [`level::EXIT_REASONS`]. Masters of all versions must store the same
+/// text.
 const NODE_LOST_LEGACY: &str = "its machine went away: it may have ended its work or not";
 /// The message of a queued run that was dropped.
 const DISABLED: &str = "its job was disabled before it started";
@@ -58,7 +59,7 @@ pub(super) fn add(
 ) -> Vec<Event> {
     let Some(record) = state.jobs.get(name) else { return Vec::new() };
     let job = &record.job;
-    if let Some(waiting) = shared_run(state, name).filter(|_| cause != Cause::Request) {
+    if let Some(waiting) = mergeable_run(state, name).filter(|_| cause != Cause::Request) {
         return vec![Event::RunAdded { job: name.clone(), instance_id: waiting }];
     }
     if state.runs_of(name).len() >= ACTIVE_RUNS_MAX as usize {
@@ -80,7 +81,7 @@ pub(super) fn add(
         processed: 0,
     };
     let (path, now) = (name.path(), state.now);
-    let id = fresh_id(state, name);
+    let id = new_run_id(state, name);
     let mut instance = Instance::waiting(id.clone(), path, run.app.version, now);
     instance.owner = Owner::Job(Arc::new(run));
     state.instances.insert(id.clone(), instance);
@@ -108,7 +109,7 @@ pub(super) fn queued(state: &State, name: &JobName) -> Vec<InstanceId> {
 }
 
 /// Returns the queued run into which another start of a non-concurrent job is merged.
-pub(super) fn shared_run(state: &State, name: &JobName) -> Option<InstanceId> {
+pub(super) fn mergeable_run(state: &State, name: &JobName) -> Option<InstanceId> {
     let exclusive = state.jobs.get(name).is_some_and(|record| !record.job.concurrent);
     queued(state, name).into_iter().next().filter(|_| exclusive)
 }
@@ -144,7 +145,7 @@ pub(super) fn requeue(state: &mut State, before: &Job) -> Vec<Event> {
 
 /// Returns a unique run id from the log index and the time. The time is needed because a cluster
 /// restored from a backup reuses indexes.
-fn fresh_id(state: &State, name: &JobName) -> InstanceId {
+fn new_run_id(state: &State, name: &JobName) -> InstanceId {
     let (index, now) = (state.applied_index, state.now.0);
     let ids =
         (0u32..).map(|n| InstanceId::compose(&name.path(), &format!("{index:x}-{n}-{now:x}")));
@@ -168,7 +169,8 @@ pub(super) fn task_terminated(
     instance.incarnation = instance.incarnation.saturating_add(task.restarts);
     let should_run = instance.goal == Goal::Running;
     let finished = task.state == TaskState::Finished;
-    let reports = finished && state.jobs.get(&run.job).is_some_and(|record| record.job.reports_end);
+    let awaits_report =
+        finished && state.jobs.get(&run.job).is_some_and(|record| record.job.reports_end);
     // The task may have run without its exit being observed, for example during a power failure.
     let may_have_run = task.started_at.is_some() || task.state == TaskState::Killed;
     let result_with = |outcome| RunResult {
@@ -178,8 +180,8 @@ pub(super) fn task_terminated(
         message: exit_message(task, status),
     };
     let result = match run.reported.take() {
-        Some(code) if reports => RunResult::reported(code),
-        None if reports => RunResult {
+        Some(code) if awaits_report => RunResult::reported(code),
+        None if awaits_report => RunResult {
             outcome: Outcome::Unreported,
             exit_code: None,
             reason: None,
@@ -233,7 +235,7 @@ pub(super) fn report(
                 (outcome, exit_code, message);
             past_run.ended = state.now;
             let past_run = past_run.clone();
-            return Ok(count(state, name, past_run));
+            return Ok(record_outcome(state, name, past_run));
         }
         RunReport::End(_) => {}
     }
@@ -325,16 +327,16 @@ fn finish(
     let name = run.job.clone();
     instances::remove(state, id, &mut events);
     state.record_run(&name, past_run.clone());
-    events.extend(count(state, &name, past_run));
+    events.extend(record_outcome(state, &name, past_run));
     events
 }
 
 /// Updates a job's counts with a run's outcome, and starts dependent jobs.
-fn count(state: &mut State, name: &JobName, past_run: PastRun) -> Vec<Event> {
+fn record_outcome(state: &mut State, name: &JobName, past_run: PastRun) -> Vec<Event> {
     let (now, outcome) = (state.now, past_run.outcome);
     let mut events = vec![Event::RunEnded { job: name.clone(), run: Box::new(past_run) }];
     let Some(record) = state.jobs.get_mut(name).map(Arc::make_mut) else { return events };
-    let released = match outcome {
+    let starts_dependents = match outcome {
         Outcome::Succeeded => {
             count_success(&mut record.counts, now);
             // As in Chronos, a job with no scheduled starts left is shown as disabled.
@@ -350,8 +352,8 @@ fn count(state: &mut State, name: &JobName, past_run: PastRun) -> Vec<Event> {
             record.job.soft_error
         }
     };
-    if released {
-        events.extend(release_children(state, name));
+    if starts_dependents {
+        events.extend(start_ready_dependents(state, name));
     }
     events
 }
@@ -364,7 +366,7 @@ pub(super) fn count_success(counts: &mut RunCounts, now: Time) {
 
 /// Records the success of `parent` in its dependents, and starts those whose parents have all
 /// succeeded.
-pub(super) fn release_children(state: &mut State, parent: &JobName) -> Vec<Event> {
+pub(super) fn start_ready_dependents(state: &mut State, parent: &JobName) -> Vec<Event> {
     let mut ready = Vec::new();
     for (name, record) in &mut state.jobs {
         let Trigger::Parents(parents) = &record.job.trigger else { continue };

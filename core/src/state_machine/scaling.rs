@@ -9,19 +9,20 @@ use crate::model::{App, AppId, AppRecord, AuditEntry, AuditRecord, DeploymentId,
 use crate::scaling::was_autoscaled;
 use std::sync::Arc;
 
-/// Raises a changed app's instance count to what its current load needs, if the given count only
-/// reflects an earlier load.
-pub(super) fn keep_serving(state: &State, app: &mut Arc<App>) {
-    let changes =
+/// Raises the instance count of a changed app if autoscaling has made the submitted count stale:
+/// the app has scaled to zero, or is being rolled back.
+pub(super) fn raise_stale_instance_count(state: &State, app: &mut Arc<App>) {
+    let config_changed =
         |record: &&AppRecord| state.level >= level::JOBS && !app.has_config_of(&record.app);
-    let Some(record) = state.apps.get(&app.id).filter(changes) else { return };
-    let goes_back = record.at_version(app.version).is_some_and(|stored| stored.has_config_of(app));
+    let Some(record) = state.apps.get(&app.id).filter(config_changed) else { return };
+    let is_rollback =
+        record.at_version(app.version).is_some_and(|stored| stored.has_config_of(app));
     let needed = match policy(app).0 {
         // Start an instance so that a broken version fails now instead of at the next request.
         policy if record.scaled_to_zero && app.instances == 0 => {
             policy.map_or(1, |autoscale| autoscale.min.max(1))
         }
-        Some(policy) if goes_back => record.app.instances.min(policy.max),
+        Some(policy) if is_rollback => record.app.instances.min(policy.max),
         _ => return,
     };
     if app.instances < needed {

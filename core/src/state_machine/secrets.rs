@@ -75,7 +75,7 @@ mod tests {
         Sealed(vec![1; bytes])
     }
 
-    fn keyed() -> State {
+    fn state_with_data_key() -> State {
         let mut state = State { now: Time(5), ..State::default() };
         store_data_key(&mut state, "k", &NodeId::new("n"), &sealed(3)).expect("the first key");
         state
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn there_is_one_data_key_with_a_copy_per_master() {
-        let mut state = keyed();
+        let mut state = state_with_data_key();
         let other = store_data_key(&mut state, "l", &NodeId::new("m"), &sealed(3));
         assert_eq!(other, Err(Rejection::OtherDataKey));
         store_data_key(&mut state, "k", &NodeId::new("m"), &sealed(4)).expect("another copy");
@@ -95,8 +95,8 @@ mod tests {
     }
 
     #[test]
-    fn values_replace_each_other_and_count() {
-        let mut state = keyed();
+    fn replacing_a_value_increments_its_version() {
+        let mut state = state_with_data_key();
         put(&mut state, "a", "k", &sealed(1)).expect("new");
         state.now = Time(9);
         put(&mut state, "a", "k", &sealed(2)).expect("changed");
@@ -109,16 +109,16 @@ mod tests {
 
     #[test]
     fn number_and_size_are_bounded() {
-        let mut state = keyed();
+        let mut state = state_with_data_key();
         for number in 0..SECRETS_MAX {
-            put(&mut state, &number.to_string(), "k", &sealed(1)).expect("has room");
+            put(&mut state, &number.to_string(), "k", &sealed(1)).expect("below the limit");
         }
         let full = Rejection::SecretsFull { max: SECRETS_MAX };
         assert_eq!(put(&mut state, "more", "k", &sealed(1)), Err(full));
-        put(&mut state, "0", "k", &sealed(2)).expect("known already");
+        put(&mut state, "0", "k", &sealed(2)).expect("replacing a secret needs no new slot");
         let large = SECRETS_BYTES_MAX as usize;
         let too_large = Rejection::SecretsTooLarge { max_bytes: SECRETS_BYTES_MAX };
         assert_eq!(put(&mut state, "1", "k", &sealed(large)), Err(too_large));
-        assert_eq!(state.secrets["1"].value, sealed(1), "as it was");
+        assert_eq!(state.secrets["1"].value, sealed(1), "the value is unchanged");
     }
 }

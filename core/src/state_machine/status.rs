@@ -23,7 +23,7 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
             continue;
         }
         let (was, was_healthy) = (task.state, task.healthy);
-        let was_bad: Vec<bool> = task.probes.health.iter().map(is_bad).collect();
+        let was_failing: Vec<bool> = task.probes.health.iter().map(is_failing).collect();
         let changed_containers = update(task, status, now);
         if task.started_at.is_none() {
             // A report on a task that is still starting resets its launch timeout.
@@ -33,15 +33,15 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
             resize::settle(instance, size);
         }
         let Some(task) = instance.task.as_ref() else { continue };
-        let (task_id, state_now, healthy) = (task.id.clone(), task.state, task.healthy);
+        let (task_id, new_state, healthy) = (task.id.clone(), task.state, task.healthy);
         let changed = Box::new(instance.clone());
-        let exited = if state_now.is_terminal() { instance.task.take() } else { None };
-        let failed_checks = newly_failing_checks(state, &changed, &was_bad);
+        let exited = if new_state.is_terminal() { instance.task.take() } else { None };
+        let failed_checks = newly_failing_checks(state, &changed, &was_failing);
         let id = changed.id.clone();
         events.push(Event::TaskStatusChanged {
             task_id,
             app_id: changed.app_id.clone(),
-            state: state_now,
+            state: new_state,
             healthy,
             was,
             was_healthy,
@@ -56,26 +56,31 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
     events
 }
 
-fn is_bad(result: &HealthResult) -> bool {
+fn is_failing(result: &HealthResult) -> bool {
     result.alive == Some(false)
 }
 
 /// The health checks that fail now and did not fail before.
-fn newly_failing_checks(state: &State, instance: &Instance, was_bad: &[bool]) -> Vec<HealthCheck> {
+fn newly_failing_checks(
+    state: &State,
+    instance: &Instance,
+    was_failing: &[bool],
+) -> Vec<HealthCheck> {
     let (Some(app), Some(task)) = (state.app_of(instance), &instance.task) else {
         return Vec::new();
     };
     let results = task.probes.health.iter().enumerate();
-    let newly_failing =
-        results.filter(|(at, result)| is_bad(result) && !was_bad.get(*at).is_some_and(|bad| *bad));
+    let newly_failing = results.filter(|(at, result)| {
+        is_failing(result) && !was_failing.get(*at).is_some_and(|failing| *failing)
+    });
     newly_failing.filter_map(|(at, _)| app.health_checks.get(at).cloned()).collect()
 }
 
 /// Returns the event for the exit of a task whose instance has already been removed.
 fn unknown_task_exit(state: &State, status: &TaskStatus) -> Option<Event> {
-    let forgotten = !state.instances.contains_key(&status.task_id.instance()?);
+    let is_removed = !state.instances.contains_key(&status.task_id.instance()?);
     let (task_id, state) = (status.task_id.clone(), status.state);
-    (forgotten && state.is_terminal()).then_some(Event::UnknownTaskEnded { task_id, state })
+    (is_removed && state.is_terminal()).then_some(Event::UnknownTaskEnded { task_id, state })
 }
 
 fn find<'a>(state: &'a mut State, status: &TaskStatus) -> Option<&'a mut Instance> {
@@ -154,7 +159,8 @@ fn handle_exit(
     }
 }
 
-/// Delays the next launch. With `is_stable_version`, only launches of a rollout's stable version are delayed.
+/// Delays the next launch. With `is_stable_version`, only launches of a rollout's stable version
+/// are delayed.
 fn delay_launch(
     state: &mut State,
     app_id: &AppId,
@@ -174,15 +180,15 @@ fn delay_launch(
 /// Records a task failure for users. Marathon's `lastTaskFailure` is not set for tasks that
 /// finished or that a user stopped.
 fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &TaskStatus) {
-    let (now, history) = (state.now, state.level >= level::HISTORY);
+    let (now, has_history) = (state.now, state.level >= level::HISTORY);
     let Some(instance) = state.instances.get(id) else { return };
     // A task with goal Running is killed only by its agent, and only for failing health checks.
-    let unhealthy = history
+    let unhealthy = has_history
         && (task.state, task.healthy, instance.goal)
             == (TaskState::Killed, Some(false), Goal::Running);
     let failed = matches!(task.state, TaskState::Failed | TaskState::Error | TaskState::Lost);
     let exited = failed || unhealthy || task.state == TaskState::Finished;
-    if !exited || !(failed || history) {
+    if !exited || !(failed || has_history) {
         return;
     }
     let message = if unhealthy { unhealthy_text(task) } else { task.message.clone() };
@@ -206,7 +212,7 @@ fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Task
         None => state.terminating.get_mut(&instance.app_id),
     };
     let Some(record) = record else { return };
-    if history && should_run {
+    if has_history && should_run {
         record.record_exit(exit);
     }
     if !failed && !unhealthy {

@@ -41,11 +41,11 @@ pub(super) fn change(
             let user = state.users.get_mut(name).ok_or_else(unknown)?;
             user.tokens.retain(|_, token| token.is_valid_at(now));
             let login = has_logins && is_login(token_name, token);
-            let alike = user.tokens.iter().filter(|(name, other)| {
+            let same_kind = user.tokens.iter().filter(|(name, other)| {
                 *name != token_name && login == (has_logins && is_login(name, other))
             });
-            if alike.clone().count() >= TOKENS_MAX as usize {
-                let oldest = alike.min_by_key(|(_, other)| other.created_at).filter(|_| login);
+            if same_kind.clone().count() >= TOKENS_MAX as usize {
+                let oldest = same_kind.min_by_key(|(_, other)| other.created_at).filter(|_| login);
                 let oldest = oldest.ok_or(Rejection::TokensFull { max: TOKENS_MAX })?.0.clone();
                 user.tokens.remove(&oldest);
             }
@@ -71,7 +71,7 @@ mod tests {
     use crate::model::{GroupId, Role, Time, UserToken};
 
     #[test]
-    fn users_and_tokens_come_change_and_go() {
+    fn users_and_tokens_are_created_updated_and_removed() {
         let mut state = State { now: Time(10), ..State::default() };
         let mut act =
             |name: &str, user_change: UserChange| change(&mut state, name, &user_change).map(drop);

@@ -31,7 +31,7 @@ fn instance(app: &App, ports: &[u16]) -> Instance {
 
 fn env(app: &App, ports: &[u16]) -> Vec<String> {
     let instance = instance(app, ports);
-    let task = instance.task.as_ref().expect("it has one");
+    let task = instance.task.as_ref().expect("the instance has a task");
     environment(app, &instance, task).into_iter().map(|(k, v)| format!("{k}={v}")).collect()
 }
 

@@ -6,19 +6,19 @@ use crate::model::{App, CheckProbe, ContainerKind, HealthCheck, HealthCheckKind}
 const PORT_INDEX: &str = "Health check port indices must address an element of the ports array or \
                           container port mappings.";
 
-pub(super) fn check(app: &App, found: &mut Violations) {
+pub(super) fn check(app: &App, violations: &mut Violations) {
     let ports = port_count(app);
     for (i, check) in app.health_checks.iter().enumerate() {
-        health_check(app, check, ports, &format!("/healthChecks({i})"), found);
+        health_check(app, check, ports, &format!("/healthChecks({i})"), violations);
     }
-    let by_agent = app.health_checks.iter().filter(|c| is_probed_by_mesos(c.kind)).count();
-    found.require(
-        by_agent <= 1,
+    let mesos_checks = app.health_checks.iter().filter(|c| is_probed_by_mesos(c.kind)).count();
+    violations.require(
+        mesos_checks <= 1,
         "/healthChecks",
         "AppDefinition can contain at most one Mesos health check",
     );
-    generic_check(app, ports, found);
-    readiness(app, found);
+    generic_check(app, ports, violations);
+    readiness(app, violations);
 }
 
 /// The number of ports that a port index can select from.
@@ -26,7 +26,7 @@ fn port_count(app: &App) -> usize {
     if app.is_host_network() { app.port_definitions.len() } else { app.port_mappings().len() }
 }
 
-fn addresses(index: u32, ports: usize) -> bool {
+fn is_valid_port_index(index: u32, ports: usize) -> bool {
     usize::try_from(index).is_ok_and(|i| i < ports)
 }
 
@@ -37,21 +37,27 @@ fn is_probed_by_mesos(kind: HealthCheckKind) -> bool {
     )
 }
 
-fn health_check(app: &App, check: &HealthCheck, ports: usize, path: &str, found: &mut Violations) {
+fn health_check(
+    app: &App,
+    check: &HealthCheck,
+    ports: usize,
+    path: &str,
+    violations: &mut Violations,
+) {
     let is_command = check.kind == HealthCheckKind::Command;
-    found.require(
+    violations.require(
         check.command.as_ref().is_some_and(|c| !c.is_empty()) == is_command,
         format!("{path}/command"),
         if is_command { "must be given for protocol COMMAND" } else { "only for protocol COMMAND" },
     );
     let is_reachable = match check.port_index {
-        Some(index) => addresses(index, ports),
+        Some(index) => is_valid_port_index(index, ports),
         None => check.port.is_some() || is_probed_by_mesos(check.kind),
     };
-    found.require(is_command || is_reachable, format!("{path}/portIndex"), PORT_INDEX);
+    violations.require(is_command || is_reachable, format!("{path}/portIndex"), PORT_INDEX);
     if check.ip_protocol.as_deref() == Some("IPv6") {
         let is_docker = app.container.as_ref().is_some_and(|c| c.kind == ContainerKind::Docker);
-        found.require(
+        violations.require(
             is_docker && is_probed_by_mesos(check.kind),
             format!("{path}/ipProtocol"),
             "IPv6 can only be used for container type DOCKER and Mesos http/https/tcp health \
@@ -60,23 +66,31 @@ fn health_check(app: &App, check: &HealthCheck, ports: usize, path: &str, found:
     }
 }
 
-fn generic_check(app: &App, ports: usize, found: &mut Violations) {
+fn generic_check(app: &App, ports: usize, violations: &mut Violations) {
     let Some(check) = &app.check else { return };
     let is_docker = app.container.as_ref().is_some_and(|c| c.kind == ContainerKind::Docker);
-    found.require(!is_docker, "/check", "AppDefinition with Docker container can not have a check");
+    violations.require(
+        !is_docker,
+        "/check",
+        "AppDefinition with Docker container can not have a check",
+    );
     let (path, index) = match &check.probe {
         CheckProbe::Exec { command } => {
-            found.require(!command.is_empty(), "/check/exec/command/shell", "must not be empty");
+            violations.require(
+                !command.is_empty(),
+                "/check/exec/command/shell",
+                "must not be empty",
+            );
             return;
         }
         CheckProbe::Http { port_index, .. } => ("/check/http/portIndex", *port_index),
         CheckProbe::Tcp { port_index, .. } => ("/check/tcp/portIndex", *port_index),
     };
-    found.require(index.is_none_or(|i| addresses(i, ports)), path, PORT_INDEX);
+    violations.require(index.is_none_or(|i| is_valid_port_index(i, ports)), path, PORT_INDEX);
 }
 
-fn readiness(app: &App, found: &mut Violations) {
-    found.require(
+fn readiness(app: &App, violations: &mut Violations) {
+    violations.require(
         app.readiness_checks.len() <= 1,
         "/readinessChecks",
         "must have at most one readiness check",
@@ -86,12 +100,12 @@ fn readiness(app: &App, found: &mut Violations) {
     let names: Vec<&str> = definitions.chain(mappings).collect();
     for (i, check) in app.readiness_checks.iter().enumerate() {
         let name = check.port_name.as_str();
-        found.require(
+        violations.require(
             names.contains(&name),
             format!("/readinessChecks({i})/portName"),
             format!("No port definition reference for portName {name}"),
         );
-        found.require(
+        violations.require(
             check.timeout_ms < check.interval_ms,
             format!("/readinessChecks({i})/timeoutSeconds"),
             "must be less than intervalSeconds",

@@ -10,47 +10,47 @@ const URI_CHARS_MAX: usize = 1024;
 /// The shortest command that Marathon accepts.
 const CMD_CHARS_MIN: usize = 2;
 
-pub(super) fn check(app: &App, found: &mut Violations) {
-    cmd_or_image(app, found);
-    no_nul(app, found);
-    environment(&app.env, &app.secrets, "/env", found);
-    secrets(app, found);
-    fetch(&app.fetch, "/fetch", found);
-    amounts(app, found);
-    found.require(
+pub(super) fn check(app: &App, violations: &mut Violations) {
+    cmd_or_image(app, violations);
+    no_nul(app, violations);
+    environment(&app.env, &app.secrets, "/env", violations);
+    secrets(app, violations);
+    fetch(&app.fetch, "/fetch", violations);
+    amounts(app, violations);
+    violations.require(
         is_executor(&app.executor),
         "/executor",
         "must fully match regular expression '^(//cmd)|(/?[^/]+(/[^/]+)*)|$'",
     );
-    user(app.user.as_ref(), "/user", found);
-    roles(app, found);
+    user(app.user.as_ref(), "/user", violations);
+    roles(app, violations);
 }
 
-pub(super) fn roles(app: &App, found: &mut Violations) {
-    found.require(
+pub(super) fn roles(app: &App, violations: &mut Violations) {
+    violations.require(
         app.accepted_resource_roles.as_ref().is_none_or(|r| !r.is_empty()),
         "/acceptedResourceRoles",
         "must not be empty",
     );
 }
 
-pub(super) fn user(user: Option<&String>, path: &str, found: &mut Violations) {
+pub(super) fn user(user: Option<&String>, path: &str, violations: &mut Violations) {
     let Some(user) = user else { return };
-    found.require(!user.is_empty(), path, "must not be an empty string");
-    reject_nul(user, path, found);
+    violations.require(!user.is_empty(), path, "must not be an empty string");
+    reject_nul(user, path, violations);
 }
 
-fn cmd_or_image(app: &App, found: &mut Violations) {
+fn cmd_or_image(app: &App, violations: &mut Violations) {
     let has_cmd = app.cmd.is_some();
     let has_args = app.args.as_ref().is_some_and(|a| !a.is_empty());
     let has_image = app.container.as_ref().is_some_and(|c| c.docker.is_some());
-    found.require(
+    violations.require(
         !(has_cmd && has_args) && (has_cmd || has_args || has_image),
         "/",
         "AppDefinition must either contain one of 'cmd' or 'args', and/or a 'container'.",
     );
     let is_long_enough = |cmd: &String| cmd.chars().nth(CMD_CHARS_MIN - 1).is_some();
-    found.require(
+    violations.require(
         app.cmd.as_ref().is_none_or(is_long_enough),
         "/cmd",
         "must not be an empty string",
@@ -59,14 +59,14 @@ fn cmd_or_image(app: &App, found: &mut Violations) {
 
 /// Rejects NUL characters. The kernel takes NUL-terminated strings, so such a command could never
 /// start.
-pub(super) fn reject_nul(text: &str, path: impl Into<String>, found: &mut Violations) {
-    found.require(!text.contains('\0'), path, "must not contain a NUL character");
+pub(super) fn reject_nul(text: &str, path: impl Into<String>, violations: &mut Violations) {
+    violations.require(!text.contains('\0'), path, "must not contain a NUL character");
 }
 
-fn no_nul(app: &App, found: &mut Violations) {
-    reject_nul(app.cmd.as_deref().unwrap_or_default(), "/cmd", found);
+fn no_nul(app: &App, violations: &mut Violations) {
+    reject_nul(app.cmd.as_deref().unwrap_or_default(), "/cmd", violations);
     for (i, arg) in app.args.iter().flatten().enumerate() {
-        reject_nul(arg, format!("/args({i})"), found);
+        reject_nul(arg, format!("/args({i})"), violations);
     }
 }
 
@@ -76,17 +76,17 @@ pub(super) fn environment(
     env: &BTreeMap<String, EnvValue>,
     secrets: &BTreeMap<String, String>,
     path: &str,
-    found: &mut Violations,
+    violations: &mut Violations,
 ) {
     for (name, value) in env {
-        found.require(!name.is_empty(), path, "must not contain an empty name");
+        violations.require(!name.is_empty(), path, "must not contain an empty name");
         let (EnvValue::Plain(text) | EnvValue::Secret(text)) = value;
         let nul = name.contains('\0') || text.contains('\0');
         let path = format!("{path}/{name}");
-        found.require(!nul, &path, "must not contain a NUL character");
-        found.require(!name.contains('='), &path, "must not contain '=' in its name");
+        violations.require(!nul, &path, "must not contain a NUL character");
+        violations.require(!name.contains('='), &path, "must not contain '=' in its name");
         if let EnvValue::Secret(secret) = value {
-            found.require(
+            violations.require(
                 secrets.contains_key(secret),
                 format!("{path}/secret"),
                 format!("references an undefined secret '{secret}'"),
@@ -95,25 +95,25 @@ pub(super) fn environment(
     }
 }
 
-pub(super) fn secrets(app: &App, found: &mut Violations) {
+pub(super) fn secrets(app: &App, violations: &mut Violations) {
     for (name, source) in &app.secrets {
         let at = format!("/secrets/{name}/source");
         if source.is_empty() {
-            found.add(at, "must not be empty");
+            violations.add(at, "must not be empty");
         } else {
             let message = "must be a secret name: letters, digits and '._-', in segments separated by \
                  '/'";
-            found.require(secret_name(source).is_some(), at, message);
+            violations.require(secret_name(source).is_some(), at, message);
         }
     }
 }
 
-pub(super) fn fetch(files: &[Fetch], path: &str, found: &mut Violations) {
+pub(super) fn fetch(files: &[Fetch], path: &str, violations: &mut Violations) {
     for (i, fetch) in files.iter().enumerate() {
         let uri = format!("{path}({i})/uri");
         let is_clean = !fetch.uri.chars().any(|c| c.is_whitespace() || c.is_control());
-        found.require(!fetch.uri.is_empty() && is_clean, &uri, "URI has invalid syntax.");
-        found.require(
+        violations.require(!fetch.uri.is_empty() && is_clean, &uri, "URI has invalid syntax.");
+        violations.require(
             fetch.uri.chars().count() <= URI_CHARS_MAX,
             &uri,
             format!("must be at most {URI_CHARS_MAX} characters long"),
@@ -122,7 +122,7 @@ pub(super) fn fetch(files: &[Fetch], path: &str, found: &mut Violations) {
             let stays_inside = !dest.is_empty()
                 && !dest.starts_with('/')
                 && dest.split('/').all(|part| part != "..");
-            found.require(
+            violations.require(
                 stays_inside,
                 format!("{path}({i})/destPath"),
                 "must be a relative path inside the sandbox",
@@ -131,25 +131,25 @@ pub(super) fn fetch(files: &[Fetch], path: &str, found: &mut Violations) {
     }
 }
 
-fn amounts(app: &App, found: &mut Violations) {
+fn amounts(app: &App, violations: &mut Violations) {
     let limits = app.resource_limits.unwrap_or_default();
     let covers_request = |limit: Option<Limit>, request: u64| match limit {
         Some(Limit::At(limit)) => limit >= request,
         Some(Limit::Unlimited) | None => true,
     };
-    found.require(
+    violations.require(
         covers_request(limits.cpus, app.resources.cpus_milli),
         "/resourceLimits/cpus",
         "must be greater than or equal to cpus",
     );
-    found.require(
+    violations.require(
         covers_request(limits.mem, app.resources.mem_bytes),
         "/resourceLimits/mem",
         "must be greater than or equal to mem",
     );
     let is_docker =
         app.container.as_ref().is_some_and(|c| c.kind == crate::model::ContainerKind::Docker);
-    found.require(
+    violations.require(
         !(app.resources.gpus > 0 && is_docker),
         "/gpus",
         "GPU resources only work with the Mesos containerizer",

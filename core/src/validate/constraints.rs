@@ -4,33 +4,37 @@ use super::Violations;
 use crate::model::{App, Constraint, Operator};
 use crate::pattern::{Pattern, TOO_LARGE};
 
-pub(super) fn check(app: &App, found: &mut Violations) {
+pub(super) fn check(app: &App, violations: &mut Violations) {
     for (i, constraint) in app.constraints.iter().enumerate() {
         let path = format!("/constraints({i})");
-        found.require(!constraint.field.is_empty(), &path, "Missing field");
-        one(constraint, &path, found);
+        violations.require(!constraint.field.is_empty(), &path, "Missing field");
+        one(constraint, &path, violations);
     }
 }
 
-pub(super) fn one(constraint: &Constraint, path: &str, found: &mut Violations) {
+pub(super) fn one(constraint: &Constraint, path: &str, violations: &mut Violations) {
     let value = constraint.value.as_deref();
     match constraint.operator {
         Operator::Unique => {
-            found.require(value.is_none_or(str::is_empty), path, "UNIQUE does not accept a value");
+            violations.require(
+                value.is_none_or(str::is_empty),
+                path,
+                "UNIQUE does not accept a value",
+            );
         }
         Operator::Cluster => {}
-        Operator::GroupBy => found.require(
+        Operator::GroupBy => violations.require(
             value.is_none_or(|v| v.is_empty() || is_integer(v)),
             path,
             format!("Value was specified but is not a number: {}", value.unwrap_or("")),
         ),
-        Operator::MaxPer => found.require(
+        Operator::MaxPer => violations.require(
             value.is_some_and(is_integer),
             path,
             "MAX_PER requires a whole number as its value",
         ),
         Operator::Like | Operator::Unlike => match value {
-            None => found.add(path, "A regular expression value must be provided"),
+            None => violations.add(path, "A regular expression value must be provided"),
             Some(pattern) => {
                 if let Err(problem) = Pattern::new(pattern) {
                     let message = match problem == TOO_LARGE {
@@ -39,11 +43,11 @@ pub(super) fn one(constraint: &Constraint, path: &str, found: &mut Violations) {
                             format!("'{pattern}' is not a valid regular expression: {problem}")
                         }
                     };
-                    found.add(path, message);
+                    violations.add(path, message);
                 }
             }
         },
-        Operator::Is => found.require(
+        Operator::Is => violations.require(
             value.is_some_and(is_plain),
             path,
             "IS requires a value of the form '^[a-zA-Z0-9_/.-]*$'",

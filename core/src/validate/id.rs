@@ -11,7 +11,7 @@ pub const APP_ID_BYTES_MAX: usize = 180;
 /// Last segments that the API uses in its own paths.
 const RESERVED: [&str; 3] = ["restart", "tasks", "versions"];
 
-/// The rule in the form that Marathon's clients know.
+/// Marathon's regular expression for an id segment, quoted in the error that its clients expect.
 const SEGMENT_REGEX: &str = "^(([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])\\.)*([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])|(\\.|\\.\\.)$";
 
 /// Resolves an app id against the absolute path `base` (`/` for the root) and validates it.
@@ -23,8 +23,8 @@ const SEGMENT_REGEX: &str = "^(([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])\\.)*([a-z
 /// Returns a message for each rule that the id violates.
 pub fn resolve(text: &str, base: &str) -> Result<AppId, Vec<String>> {
     let id = normalize(text, base)?;
-    let broken = id_violations(&id);
-    if broken.is_empty() { Ok(AppId(id)) } else { Err(broken) }
+    let violations = id_violations(&id);
+    if violations.is_empty() { Ok(AppId(id)) } else { Err(violations) }
 }
 
 /// Resolves a group id against the absolute path `base` and validates it. The root is a valid
@@ -66,22 +66,22 @@ pub fn id_violations(id: &str) -> Vec<String> {
     if id.len() > APP_ID_BYTES_MAX {
         return vec![too_long(id.len())];
     }
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     let segments: Vec<&str> = id.split('/').filter(|s| !s.is_empty()).collect();
     if !id.starts_with('/') {
-        broken.push("must be an absolute path".to_string());
+        violations.push("must be an absolute path".to_string());
     }
     let Some(last) = segments.last() else {
-        broken.push("must not be root".to_string());
-        return broken;
+        violations.push("must not be root".to_string());
+        return violations;
     };
     if !segments.iter().all(|s| is_segment(s)) {
-        broken.push(malformed());
+        violations.push(malformed());
     }
     if RESERVED.contains(last) {
-        broken.push(format!("must not end with any of: {}", RESERVED.join(", ")));
+        violations.push(format!("must not end with any of: {}", RESERVED.join(", ")));
     }
-    broken
+    violations
 }
 
 fn malformed() -> String {

@@ -41,46 +41,46 @@ impl Violation {
 
 /// Returns every rule that `app` violates.
 pub fn validate(app: &App) -> Vec<Violation> {
-    let mut found = Violations::default();
+    let mut violations = Violations::default();
     for message in id_violations(app.id.as_str()) {
-        found.add("/id", message);
+        violations.add("/id", message);
     }
     if let Some(pod) = &app.pod {
-        pod::check(app, pod, &mut found);
-        device::check(app, &mut found);
-        service::check(app, &mut found);
-        return found.0;
+        pod::check(app, pod, &mut violations);
+        device::check(app, &mut violations);
+        service::check(app, &mut violations);
+        return violations.0;
     }
-    command::check(app, &mut found);
-    container::check(app, &mut found);
-    network::check(app, &mut found);
-    ports::check(app, &mut found);
-    checks::check(app, &mut found);
-    constraints::check(app, &mut found);
-    strategy::check(app, &mut found);
-    rollout::check(app, &mut found);
-    service::check(app, &mut found);
-    partition::check(app, &mut found);
-    device::check(app, &mut found);
-    found.0
+    command::check(app, &mut violations);
+    container::check(app, &mut violations);
+    network::check(app, &mut violations);
+    ports::check(app, &mut violations);
+    checks::check(app, &mut violations);
+    constraints::check(app, &mut violations);
+    strategy::check(app, &mut violations);
+    rollout::check(app, &mut violations);
+    service::check(app, &mut violations);
+    partition::check(app, &mut violations);
+    device::check(app, &mut violations);
+    violations.0
 }
 
 /// Returns every rule that a change from `old` to `new` violates, in addition to those of
 /// [`validate`].
 pub fn validate_change(old: &App, new: &App) -> Vec<Violation> {
-    let mut found = Violations::default();
-    strategy::change(old, new, &mut found);
-    found.0
+    let mut violations = Violations::default();
+    strategy::change(old, new, &mut violations);
+    violations.0
 }
 
 /// Returns violations of the rules that apply only to newly added settings. Existing apps that
 /// already have such a setting keep working.
 pub fn validate_new(old: Option<&App>, new: &App) -> Vec<Violation> {
-    let mut found = Violations::default();
-    container::new_options(old, new, &mut found);
-    exec_size::check(old, new, &mut found);
-    service::new_routes(old, new, &mut found);
-    found.0
+    let mut violations = Violations::default();
+    container::new_options(old, new, &mut violations);
+    exec_size::check(old, new, &mut violations);
+    service::new_routes(old, new, &mut violations);
+    violations.0
 }
 
 /// Collects the violations.
@@ -109,12 +109,12 @@ fn all_unique<T: Ord>(items: impl IntoIterator<Item = T>) -> bool {
 
 /// Whether `text` is `[a-z0-9]([-a-z0-9]*[a-z0-9])?`, the form of port names.
 fn is_name(text: &str) -> bool {
-    let inner = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_alphanumeric = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit();
     let bytes = text.as_bytes();
     !bytes.is_empty()
-        && bytes.iter().all(|&c| inner(c) || c == b'-')
-        && inner(bytes[0])
-        && inner(bytes[bytes.len() - 1])
+        && bytes.iter().all(|&c| is_alphanumeric(c) || c == b'-')
+        && is_alphanumeric(bytes[0])
+        && is_alphanumeric(bytes[bytes.len() - 1])
 }
 
 #[cfg(test)]

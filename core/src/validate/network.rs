@@ -3,7 +3,7 @@
 use super::{Violations, all_unique};
 use crate::model::{App, ContainerKind, Network};
 
-pub(super) fn check(app: &App, found: &mut Violations) {
+pub(super) fn check(app: &App, violations: &mut Violations) {
     let count =
         |predicate: fn(&Network) -> bool| app.networks.iter().filter(|n| predicate(n)).count();
     let hosts = count(|n| matches!(n, Network::Host));
@@ -12,7 +12,7 @@ pub(super) fn check(app: &App, found: &mut Violations) {
     let is_one_kind = (hosts <= 1 && bridges == 0 && containers == 0)
         || (hosts == 0 && bridges <= 1 && containers == 0)
         || (hosts == 0 && bridges == 0);
-    found.require(
+    violations.require(
         is_one_kind && !app.networks.is_empty(),
         "/networks",
         "Must specify either a single host network, single bridge network, or else 1-to-n \
@@ -26,24 +26,24 @@ pub(super) fn check(app: &App, found: &mut Violations) {
             _ => None,
         })
         .collect();
-    found.require(
+    violations.require(
         names.iter().all(|n| n.is_some_and(|n| !n.is_empty())),
         "/networks",
         "Network name must be specified when container network is selected.",
     );
-    found.require(all_unique(names), "/networks", "Duplicate networks are not allowed");
+    violations.require(all_unique(names), "/networks", "Duplicate networks are not allowed");
     let is_docker = app.container.as_ref().is_some_and(|c| c.kind == ContainerKind::Docker);
-    found.require(
+    violations.require(
         !(is_docker && containers > 1),
         "/networks",
         "may only specify a single container network when using the Docker container engine",
     );
-    found.require(
+    violations.require(
         hosts == 0 || app.port_mappings().is_empty(),
         "/",
         "portMappings are not allowed with host-networking",
     );
-    found.require(
+    violations.require(
         bridges + containers == 0 || app.port_definitions.is_empty(),
         "/",
         "portDefinitions are only allowed with host-networking",
@@ -56,7 +56,7 @@ pub(super) fn named(
     names: &[String],
     host_port: Option<u16>,
     path: &str,
-    found: &mut Violations,
+    violations: &mut Violations,
 ) {
     let container_network = |network: &'_ Network| match network {
         Network::Container { name, .. } => name.clone(),
@@ -64,13 +64,13 @@ pub(super) fn named(
     };
     let networks: Vec<String> = app.networks.iter().filter_map(container_network).collect();
     for (k, name) in names.iter().enumerate() {
-        found.require(
+        violations.require(
             networks.contains(name),
             format!("{path}/networkNames({k})"),
             format!("must be one of: {}", networks.join(", ")),
         );
     }
-    found.require(
+    violations.require(
         networks.len() <= 1 || host_port.is_none() || names.len() == 1,
         path,
         "networkNames must be a single item list when hostPort is specified and more than 1 \

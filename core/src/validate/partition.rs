@@ -4,8 +4,8 @@ use super::Violations;
 use crate::disconnected::on_partition;
 use crate::model::{App, LABEL_ON_PARTITION};
 
-pub(super) fn check(app: &App, found: &mut Violations) {
+pub(super) fn check(app: &App, violations: &mut Violations) {
     if let Err(message) = on_partition(app) {
-        found.add(format!("/labels/{LABEL_ON_PARTITION}"), message);
+        violations.add(format!("/labels/{LABEL_ON_PARTITION}"), message);
     }
 }

@@ -23,7 +23,7 @@ const CONTAINERS_MAX: usize = 64;
 const RESERVED_PATHS: [&str; 4] = ["", ".", "stdout", "stderr"];
 
 const NAME_FORM: &str = "must fully match regular expression '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'";
-const EXISTS: &str = "must refer to an existing secret";
+const UNKNOWN_SECRET_MESSAGE: &str = "must refer to an existing secret";
 
 /// Maps the paths of app fields to the equivalent pod fields.
 const POD_FIELD_PATHS: [(&str, &str); 6] = [
@@ -35,7 +35,7 @@ const POD_FIELD_PATHS: [(&str, &str); 6] = [
     ("/acceptedResourceRoles", "/scheduling/placement/acceptedResourceRoles"),
 ];
 
-pub(super) fn check(app: &App, pod: &Pod, found: &mut Violations) {
+pub(super) fn check(app: &App, pod: &Pod, violations: &mut Violations) {
     let mut common = Violations::default();
     constraints::check(app, &mut common);
     strategy::check(app, &mut common);
@@ -43,7 +43,7 @@ pub(super) fn check(app: &App, pod: &Pod, found: &mut Violations) {
     command::roles(app, &mut common);
     rollout::check(app, &mut common);
     partition::check(app, &mut common);
-    found.0.extend(common.0.into_iter().map(|mut violation| {
+    violations.0.extend(common.0.into_iter().map(|mut violation| {
         let mapping =
             POD_FIELD_PATHS.iter().find(|(app_path, _)| violation.path.starts_with(app_path));
         if let Some((app_path, pod_path)) = mapping {
@@ -51,27 +51,27 @@ pub(super) fn check(app: &App, pod: &Pod, found: &mut Violations) {
         }
         violation
     }));
-    command::user(app.user.as_ref(), "/user", found);
-    command::environment(&app.env, &app.secrets, "/environment", found);
-    command::secrets(app, found);
-    unique(pod, found);
-    found.require(!pod.containers.is_empty(), "/containers", "must not be empty");
-    found.require(
+    command::user(app.user.as_ref(), "/user", violations);
+    command::environment(&app.env, &app.secrets, "/environment", violations);
+    command::secrets(app, violations);
+    unique(pod, violations);
+    violations.require(!pod.containers.is_empty(), "/containers", "must not be empty");
+    violations.require(
         pod.containers.len() <= CONTAINERS_MAX,
         "/containers",
         format!("must be at most {CONTAINERS_MAX}"),
     );
     for (i, volume) in pod.volumes.iter().enumerate() {
-        one_volume(app, volume, &format!("/volumes({i})"), found);
+        check_volume(app, volume, &format!("/volumes({i})"), violations);
     }
     for (i, container) in pod.containers.iter().enumerate() {
-        one_container(app, pod, container, &format!("/containers({i})"), found);
+        check_container(app, pod, container, &format!("/containers({i})"), violations);
     }
 }
 
-fn unique(pod: &Pod, found: &mut Violations) {
+fn unique(pod: &Pod, violations: &mut Violations) {
     let mut require = |condition, path, subject: &str| {
-        found.require(condition, path, format!("{subject} must be unique"));
+        violations.require(condition, path, format!("{subject} must be unique"));
     };
     let containers = pod.containers.iter().map(|c| c.name.as_str());
     require(all_unique(containers), "/containers", "container names");
@@ -89,30 +89,30 @@ fn fixed(endpoint: &Endpoint) -> impl Iterator<Item = (u16, bool)> {
     tcp.into_iter().chain(udp)
 }
 
-fn one_volume(app: &App, volume: &PodVolume, path: &str, found: &mut Violations) {
-    found.require(is_name(&volume.name), format!("{path}/name"), NAME_FORM);
+fn check_volume(app: &App, volume: &PodVolume, path: &str, violations: &mut Violations) {
+    violations.require(is_name(&volume.name), format!("{path}/name"), NAME_FORM);
     match &volume.source {
         VolumeSource::Ephemeral => {}
         VolumeSource::Host(host) => {
-            found.require(!host.is_empty(), format!("{path}/host"), "must not be empty");
+            violations.require(!host.is_empty(), format!("{path}/host"), "must not be empty");
         }
         VolumeSource::Secret(secret) => {
             let is_declared = app.secrets.contains_key(secret);
-            found.require(is_declared, format!("{path}/secret"), EXISTS);
+            violations.require(is_declared, format!("{path}/secret"), UNKNOWN_SECRET_MESSAGE);
         }
-        VolumeSource::Persistent { .. } => persistent(app, volume, path, found),
+        VolumeSource::Persistent { .. } => persistent(app, volume, path, violations),
     }
 }
 
 /// An app's persistent volume is identified by its path, a pod's by its name.
-fn persistent(app: &App, pod_volume: &PodVolume, path: &str, found: &mut Violations) {
+fn persistent(app: &App, pod_volume: &PodVolume, path: &str, violations: &mut Violations) {
     let VolumeSource::Persistent { kind, size_mib, max_size_mib, profile_name, constraints } =
         pod_volume.source.clone()
     else {
         return;
     };
     let (container_path, mode) = (pod_volume.name.clone(), VolumeMode::ReadWrite);
-    let as_of_app = Volume::Persistent {
+    let app_volume = Volume::Persistent {
         container_path,
         mode,
         kind,
@@ -121,92 +121,94 @@ fn persistent(app: &App, pod_volume: &PodVolume, path: &str, found: &mut Violati
         profile_name,
         constraints,
     };
-    let mut broken = Violations::default();
-    volume::persistent(app, &as_of_app, path, &mut broken);
+    let mut volume_violations = Violations::default();
+    volume::persistent(app, &app_volume, path, &mut volume_violations);
     let field_path = format!("{path}/containerPath");
-    found.0.extend(broken.0.into_iter().map(|violation| match violation.path == field_path {
-        true => Violation { path: format!("{path}/name"), ..violation },
-        false => violation,
+    violations.0.extend(volume_violations.0.into_iter().map(|violation| {
+        match violation.path == field_path {
+            true => Violation { path: format!("{path}/name"), ..violation },
+            false => violation,
+        }
     }));
 }
 
-fn one_container(
+fn check_container(
     app: &App,
     pod: &Pod,
     container: &PodContainer,
     path: &str,
-    found: &mut Violations,
+    violations: &mut Violations,
 ) {
     let name = format!("{path}/name");
-    found.require(is_name(&container.name), &name, NAME_FORM);
-    found.require(
+    violations.require(is_name(&container.name), &name, NAME_FORM);
+    violations.require(
         container.name.len() <= NAME_CHARS_MAX,
         &name,
         format!("must be at most {NAME_CHARS_MAX} characters long"),
     );
-    found.require(
+    violations.require(
         container.name.len() + app.id.as_str().len() <= NAMES_BYTES_MAX,
         &name,
         format!("must be, with the pod's id, at most {NAMES_BYTES_MAX} characters long"),
     );
-    exec_or_image(container, path, found);
-    amounts(container, path, found);
-    command::user(container.user.as_ref(), &format!("{path}/user"), found);
+    exec_or_image(container, path, violations);
+    check_resources(container, path, violations);
+    command::user(container.user.as_ref(), &format!("{path}/user"), violations);
     let env = format!("{path}/environment");
-    command::environment(&container.environment, &app.secrets, &env, found);
-    command::fetch(&container.artifacts, &format!("{path}/artifacts"), found);
-    container::linux_info(container.linux_info.as_ref(), &format!("{path}/linuxInfo"), found);
+    command::environment(&container.environment, &app.secrets, &env, violations);
+    command::fetch(&container.artifacts, &format!("{path}/artifacts"), violations);
+    container::linux_info(container.linux_info.as_ref(), &format!("{path}/linuxInfo"), violations);
     if let Some(image) = &container.image {
-        one_image(app, image, &format!("{path}/image"), found);
+        check_image(app, image, &format!("{path}/image"), violations);
     }
     for (i, endpoint) in container.endpoints.iter().enumerate() {
-        one_endpoint(app, endpoint, &format!("{path}/endpoints({i})"), found);
+        check_endpoint(app, endpoint, &format!("{path}/endpoints({i})"), violations);
     }
-    mounts(pod, container, path, found);
+    mounts(pod, container, path, violations);
     if let Some(check) = &container.health_check {
-        probe(container, &check.probe, &format!("{path}/healthCheck"), found);
+        probe(container, &check.probe, &format!("{path}/healthCheck"), violations);
     }
     if let Some(check) = &container.check {
-        probe(container, &check.probe, &format!("{path}/check"), found);
+        probe(container, &check.probe, &format!("{path}/check"), violations);
     }
 }
 
-fn exec_or_image(container: &PodContainer, path: &str, found: &mut Violations) {
-    found.require(
+fn exec_or_image(container: &PodContainer, path: &str, violations: &mut Violations) {
+    violations.require(
         container.exec.is_some() || container.image.is_some(),
         path,
         "must have an exec, an image, or both",
     );
     if let Some(exec) = &container.exec {
-        check_command(&exec.command, &format!("{path}/exec/command"), found);
+        check_command(&exec.command, &format!("{path}/exec/command"), violations);
     }
 }
 
-fn check_command(command: &PodCommand, path: &str, found: &mut Violations) {
+fn check_command(command: &PodCommand, path: &str, violations: &mut Violations) {
     match command {
         PodCommand::Shell(line) => {
             let at = format!("{path}/shell");
-            found.require(!line.is_empty(), &at, "must not be empty");
-            command::reject_nul(line, at, found);
+            violations.require(!line.is_empty(), &at, "must not be empty");
+            command::reject_nul(line, at, violations);
         }
         PodCommand::Argv(args) => {
-            let filled = args.first().is_some_and(|arg| !arg.is_empty());
-            found.require(filled, format!("{path}/argv"), "must not be empty");
+            let has_program = args.first().is_some_and(|arg| !arg.is_empty());
+            violations.require(has_program, format!("{path}/argv"), "must not be empty");
             for (i, arg) in args.iter().enumerate() {
-                command::reject_nul(arg, format!("{path}/argv({i})"), found);
+                command::reject_nul(arg, format!("{path}/argv({i})"), violations);
             }
         }
     }
 }
 
-fn amounts(container: &PodContainer, path: &str, found: &mut Violations) {
+fn check_resources(container: &PodContainer, path: &str, violations: &mut Violations) {
     let limits = container.resource_limits.unwrap_or_default();
     let rows = [
         ("cpus", limits.cpus, container.resources.cpus_milli),
         ("mem", limits.mem, container.resources.mem_bytes),
     ];
     for (key, limit, request) in rows {
-        found.require(
+        violations.require(
             !matches!(limit, Some(Limit::At(limit)) if limit < request),
             format!("{path}/resourceLimits/{key}"),
             format!("must be greater than or equal to {key}"),
@@ -214,18 +216,18 @@ fn amounts(container: &PodContainer, path: &str, found: &mut Violations) {
     }
 }
 
-fn one_image(app: &App, image: &PodImage, path: &str, found: &mut Violations) {
-    found.require(!image.id.is_empty(), format!("{path}/id"), "must not be empty");
-    let spaced = image.id.chars().any(|c| c.is_whitespace() || c.is_control());
-    found.require(!spaced, format!("{path}/id"), "must not contain spaces");
+fn check_image(app: &App, image: &PodImage, path: &str, violations: &mut Violations) {
+    violations.require(!image.id.is_empty(), format!("{path}/id"), "must not be empty");
+    let has_whitespace = image.id.chars().any(|c| c.is_whitespace() || c.is_control());
+    violations.require(!has_whitespace, format!("{path}/id"), "must not contain spaces");
     let is_declared = image.pull_config_secret.as_ref().is_none_or(|s| app.secrets.contains_key(s));
-    found.require(is_declared, format!("{path}/pullConfig"), EXISTS);
+    violations.require(is_declared, format!("{path}/pullConfig"), UNKNOWN_SECRET_MESSAGE);
 }
 
-fn one_endpoint(app: &App, endpoint: &Endpoint, path: &str, found: &mut Violations) {
+fn check_endpoint(app: &App, endpoint: &Endpoint, path: &str, violations: &mut Violations) {
     let name = format!("{path}/name");
-    found.require(is_name(&endpoint.name), &name, NAME_FORM);
-    found.require(
+    violations.require(is_name(&endpoint.name), &name, NAME_FORM);
+    violations.require(
         endpoint.name.len() <= NAME_CHARS_MAX,
         name,
         format!("must be at most {NAME_CHARS_MAX} characters long"),
@@ -233,29 +235,29 @@ fn one_endpoint(app: &App, endpoint: &Endpoint, path: &str, found: &mut Violatio
     let (container_port_path, host_port_path) =
         (format!("{path}/containerPort"), format!("{path}/hostPort"));
     if app.is_host_network() {
-        found.require(
+        violations.require(
             endpoint.container_port.is_none(),
             container_port_path,
             "is not allowed when using host-mode networking",
         );
-        found.require(
+        violations.require(
             endpoint.host_port.is_some(),
             host_port_path,
             "is required when using host-mode networking",
         );
         return;
     }
-    found.require(
+    violations.require(
         endpoint.container_port.is_some(),
         container_port_path,
         "is required when using container-mode networking",
     );
-    found.require(
+    violations.require(
         endpoint.container_port != Some(0) || endpoint.host_port.is_some(),
         host_port_path,
         "is required when containerPort is 0",
     );
-    network::named(app, &endpoint.network_names, endpoint.host_port, path, found);
+    network::named(app, &endpoint.network_names, endpoint.host_port, path, violations);
 }
 
 /// Strips a leading `./` and trailing slashes.
@@ -264,22 +266,22 @@ fn normalized_mount_path(mount_path: &str) -> &str {
     path.strip_prefix("./").unwrap_or(path)
 }
 
-fn mounts(pod: &Pod, container: &PodContainer, path: &str, found: &mut Violations) {
+fn mounts(pod: &Pod, container: &PodContainer, path: &str, violations: &mut Violations) {
     let paths =
         container.volume_mounts.iter().map(|mount| normalized_mount_path(&mount.mount_path));
-    found.require(
+    violations.require(
         all_unique(paths),
         format!("{path}/volumeMounts"),
         "mount paths must be unique in a container",
     );
     for (i, mount) in container.volume_mounts.iter().enumerate() {
         let path = format!("{path}/volumeMounts({i})");
-        found.require(
+        violations.require(
             !mount.mount_path.is_empty(),
             format!("{path}/mountPath"),
             "must not be empty",
         );
-        found.require(
+        violations.require(
             mount.mount_path.is_empty()
                 || !RESERVED_PATHS.contains(&normalized_mount_path(&mount.mount_path)),
             format!("{path}/mountPath"),
@@ -287,11 +289,11 @@ fn mounts(pod: &Pod, container: &PodContainer, path: &str, found: &mut Violation
         );
         let Some(volume) = pod.volume(&mount.name) else {
             let message = format!("references an undefined volume '{}'", mount.name);
-            found.add(format!("{path}/name"), message);
+            violations.add(format!("{path}/name"), message);
             continue;
         };
         if matches!(volume.source, VolumeSource::Persistent { .. }) {
-            found.require(
+            violations.require(
                 !mount.mount_path.contains('/')
                     || (container.image.is_some() && mount.mount_path.starts_with('/')),
                 format!("{path}/mountPath"),
@@ -299,7 +301,7 @@ fn mounts(pod: &Pod, container: &PodContainer, path: &str, found: &mut Violation
                  path in an image",
             );
             let writable = mount.mode() == VolumeMode::ReadWrite;
-            found.require(
+            violations.require(
                 writable,
                 format!("{path}/readOnly"),
                 "must be false for a persistent volume",
@@ -308,15 +310,15 @@ fn mounts(pod: &Pod, container: &PodContainer, path: &str, found: &mut Violation
     }
 }
 
-fn probe(container: &PodContainer, probe: &PodProbe, path: &str, found: &mut Violations) {
+fn probe(container: &PodContainer, probe: &PodProbe, path: &str, violations: &mut Violations) {
     let (key, endpoint) = match probe {
         PodProbe::Exec { command } => {
-            return check_command(command, &format!("{path}/exec/command"), found);
+            return check_command(command, &format!("{path}/exec/command"), violations);
         }
         PodProbe::Http { endpoint, .. } => ("http", endpoint),
         PodProbe::Tcp { endpoint } => ("tcp", endpoint),
     };
-    found.require(
+    violations.require(
         container.endpoints.iter().any(|e| e.name == *endpoint),
         format!("{path}/{key}/endpoint"),
         format!("'{endpoint}' must be an endpoint of this container"),

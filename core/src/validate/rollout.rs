@@ -4,8 +4,8 @@ use super::Violations;
 use crate::labels::{policy, rollout_options};
 use crate::model::App;
 
-pub(super) fn check(app: &App, found: &mut Violations) {
+pub(super) fn check(app: &App, violations: &mut Violations) {
     for error in rollout_options(app).1.into_iter().chain(policy(app).1) {
-        found.add(format!("/labels/{}", error.label), error.message);
+        violations.add(format!("/labels/{}", error.label), error.message);
     }
 }

@@ -6,16 +6,16 @@ use crate::model::App;
 use crate::services::{Cidr, can_be_woken, options};
 use std::collections::BTreeMap;
 
-pub(super) fn check(app: &App, found: &mut Violations) {
+pub(super) fn check(app: &App, violations: &mut Violations) {
     if app.labels.contains_key(LABEL_AUTOSCALE_IDLE) && !can_be_woken(app) {
         let message = "requires an enabled TCP service port or a route, so that a request can wake \
              the app";
-        found.add(format!("/labels/{LABEL_AUTOSCALE_IDLE}"), message);
+        violations.add(format!("/labels/{LABEL_AUTOSCALE_IDLE}"), message);
     }
     let no_labels = BTreeMap::new();
     let mut labels = |path: String, labels: &BTreeMap<String, String>| {
         for error in options(labels, &no_labels).1 {
-            found.add(format!("{path}/labels/{}", error.label), error.message);
+            violations.add(format!("{path}/labels/{}", error.label), error.message);
         }
     };
     labels(String::new(), &app.labels);
@@ -28,13 +28,13 @@ pub(super) fn check(app: &App, found: &mut Violations) {
 }
 
 /// Rejects new or changed route labels that no request could ever match.
-pub(super) fn new_routes(old: Option<&App>, new: &App, found: &mut Violations) {
+pub(super) fn new_routes(old: Option<&App>, new: &App, violations: &mut Violations) {
     for (label, value) in &new.labels {
         let setting = label.strip_prefix("HAPROXY_").and_then(|rest| rest.split_once('_'));
         if old.is_some_and(|old| old.labels.get(label) == Some(value)) {
             continue;
         }
-        let mut reject = |message| found.add(format!("/labels/{label}"), message);
+        let mut reject = |message| violations.add(format!("/labels/{label}"), message);
         match setting.map(|(_, name)| name) {
             Some("VHOST") => {
                 let invalid = |c: char| c.is_whitespace() || c.is_control() || "/?#@".contains(c);

@@ -9,54 +9,54 @@ use crate::model::{
 /// master.
 const INSTANCES_MAX: u32 = 10_000;
 
-pub(super) fn check(app: &App, found: &mut Violations) {
-    found.require(
+pub(super) fn check(app: &App, violations: &mut Violations) {
+    violations.require(
         app.instances <= INSTANCES_MAX,
         "/instances",
         format!("must be at most {INSTANCES_MAX}"),
     );
-    upgrade(app, found);
-    found.require(
+    upgrade(app, violations);
+    violations.require(
         app.backoff.factor_ppm >= PPM,
         "/backoffFactor",
         "must be greater than or equal to 1.0",
     );
-    unreachable(app, found);
-    dependencies(app, found);
+    unreachable(app, violations);
+    dependencies(app, violations);
 }
 
-fn upgrade(app: &App, found: &mut Violations) {
+fn upgrade(app: &App, violations: &mut Violations) {
     const MIN: &str = "/upgradeStrategy/minimumHealthCapacity";
     const OVER: &str = "/upgradeStrategy/maximumOverCapacity";
     const BETWEEN: &str = "must be between 0.0 and 1.0";
     let upgrade = &app.upgrade;
-    found.require(upgrade.min_health_ppm <= PPM, MIN, BETWEEN);
-    found.require(upgrade.max_over_ppm <= PPM, OVER, BETWEEN);
+    violations.require(upgrade.min_health_ppm <= PPM, MIN, BETWEEN);
+    violations.require(upgrade.max_over_ppm <= PPM, OVER, BETWEEN);
     if app.is_resident() {
-        found.require(upgrade.max_over_ppm == 0, OVER, "must be 0 for resident tasks");
+        violations.require(upgrade.max_over_ppm == 0, OVER, "must be 0 for resident tasks");
     }
     if app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true") {
-        found.require(
+        violations.require(
             app.instances <= 1,
             "/instances",
             format!("must be at most 1 with label {LABEL_SINGLE_INSTANCE}=true"),
         );
         let message = format!("must be 0 with label {LABEL_SINGLE_INSTANCE}=true");
-        found.require(upgrade.min_health_ppm == 0, MIN, &*message);
-        found.require(upgrade.max_over_ppm == 0, OVER, message);
+        violations.require(upgrade.min_health_ppm == 0, MIN, &*message);
+        violations.require(upgrade.max_over_ppm == 0, OVER, message);
     }
 }
 
-fn unreachable(app: &App, found: &mut Violations) {
+fn unreachable(app: &App, violations: &mut Violations) {
     match app.unreachable {
         UnreachableStrategy::Disabled => {}
         UnreachableStrategy::After { inactive_ms, expunge_ms } => {
-            found.require(
+            violations.require(
                 inactive_ms <= expunge_ms,
                 "/unreachableStrategy/inactiveAfterSeconds",
                 "must be less than or equal to expungeAfterSeconds",
             );
-            found.require(
+            violations.require(
                 !app.is_resident(),
                 "/unreachableStrategy",
                 "unreachableStrategy must be disabled for resident tasks",
@@ -65,19 +65,19 @@ fn unreachable(app: &App, found: &mut Violations) {
     }
 }
 
-fn dependencies(app: &App, found: &mut Violations) {
+fn dependencies(app: &App, violations: &mut Violations) {
     for (i, id) in app.dependencies.iter().enumerate() {
         let path = format!("/dependencies({i})");
-        found.require(*id != app.id, &path, "an app must not depend on itself");
+        violations.require(*id != app.id, &path, "an app must not depend on itself");
         for message in id_violations(id.as_str()) {
-            found.add(&path, message);
+            violations.add(&path, message);
         }
     }
 }
 
 /// Rejects changes that are not allowed for an app with persistent volumes, which is bound to its
 /// reservation.
-pub(super) fn change(old: &App, new: &App, found: &mut Violations) {
+pub(super) fn change(old: &App, new: &App, violations: &mut Violations) {
     if !old.is_resident() {
         return;
     }
@@ -88,18 +88,18 @@ pub(super) fn change(old: &App, new: &App, found: &mut Violations) {
             pod.volumes.iter().filter(is_persistent).cloned().collect()
         };
         let unchanged = persistent(old) == persistent(new);
-        found.require(unchanged, "/volumes", "Persistent volumes can not be changed!");
+        violations.require(unchanged, "/volumes", "Persistent volumes can not be changed!");
     }
     let persistent = |app: &App| -> Vec<Volume> {
         let volumes = app.container.iter().flat_map(|c| c.volumes.iter());
         volumes.filter(|v| matches!(v, Volume::Persistent { .. })).cloned().collect()
     };
-    found.require(
+    violations.require(
         persistent(old) == persistent(new),
         "/container/volumes",
         "Persistent volumes can not be changed!",
     );
-    found.require(
+    violations.require(
         old.resources == new.resources,
         "/",
         "Services with persistent volumes configured may not change resource requirements",

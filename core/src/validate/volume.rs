@@ -9,12 +9,12 @@ pub(super) const EXTERNAL: &str = "Feature external_volumes is not enabled: ther
 
 /// A volume's id is the name of its directory, and file systems allow this many bytes.
 const VOLUME_ID_BYTES_MAX: usize = 255;
-/// The bytes of a UUID and two `#`.
-const VOLUME_ID_REST_BYTES: usize = 38;
+/// The length of the UUID and the two `#` separators in a volume id.
+const VOLUME_ID_SUFFIX_BYTES: usize = 38;
 /// The additional bytes that a slash takes in the directory's name.
 const VOLUME_SLASH_BYTES: usize = 2;
 
-pub(super) fn persistent(app: &App, volume: &Volume, path: &str, found: &mut Violations) {
+pub(super) fn persistent(app: &App, volume: &Volume, path: &str, violations: &mut Violations) {
     let Volume::Persistent {
         container_path,
         mode,
@@ -29,68 +29,76 @@ pub(super) fn persistent(app: &App, volume: &Volume, path: &str, found: &mut Vio
     };
     let field_path = format!("{path}/containerPath");
     let has_image = app.container.as_ref().is_some_and(|container| container.docker.is_some());
-    let parts = match container_path.strip_prefix('/') {
+    let relative_path = match container_path.strip_prefix('/') {
         // With an image, any path is allowed. A command without an image sees the host's file
         // system, where no directory can be added.
         Some(rest) if has_image => rest,
         _ => {
             let message =
                 "value must not contain \"/\", except at the beginning of a path in an image";
-            found.require(!container_path.contains('/'), &field_path, message);
+            violations.require(!container_path.contains('/'), &field_path, message);
             container_path
         }
     };
-    found.require(
-        !parts.split('/').any(|part| matches!(part, "" | "." | "..")),
+    violations.require(
+        !relative_path.split('/').any(|part| matches!(part, "" | "." | "..")),
         &field_path,
         "must not be empty or contain empty, '.' or '..' segments",
     );
-    found.require(
+    violations.require(
         !container_path.contains(char::is_control),
         &field_path,
         "must not contain control characters",
     );
     let slashes = container_path.matches('/').count() * VOLUME_SLASH_BYTES;
-    let overhead = app.id.safe().len() + VOLUME_ID_REST_BYTES + slashes;
-    let longest = VOLUME_ID_BYTES_MAX.saturating_sub(overhead);
-    found.require(
-        container_path.len() <= longest,
+    let overhead = app.id.safe().len() + VOLUME_ID_SUFFIX_BYTES + slashes;
+    let max_bytes = VOLUME_ID_BYTES_MAX.saturating_sub(overhead);
+    violations.require(
+        container_path.len() <= max_bytes,
         &field_path,
-        format!("must be at most {longest} bytes long for this app id"),
+        format!("must be at most {max_bytes} bytes long for this app id"),
     );
-    found.require(*mode == VolumeMode::ReadWrite, format!("{path}/mode"), "must be equal to RW");
+    violations.require(
+        *mode == VolumeMode::ReadWrite,
+        format!("{path}/mode"),
+        "must be equal to RW",
+    );
     let at = format!("{path}/persistent");
-    found.require(
+    violations.require(
         kind == "root",
         format!("{at}/type"),
         "must be root: path and mount disks are not supported",
     );
-    found.require(
+    violations.require(
         profile_name.is_none(),
         format!("{at}/profileName"),
         "disk profiles are not supported",
     );
-    found.require(*size_mib > 0, format!("{at}/size"), "must be greater than 0");
-    found.require(
+    violations.require(*size_mib > 0, format!("{at}/size"), "must be greater than 0");
+    violations.require(
         max_size_mib.is_none() || kind == "mount",
         format!("{at}/maxSize"),
         "Only mount volumes can have maxSize",
     );
-    found.require(
+    violations.require(
         max_size_mib.is_none_or(|max| max > *size_mib),
         format!("{at}/maxSize"),
         "Max size must be larger than size",
     );
-    found.require(
+    violations.require(
         constraints.is_empty() || kind != "root",
         format!("{at}/constraints"),
         "Constraints on root volumes are not supported",
     );
     for (i, constraint) in constraints.iter().enumerate() {
         let path = format!("{at}/constraints({i})");
-        found.require(constraint.field == "path", &path, "Unsupported constraint: must be on path");
+        violations.require(
+            constraint.field == "path",
+            &path,
+            "Unsupported constraint: must be on path",
+        );
         let is_like = matches!(constraint.operator, Operator::Like | Operator::Unlike);
-        found.require(is_like, &path, "Operator must be one of LIKE, UNLIKE");
-        constraints::one(constraint, &path, found);
+        violations.require(is_like, &path, "Operator must be one of LIKE, UNLIKE");
+        constraints::one(constraint, &path, violations);
     }
 }

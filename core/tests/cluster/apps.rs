@@ -1,6 +1,6 @@
 //! Changing apps: conflicts, locks, versions, service ports, removal.
 
-use crate::bench::{TestCluster, agent, app};
+use crate::harness::{TestCluster, agent, app};
 use bramble_core::command::{AppChange, Command, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::*;
@@ -13,17 +13,17 @@ fn id(text: &str) -> AppId {
     AppId::new(text)
 }
 
-fn actions(bench: &TestCluster, deployment: &DeploymentId) -> Vec<Vec<String>> {
+fn actions(cluster: &TestCluster, deployment: &DeploymentId) -> Vec<Vec<String>> {
     let action = |a: &DeploymentAction| format!("{} {}", a.kind.as_str(), a.app_id);
-    let plan = &bench.state.deployments[deployment].plan;
+    let plan = &cluster.state.deployments[deployment].plan;
     plan.steps.iter().map(|s| s.actions.iter().map(action).collect()).collect()
 }
 
 #[test]
 fn conflicts_are_refused() {
-    let mut bench = one_agent();
-    bench.create(app("/a/b", 1));
-    bench.finish();
+    let mut cluster = one_agent();
+    cluster.create(app("/a/b", 1));
+    cluster.finish();
     let cases = [
         (AppChange::Create(app("/a/b", 1)), Rejection::AppExists(id("/a/b"))),
         (AppChange::Create(app("/a", 1)), Rejection::PathTaken(id("/a"), id("/a/b"))),
@@ -33,98 +33,98 @@ fn conflicts_are_refused() {
         (AppChange::Remove(id("/x")), Rejection::AppUnknown(id("/x"))),
     ];
     for (change, rejection) in cases {
-        assert_eq!(bench.change(vec![change], false), Err(rejection));
+        assert_eq!(cluster.change(vec![change], false), Err(rejection));
     }
-    // Paths that only have the same beginning do not conflict.
+    // Paths that only share a string prefix do not conflict.
     for neighbour in ["/a/bb", "/a/b-c", "/ab"] {
-        bench.create(app(neighbour, 0));
+        cluster.create(app(neighbour, 0));
     }
     // Within one command later changes apply to the result of earlier ones.
     let swap = vec![AppChange::Remove(id("/a/b")), AppChange::Create(app("/a/b/c", 1))];
-    assert!(bench.change(swap, false).is_ok());
+    assert!(cluster.change(swap, false).is_ok());
     let clash = vec![AppChange::Create(app("/z", 1)), AppChange::Create(app("/z/y", 1))];
-    assert_eq!(bench.change(clash, true), Err(Rejection::PathTaken(id("/z"), id("/z/y"))));
+    assert_eq!(cluster.change(clash, true), Err(Rejection::PathTaken(id("/z"), id("/z/y"))));
 }
 
 #[test]
 fn a_lock_holds_until_forced() {
-    let mut bench = one_agent();
-    let first = bench.create(app("/a", 1));
+    let mut cluster = one_agent();
+    let first = cluster.create(app("/a", 1));
     let update = AppChange::Update(app("/a", 3));
     assert_eq!(
-        bench.change(vec![update.clone()], false),
+        cluster.change(vec![update.clone()], false),
         Err(Rejection::Locked(vec![first.clone()]))
     );
-    bench.create(app("/b", 1));
-    bench.events.clear();
-    let second = bench.change(vec![update], true).expect("force overrides");
+    cluster.create(app("/b", 1));
+    cluster.events.clear();
+    let second = cluster.change(vec![update], true).expect("force overrides");
     assert!(
-        matches!(&bench.events[0], Event::DeploymentCancelled { id, deployment } if *id == first && deployment.id == first)
+        matches!(&cluster.events[0], Event::DeploymentCancelled { id, deployment } if *id == first && deployment.id == first)
     );
-    assert!(!bench.state.deployments.contains_key(&first));
-    assert_eq!(bench.state.locked_by([&id("/a")]), vec![second]);
-    bench.finish();
-    assert_eq!(bench.instances("/a").len(), 3);
-    assert_eq!(bench.state.locked_by([&id("/a"), &id("/b")]), vec![]);
+    assert!(!cluster.state.deployments.contains_key(&first));
+    assert_eq!(cluster.state.locked_by([&id("/a")]), vec![second]);
+    cluster.finish();
+    assert_eq!(cluster.instances("/a").len(), 3);
+    assert_eq!(cluster.state.locked_by([&id("/a"), &id("/b")]), vec![]);
 }
 
 #[test]
 fn versions_distinguish_scaling_from_configuration_changes() {
-    let mut bench = one_agent();
-    bench.create(app("/a", 1));
-    bench.finish();
-    let stamps = |bench: &TestCluster| {
-        let app = &bench.stored("/a").app;
+    let mut cluster = one_agent();
+    cluster.create(app("/a", 1));
+    cluster.finish();
+    let stamps = |cluster: &TestCluster| {
+        let app = &cluster.stored("/a").app;
         (app.version, app.last_scaling, app.last_config_change)
     };
-    let (created, ..) = stamps(&bench);
-    assert_eq!(stamps(&bench), (created, created, created));
+    let (created, ..) = stamps(&cluster);
+    assert_eq!(stamps(&cluster), (created, created, created));
 
-    let scale = bench.update(app("/a", 2));
-    let (scaled, ..) = stamps(&bench);
+    let scale = cluster.update(app("/a", 2));
+    let (scaled, ..) = stamps(&cluster);
     assert!(scaled > created);
-    assert_eq!(stamps(&bench), (scaled, scaled, created));
-    assert_eq!(actions(&bench, &scale), [["ScaleApplication /a"]]);
-    bench.finish();
+    assert_eq!(stamps(&cluster), (scaled, scaled, created));
+    assert_eq!(actions(&cluster, &scale), [["ScaleApplication /a"]]);
+    cluster.finish();
 
     let mut changed = app("/a", 2);
     changed.cmd = Some("sleep 7".into());
-    let change = bench.update(changed.clone());
-    let (reconfigured, ..) = stamps(&bench);
-    assert_eq!(stamps(&bench), (reconfigured, reconfigured, reconfigured));
-    assert_eq!(actions(&bench, &change), [["RestartApplication /a"]]);
-    bench.finish();
+    let change = cluster.update(changed.clone());
+    let (reconfigured, ..) = stamps(&cluster);
+    assert_eq!(stamps(&cluster), (reconfigured, reconfigured, reconfigured));
+    assert_eq!(actions(&cluster, &change), [["RestartApplication /a"]]);
+    cluster.finish();
 
-    let restart = bench.change(vec![AppChange::Restart(id("/a"))], false).expect("restarts");
-    let (restarted, ..) = stamps(&bench);
-    assert_eq!(stamps(&bench), (restarted, reconfigured, restarted));
-    assert_eq!(actions(&bench, &restart), [["RestartApplication /a"]]);
-    bench.finish();
-    assert!(bench.instances("/a").iter().all(|i| i.version == restarted));
+    let restart = cluster.change(vec![AppChange::Restart(id("/a"))], false).expect("restarts");
+    let (restarted, ..) = stamps(&cluster);
+    assert_eq!(stamps(&cluster), (restarted, reconfigured, restarted));
+    assert_eq!(actions(&cluster, &restart), [["RestartApplication /a"]]);
+    cluster.finish();
+    assert!(cluster.instances("/a").iter().all(|i| i.version == restarted));
 
-    // The same definition again changes nothing, but still gives a deployment that succeeds.
-    bench.events.clear();
-    let noop_id = bench.update(changed);
-    assert_eq!(stamps(&bench).0, restarted);
+    // Resubmitting the same definition changes nothing, but still creates a successful deployment.
+    cluster.events.clear();
+    let noop_id = cluster.update(changed);
+    assert_eq!(stamps(&cluster).0, restarted);
     assert!(matches!(
-        &bench.events[..],
+        &cluster.events[..],
         [Event::DeploymentStarted { .. }, Event::DeploymentFinished { id, .. }] if *id == noop_id
     ));
 }
 
 #[test]
 fn versions_increase_even_when_the_clock_stops_or_goes_back() {
-    let mut bench = one_agent();
-    bench.create(app("/a", 0));
-    bench.finish();
-    let before = bench.stored("/a").app.version;
-    bench.clock = 5;
+    let mut cluster = one_agent();
+    cluster.create(app("/a", 0));
+    cluster.finish();
+    let before = cluster.stored("/a").app.version;
+    cluster.clock = 5;
     for n in 1..=60 {
-        bench.update(app("/a", n % 2));
-        bench.finish();
-        bench.clock = 5;
+        cluster.update(app("/a", n % 2));
+        cluster.finish();
+        cluster.clock = 5;
     }
-    let record = bench.stored("/a");
+    let record = cluster.stored("/a");
     assert!(record.app.version > before);
     let times: Vec<Time> = record.versions.iter().map(|a| a.version).collect();
     assert!(times.is_sorted() && times.len() == APP_VERSIONS_MAX as usize);
@@ -133,17 +133,17 @@ fn versions_increase_even_when_the_clock_stops_or_goes_back() {
 
 #[test]
 fn a_version_in_use_outlives_the_history() {
-    let mut bench = one_agent();
-    bench.create(app("/a", 1));
-    bench.finish();
-    let first = bench.instances("/a")[0].version;
+    let mut cluster = one_agent();
+    cluster.create(app("/a", 1));
+    cluster.finish();
+    let first = cluster.instances("/a")[0].version;
     for n in 0..70 {
-        bench.update(app("/a", 1 + (n % 2)));
-        bench.finish();
+        cluster.update(app("/a", 1 + (n % 2)));
+        cluster.finish();
     }
     // Scaling keeps the oldest task (youngest are killed first), and so its definition.
-    assert!(bench.instances("/a").iter().any(|i| i.version == first));
-    let record = bench.stored("/a");
+    assert!(cluster.instances("/a").iter().any(|i| i.version == first));
+    let record = cluster.stored("/a");
     assert!(record.at_version(first).is_some());
     assert!(record.versions.len() <= APP_VERSIONS_MAX as usize + 2);
 }
@@ -156,25 +156,26 @@ fn service_ports_are_allocated_stable_and_unique() {
         name: None,
         labels: Default::default(),
     };
-    let host = |name: &str, ports: &[u16]| {
+    let host_app = |name: &str, ports: &[u16]| {
         let mut app = app(name, 0);
         app.port_definitions = ports.iter().map(|p| definition(*p)).collect();
         app
     };
-    let mut bench = one_agent();
-    let ports = |bench: &TestCluster, name: &str| bench.stored(name).app.service_ports();
-    bench.create(host("/a", &[0, 10_001, 0]));
-    bench.create(host("/b", &[0]));
-    assert_eq!(ports(&bench, "/a"), [10_000, 10_001, 10_002]);
-    assert_eq!(ports(&bench, "/b"), [10_003]);
-    bench.finish();
-    // Existing ports are kept by index; an additional one is new; an explicit one is used.
-    let version = bench.stored("/a").app.version;
-    bench.update(host("/a", &[0, 0, 0]));
-    assert_eq!(bench.stored("/a").app.version, version, "the same ports are no change");
-    bench.update(host("/a", &[0, 9000, 0, 0]));
-    assert_eq!(ports(&bench, "/a"), [10_000, 9000, 10_002, 10_001]);
-    bench.finish();
+    let mut cluster = one_agent();
+    let ports = |cluster: &TestCluster, name: &str| cluster.stored(name).app.service_ports();
+    cluster.create(host_app("/a", &[0, 10_001, 0]));
+    cluster.create(host_app("/b", &[0]));
+    assert_eq!(ports(&cluster, "/a"), [10_000, 10_001, 10_002]);
+    assert_eq!(ports(&cluster, "/b"), [10_003]);
+    cluster.finish();
+    // Port 0 keeps the port at its index, or allocates one if there is none. An explicit port is
+    // used as given.
+    let version = cluster.stored("/a").app.version;
+    cluster.update(host_app("/a", &[0, 0, 0]));
+    assert_eq!(cluster.stored("/a").app.version, version, "same ports, so no new version");
+    cluster.update(host_app("/a", &[0, 9000, 0, 0]));
+    assert_eq!(ports(&cluster, "/a"), [10_000, 9000, 10_002, 10_001]);
+    cluster.finish();
 
     let mapping = PortMapping {
         container_port: 80,
@@ -194,94 +195,94 @@ fn service_ports_are_allocated_stable_and_unique() {
         volumes: vec![],
         linux_info: None,
     });
-    bench.create(bridged);
-    assert_eq!(ports(&bench, "/c"), [10_004]);
+    cluster.create(bridged);
+    assert_eq!(ports(&cluster, "/c"), [10_004]);
 
     let too_many: Vec<u16> = vec![0; 10_000];
-    bench.finish();
-    let before = bench.state.apps.clone();
+    cluster.finish();
+    let before = cluster.state.apps.clone();
     assert!(matches!(
-        bench.change(vec![AppChange::Create(host("/full", &too_many))], false),
+        cluster.change(vec![AppChange::Create(host_app("/full", &too_many))], false),
         Err(Rejection::ServicePortsExhausted { begin: 10_000, end: 20_000 })
     ));
-    assert_eq!(bench.state.apps, before);
+    assert_eq!(cluster.state.apps, before);
 }
 
 #[test]
 fn a_removed_app_is_gone_at_once_and_its_tasks_stop() {
-    let mut bench = one_agent();
-    bench.create(app("/a", 2));
-    bench.finish();
-    let remove = bench.change(vec![AppChange::Remove(id("/a"))], false).expect("removes");
-    assert_eq!(actions(&bench, &remove), [["StopApplication /a"]]);
-    assert!(bench.state.apps.is_empty());
+    let mut cluster = one_agent();
+    cluster.create(app("/a", 2));
+    cluster.finish();
+    let remove = cluster.change(vec![AppChange::Remove(id("/a"))], false).expect("removes");
+    assert_eq!(actions(&cluster, &remove), [["StopApplication /a"]]);
+    assert!(cluster.state.apps.is_empty());
     // Its tasks can still be resolved, and its path is locked by the deployment.
-    assert!(bench.instances("/a").iter().all(|i| bench.state.app_of(i).is_some()));
+    assert!(cluster.instances("/a").iter().all(|i| cluster.state.app_of(i).is_some()));
     let create = AppChange::Create(app("/a", 1));
-    let result = bench.change(vec![create.clone()], false);
+    let result = cluster.change(vec![create.clone()], false);
     assert_eq!(result, Err(Rejection::Locked(vec![remove])));
 
-    bench.settle();
-    assert!(bench.instances("/a").iter().all(|i| i.goal == Goal::Decommissioned));
+    cluster.settle();
+    assert!(cluster.instances("/a").iter().all(|i| i.goal == Goal::Decommissioned));
     // With force, a new app of the same name can be created; the old app's tasks do not belong to
     // it.
-    bench.change(vec![create], true).expect("force overrides");
-    bench.settle();
-    assert_eq!(bench.instances("/a").len(), 3);
-    bench.finish();
-    assert_eq!(bench.instances("/a").len(), 1);
-    assert!(bench.state.terminating.is_empty());
+    cluster.change(vec![create], true).expect("force overrides");
+    cluster.settle();
+    assert_eq!(cluster.instances("/a").len(), 3);
+    cluster.finish();
+    assert_eq!(cluster.instances("/a").len(), 1);
+    assert!(cluster.state.terminating.is_empty());
 
-    bench.change(vec![AppChange::Remove(id("/a"))], false).expect("removes");
-    bench.finish();
-    assert!(bench.state.instances.is_empty() && bench.state.terminating.is_empty());
+    cluster.change(vec![AppChange::Remove(id("/a"))], false).expect("removes");
+    cluster.finish();
+    assert!(cluster.state.instances.is_empty() && cluster.state.terminating.is_empty());
 }
 
 #[test]
 fn a_cancelled_removal_still_leaves_nothing() {
-    let mut bench = one_agent();
-    bench.create(app("/a", 2));
-    bench.finish();
-    let remove = bench.change(vec![AppChange::Remove(id("/a"))], false).expect("removes");
-    bench.must(Command::CancelDeployment { id: remove });
-    bench.finish();
-    assert!(bench.state.instances.is_empty() && bench.state.terminating.is_empty());
+    let mut cluster = one_agent();
+    cluster.create(app("/a", 2));
+    cluster.finish();
+    let remove = cluster.change(vec![AppChange::Remove(id("/a"))], false).expect("removes");
+    cluster.must(Command::CancelDeployment { id: remove });
+    cluster.finish();
+    assert!(cluster.state.instances.is_empty() && cluster.state.terminating.is_empty());
 }
 
 #[test]
 fn a_change_after_a_cancelled_restart_finishes_it() {
-    let mut bench = one_agent();
-    bench.create(app("/a", 3));
-    bench.finish();
-    let restart = bench.change(vec![AppChange::Restart(id("/a"))], false).expect("restarts");
-    bench.settle();
-    bench.must(Command::CancelDeployment { id: restart });
-    let config = bench.stored("/a").app.last_config_change;
-    let scale = bench.change(vec![AppChange::Update(app("/a", 2))], false).expect("scales");
-    assert_eq!(actions(&bench, &scale), [["RestartApplication /a"]]);
-    bench.finish();
-    assert_eq!(bench.instances("/a").len(), 2);
-    assert!(bench.instances("/a").iter().all(|i| i.version >= config));
+    let mut cluster = one_agent();
+    cluster.create(app("/a", 3));
+    cluster.finish();
+    let restart = cluster.change(vec![AppChange::Restart(id("/a"))], false).expect("restarts");
+    cluster.settle();
+    cluster.must(Command::CancelDeployment { id: restart });
+    let config = cluster.stored("/a").app.last_config_change;
+    let scale = cluster.change(vec![AppChange::Update(app("/a", 2))], false).expect("scales");
+    assert_eq!(actions(&cluster, &scale), [["RestartApplication /a"]]);
+    cluster.finish();
+    assert_eq!(cluster.instances("/a").len(), 2);
+    assert!(cluster.instances("/a").iter().all(|i| i.version >= config));
 }
 
 #[test]
 fn steps_are_taken_in_order() {
-    let mut bench = one_agent();
-    let deployment = bench.create(app("/a", 1));
+    let mut cluster = one_agent();
+    let deployment = cluster.create(app("/a", 1));
     let advance = |from_step| Command::AdvanceDeployment { id: deployment.clone(), from_step };
     let mismatch = Rejection::StepMismatch { id: deployment.clone(), at: 0, from: 1 };
-    assert_eq!(bench.apply(advance(1)), Err(mismatch));
+    assert_eq!(cluster.apply(advance(1)), Err(mismatch));
     assert!(matches!(
-        &bench.must(advance(0))[..],
+        &cluster.must(advance(0))[..],
         [Event::DeploymentStep { id, step: 1, deployment: d }]
             if *id == deployment && d.current_step == 1
     ));
     assert!(matches!(
-        &bench.must(advance(1))[..],
+        &cluster.must(advance(1))[..],
         [Event::DeploymentFinished { id, deployment: d }]
             if *id == deployment && d.plan.steps.len() == 2
     ));
     let unknown = Err(Rejection::DeploymentUnknown(deployment.clone()));
-    assert_eq!(bench.apply(advance(1)), unknown);
-    assert_eq!(bench.apply(Command::CancelDeployment { id: deployment.clone() }), unknown);
+    assert_eq!(cluster.apply(advance(1)), unknown);
+    assert_eq!(cluster.apply(Command::CancelDeployment { id: deployment.clone() }), unknown);
 }

@@ -1,6 +1,6 @@
 //! Property tests: the state stays valid after any sequence of commands.
 
-use crate::bench::{TestCluster, agent, app, cases, resident};
+use crate::harness::{TestCluster, agent, app, cases, resident};
 use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
 use bramble_core::model::*;
 use bramble_core::state_machine::apply;
@@ -182,9 +182,9 @@ fn nth<T: Clone>(items: impl Iterator<Item = T>, n: usize) -> Option<T> {
 }
 
 /// The commands of a step.
-fn commands(bench: &mut TestCluster, step: &Step) -> Vec<Command> {
+fn commands(cluster: &mut TestCluster, step: &Step) -> Vec<Command> {
     let id = |n: usize| AppId::new(APPS[n]);
-    let state = &bench.state;
+    let state = &cluster.state;
     let instance =
         |n: usize| nth(state.instances.keys().cloned(), n).unwrap_or(InstanceId::new("none"));
     let deployment =
@@ -198,7 +198,7 @@ fn commands(bench: &mut TestCluster, step: &Step) -> Vec<Command> {
                 _ => AppChange::Remove(id(*app)),
             }];
             changes.extend(second.map(|app| AppChange::Update(build(app, definition))));
-            let deployment_id = DeploymentId::new(format!("d{}", bench.entries.len()));
+            let deployment_id = DeploymentId::new(format!("d{}", cluster.entries.len()));
             Command::ChangeApps { deployment_id, changes, force: *force }
         }
         Step::Advance { nth, step } => {
@@ -209,7 +209,7 @@ fn commands(bench: &mut TestCluster, step: &Step) -> Vec<Command> {
             // Like UUIDs, the ids are never reused, because volumes named after them are released
             // permanently.
             let name =
-                |k: u8| InstanceId::compose(&id(*app), &format!("{}-{k}", bench.entries.len()));
+                |k: u8| InstanceId::compose(&id(*app), &format!("{}-{k}", cluster.entries.len()));
             Command::AddInstances { app_id: id(*app), ids: (0..*count).map(name).collect() }
         }
         Step::Decommission(n) => Command::Decommission { ids: vec![instance(*n)] },
@@ -248,7 +248,7 @@ fn commands(bench: &mut TestCluster, step: &Step) -> Vec<Command> {
         }
         Step::Reset(n) => Command::ResetDelay { app_id: id(*n) },
         Step::Scale { app, instances } => Command::Scale {
-            deployment_id: DeploymentId::new(format!("d{}", bench.entries.len())),
+            deployment_id: DeploymentId::new(format!("d{}", cluster.entries.len())),
             app_id: id(*app),
             version: state.apps.get(&id(*app)).map_or(Time(0), |record| record.app.version),
             instances: u32::from(*instances),
@@ -258,7 +258,7 @@ fn commands(bench: &mut TestCluster, step: &Step) -> Vec<Command> {
             let overdue = RollbackReason::Overdue { app_id: id(0), after_ms: 60_000 };
             let reasons = [RollbackReason::Requested, RollbackReason::Withdrawn, overdue];
             let reason = reasons[usize::from(*reason)].clone();
-            let deployment_id = DeploymentId::new(format!("d{}", bench.entries.len()));
+            let deployment_id = DeploymentId::new(format!("d{}", cluster.entries.len()));
             Command::RollBack { id: deployment(*nth), deployment_id, reason }
         }
         Step::Review(n) => Command::ReviewRollouts { id: deployment(*n) },
@@ -270,17 +270,17 @@ fn commands(bench: &mut TestCluster, step: &Step) -> Vec<Command> {
         Step::Resize { app, instance: n } => {
             Command::Resize { app_id: id(*app), ids: vec![instance(*n)] }
         }
-        Step::Deploy => return bench.deployer(),
+        Step::Deploy => return cluster.deployer(),
         Step::Place => {
-            bench.place();
+            cluster.place();
             return vec![];
         }
         Step::Wait(ms) => {
-            bench.clock += u64::from(*ms);
+            cluster.clock += u64::from(*ms);
             return vec![];
         }
         Step::BackInTime(ms) => {
-            bench.clock = bench.clock.saturating_sub(u64::from(*ms));
+            cluster.clock = cluster.clock.saturating_sub(u64::from(*ms));
             return vec![];
         }
     }]
@@ -335,8 +335,12 @@ fn check_invariants(state: &State) -> Result<(), TestCaseError> {
             prop_assert!(!task.state.is_terminal());
             prop_assert_eq!(&task.id, &instance.id.task(instance.incarnation));
         } else {
-            let rests = instance.goal == Goal::Stopped && instance.reservation.is_some();
-            prop_assert!(instance.goal == Goal::Running || rests, "{} idles", instance.id);
+            let is_reserved = instance.goal == Goal::Stopped && instance.reservation.is_some();
+            prop_assert!(
+                instance.goal == Goal::Running || is_reserved,
+                "{} has no task",
+                instance.id
+            );
         }
     }
     check_reservations(state)?;
@@ -362,17 +366,17 @@ fn check_invariants(state: &State) -> Result<(), TestCaseError> {
         for (app_id, rollout) in &deployment.rollouts {
             let deadline = rollout.deadline.is_some();
             prop_assert!(!deadline || rollout.rollback_after_ms.is_some());
-            let at_it = deployment.current_actions().iter().any(|a| a.app_id == *app_id);
+            let in_current_step = deployment.current_actions().iter().any(|a| a.app_id == *app_id);
             prop_assert!(
-                at_it || !waiting.contains(&rollout.phase),
+                in_current_step || !waiting.contains(&rollout.phase),
                 "{} is not in the current step",
                 app_id
             );
         }
         prop_assert!((deployment.current_step as usize) < deployment.plan.steps.len());
         for app_id in deployment.affected() {
-            let touching = state.deployments_touching(&app_id).count();
-            prop_assert_eq!(touching, 1, "{} is changed twice at a time", app_id);
+            let deployment_count = state.deployments_touching(&app_id).count();
+            prop_assert_eq!(deployment_count, 1, "{} is changed twice at a time", app_id);
         }
     }
     Ok(())
@@ -437,7 +441,7 @@ fn check_no_volume_is_lost(
         removed.extend(deleted.cloned());
     }
     for volume in now.values().flat_map(|r| &r.volumes) {
-        prop_assert!(!removed.contains(&volume.id), "{} is wanted again", volume.id);
+        prop_assert!(!removed.contains(&volume.id), "{} is reserved after deletion", volume.id);
     }
     Ok(())
 }
@@ -463,42 +467,42 @@ proptest! {
     #![proptest_config(cases(150))]
 
     #[test]
-    fn every_history_is_sound(steps in prop::collection::vec(step(), 0..150)) {
-        let mut bench = start();
+    fn every_history_preserves_the_invariants(steps in prop::collection::vec(step(), 0..150)) {
+        let mut cluster = start();
         let mut removed = BTreeSet::new();
         for step in &steps {
-            for command in commands(&mut bench, step) {
-                let before = content(&bench.state);
-                let clock = bench.state.now;
-                let result: Result<_, Rejection> = bench.apply(command);
+            for command in commands(&mut cluster, step) {
+                let before = content(&cluster.state);
+                let clock = cluster.state.now;
+                let result: Result<_, Rejection> = cluster.apply(command);
                 if result.is_err() {
-                    prop_assert!(content(&bench.state) == before, "{result:?} changed something");
+                    prop_assert!(content(&cluster.state) == before, "{result:?} changed something");
                 }
-                check_no_volume_is_lost(&before, &bench.state, &mut removed)?;
-                prop_assert!(bench.state.now >= clock);
-                prop_assert_eq!(bench.state.applied_index, bench.entries.len() as u64);
+                check_no_volume_is_lost(&before, &cluster.state, &mut removed)?;
+                prop_assert!(cluster.state.now >= clock);
+                prop_assert_eq!(cluster.state.applied_index, cluster.entries.len() as u64);
             }
-            check_invariants(&bench.state)?;
+            check_invariants(&cluster.state)?;
         }
         // The same entries give the same bytes, also with a snapshot in the middle.
         let mut replayed = State::default();
-        for (at, entry) in bench.entries.iter().enumerate() {
-            if at == bench.entries.len() / 2 {
+        for (at, entry) in cluster.entries.iter().enumerate() {
+            if at == cluster.entries.len() / 2 {
                 let restored: State = serde_cbor::from_slice(&bytes(&replayed)).expect("decodes");
-                prop_assert!(restored == replayed, "a snapshot is the state");
+                prop_assert!(restored == replayed, "the snapshot restores the same state");
                 replayed = restored;
             }
             let _ = apply(&mut replayed, entry);
         }
-        prop_assert_eq!(bytes(&replayed), bytes(&bench.state));
+        prop_assert_eq!(bytes(&replayed), bytes(&cluster.state));
     }
 
     #[test]
-    fn every_history_comes_to_rest(steps in prop::collection::vec(step(), 0..100)) {
-        let mut bench = start();
+    fn every_history_converges(steps in prop::collection::vec(step(), 0..100)) {
+        let mut cluster = start();
         for step in &steps {
-            for command in commands(&mut bench, step) {
-                let _ = bench.apply(command);
+            for command in commands(&mut cluster, step) {
+                let _ = cluster.apply(command);
             }
         }
         // Now there is room for everything, and tasks follow their assignments.
@@ -506,13 +510,13 @@ proptest! {
             let mut large = agent(name, 1_000_000, 1_000_000);
             large.ports = vec![PortRange { begin: 20_000, end: 60_000 }];
             let agent_id = large.id.clone();
-            bench.must(Command::RegisterAgent { agent: large });
-            bench.must(Command::Undrain { agent_id });
+            cluster.must(Command::RegisterAgent { agent: large });
+            cluster.must(Command::Undrain { agent_id });
         }
-        converge(&mut bench)?;
-        prop_assert!(bench.state.terminating.is_empty());
-        for (id, record) in &bench.state.apps {
-            let count = bench.state.instances_of(id).filter(|i| !i.is_parked()).count();
+        converge(&mut cluster)?;
+        prop_assert!(cluster.state.terminating.is_empty());
+        for (id, record) in &cluster.state.apps {
+            let count = cluster.state.instances_of(id).filter(|i| !i.is_parked()).count();
             // An app with fixed ports can have only two instances on two nodes.
             prop_assert_eq!(count, record.app.instances as usize, "{}", id);
         }
@@ -521,34 +525,34 @@ proptest! {
 
 /// Runs all loops until no command is proposed. An app whose fixed ports are in use stays pending
 /// and keeps its deployment, which also counts as converged.
-fn converge(bench: &mut TestCluster) -> Result<(), TestCaseError> {
+fn converge(cluster: &mut TestCluster) -> Result<(), TestCaseError> {
     for _ in 0..60 {
-        bench.settle();
-        bench.place();
-        bench.obey();
-        bench.settle();
-        bench.promote_all();
-        bench.clock += 400_000;
+        cluster.settle();
+        cluster.place();
+        cluster.obey();
+        cluster.settle();
+        cluster.promote_all();
+        cluster.clock += 400_000;
     }
-    let forced: Vec<DeploymentId> = bench.state.deployments.keys().cloned().collect();
-    for id in forced {
-        let apps = bench.state.deployments[&id].affected();
+    let unfinished: Vec<DeploymentId> = cluster.state.deployments.keys().cloned().collect();
+    for id in unfinished {
+        let apps = cluster.state.deployments[&id].affected();
         let stuck = apps.iter().any(|app| {
-            bench.state.instances_of(app).any(|i| {
+            cluster.state.instances_of(app).any(|i| {
                 i.is_waiting()
-                    && bench
+                    && cluster
                         .state
                         .app_of(i)
                         .is_some_and(|a| a.port_requests().iter().any(|r| r.fixed.is_some()))
             })
         });
         prop_assert!(stuck, "deployment {} is not done", id);
-        bench.must(Command::CancelDeployment { id });
+        cluster.must(Command::CancelDeployment { id });
     }
     for _ in 0..10 {
-        bench.settle();
-        bench.obey();
+        cluster.settle();
+        cluster.obey();
     }
-    prop_assert_eq!(bench.deployer(), vec![]);
+    prop_assert_eq!(cluster.deployer(), vec![]);
     Ok(())
 }

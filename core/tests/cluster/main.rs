@@ -3,11 +3,11 @@
 
 mod agents;
 mod apps;
-mod bench;
 mod devices;
 mod drain;
 mod edge_cases;
 mod groups;
+mod harness;
 mod history;
 mod instances;
 mod jobs;

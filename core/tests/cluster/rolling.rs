@@ -1,6 +1,6 @@
 //! Property tests of rolling updates with tasks that start, fail and stop at random.
 
-use crate::bench::{TestCluster, agent, app, cases, health_check, pod, resident};
+use crate::harness::{TestCluster, agent, app, cases, health_check, pod, resident};
 use bramble_core::command::{AppChange, Command};
 use bramble_core::model::*;
 use proptest::prelude::*;
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 enum Action {
     Deploy,
     Place,
-    /// The nth task reaches its next state, or ends if it is to stop.
+    /// The nth task reaches its next state, or exits if it is being stopped.
     Progress(usize),
     Unhealthy(usize),
     Fail(usize),
@@ -20,7 +20,7 @@ enum Action {
     Kill(usize),
     Promote,
     Withdraw,
-    /// A user forces another count.
+    /// A user forces a different instance count.
     Scale(u32),
     Wait,
 }
@@ -80,9 +80,9 @@ fn rollout_labels() -> impl Strategy<Value = Vec<(&'static str, String)>> {
 }
 
 fn change() -> impl Strategy<Value = Change> {
-    let part = || prop_oneof![Just(0), Just(PPM), Just(PPM / 2), 0..=PPM];
+    let fraction = || prop_oneof![Just(0), Just(PPM), Just(PPM / 2), 0..=PPM];
     let kinds = (prop::bool::weighted(0.2), any::<bool>(), prop::bool::weighted(0.2));
-    (0..6u32, 1..6u32, part(), part(), any::<bool>(), kinds).prop_map(
+    (0..6u32, 1..6u32, fraction(), fraction(), any::<bool>(), kinds).prop_map(
         |(before, after, min_ppm, over_ppm, has_check, (resident, vertical, pod))| Change {
             before,
             after,
@@ -152,7 +152,7 @@ fn unparked(state: &State) -> usize {
     state.instances.values().filter(|i| !i.is_parked()).count()
 }
 
-fn working(state: &State) -> usize {
+fn ready_count(state: &State) -> usize {
     state
         .instances
         .values()
@@ -164,7 +164,8 @@ fn working(state: &State) -> usize {
         .count()
 }
 
-/// Instances that are to run, of the present configuration or of others.
+/// Counts the instances with the goal `Running` that have the current configuration or, if
+/// `current` is false, an outdated one.
 fn running(state: &State, current: bool) -> usize {
     let all = state.instances.values().filter(|i| i.goal == Goal::Running);
     all.filter(|i| state.is_current(i) == current).count()
@@ -179,16 +180,16 @@ fn check_command(change: &Change, before: &State, command: &Command, after: &Sta
     let (min, max) = change.bounds(before);
     match command {
         Command::Decommission { .. } => {
-            let (had, working_after) = (working(before), working(after));
+            let (working_before, working_after) = (ready_count(before), ready_count(after));
             assert!(
-                working_after >= min.min(had),
-                "{had} -> {working_after} working, at least {min}"
+                working_after >= min.min(working_before),
+                "{working_before} -> {working_after} working, at least {min}"
             );
         }
         Command::AddInstances { ids, .. } => {
             let working_after = unparked(after);
             assert!(working_after <= max, "{working_after} instances, at most {max}");
-            assert_eq!(working_after, unparked(before) + ids.len(), "no id is in vain");
+            assert_eq!(working_after, unparked(before) + ids.len(), "every id adds an instance");
             let id = AppId::new("/a");
             let desired = after.apps[&id].app.instances;
             let max_new = after
@@ -199,54 +200,54 @@ fn check_command(change: &Change, before: &State, command: &Command, after: &Sta
         Command::AddStable { ids, .. } => {
             let working_after = unparked(after);
             assert!(working_after <= max, "{working_after} instances, at most {max}");
-            assert_eq!(working_after, unparked(before) + ids.len(), "no id is in vain");
+            assert_eq!(working_after, unparked(before) + ids.len(), "every id adds an instance");
         }
         _ => {}
     }
 }
 
 fn nth(
-    bench: &TestCluster,
+    cluster: &TestCluster,
     n: usize,
     predicate: impl Fn(&Instance, &Task) -> bool,
 ) -> Option<Instance> {
-    let fitting: Vec<&Instance> = bench
+    let matching: Vec<&Instance> = cluster
         .state
         .instances
         .values()
         .filter(|i| i.task.as_ref().is_some_and(|t| predicate(i, t)))
         .collect();
-    (!fitting.is_empty()).then(|| fitting[n % fitting.len()].clone())
+    (!matching.is_empty()).then(|| matching[n % matching.len()].clone())
 }
 
-fn perform(bench: &mut TestCluster, change: &Change, step: &Action) {
-    bench.clock += 100;
+fn perform(cluster: &mut TestCluster, change: &Change, step: &Action) {
+    cluster.clock += 100;
     match step {
         Action::Deploy => {
-            bench.settle_with(|before, command, after| {
+            cluster.settle_with(|before, command, after| {
                 check_command(change, before, command, after)
             });
-            assert_eq!(bench.deployer(), [], "asked again it wants nothing");
+            assert_eq!(cluster.deployer(), [], "a second pass proposes nothing");
         }
         Action::Place => {
-            bench.place();
+            cluster.place();
         }
-        Action::Wait => bench.clock += 60_000,
+        Action::Wait => cluster.clock += 60_000,
         Action::Kill(n) => {
-            let Some(instance) = nth(bench, *n, |_, _| true) else { return };
-            bench.must(Command::Decommission { ids: vec![instance.id] });
+            let Some(instance) = nth(cluster, *n, |_, _| true) else { return };
+            cluster.must(Command::Decommission { ids: vec![instance.id] });
         }
-        Action::Promote => bench.promote_all(),
+        Action::Promote => cluster.promote_all(),
         Action::Withdraw => {
-            let Some(id) = bench.state.deployments.keys().next().cloned() else { return };
-            let _ = bench.roll_back(&id, RollbackReason::Withdrawn);
+            let Some(id) = cluster.state.deployments.keys().next().cloned() else { return };
+            let _ = cluster.roll_back(&id, RollbackReason::Withdrawn);
         }
         Action::Scale(instances) => {
-            let app = App { instances: *instances, ..(*bench.stored("/a").app).clone() };
-            bench.change(vec![AppChange::Update(app)], true).expect("force overrides");
+            let app = App { instances: *instances, ..(*cluster.stored("/a").app).clone() };
+            cluster.change(vec![AppChange::Update(app)], true).expect("force overrides");
         }
         Action::Progress(n) => {
-            let Some(instance) = nth(bench, *n, |_, _| true) else { return };
+            let Some(instance) = nth(cluster, *n, |_, _| true) else { return };
             let task = instance.task.as_ref().expect("chosen by its task");
             let (state, healthy) = match (instance.goal, task.state) {
                 (Goal::Decommissioned | Goal::Stopped, _) => (TaskState::Killed, None),
@@ -254,21 +255,21 @@ fn perform(bench: &mut TestCluster, change: &Change, step: &Action) {
                 (_, TaskState::Starting) => (TaskState::Running, None),
                 _ => (TaskState::Running, Some(true)),
             };
-            bench.report(&instance.id, state, healthy);
+            cluster.report(&instance.id, state, healthy);
         }
         Action::Unhealthy(n) => {
             let running = |_: &Instance, t: &Task| t.state == TaskState::Running;
-            let Some(instance) = nth(bench, *n, running) else { return };
-            bench.report(&instance.id, TaskState::Running, Some(false));
+            let Some(instance) = nth(cluster, *n, running) else { return };
+            cluster.report(&instance.id, TaskState::Running, Some(false));
         }
         Action::Refuse(n) => {
             let resizing = |_: &Instance, t: &Task| t.resizing().is_some();
-            let Some(instance) = nth(bench, *n, resizing) else { return };
-            bench.refuse_size(&instance.id);
+            let Some(instance) = nth(cluster, *n, resizing) else { return };
+            cluster.refuse_size(&instance.id);
         }
         Action::Fail(n) => {
-            let Some(instance) = nth(bench, *n, |_, _| true) else { return };
-            bench.report(&instance.id, TaskState::Failed, None);
+            let Some(instance) = nth(cluster, *n, |_, _| true) else { return };
+            cluster.report(&instance.id, TaskState::Failed, None);
         }
     }
 }
@@ -277,78 +278,78 @@ proptest! {
     #![proptest_config(cases(200))]
 
     #[test]
-    fn a_rolling_change_keeps_its_bounds_and_ends(
+    fn a_rolling_update_respects_its_bounds_and_finishes(
         change in change(),
         actions in prop::collection::vec(action(), 0..120),
     ) {
-        let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
-        bench.create(change.app(change.before, "sleep 1"));
-        bench.finish();
+        let mut cluster = TestCluster::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
+        cluster.create(change.app(change.before, "sleep 1"));
+        cluster.finish();
         let app = change.app(change.after, "sleep 20");
-        let id = bench.update(app);
+        let id = cluster.update(app);
         for step in &actions {
-            if !bench.state.deployments.contains_key(&id) {
+            if !cluster.state.deployments.contains_key(&id) {
                 break;
             }
-            perform(&mut bench, &change, step);
+            perform(&mut cluster, &change, step);
         }
         // From now on every task follows its assignment.
         for _ in 0..200 {
-            if bench.state.deployments.is_empty() {
+            if cluster.state.deployments.is_empty() {
                 break;
             }
-            perform(&mut bench, &change, &Action::Deploy);
-            perform(&mut bench, &change, &Action::Place);
-            bench.obey();
-            bench.clock += 400_000;
+            perform(&mut cluster, &change, &Action::Deploy);
+            perform(&mut cluster, &change, &Action::Place);
+            cluster.obey();
+            cluster.clock += 400_000;
         }
-        prop_assert!(bench.state.deployments.is_empty(), "it never ends");
-        let config = bench.stored("/a").app.last_config_change;
-        prop_assert_eq!(unparked(&bench.state), change.after as usize);
-        let mut awake = bench.instances("/a");
-        awake.retain(|i| !i.is_parked());
-        prop_assert!(awake.iter().all(|i| i.version >= config));
+        prop_assert!(cluster.state.deployments.is_empty(), "the deployment does not finish");
+        let config = cluster.stored("/a").app.last_config_change;
+        prop_assert_eq!(unparked(&cluster.state), change.after as usize);
+        let mut active = cluster.instances("/a");
+        active.retain(|i| !i.is_parked());
+        prop_assert!(active.iter().all(|i| i.version >= config));
         // Parked instances hold earlier data; there are never more than the largest count.
         let max = if change.resident { change.before.max(change.after) } else { change.after };
-        prop_assert!(bench.instances("/a").len() <= max as usize);
+        prop_assert!(cluster.instances("/a").len() <= max as usize);
     }
 
     /// The bounds hold whatever users request, and the rollout finishes once users promote every
     /// waiting phase.
     #[test]
-    fn a_version_on_trial_keeps_its_bounds_and_ends(
+    fn a_staged_rollout_respects_its_bounds_and_finishes(
         (change, labels) in (change(), rollout_labels()),
         actions in prop::collection::vec(action_or_user_request(), 0..150),
     ) {
         let staged = labels.iter().any(|(label, _)| *label == LABEL_BLUE_GREEN);
         let change = Change { resident: change.resident && !staged, labels, ..change };
-        let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
-        bench.create(change.app_with_rollout(change.before, "sleep 1"));
-        bench.finish();
-        bench.update(change.app_with_rollout(change.after, "sleep 20"));
+        let mut cluster = TestCluster::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
+        cluster.create(change.app_with_rollout(change.before, "sleep 1"));
+        cluster.finish();
+        cluster.update(change.app_with_rollout(change.after, "sleep 20"));
         for step in &actions {
-            perform(&mut bench, &change, step);
+            perform(&mut cluster, &change, step);
         }
         // From now on every task follows its assignment, and users promote.
         for _ in 0..200 {
-            if bench.state.deployments.is_empty() {
+            if cluster.state.deployments.is_empty() {
                 break;
             }
-            perform(&mut bench, &change, &Action::Deploy);
-            perform(&mut bench, &change, &Action::Promote);
-            perform(&mut bench, &change, &Action::Place);
-            bench.obey();
-            bench.clock += 400;
+            perform(&mut cluster, &change, &Action::Deploy);
+            perform(&mut cluster, &change, &Action::Promote);
+            perform(&mut cluster, &change, &Action::Place);
+            cluster.obey();
+            cluster.clock += 400;
         }
-        prop_assert!(bench.state.deployments.is_empty(), "it never ends");
-        // Tasks stopped by an overridden deployment may not have ended yet.
-        bench.finish();
-        prop_assert_eq!(unparked(&bench.state) as u32, bench.stored("/a").app.instances);
-        prop_assert_eq!(running(&bench.state, false), 0);
+        prop_assert!(cluster.state.deployments.is_empty(), "the deployment does not finish");
+        // Tasks stopped by an overridden deployment may not have exited yet.
+        cluster.finish();
+        prop_assert_eq!(unparked(&cluster.state) as u32, cluster.stored("/a").app.instances);
+        prop_assert_eq!(running(&cluster.state, false), 0);
     }
 
     #[test]
-    fn the_count_is_kept(
+    fn the_instance_count_is_maintained(
         instances in 0..6u32,
         actions in prop::collection::vec(action(), 0..80),
         kills in prop::collection::vec(any::<usize>(), 0..4),
@@ -359,29 +360,29 @@ proptest! {
             vertical: false,
             pod: false,
         };
-        let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
-        bench.create(change.app(instances, "sleep 1"));
-        bench.finish();
+        let mut cluster = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
+        cluster.create(change.app(instances, "sleep 1"));
+        cluster.finish();
         for (at, step) in actions.iter().enumerate() {
             if let Some(instance) =
-                kills.get(at).and_then(|n| nth(&bench, *n, |_, _| true))
+                kills.get(at).and_then(|n| nth(&cluster, *n, |_, _| true))
             {
-                bench.must(Command::Decommission { ids: vec![instance.id] });
+                cluster.must(Command::Decommission { ids: vec![instance.id] });
             }
             match step {
-                Action::Deploy => bench.settle(),
-                step => perform(&mut bench, &change, step),
+                Action::Deploy => cluster.settle(),
+                step => perform(&mut cluster, &change, step),
             }
             let desired =
-                bench.state.instances.values().filter(|i| i.goal == Goal::Running).count();
+                cluster.state.instances.values().filter(|i| i.goal == Goal::Running).count();
             prop_assert!(desired <= instances as usize);
         }
-        bench.finish();
-        prop_assert_eq!(bench.instances("/a").len(), instances as usize);
+        cluster.finish();
+        prop_assert_eq!(cluster.instances("/a").len(), instances as usize);
     }
 
     #[test]
-    fn forcing_one_change_over_another_still_ends(
+    fn repeated_forced_updates_converge(
         counts in prop::collection::vec(0..5u32, 1..5),
         actions in prop::collection::vec(action(), 0..60),
     ) {
@@ -391,35 +392,35 @@ proptest! {
             vertical: false,
             pod: false,
         };
-        let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
-        bench.create(change.app(2, "sleep 1"));
+        let mut cluster = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
+        cluster.create(change.app(2, "sleep 1"));
         let mut actions = actions.iter();
         let mut last = 2;
         for (nth, count) in counts.iter().enumerate() {
             for step in actions.by_ref().take(15) {
                 match step {
-                    Action::Deploy => bench.settle(),
-                    step => perform(&mut bench, &change, step),
+                    Action::Deploy => cluster.settle(),
+                    step => perform(&mut cluster, &change, step),
                 }
             }
             // Every other change only scales.
             let cmd = format!("sleep {}", nth / 2 + 1);
             last = *count;
-            bench
+            cluster
                 .change(vec![AppChange::Update(change.app(last, &cmd))], true)
                 .expect("force overrides");
         }
-        bench.finish();
-        let config = bench.stored("/a").app.last_config_change;
-        prop_assert_eq!(bench.instances("/a").len(), last as usize);
-        prop_assert!(bench.instances("/a").iter().all(|i| i.version >= config));
+        cluster.finish();
+        let config = cluster.stored("/a").app.last_config_change;
+        prop_assert_eq!(cluster.instances("/a").len(), last as usize);
+        prop_assert!(cluster.instances("/a").iter().all(|i| i.version >= config));
     }
 }
 
 /// The first pass of a rolling update stops and starts as many instances as Marathon's contract
 /// specifies.
 #[test]
-fn the_first_moves_of_a_restart() {
+fn the_first_pass_of_a_restart_matches_marathon() {
     // (n, min, over, stopped at once, started at once)
     let cases = [
         (4, PPM, PPM, 0, 4),
@@ -443,12 +444,12 @@ fn the_first_moves_of_a_restart() {
             vertical: false,
             pod: false,
         };
-        let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
-        bench.create(change.app(n, "sleep 1"));
-        bench.finish();
-        bench.update(change.app(n, "sleep 2"));
-        bench.settle();
-        let instances = bench.instances("/a");
+        let mut cluster = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
+        cluster.create(change.app(n, "sleep 1"));
+        cluster.finish();
+        cluster.update(change.app(n, "sleep 2"));
+        cluster.settle();
+        let instances = cluster.instances("/a");
         let stopping = instances.iter().filter(|i| i.goal == Goal::Decommissioned).count();
         let waiting = instances.iter().filter(|i| i.task.is_none()).count();
         assert_eq!((stopping, waiting), (stopped, started), "n {n} min {min_ppm} over {over_ppm}");
@@ -465,13 +466,13 @@ fn scaling_down_keeps_tasks_that_are_being_resized() {
         app.kill_selection = KillSelection::OldestFirst;
         app
     };
-    let mut bench = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
-    bench.create(sized(3, 16));
-    bench.finish();
-    bench.update(sized(4, 17));
-    bench.settle();
-    bench.place();
-    bench.change(vec![AppChange::Update(sized(3, 17))], true).expect("force overrides");
-    bench.settle();
-    assert_eq!((working(&bench.state), running(&bench.state, true)), (3, 3));
+    let mut cluster = TestCluster::with(vec![agent("n1", 10_000, 4096)]);
+    cluster.create(sized(3, 16));
+    cluster.finish();
+    cluster.update(sized(4, 17));
+    cluster.settle();
+    cluster.place();
+    cluster.change(vec![AppChange::Update(sized(3, 17))], true).expect("force overrides");
+    cluster.settle();
+    assert_eq!((ready_count(&cluster.state), running(&cluster.state, true)), (3, 3));
 }

@@ -1,6 +1,6 @@
 //! Random offers and demands, checked by a second implementation of the rules.
 
-use crate::bench::{TestCluster, agent, app, cases};
+use crate::harness::{TestCluster, agent, app, cases};
 use bramble_core::model::*;
 use bramble_core::scheduler::{Policy, place};
 use proptest::prelude::*;
@@ -86,7 +86,7 @@ fn value<'a>(field: &str, place: &'a TaskPlacement) -> Option<&'a String> {
     if field == "hostname" { Some(&place.0) } else { place.1.get(field) }
 }
 
-/// Reference implementation of constraints (Marathon's contract, section 7) that counts in lists.
+/// A naive reference implementation of constraints (Marathon's contract, section 7).
 pub fn holds(rule: &Constraint, candidate: &TaskPlacement, placed: &[TaskPlacement]) -> bool {
     let Some(candidate_value) = value(&rule.field, candidate) else {
         return rule.operator == Operator::Unlike;
@@ -115,7 +115,7 @@ pub fn holds(rule: &Constraint, candidate: &TaskPlacement, placed: &[TaskPlaceme
 }
 
 /// Whether all rules allow one more task on an offer.
-fn suits(
+fn is_feasible(
     app: &App,
     place: &TaskPlacement,
     remaining: &Remaining,
@@ -125,19 +125,19 @@ fn suits(
     let requests = app.port_requests();
     let fixed: Vec<u16> = requests.iter().filter_map(|r| r.fixed).collect();
     let distinct: BTreeSet<&u16> = fixed.iter().collect();
-    let spare = remaining.ports.iter().filter(|p| !fixed_ports.contains(p)).count();
+    let dynamic_ports = remaining.ports.iter().filter(|p| !fixed_ports.contains(p)).count();
     remaining.free.holds(&app.resources)
         && app.constraints.iter().all(|c| holds(c, place, placed))
         && distinct.len() == fixed.len()
         && fixed.iter().all(|p| remaining.ports.contains(p))
-        && spare >= requests.len() - fixed.len()
+        && dynamic_ports >= requests.len() - fixed.len()
 }
 
 proptest! {
     #![proptest_config(cases(400))]
 
     #[test]
-    fn every_decision_holds_and_every_refusal_is_true(
+    fn every_placement_is_valid_and_every_refusal_is_justified(
         mut offers in prop::collection::vec(offer(), 0..6),
         apps in (random_app(0), random_app(1), random_app(2)),
         app_indices in prop::collection::vec(0..3usize, 0..14),
@@ -149,9 +149,9 @@ proptest! {
             offer.agent_id = AgentId::new(format!("agent{at}"));
             offer.hostname = format!("h{at}");
         }
-        let spot = |o: &Offer| (o.hostname.clone(), o.attributes.clone());
+        let placement_on = |o: &Offer| (o.hostname.clone(), o.attributes.clone());
         let existing: Vec<TaskPlacement> =
-            placed.iter().filter_map(|at| offers.get(*at)).map(spot).collect();
+            placed.iter().filter_map(|at| offers.get(*at)).map(placement_on).collect();
         let demands: Vec<Demand<'_>> = app_indices
             .iter()
             .enumerate()
@@ -182,11 +182,11 @@ proptest! {
         for (demand, app) in demands.iter().zip(&app_indices) {
             let definition = &apps[*app];
             let fits = |o: &&Offer| {
-                suits(definition, &spot(o), &remaining[&o.agent_id], &tasks[*app], &fixed_ports)
+                is_feasible(definition, &placement_on(o), &remaining[&o.agent_id], &tasks[*app], &fixed_ports)
             };
-            let decided =
+            let found_decision =
                 placement.decisions.iter().find(|p| p.instance_id == demand.instance_id);
-            let Some(decision) = decided else {
+            let Some(decision) = found_decision else {
                 prop_assert_eq!(offers.iter().find(fits), None, "refused, yet it fits");
                 let refusal = placement.refused.iter()
                     .find(|r| r.instance_id == demand.instance_id)
@@ -197,9 +197,9 @@ proptest! {
             };
             let offer = offers.iter().find(|o| o.agent_id == decision.agent_id).expect("offered");
             prop_assert!(fits(&offer), "placed where it does not fit");
-            let crowd = |o: &Offer| tasks[*app].iter().filter(|(h, _)| *h == o.hostname).count();
-            let min = offers.iter().filter(fits).map(crowd).min();
-            prop_assert_eq!(Some(crowd(offer)), min, "not spread");
+            let tasks_on_host = |o: &Offer| tasks[*app].iter().filter(|(h, _)| *h == o.hostname).count();
+            let min = offers.iter().filter(fits).map(tasks_on_host).min();
+            prop_assert_eq!(Some(tasks_on_host(offer)), min, "not spread");
             let requests = definition.port_requests();
             prop_assert_eq!(decision.ports.len(), requests.len());
             let capacity = remaining.get_mut(&decision.agent_id).expect("offered");
@@ -208,29 +208,29 @@ proptest! {
                 prop_assert!(capacity.ports.remove(port), "port {} is not free", port);
             }
             capacity.free = capacity.free.minus(&definition.resources);
-            tasks[*app].push(spot(offer));
+            tasks[*app].push(placement_on(offer));
         }
     }
 }
 
 /// Marathon compares only with tasks of the same configuration; without that a rolling change would
-/// wait for ever on a cluster with only one host.
+/// wait forever on a cluster with only one host.
 #[test]
-fn an_app_that_is_alone_on_its_host_can_be_replaced_there() {
-    let mut bench = TestCluster::with(vec![agent("n1", 1000, 1024)]);
+fn an_app_with_a_unique_constraint_can_be_updated_on_one_host() {
+    let mut cluster = TestCluster::with(vec![agent("n1", 1000, 1024)]);
     let mut unique = app("/a", 1);
     unique.constraints =
         vec![Constraint { field: "hostname".into(), operator: Operator::Unique, value: None }];
-    bench.create(unique.clone());
-    bench.finish();
+    cluster.create(unique.clone());
+    cluster.finish();
     unique.cmd = Some("sleep 2".into());
-    bench.update(unique.clone());
-    bench.finish();
+    cluster.update(unique.clone());
+    cluster.finish();
     // Scaling finds no second host, and the reason says so.
     unique.instances = 2;
-    bench.update(unique);
-    bench.settle();
-    let refusals = bench.place().refused;
+    cluster.update(unique);
+    cluster.settle();
+    let refusals = cluster.place().refused;
     let reasons: Vec<&str> = refusals[0].per_agent[0].1.iter().map(|r| r.as_str()).collect();
     assert_eq!(reasons, ["UnfulfilledConstraint"]);
 }

@@ -1,6 +1,6 @@
 //! Apps with secrets: they wait for missing secrets, and the reason says so.
 
-use crate::bench::{TestCluster, agent, app};
+use crate::harness::{TestCluster, agent, app};
 use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
@@ -12,10 +12,10 @@ fn sealed() -> Sealed {
 }
 
 /// A cluster with a data key and an app that needs `db`, `tls/key` and `registry`.
-fn bench() -> TestCluster {
-    let mut bench = TestCluster::with(vec![agent("n1", 1000, 1024)]);
+fn new_cluster() -> TestCluster {
+    let mut cluster = TestCluster::with(vec![agent("n1", 1000, 1024)]);
     let node_id = NodeId::new("n1");
-    bench.must(Command::StoreDataKey { id: "k".into(), node_id, copy: sealed() });
+    cluster.must(Command::StoreDataKey { id: "k".into(), node_id, copy: sealed() });
     let mut web = app("/web", 1);
     web.secrets.insert("db".into(), "/db".into());
     web.secrets.insert("key".into(), "tls/key".into());
@@ -36,14 +36,14 @@ fn bench() -> TestCluster {
         volumes: vec![Volume::Secret { container_path: "key.pem".into(), secret: "key".into() }],
         linux_info: None,
     });
-    bench.create(web);
-    bench.settle();
-    bench
+    cluster.create(web);
+    cluster.settle();
+    cluster
 }
 
-fn put(bench: &mut TestCluster, name: &str) {
+fn put(cluster: &mut TestCluster, name: &str) {
     let (name, key_id) = (name.to_string(), "k".to_string());
-    bench.must(Command::PutSecret { name, key_id, value: sealed() });
+    cluster.must(Command::PutSecret { name, key_id, value: sealed() });
 }
 
 fn missing(names: &[&str]) -> Vec<Reason> {
@@ -52,36 +52,37 @@ fn missing(names: &[&str]) -> Vec<Reason> {
 
 #[test]
 fn instances_wait_for_missing_secrets() {
-    let mut bench = bench();
-    let refusals = bench.place().refused;
+    let mut cluster = new_cluster();
+    let refusals = cluster.place().refused;
     assert_eq!(refusals[0].per_agent[0].1, missing(&["db", "registry", "tls/key"]));
-    put(&mut bench, "db");
-    put(&mut bench, "registry");
-    let prediction = forecast(&bench.state, bench.offers(), &bench.stored("/web").app);
+    put(&mut cluster, "db");
+    put(&mut cluster, "registry");
+    let prediction = forecast(&cluster.state, cluster.offers(), &cluster.stored("/web").app);
     assert_eq!(prediction.blockers[0].1, missing(&["tls/key"]));
-    let waiting = bench.instances("/web")[0].id.clone();
+    let waiting = cluster.instances("/web")[0].id.clone();
     let placed = InstancePlacement {
         instance_id: waiting,
         agent_id: AgentId::new("n1"),
         ports: vec![31_000],
         devices: vec![],
     };
-    let events = bench.must(Command::Assign { assignments: vec![placed] });
+    let events = cluster.must(Command::Assign { assignments: vec![placed] });
     let reason = RefusedAssignment::SecretMissing;
     assert!(matches!(&events[0], Event::AssignmentRefused { reason: r, .. } if *r == reason));
-    put(&mut bench, "tls/key");
-    assert_eq!(bench.place().decisions.len(), 1);
+    put(&mut cluster, "tls/key");
+    assert_eq!(cluster.place().decisions.len(), 1);
 }
 
 #[test]
 fn an_assignment_lists_each_use_of_a_secret() {
-    let mut bench = bench();
+    let mut cluster = new_cluster();
     for name in ["db", "registry", "tls/key"] {
-        put(&mut bench, name);
+        put(&mut cluster, name);
     }
-    bench.place();
-    let instance = bench.instances("/web")[0];
-    let assignment = taskenv::assignment(&bench.stored("/web").app, instance).expect("has a task");
+    cluster.place();
+    let instance = cluster.instances("/web")[0];
+    let assignment =
+        taskenv::assignment(&cluster.stored("/web").app, instance).expect("has a task");
     let secret = |source: &str, usage| TaskSecret { source: source.into(), usage, value: None };
     assert_eq!(
         assignment.spec.secrets,
@@ -93,6 +94,6 @@ fn an_assignment_lists_each_use_of_a_secret() {
         ]
     );
     assert!(!assignment.spec.env.iter().any(|(name, _)| name == "DB" || name == "AGAIN"));
-    bench.must(Command::RemoveSecret { name: "db".into() });
-    assert!(bench.instances("/web")[0].task.is_some(), "a running task is not affected");
+    cluster.must(Command::RemoveSecret { name: "db".into() });
+    assert!(cluster.instances("/web")[0].task.is_some(), "a running task is not affected");
 }

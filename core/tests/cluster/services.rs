@@ -1,6 +1,6 @@
 //! Tests of service port conflicts and backend weights.
 
-use crate::bench::{TestCluster, agent, app};
+use crate::harness::{TestCluster, agent, app};
 use bramble_core::model::{App, AppId, PortDefinition, Protocol, Time};
 use bramble_core::services::{ports_of, services};
 use std::collections::BTreeMap;
@@ -14,31 +14,34 @@ fn with_port(name: &str, port: u16, labels: &[(&str, &str)]) -> App {
 
 #[test]
 fn the_app_that_had_a_service_port_first_keeps_it() {
-    let mut bench = TestCluster::with(vec![agent("n1", 8000, 4096)]);
-    let holder = |bench: &TestCluster, name: &str| -> BTreeMap<u16, String> {
-        let ports = ports_of(&bench.state, &AppId::new(name));
+    let mut cluster = TestCluster::with(vec![agent("n1", 8000, 4096)]);
+    let conflicts = |cluster: &TestCluster, name: &str| -> BTreeMap<u16, String> {
+        let ports = ports_of(&cluster.state, &AppId::new(name));
         ports[0].conflicts.iter().map(|(port, app)| (*port, app.0.clone())).collect()
     };
     let lost_to = |port: u16, to: &str| BTreeMap::from([(port, to.to_string())]);
-    bench.create(with_port("/a", 80, &[]));
-    bench.finish();
-    bench.create(with_port("/b", 80, &[]));
-    bench.finish();
-    assert_eq!((holder(&bench, "/a"), holder(&bench, "/b")), (<_>::default(), lost_to(80, "/a")));
-    bench.update(with_port("/a", 80, &[("BRAMBLE_SERVICE", "off")]));
-    bench.finish();
-    assert_eq!(holder(&bench, "/b"), BTreeMap::new());
+    cluster.create(with_port("/a", 80, &[]));
+    cluster.finish();
+    cluster.create(with_port("/b", 80, &[]));
+    cluster.finish();
+    assert_eq!(
+        (conflicts(&cluster, "/a"), conflicts(&cluster, "/b")),
+        (<_>::default(), lost_to(80, "/a"))
+    );
+    cluster.update(with_port("/a", 80, &[("BRAMBLE_SERVICE", "off")]));
+    cluster.finish();
+    assert_eq!(conflicts(&cluster, "/b"), BTreeMap::new());
 
     // Apps that name the same virtual address share its port.
     let vip = [("VIP_0", "/db:5432")];
     for name in ["/one", "/two"] {
-        bench.create(with_port(name, 0, &vip));
-        bench.finish();
+        cluster.create(with_port(name, 0, &vip));
+        cluster.finish();
     }
-    bench.create(with_port("/other", 0, &[("VIP_0", "/web:5432")]));
-    bench.finish();
+    cluster.create(with_port("/other", 0, &[("VIP_0", "/web:5432")]));
+    cluster.finish();
     assert_eq!(
-        (holder(&bench, "/two"), holder(&bench, "/other")),
+        (conflicts(&cluster, "/two"), conflicts(&cluster, "/other")),
         (<_>::default(), lost_to(5432, "/one"))
     );
 }
@@ -52,21 +55,21 @@ fn a_canary_gets_its_share_of_the_connections() {
         app
     };
     let weights_for = |label| {
-        let mut bench = TestCluster::with(vec![agent("n1", 8000, 4096)]);
-        bench.create(version("one", None));
-        bench.finish();
-        bench.update(version("two", Some(label)));
+        let mut cluster = TestCluster::with(vec![agent("n1", 8000, 4096)]);
+        cluster.create(version("one", None));
+        cluster.finish();
+        cluster.update(version("two", Some(label)));
         for _ in 0..30 {
-            bench.settle();
-            bench.place();
-            bench.obey();
-            bench.clock += 1000;
+            cluster.settle();
+            cluster.place();
+            cluster.obey();
+            cluster.clock += 1000;
         }
-        let (services, _) = services(&bench.state, &BTreeMap::new(), Time(u64::MAX));
+        let (services, _) = services(&cluster.state, &BTreeMap::new(), Time(u64::MAX));
         let service = services[&AppId::new("/a")].clone();
         service.serving().map(|task| task.weight).collect::<Vec<_>>()
     };
-    // One canary beside three: 10 % and three times 30 %.
+    // The canary gets 10% of the traffic, and each of the three stable tasks gets 30%.
     let mut weights = weights_for(("BRAMBLE_CANARY", "10%"));
     weights.sort_unstable();
     assert_eq!(weights, [1, 3, 3, 3]);

@@ -1,7 +1,7 @@
 //! Tests of agents that become unreachable and reconnect: their instances are replaced, expunged or
 //! left waiting.
 
-use crate::bench::{TestCluster, agent, app};
+use crate::harness::{TestCluster, agent, app};
 use bramble_core::command::Command;
 use bramble_core::deploy;
 use bramble_core::event::Event;
@@ -10,21 +10,21 @@ use bramble_core::scheduler::of_reachable_agents;
 
 const SECOND: u64 = 1000;
 
-fn two() -> Vec<Agent> {
+fn two_agents() -> Vec<Agent> {
     vec![agent("n1", 1000, 1000), agent("n2", 1000, 1000)]
 }
 
-fn reachable(bench: &mut TestCluster, agent: &str, reachable: bool) -> Vec<Event> {
-    bench.must(Command::SetReachable { agent_id: AgentId::new(agent), reachable })
+fn reachable(cluster: &mut TestCluster, agent: &str, reachable: bool) -> Vec<Event> {
+    cluster.must(Command::SetReachable { agent_id: AgentId::new(agent), reachable })
 }
 
 /// Starts an app with this strategy and two instances, one on each agent.
 fn spread(unreachable: UnreachableStrategy) -> TestCluster {
-    let mut bench = TestCluster::with(two());
-    bench.create(App { unreachable, ..app("/a", 2) });
-    bench.finish();
-    assert_eq!(hosts(&bench), ["n1", "n2"]);
-    bench
+    let mut cluster = TestCluster::with(two_agents());
+    cluster.create(App { unreachable, ..app("/a", 2) });
+    cluster.finish();
+    assert_eq!(hosts(&cluster), ["n1", "n2"]);
+    cluster
 }
 
 fn after(inactive_s: u64, expunge_s: u64) -> UnreachableStrategy {
@@ -32,34 +32,34 @@ fn after(inactive_s: u64, expunge_s: u64) -> UnreachableStrategy {
     UnreachableStrategy::After { inactive_ms, expunge_ms }
 }
 
-fn hosts(bench: &TestCluster) -> Vec<String> {
-    let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
+fn hosts(cluster: &TestCluster) -> Vec<String> {
+    let tasks = cluster.state.instances.values().filter_map(|i| i.task.as_ref());
     let mut hosts: Vec<String> = tasks.map(|t| t.host.clone()).collect();
     hosts.sort();
     hosts
 }
 
-fn tasks(bench: &TestCluster) -> Vec<TaskId> {
-    let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
+fn tasks(cluster: &TestCluster) -> Vec<TaskId> {
+    let tasks = cluster.state.instances.values().filter_map(|i| i.task.as_ref());
     tasks.map(|task| task.id.clone()).collect()
 }
 
 /// Runs all loops until nothing changes. Unreachable agents report nothing.
-fn run(bench: &mut TestCluster) {
+fn run(cluster: &mut TestCluster) {
     for _ in 0..10 {
-        bench.settle();
-        bench.place();
-        let ids: Vec<InstanceId> = bench.state.instances.keys().cloned().collect();
+        cluster.settle();
+        cluster.place();
+        let ids: Vec<InstanceId> = cluster.state.instances.keys().cloned().collect();
         for id in ids {
-            let instance = bench.state.instances[&id].clone();
-            let Some(task) = instance.task.as_ref().filter(|t| !bench.state.is_unreachable(t))
+            let instance = cluster.state.instances[&id].clone();
+            let Some(task) = instance.task.as_ref().filter(|t| !cluster.state.is_unreachable(t))
             else {
                 continue;
             };
             match (instance.goal, task.state) {
                 (Goal::Running, TaskState::Running) => {}
-                (Goal::Running, _) => bench.report(&id, TaskState::Running, None),
-                _ => bench.report(&id, TaskState::Killed, None),
+                (Goal::Running, _) => cluster.report(&id, TaskState::Running, None),
+                _ => cluster.report(&id, TaskState::Killed, None),
             }
         }
     }
@@ -78,22 +78,23 @@ fn a_task_is_replaced_and_expunged_according_to_its_strategy() {
         (UnreachableStrategy::Disabled, 1_000_000, vec!["n1", "n2"]),
     ];
     for (strategy, seconds, expected) in rows {
-        let mut bench = spread(strategy);
-        let events = reachable(&mut bench, "n2", false);
+        let mut cluster = spread(strategy);
+        let events = reachable(&mut cluster, "n2", false);
         assert!(matches!(events[1], Event::TaskReachable { reachable: false, .. }));
-        let since = bench.clock;
-        bench.clock += seconds * SECOND;
-        run(&mut bench);
-        assert_eq!(hosts(&bench), expected, "{strategy:?} after {seconds} s");
-        let next = deploy::next_unreachable_deadline(&bench.state, Time(bench.clock));
+        let since = cluster.clock;
+        cluster.clock += seconds * SECOND;
+        run(&mut cluster);
+        assert_eq!(hosts(&cluster), expected, "{strategy:?} after {seconds} s");
+        let next = deploy::next_unreachable_deadline(&cluster.state, Time(cluster.clock));
         let UnreachableStrategy::After { inactive_ms, expunge_ms } = strategy else {
             assert_eq!(next, None);
             continue;
         };
         let deadlines = [since + inactive_ms, since + expunge_ms];
         let expunged = !expected.contains(&"n2");
-        let coming = deadlines.into_iter().find(|at| *at > bench.clock).filter(|_| !expunged);
-        assert_eq!(next, coming.map(Time), "{strategy:?} after {seconds} s");
+        let next_deadline =
+            deadlines.into_iter().find(|at| *at > cluster.clock).filter(|_| !expunged);
+        assert_eq!(next, next_deadline.map(Time), "{strategy:?} after {seconds} s");
     }
 }
 
@@ -102,27 +103,27 @@ fn surplus_instances_stop_when_an_agent_reconnects_in_time() {
     for (selection, survivor) in
         [(KillSelection::YoungestFirst, "n2"), (KillSelection::OldestFirst, "n1")]
     {
-        let mut bench = TestCluster::with(two());
+        let mut cluster = TestCluster::with(two_agents());
         let unreachable = after(1, 1000);
-        bench.create(App { unreachable, kill_selection: selection, ..app("/a", 2) });
-        bench.finish();
-        reachable(&mut bench, "n2", false);
-        let reported_state = |bench: &TestCluster| {
-            let tasks = bench.state.instances.values().filter_map(|i| i.task.as_ref());
-            tasks.filter(|t| t.host == "n2").map(|t| bench.state.state_name(t)).next()
+        cluster.create(App { unreachable, kill_selection: selection, ..app("/a", 2) });
+        cluster.finish();
+        reachable(&mut cluster, "n2", false);
+        let reported_state = |cluster: &TestCluster| {
+            let tasks = cluster.state.instances.values().filter_map(|i| i.task.as_ref());
+            tasks.filter(|t| t.host == "n2").map(|t| cluster.state.state_name(t)).next()
         };
-        assert_eq!(reported_state(&bench), Some(TASK_UNREACHABLE));
-        assert_eq!(bench.state.counts(&AppId::new("/a")).running, 1);
-        bench.clock += 5 * SECOND;
-        run(&mut bench);
-        assert_eq!(bench.state.inactive.len(), 1);
-        let events = bench.must(Command::RegisterAgent { agent: agent("n2", 1000, 1000) });
+        assert_eq!(reported_state(&cluster), Some(TASK_UNREACHABLE));
+        assert_eq!(cluster.state.counts(&AppId::new("/a")).running, 1);
+        cluster.clock += 5 * SECOND;
+        run(&mut cluster);
+        assert_eq!(cluster.state.inactive.len(), 1);
+        let events = cluster.must(Command::RegisterAgent { agent: agent("n2", 1000, 1000) });
         assert!(matches!(events.last(), Some(Event::TaskReachable { reachable: true, .. })));
-        assert!(bench.state.inactive.is_empty() && bench.state.unreachable_since.is_empty());
-        run(&mut bench);
+        assert!(cluster.state.inactive.is_empty() && cluster.state.unreachable_since.is_empty());
+        run(&mut cluster);
         // Three instances were running: the replacement is the youngest, one of the first two is
         // the oldest.
-        let hosts = hosts(&bench);
+        let hosts = hosts(&cluster);
         assert_eq!(hosts.len(), 2, "{hosts:?}");
         assert!(hosts.contains(&survivor.to_string()), "{selection:?}: {hosts:?}");
     }
@@ -130,26 +131,26 @@ fn surplus_instances_stop_when_an_agent_reconnects_in_time() {
 
 #[test]
 fn a_task_that_returns_before_its_replacement_is_ready_keeps_running() {
-    let mut bench = spread(after(0, 0));
-    let before: Vec<TaskId> = tasks(&bench);
-    reachable(&mut bench, "n2", false);
-    bench.settle();
-    bench.place();
-    assert_eq!(hosts(&bench), ["n1", "n1", "n2"], "another one starts at once");
-    reachable(&mut bench, "n2", true);
-    run(&mut bench);
-    assert_eq!(tasks(&bench), before);
+    let mut cluster = spread(after(0, 0));
+    let before: Vec<TaskId> = tasks(&cluster);
+    reachable(&mut cluster, "n2", false);
+    cluster.settle();
+    cluster.place();
+    assert_eq!(hosts(&cluster), ["n1", "n1", "n2"], "a replacement starts immediately");
+    reachable(&mut cluster, "n2", true);
+    run(&mut cluster);
+    assert_eq!(tasks(&cluster), before);
 }
 
 #[test]
 fn the_offer_of_a_returning_agent_is_unused_until_it_is_recorded_as_reachable() {
-    let mut bench = spread(after(0, 600));
-    let offers = bench.offers();
-    let usable = |bench: &TestCluster| of_reachable_agents(&bench.state, offers.clone()).len();
-    reachable(&mut bench, "n2", false);
-    assert_eq!(usable(&bench), 1);
-    reachable(&mut bench, "n2", true);
-    assert_eq!(usable(&bench), 2);
+    let mut cluster = spread(after(0, 600));
+    let offers = cluster.offers();
+    let usable = |cluster: &TestCluster| of_reachable_agents(&cluster.state, offers.clone()).len();
+    reachable(&mut cluster, "n2", false);
+    assert_eq!(usable(&cluster), 1);
+    reachable(&mut cluster, "n2", true);
+    assert_eq!(usable(&cluster), 2);
 }
 
 #[test]
@@ -172,51 +173,51 @@ fn a_singleton_is_not_replaced_while_it_may_be_running() {
         (UnreachableStrategy::Disabled, 1_000_000, 0),
     ];
     for (strategy, seconds, moved) in rows {
-        let mut bench = TestCluster::with(two());
-        bench.create(singleton(strategy));
-        bench.finish();
-        let original_host = hosts(&bench).remove(0);
-        reachable(&mut bench, &original_host, false);
-        bench.clock += seconds * SECOND;
-        run(&mut bench);
-        let on_other_hosts = hosts(&bench).iter().filter(|host| **host != original_host).count();
-        assert_eq!((hosts(&bench).len(), on_other_hosts), (1, moved), "{strategy:?} {seconds}");
+        let mut cluster = TestCluster::with(two_agents());
+        cluster.create(singleton(strategy));
+        cluster.finish();
+        let original_host = hosts(&cluster).remove(0);
+        reachable(&mut cluster, &original_host, false);
+        cluster.clock += seconds * SECOND;
+        run(&mut cluster);
+        let on_other_hosts = hosts(&cluster).iter().filter(|host| **host != original_host).count();
+        assert_eq!((hosts(&cluster).len(), on_other_hosts), (1, moved), "{strategy:?} {seconds}");
     }
 }
 
 #[test]
 fn stopping_does_not_wait_for_an_unreachable_agent() {
-    let mut bench = spread(UnreachableStrategy::Disabled);
-    reachable(&mut bench, "n2", false);
-    bench
+    let mut cluster = spread(UnreachableStrategy::Disabled);
+    reachable(&mut cluster, "n2", false);
+    cluster
         .change(vec![bramble_core::command::AppChange::Remove(AppId::new("/a"))], false)
         .expect("removed");
-    run(&mut bench);
-    assert!(bench.state.instances.is_empty() && bench.state.deployments.is_empty());
+    run(&mut cluster);
+    assert!(cluster.state.instances.is_empty() && cluster.state.deployments.is_empty());
     // A change also continues without the agent.
-    let mut bench = spread(after(1000, 2000));
-    reachable(&mut bench, "n2", false);
-    bench.update(App {
+    let mut cluster = spread(after(1000, 2000));
+    reachable(&mut cluster, "n2", false);
+    cluster.update(App {
         cmd: Some("sleep 7".into()),
         unreachable: after(1000, 2000),
         ..app("/a", 2)
     });
-    run(&mut bench);
-    assert!(bench.state.deployments.is_empty());
-    assert_eq!(hosts(&bench), ["n1", "n1"]);
+    run(&mut cluster);
+    assert!(cluster.state.deployments.is_empty());
+    assert_eq!(hosts(&cluster), ["n1", "n1"]);
 }
 
 #[test]
 fn a_stale_unreachable_command_changes_nothing() {
-    let mut bench = spread(after(0, 0));
-    reachable(&mut bench, "n2", false);
-    let commands = deploy::unreachable_commands(&bench.state, Time(bench.clock), &|_| true);
+    let mut cluster = spread(after(0, 0));
+    reachable(&mut cluster, "n2", false);
+    let commands = deploy::unreachable_commands(&cluster.state, Time(cluster.clock), &|_| true);
     assert_eq!(commands.len(), 1);
-    reachable(&mut bench, "n2", true);
-    let before = hosts(&bench);
+    reachable(&mut cluster, "n2", true);
+    let before = hosts(&cluster);
     for command in commands {
-        assert_eq!(bench.must(command), []);
+        assert_eq!(cluster.must(command), []);
     }
-    assert_eq!(hosts(&bench), before);
-    assert_eq!(reachable(&mut bench, "n2", true), [], "a repeated command has no effect");
+    assert_eq!(hosts(&cluster), before);
+    assert_eq!(reachable(&mut cluster, "n2", true), [], "a repeated command has no effect");
 }

@@ -36,7 +36,7 @@ const RESPONSE_BYTES_MAX: usize = 65_535;
 pub(super) struct Forwarder {
     upstream: Mutex<Upstream>,
     own_addresses: Mutex<Vec<IpAddr>>,
-    misses: Mutex<BTreeMap<SocketAddr, Timeouts>>,
+    timeouts: Mutex<BTreeMap<SocketAddr, Timeouts>>,
 }
 
 /// Consecutive timeouts of one upstream server.
@@ -52,7 +52,7 @@ impl Forwarder {
     }
 
     /// Returns the response of the first server that can answer the query.
-    pub async fn forward(&self, query: &Query, request: &[u8], stream: bool) -> Option<Vec<u8>> {
+    pub async fn forward(&self, query: &Query, request: &[u8], tcp: bool) -> Option<Vec<u8>> {
         let name = query.name().to_ascii().to_ascii_lowercase();
         if name.trim_end_matches('.').rsplit('.').next() == Some(LOCAL) {
             return multicast(query, request).await;
@@ -61,10 +61,10 @@ impl Forwarder {
             self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let servers =
             self.upstream.lock().unwrap_or_else(PoisonError::into_inner).servers(&own_addresses);
-        let mut poor = None;
+        let mut error_response = None;
         for server in servers.into_iter().filter(|server| !self.is_unresponsive(*server)) {
             let exchange = async {
-                match stream {
+                match tcp {
                     true => over_tcp(server, request).await,
                     false => over_udp(server, request).await,
                 }
@@ -73,30 +73,32 @@ impl Forwarder {
             self.record_result(server, result.is_ok());
             match result {
                 // Another server may be able to answer.
-                Ok(Ok(response)) if is_server_failure(&response) => poor = poor.or(Some(response)),
+                Ok(Ok(response)) if is_server_failure(&response) => {
+                    error_response = error_response.or(Some(response))
+                }
                 Ok(Ok(response)) => return Some(response),
                 // The server is unreachable, refused the connection or timed out.
                 Ok(Err(_)) | Err(_) => {}
             }
         }
-        poor
+        error_response
     }
 
     fn is_unresponsive(&self, server: SocketAddr) -> bool {
-        let misses = self.misses.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_silent = |misses: &Timeouts| {
-            misses.count >= TIMEOUTS_MAX && misses.last.elapsed() < SKIP_DURATION
+        let timeouts = self.timeouts.lock().unwrap_or_else(PoisonError::into_inner);
+        let should_skip = |timeouts: &Timeouts| {
+            timeouts.count >= TIMEOUTS_MAX && timeouts.last.elapsed() < SKIP_DURATION
         };
-        misses.get(&server).is_some_and(is_silent)
+        timeouts.get(&server).is_some_and(should_skip)
     }
 
     fn record_result(&self, server: SocketAddr, responded: bool) {
-        let mut misses = self.misses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut timeouts = self.timeouts.lock().unwrap_or_else(PoisonError::into_inner);
         match responded {
-            true => drop(misses.remove(&server)),
+            true => drop(timeouts.remove(&server)),
             false => {
                 let entry =
-                    misses.entry(server).or_insert(Timeouts { count: 0, last: Instant::now() });
+                    timeouts.entry(server).or_insert(Timeouts { count: 0, last: Instant::now() });
                 *entry = Timeouts { count: entry.count + 1, last: Instant::now() };
             }
         }
@@ -236,7 +238,7 @@ mod tests {
     use super::*;
     use tokio::net::TcpListener;
 
-    const QUESTION: &[u8] = b"\x12\x34question";
+    const QUERY: &[u8] = b"\x12\x34question";
 
     #[tokio::test]
     async fn responses_carry_the_query_id_of_the_client() {
@@ -244,28 +246,28 @@ mod tests {
         let address = server.local_addr().expect("bound");
         let respond = async {
             let mut bytes = [0; 100];
-            let (count, client) = server.recv_from(&mut bytes).await.expect("a question");
+            let (count, client) = server.recv_from(&mut bytes).await.expect("a query");
             assert_eq!(&bytes[2..count], b"question");
             // A response with the wrong ID arrives first and is ignored.
-            let guess = [bytes[0] ^ 1, bytes[1]];
-            for id in [&guess[..], &bytes[..2]] {
+            let wrong_id = [bytes[0] ^ 1, bytes[1]];
+            for id in [&wrong_id[..], &bytes[..2]] {
                 server.send_to(&[id, b"answer"].concat(), client).await.expect("sent");
             }
         };
-        let (response, ()) = tokio::join!(over_udp(address, QUESTION), respond);
-        assert_eq!(response.expect("an answer"), b"\x12\x34answer");
+        let (response, ()) = tokio::join!(over_udp(address, QUERY), respond);
+        assert_eq!(response.expect("a response"), b"\x12\x34answer");
 
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let address = listener.local_addr().expect("bound");
         let respond = async {
             let (mut stream, _) = listener.accept().await.expect("a client");
             let mut request = vec![0; stream.read_u16().await.expect("a length").into()];
-            stream.read_exact(&mut request).await.expect("a question");
-            assert_eq!(request, QUESTION);
+            stream.read_exact(&mut request).await.expect("a query");
+            assert_eq!(request, QUERY);
             stream.write_all(b"\0\x03yes").await.expect("sent");
         };
-        let (response, ()) = tokio::join!(over_tcp(address, QUESTION), respond);
-        assert_eq!(response.expect("an answer"), b"yes");
+        let (response, ()) = tokio::join!(over_tcp(address, QUERY), respond);
+        assert_eq!(response.expect("a response"), b"yes");
     }
 
     #[tokio::test]
@@ -274,12 +276,12 @@ mod tests {
         let address = server.local_addr().expect("bound");
         let respond = async {
             let mut bytes = [0; 100];
-            server.recv_from(&mut bytes).await.expect("a question that is lost");
-            let (_, client) = server.recv_from(&mut bytes).await.expect("the same again");
+            server.recv_from(&mut bytes).await.expect("the query that is dropped");
+            let (_, client) = server.recv_from(&mut bytes).await.expect("the retransmission");
             server.send_to(&[&bytes[..2], b"answer"].concat(), client).await.expect("sent");
         };
-        let (response, ()) = tokio::join!(over_udp(address, QUESTION), respond);
-        assert_eq!(response.expect("an answer"), b"\x12\x34answer");
+        let (response, ()) = tokio::join!(over_udp(address, QUERY), respond);
+        assert_eq!(response.expect("a response"), b"\x12\x34answer");
 
         let forwarder = Forwarder::default();
         for _ in 1..TIMEOUTS_MAX {
@@ -298,7 +300,7 @@ mod tests {
         let reserved = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
         let closed_address = reserved.local_addr().expect("bound");
         reserved.connect(closed_address).await.expect("connects");
-        let result = timeout(UPSTREAM_TIMEOUT, over_udp(closed_address, QUESTION)).await;
+        let result = timeout(UPSTREAM_TIMEOUT, over_udp(closed_address, QUERY)).await;
         assert!(result.expect("in time").is_err());
     }
 }

@@ -129,10 +129,10 @@ impl Dns {
 
 /// Encodes a response. If it exceeds the client's UDP size limit, it is truncated so that the
 /// client retries over TCP.
-fn encode_or_truncate(response: &Message, request: &Message, stream: bool) -> Option<Vec<u8>> {
+fn encode_or_truncate(response: &Message, request: &Message, tcp: bool) -> Option<Vec<u8>> {
     let bytes = response.to_vec().ok()?;
     let max_bytes = request.edns.as_ref().map_or(PLAIN_BYTES_MAX, |edns| edns.max_payload().into());
-    match stream || bytes.len() <= max_bytes.max(PLAIN_BYTES_MAX) {
+    match tcp || bytes.len() <= max_bytes.max(PLAIN_BYTES_MAX) {
         true => Some(bytes),
         false => response.truncate().to_vec().ok(),
     }
@@ -141,21 +141,21 @@ fn encode_or_truncate(response: &Message, request: &Message, stream: bool) -> Op
 /// Returns FORMERR for an unparsable message that has at least a query header.
 fn malformed(bytes: &[u8]) -> Option<Vec<u8>> {
     let [high, low, flags, ..] = bytes else { return None };
-    let (is_question, id) = (flags & 0x80 == 0, u16::from_be_bytes([*high, *low]));
+    let (is_query, id) = (flags & 0x80 == 0, u16::from_be_bytes([*high, *low]));
     let error = Message::error_msg(id, OpCode::Query, ResponseCode::FormErr);
-    (is_question && bytes.len() >= 12).then(|| error.to_vec().ok())?
+    (is_query && bytes.len() >= 12).then(|| error.to_vec().ok())?
 }
 
 /// Returns `Some(true)` if the client may resolve any name, `Some(false)` if it may resolve only
 /// cluster names, and `None` if it is not served at all.
-fn allows_recursion(at: DnsListener, client: IpAddr) -> Option<bool> {
-    let DnsClients::Subnet(bits) = at.clients else { return Some(false) };
-    let network = Cidr::new(at.ip, bits.min(32)).filter(|network| network.is_ipv4())?;
+fn allows_recursion(endpoint: DnsListener, client: IpAddr) -> Option<bool> {
+    let DnsClients::Subnet(bits) = endpoint.clients else { return Some(false) };
+    let network = Cidr::new(endpoint.ip, bits.min(32)).filter(|network| network.is_ipv4())?;
     network.contains(client).then_some(true)
 }
 
 /// Serves DNS over UDP.
-pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: DnsListener) {
+pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, endpoint: DnsListener) {
     let socket = Arc::new(socket);
     let mut bytes = vec![0; QUERY_BYTES_MAX];
     loop {
@@ -167,12 +167,12 @@ pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: DnsListener) {
                 continue;
             }
         };
-        let Some(all) = allows_recursion(at, client.ip()) else { continue };
+        let Some(recursive) = allows_recursion(endpoint, client.ip()) else { continue };
         let Ok(permit) = dns.queries.clone().try_acquire_owned() else { continue };
         let (dns, socket, request) = (dns.clone(), socket.clone(), bytes[..count].to_vec());
         tokio::spawn(async move {
             if let Some(response) = dns
-                .respond(&request, QueryContext { recursive: all, tcp: false, local_ip: at.ip })
+                .respond(&request, QueryContext { recursive, tcp: false, local_ip: endpoint.ip })
                 .await
             {
                 // Send errors are ignored because the client may have gone.
@@ -184,13 +184,13 @@ pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: DnsListener) {
 }
 
 /// Serves DNS over TCP.
-pub(crate) async fn tcp(dns: Arc<Dns>, listener: TcpListener, at: DnsListener) {
+pub(crate) async fn tcp(dns: Arc<Dns>, listener: TcpListener, endpoint: DnsListener) {
     loop {
         let Ok(permit) = dns.connections.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, client)) => {
-                if let Some(all) = allows_recursion(at, client.ip()) {
-                    let context = QueryContext { recursive: all, tcp: true, local_ip: at.ip };
+                if let Some(recursive) = allows_recursion(endpoint, client.ip()) {
+                    let context = QueryContext { recursive, tcp: true, local_ip: endpoint.ip };
                     tokio::spawn(serve_connection(dns.clone(), stream, context, permit));
                 }
             }

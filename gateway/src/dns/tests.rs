@@ -6,7 +6,7 @@ use hickory_proto::rr::{Name, RecordType};
 use proptest::prelude::*;
 use std::net::Ipv4Addr;
 
-const AT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const LOCAL_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Returns a DNS server that knows the app `web` with `tasks` tasks.
 fn dns(tasks: u8) -> Dns {
@@ -32,14 +32,14 @@ fn dns_query(name: &str, kind: RecordType) -> Message {
     request
 }
 
-async fn send_query(dns: &Dns, request: &Message, stream: bool) -> Message {
+async fn send_query(dns: &Dns, request: &Message, tcp: bool) -> Message {
     let response = dns
         .respond(
             &request.to_vec().expect("encodes"),
-            QueryContext { recursive: false, tcp: stream, local_ip: AT },
+            QueryContext { recursive: false, tcp, local_ip: LOCAL_IP },
         )
         .await;
-    let response = Message::from_vec(&response.expect("an answer")).expect("decodes");
+    let response = Message::from_vec(&response.expect("a response")).expect("decodes");
     assert_eq!((response.metadata.id, &response.queries), (request.metadata.id, &request.queries));
     response
 }
@@ -86,10 +86,10 @@ async fn oversized_udp_responses_are_truncated() {
     let mut edns = Edns::new();
     edns.set_max_payload(4096);
     large.set_edns(edns);
-    for (request, stream, complete) in
+    for (request, tcp, complete) in
         [(&without_edns, false, false), (&without_edns, true, true), (&large, false, true)]
     {
-        let response = send_query(&dns, request, stream).await;
+        let response = send_query(&dns, request, tcp).await;
         assert_eq!(response.metadata.truncation, !complete);
         assert_eq!(response.answers.len(), if complete { 100 } else { 0 });
         assert_eq!(response.edns.is_some(), request.edns.is_some());
@@ -112,7 +112,7 @@ async fn invalid_queries_get_an_error_or_no_response() {
     assert_eq!(
         dns.respond(
             &response.to_vec().expect("encodes"),
-            QueryContext { recursive: true, tcp: false, local_ip: AT }
+            QueryContext { recursive: true, tcp: false, local_ip: LOCAL_IP }
         )
         .await,
         None
@@ -140,14 +140,14 @@ fn external_names_are_not_resolved_for_other_hosts() {
 proptest! {
     /// Arbitrary input gets a response of bounded size, or none.
     #[test]
-    fn any_bytes_are_borne(bytes in proptest::collection::vec(any::<u8>(), 0..600), prefix_len in 0..60_usize) {
+    fn arbitrary_input_gets_a_bounded_response(bytes in proptest::collection::vec(any::<u8>(), 0..600), prefix_len in 0..60_usize) {
         let dns = dns(1);
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         // Also try a valid query with a corrupted end.
         let valid = dns_query("_web._tcp.marathon.mesos.", RecordType::SRV).to_vec().expect("encodes");
         let damaged = [&valid[..prefix_len.min(valid.len())], &bytes].concat();
         for bytes in [&bytes, &damaged] {
-            let response = runtime.block_on(dns.respond(bytes, QueryContext { recursive: false, tcp: false, local_ip: AT }));
+            let response = runtime.block_on(dns.respond(bytes, QueryContext { recursive: false, tcp: false, local_ip: LOCAL_IP }));
             prop_assert!(response.is_none_or(|response| response.len() <= PLAIN_BYTES_MAX.max(4096)));
         }
     }

@@ -30,16 +30,16 @@ impl Default for Upstream {
 }
 
 impl Upstream {
-    /// Returns the servers to query, in order, excluding the `own_addresses` addresses.
+    /// Returns the servers to query, in order, excluding `own_addresses`.
     pub fn servers(&mut self, own_addresses: &[IpAddr]) -> Vec<SocketAddr> {
         let changed = fs::metadata(&self.file).and_then(|file| file.modified()).ok();
         if changed.is_none() || changed != self.changed {
             self.servers = parse(&fs::read_to_string(&self.file).unwrap_or_default());
             self.changed = changed;
         }
-        let others = self.servers.iter().filter(|server| !own_addresses.contains(&server.ip()));
-        let others: Vec<SocketAddr> = others.copied().collect();
-        if others.is_empty() { FALLBACK.to_vec() } else { others }
+        let external = self.servers.iter().filter(|server| !own_addresses.contains(&server.ip()));
+        let external: Vec<SocketAddr> = external.copied().collect();
+        if external.is_empty() { FALLBACK.to_vec() } else { external }
     }
 }
 
@@ -50,9 +50,9 @@ fn parse(text: &str) -> Vec<SocketAddr> {
         match server.split_once('%') {
             None => Some(SocketAddr::new(server.parse().ok()?, DNS_PORT)),
             // A link-local address with a zone.
-            Some((ip, link)) => {
-                let link = link.parse().ok().or_else(|| if_nametoindex(link).ok())?;
-                Some(SocketAddrV6::new(ip.parse().ok()?, DNS_PORT, 0, link).into())
+            Some((ip, zone)) => {
+                let zone = zone.parse().ok().or_else(|| if_nametoindex(zone).ok())?;
+                Some(SocketAddrV6::new(ip.parse().ok()?, DNS_PORT, 0, zone).into())
             }
         }
     };

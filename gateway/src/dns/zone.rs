@@ -26,20 +26,24 @@ pub(super) fn empty_response(request: &Message) -> Message {
     response
 }
 
-/// Returns the response to a query for a name under [`ZONE`], received at the address `at`.
-pub(super) fn authoritative_response(names: &DnsRecords, request: &Message, at: IpAddr) -> Message {
+/// Returns the response to a query for a name under [`ZONE`], received at the address `local_ip`.
+pub(super) fn authoritative_response(
+    names: &DnsRecords,
+    request: &Message,
+    local_ip: IpAddr,
+) -> Message {
     let mut response = empty_response(request);
     response.metadata.authoritative = true;
     let Some(query) = request.queries.first() else { return response };
     let name = query.name().to_ascii();
     let (mut addresses, mut targets) = match names.is_vip(&name) {
         // Every node serves a VIP, so return this node's address.
-        true => (Some(vec![at]), None),
+        true => (Some(vec![local_ip]), None),
         false => (names.addresses(&name), names.targets(&name)),
     };
     // On a host without a network, tasks are registered with a loopback address. Containers reach
     // them at this gateway's address instead.
-    let replace_loopback = |ip: &mut IpAddr| *ip = if ip.is_loopback() { at } else { *ip };
+    let replace_loopback = |ip: &mut IpAddr| *ip = if ip.is_loopback() { local_ip } else { *ip };
     addresses.iter_mut().flatten().for_each(replace_loopback);
     targets.iter_mut().flatten().for_each(|target| replace_loopback(&mut target.ip));
     let name_exists = addresses.is_some() || targets.is_some();
@@ -98,7 +102,7 @@ fn srv_records(query: &Query, targets: &[SrvTarget]) -> (Vec<Record>, Vec<Record
 fn soa_record() -> Option<Record> {
     let zone = Name::from_ascii(format!("{ZONE}.")).ok()?;
     let server = Name::from_ascii(format!("ns1.{ZONE}.")).ok()?;
-    let person = Name::from_ascii(format!("root.ns1.{ZONE}.")).ok()?;
-    let data = SOA::new(server, person, 1, 60, 600, 86_400, TTL);
+    let mailbox = Name::from_ascii(format!("root.ns1.{ZONE}.")).ok()?;
+    let data = SOA::new(server, mailbox, 1, 60, 600, 86_400, TTL);
     Some(Record::from_rdata(zone, TTL, RData::SOA(data)))
 }

@@ -43,8 +43,8 @@ impl Connections {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *state.servers.entry(server).or_default() += 1;
         if let Some(app) = &app {
-            let used = state.apps.entry(app.clone()).or_default();
-            (used.open, used.total) = (used.open + 1, used.total + 1);
+            let usage = state.apps.entry(app.clone()).or_default();
+            (usage.open, usage.total) = (usage.open + 1, usage.total + 1);
         }
         ConnectionGuard { server, app, all: self.clone() }
     }
@@ -52,13 +52,13 @@ impl Connections {
     /// Returns the usage of each app that can scale to zero.
     pub fn usage(&self) -> Vec<(AppId, AppUsage)> {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.apps.iter().map(|(app, used)| (app.clone(), *used)).collect()
+        state.apps.iter().map(|(app, usage)| (app.clone(), *usage)).collect()
     }
 
     /// Drops the counts of deleted apps that have no open connections.
-    pub fn retain_apps(&self, is_there: impl Fn(&AppId) -> bool) {
+    pub fn retain_apps(&self, exists: impl Fn(&AppId) -> bool) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.apps.retain(|app, used| used.open > 0 || is_there(app));
+        state.apps.retain(|app, usage| usage.open > 0 || exists(app));
     }
 
     /// Returns the backends of a target in order of preference for this client.
@@ -72,10 +72,10 @@ impl Connections {
             let random_key = |server: &ResolvedBackend| {
                 -rand::random::<f64>().max(f64::MIN_POSITIVE).ln() / f64::from(server.weight)
             };
-            let mut drawn: Vec<(f64, ResolvedBackend)> =
+            let mut keyed: Vec<(f64, ResolvedBackend)> =
                 servers.iter().map(|backend| (random_key(backend), *backend)).collect();
-            drawn.sort_by(|(backend, _), (other, _)| backend.total_cmp(other));
-            servers = drawn.into_iter().map(|(_, server)| server).collect();
+            keyed.sort_by(|(backend, _), (other, _)| backend.total_cmp(other));
+            servers = keyed.into_iter().map(|(_, server)| server).collect();
         }
         match target.options.balance {
             Balance::Random => {}
@@ -105,8 +105,8 @@ impl Drop for ConnectionGuard {
                 state.servers.remove(&self.server);
             }
         }
-        if let Some(used) = self.app.as_ref().and_then(|app| state.apps.get_mut(app)) {
-            used.open -= 1;
+        if let Some(usage) = self.app.as_ref().and_then(|app| state.apps.get_mut(app)) {
+            usage.open -= 1;
         }
     }
 }

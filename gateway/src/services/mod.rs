@@ -69,29 +69,22 @@ impl Services {
     pub fn new(run_dir: &Path) -> Self {
         let (sources, source) = watch::channel(Sources::default());
         let (occupied_tx, occupied) = watch::channel(BTreeSet::new());
-        let (applied_tx, serves) = watch::channel(0);
-        let (raised, alert) = watch::channel(None);
+        let (applied_tx, applied_version) = watch::channel(0);
+        let (alert_tx, alert) = watch::channel(None);
         let (watchlist_tx, watchlist_rx) = watch::channel(Watchlist::new());
         let (unreachable_tx, unreachable_rx) = watch::channel(UnreachableNodes::default());
         let relay = Arc::new(Relay::new(run_dir, unreachable_rx.clone()));
         let (draining_tx, draining_rx) = watch::channel(false);
-        let (mut keeping, loop_relay) = (JoinSet::new(), relay.clone());
+        let (mut tasks, loop_relay) = (JoinSet::new(), relay.clone());
         let listeners = ServiceListeners::new(run_dir);
-        keeping.spawn(reachability::watch_nodes(watchlist_rx, unreachable_tx));
+        tasks.spawn(reachability::watch_nodes(watchlist_rx, unreachable_tx));
         let peers = PeerNodes { watchlist: watchlist_tx, unreachable: unreachable_rx };
-        let reports = Reports { occupied: occupied_tx, applied_version: applied_tx, alert: raised };
-        keeping.spawn(async move {
+        let reports =
+            Reports { occupied: occupied_tx, applied_version: applied_tx, alert: alert_tx };
+        tasks.spawn(async move {
             reconcile_loop(&loop_relay, listeners, (source, peers), reports, draining_rx).await
         });
-        Self {
-            sources,
-            occupied,
-            applied_version: serves,
-            alert,
-            relay,
-            draining: draining_tx,
-            tasks: keeping,
-        }
+        Self { sources, occupied, applied_version, alert, relay, draining: draining_tx, tasks }
     }
 
     /// Sets the certificates for HTTPS.
@@ -141,7 +134,7 @@ struct PeerNodes {
 impl PeerNodes {
     /// Updates the watchlist to the nodes that currently run tasks.
     fn watch(&self, sources: &Sources) {
-        let mut now = Watchlist::new();
+        let mut watchlist = Watchlist::new();
         for service in sources.table.services.values() {
             let tcp = service.ports.iter().position(|port| port.protocol != Protocol::Udp);
             for task in service.backends.iter().filter(|task| Some(task.ip) != sources.node.reach) {
@@ -150,14 +143,14 @@ impl PeerNodes {
                 {
                     let port =
                         tcp.and_then(|at| task.ports.get(at)).copied().filter(|port| *port != 0);
-                    let entry = now.entry(ip).or_default();
+                    let entry = watchlist.entry(ip).or_default();
                     *entry = entry.or(port);
                 }
             }
         }
         self.watchlist.send_if_modified(|entry| {
-            let changed = *entry != now;
-            *entry = now;
+            let changed = *entry != watchlist;
+            *entry = watchlist;
             changed
         });
     }
@@ -174,20 +167,20 @@ async fn reconcile_loop(
     relay: &Arc<Relay>,
     mut listeners: ServiceListeners,
     (mut sources, mut peers): (watch::Receiver<Sources>, PeerNodes),
-    Reports { occupied, applied_version: serves, alert }: Reports,
+    Reports { occupied, applied_version, alert }: Reports,
     mut draining: watch::Receiver<bool>,
 ) {
-    let (mut last, mut draining_since) = (None, None);
-    let (mut known_silent, mut last_check) = (BTreeSet::new(), Instant::now());
+    let (mut last_applied, mut draining_since) = (None, None);
+    let (mut known_unreachable, mut last_check) = (BTreeSet::new(), Instant::now());
     loop {
-        let now = sources.borrow_and_update().clone();
-        let table = now.node.services.as_deref();
-        let has_ports =
-            table.is_some() && now.table.services.values().any(|service| !service.ports.is_empty());
-        peers.watch(&now);
+        let snapshot = sources.borrow_and_update().clone();
+        let table = snapshot.node.services.as_deref();
+        let has_ports = table.is_some()
+            && snapshot.table.services.values().any(|service| !service.ports.is_empty());
+        peers.watch(&snapshot);
         if listeners.lost_rules() {
             listeners.invalidate_rules();
-            last = None;
+            last_applied = None;
         }
         let UnreachableNodes { all: unreachable, never_reached } =
             peers.unreachable.borrow_and_update().clone();
@@ -196,9 +189,9 @@ async fn reconcile_loop(
         } else {
             HostObservation::default()
         };
-        let plan = Plan::of(&now.table, &now.node, &observed);
-        let networks = cluster_networks(&now);
-        if last.as_ref() != Some(&(plan.clone(), networks.clone())) {
+        let plan = Plan::of(&snapshot.table, &snapshot.node, &observed);
+        let networks = cluster_networks(&snapshot);
+        if last_applied.as_ref() != Some(&(plan.clone(), networks.clone())) {
             relay
                 .set_state(RoutingState { plan: plan.clone(), cluster_networks: networks.clone() });
             let failed_ports = match draining_since {
@@ -217,10 +210,11 @@ async fn reconcile_loop(
             });
             // If a port could not be bound or the rules failed, retry on the next pass. The port
             // may be free by then.
-            last = failed_ports.is_some_and(|all| all.is_empty()).then_some((plan, networks));
+            last_applied =
+                failed_ports.is_some_and(|all| all.is_empty()).then_some((plan, networks));
         }
         let newly_unreachable: Vec<IpAddr> =
-            unreachable.difference(&known_silent).copied().collect();
+            unreachable.difference(&known_unreachable).copied().collect();
         if !newly_unreachable.is_empty() {
             // Delete the conntrack entries, so that clients notice the broken connections
             // immediately.
@@ -228,16 +222,20 @@ async fn reconcile_loop(
                 spawn_blocking(move || newly_unreachable.into_iter().for_each(delete_node_flows))
                     .await;
         }
-        known_silent = unreachable;
+        known_unreachable = unreachable;
         relay.close_idle();
-        serves.send_if_modified(|current| std::mem::replace(current, now.version) != now.version);
-        let raised = &listeners.alert.clone().or_else(|| unreachable_alert(&never_reached));
-        alert.send_if_modified(|current| std::mem::replace(current, raised.clone()) != *raised);
+        applied_version.send_if_modified(|current| {
+            std::mem::replace(current, snapshot.version) != snapshot.version
+        });
+        let new_alert = &listeners.alert.clone().or_else(|| unreachable_alert(&never_reached));
+        alert.send_if_modified(|current| {
+            std::mem::replace(current, new_alert.clone()) != *new_alert
+        });
         // Check the firewall last, so that reading its rules does not delay an update.
         if has_ports && last_check.elapsed() > FIREWALL_POLL_INTERVAL {
             last_check = Instant::now();
             if listeners.refresh_firewall().await {
-                last = None;
+                last_applied = None;
                 continue;
             }
         }

@@ -174,11 +174,11 @@ struct LocalNode<'a> {
 impl LocalNode<'_> {
     /// Returns whether a process or a task on this host uses the port.
     fn uses_port(&self, transport: Transport, number: u16) -> bool {
-        let by_program = match transport {
+        let process_ports = match transport {
             Transport::Tcp => &self.observed.tcp,
             Transport::Udp => &self.observed.udp,
         };
-        by_program.contains(&number)
+        process_ports.contains(&number)
             || self.network.task_ports.contains(&number)
             || self.container(transport, number).is_some()
     }

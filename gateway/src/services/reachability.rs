@@ -28,8 +28,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST: u8 = 8;
 const REPLY: u8 = 0;
 /// Header sizes of an IPv4 packet without options, and of an ICMP message.
-const IP_HEAD_BYTES: usize = 20;
-const ICMP_HEAD_BYTES: usize = 8;
+const IP_HEADER_BYTES: usize = 20;
+const ICMP_HEADER_BYTES: usize = 8;
 
 /// The reachability state of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,11 +97,11 @@ impl Peers {
     }
 
     fn unreachable(&self) -> UnreachableNodes {
-        let those = |test: fn(&Peer) -> bool| -> BTreeSet<IpAddr> {
+        let matching = |test: fn(&Peer) -> bool| -> BTreeSet<IpAddr> {
             self.0.iter().filter(|(_, peer)| test(peer)).map(|(ip, _)| IpAddr::V4(*ip)).collect()
         };
         let is_down = |peer: &Peer| peer.has_replied && peer.unanswered > LOST_PINGS_MAX;
-        let (down, blocked) = (those(is_down), those(|peer| peer.connects == Some(false)));
+        let (down, blocked) = (matching(is_down), matching(|peer| peer.connects == Some(false)));
         UnreachableNodes { all: &down | &blocked, never_reached: &blocked - &down }
     }
 }
@@ -154,8 +154,8 @@ pub(super) async fn watch_nodes(
             Some(Ok((ip, connects))) = probes.join_next() => peers.probed(ip, connects),
             _ = ticker.tick(), if !peers.0.is_empty() => {
                 sequence += 1;
-                let parts = peers.0.len().div_ceil(PINGS_PER_INTERVAL);
-                let due: Vec<Ipv4Addr> = peers.0.keys().copied().skip(sequence % parts).step_by(parts).collect();
+                let batches = peers.0.len().div_ceil(PINGS_PER_INTERVAL);
+                let due: Vec<Ipv4Addr> = peers.0.keys().copied().skip(sequence % batches).step_by(batches).collect();
                 for ip in due {
                     let (ping, port) = peers.next_round(ip);
                     if ping {
@@ -168,10 +168,10 @@ pub(super) async fn watch_nodes(
                 }
             }
         }
-        let now = peers.unreachable();
+        let latest = peers.unreachable();
         unreachable.send_if_modified(|current| {
-            let changed = *current != now;
-            *current = now;
+            let changed = *current != latest;
+            *current = latest;
             changed
         });
     }
@@ -212,10 +212,10 @@ impl PingSocket {
 
 /// Parses an ICMP echo request, or an echo reply with this id, and returns its source address.
 fn echo(packet: &[u8], id: [u8; 2]) -> Option<(Ipv4Addr, Echo)> {
-    let head = usize::from(packet.first()? & 0xf) * 4;
-    let message = packet.get(head.max(IP_HEAD_BYTES)..)?;
+    let header_bytes = usize::from(packet.first()? & 0xf) * 4;
+    let message = packet.get(header_bytes.max(IP_HEADER_BYTES)..)?;
     let from: [u8; 4] = packet.get(12..16)?.try_into().ok()?;
-    match message.get(..ICMP_HEAD_BYTES)? {
+    match message.get(..ICMP_HEADER_BYTES)? {
         [REQUEST, ..] => Some((from.into(), Echo::Request)),
         [REPLY, _, _, _, a, b, ..] if [*a, *b] == id => Some((from.into(), Echo::Reply)),
         _ => None,

@@ -68,9 +68,9 @@ impl Relay {
         let (routing, connections) =
             (Arc::<RwLock<Arc<RoutingState>>>::default(), Connections::default());
         let waker = Arc::new(Waker::new(run_dir));
-        let web =
+        let http =
             HttpProxy::new(routing.clone(), connections.clone(), unreachable, waker.clone()).into();
-        Self { state: routing, connections, http: web, waker, connection_slots }
+        Self { state: routing, connections, http, waker, connection_slots }
     }
 
     pub fn set_state(&self, routing: RoutingState) {
@@ -121,9 +121,9 @@ impl Relay {
         // A connection to a loopback address comes from this host, whatever its source address.
         let is_loopback = client.local_addr()?.ip().to_canonical().is_loopback();
         let client_ip = if is_loopback { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { from.ip() };
-        let may_enter =
+        let is_allowed =
             |target: &Target| !target.is_internal() || routing.accepts(target, client_ip);
-        let Some(target) = target.filter(|target| may_enter(target)) else {
+        let Some(target) = target.filter(|target| is_allowed(target)) else {
             return refuse(&client);
         };
         let client_info = ClientInfo {
@@ -132,12 +132,12 @@ impl Relay {
             tls: target.kind == PortKind::Https,
         };
         // An app that owns the port may terminate TLS itself for hosts without a route.
-        let is_web = match target.kind {
+        let is_http = match target.kind {
             PortKind::Any => false,
             PortKind::Http => true,
             PortKind::Https => target.app.is_none() || self.http.has_route(&client).await,
         };
-        if is_web {
+        if is_http {
             drop(routing);
             set_socket_options(&client)?;
             Box::pin(self.http.clone().serve(client, client_info)).await;
@@ -149,10 +149,10 @@ impl Relay {
         let mut target = target.clone();
         drop(routing);
         if target.options.wakes && target.servers.is_empty() {
-            let Some(awake) = self.wake_target(&target, destination.port()).await else {
+            let Some(woken_target) = self.wake_target(&target, destination.port()).await else {
                 return refuse(&client);
             };
-            target = awake;
+            target = woken_target;
         }
         let started = Instant::now();
         let mut servers = self.connections.ranked(&target, from.ip());
@@ -166,10 +166,11 @@ impl Relay {
                 }
                 sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(present) = self.wake_target(&target, destination.port()).await else {
+                let Some(current_target) = self.wake_target(&target, destination.port()).await
+                else {
                     break;
                 };
-                target = present;
+                target = current_target;
                 remaining = self.connections.ranked(&target, from.ip()).into_iter();
                 continue;
             };
@@ -220,14 +221,14 @@ impl Relay {
         &self,
         port: u16,
         client: IpAddr,
-        before: Option<SocketAddr>,
+        previous: Option<SocketAddr>,
     ) -> Option<SocketAddr> {
         let routing = self.state();
         let target = routing.plan.ports.get(&(Transport::Udp, port))?;
-        if before
-            .is_some_and(|before| target.servers.iter().any(|backend| backend.address == before))
-        {
-            return before;
+        if previous.is_some_and(|previous| {
+            target.servers.iter().any(|backend| backend.address == previous)
+        }) {
+            return previous;
         }
         let servers = self.connections.ranked(target, client);
         servers.first().map(|server| server.address).filter(|_| routing.accepts(target, client))

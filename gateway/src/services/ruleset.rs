@@ -68,8 +68,8 @@ pub(super) struct Ruleset {
 }
 
 impl Ruleset {
-    /// Builds the rules for a plan. `internal_networks` lists the cluster-internal networks, and `forwards` is
-    /// whether the kernel may forward packets.
+    /// Builds the rules for a plan. `internal_networks` lists the cluster-internal networks, and
+    /// `forwards` is whether the kernel may forward packets.
     pub fn of(
         plan: &Plan,
         relays: &RelayPorts,
@@ -263,13 +263,14 @@ mod tests {
 
     #[test]
     fn the_kernel_routes_to_tasks_where_possible() {
-        let by_count = PortOptions { balance: Balance::LeastConnections, ..<_>::default() };
-        let inner = PortOptions { open_to: PortExposure::Cluster, ..<_>::default() };
+        let least_connections =
+            PortOptions { balance: Balance::LeastConnections, ..<_>::default() };
+        let cluster_only = PortOptions { open_to: PortExposure::Cluster, ..<_>::default() };
         let plan = plan(&[
             (80, &["10.0.0.2:31000", "10.0.0.3:31000"], <_>::default()),
-            (81, &["10.0.0.2:31001"], by_count),
+            (81, &["10.0.0.2:31001"], least_connections),
             (82, &["[fd00::2]:31002"], <_>::default()),
-            (83, &["10.0.0.2:31003"], inner),
+            (83, &["10.0.0.2:31003"], cluster_only),
         ]);
         let text = rules(&plan, true).script("inet t", None);
         let rule = |text: &str, chain: &str| -> Vec<String> {
@@ -298,15 +299,15 @@ mod tests {
 
     #[test]
     fn an_internal_app_does_not_restrict_a_port_with_http_routes() {
-        let inner = PortOptions { open_to: PortExposure::Cluster, ..<_>::default() };
-        let mut plan = plan(&[(80, &["10.0.0.2:31000"], inner)]);
-        let closed =
+        let cluster_only = PortOptions { open_to: PortExposure::Cluster, ..<_>::default() };
+        let mut plan = plan(&[(80, &["10.0.0.2:31000"], cluster_only)]);
+        let is_restricted =
             |plan: &Plan| rules(plan, true).script("inet t", None).contains("@inside return");
-        assert!(closed(&plan));
+        assert!(is_restricted(&plan));
         for target in plan.ports.values_mut() {
             Arc::make_mut(target).kind = PortKind::Http;
         }
-        assert!(!closed(&plan));
+        assert!(!is_restricted(&plan));
     }
 
     #[test]

@@ -48,8 +48,8 @@ pub(super) struct Waker {
 
 impl Waker {
     pub fn new(run_dir: &Path) -> Self {
-        let (requested, learned) = Default::default();
-        Self { socket: run_dir.join(API_SOCKET), requested, updates: learned }
+        let (requested, updates) = Default::default();
+        Self { socket: run_dir.join(API_SOCKET), requested, updates }
     }
 
     /// Notifies waiting clients that the routing state has changed.
@@ -66,9 +66,9 @@ impl Waker {
         lookup: impl Fn(&RoutingState) -> Option<T>,
     ) -> Option<T> {
         let until = Instant::now() + WAKE_TIMEOUT;
-        let mut learned = self.updates.subscribe();
+        let mut updates = self.updates.subscribe();
         loop {
-            learned.mark_unchanged();
+            updates.mark_unchanged();
             if let Some(found) = lookup(&routing()) {
                 return Some(found);
             }
@@ -86,7 +86,7 @@ impl Waker {
                 WakeAction::Wait => {}
             }
             let pause = (Instant::now() + RETRY_DELAY).min(until);
-            let _ = timeout_at(pause, learned.changed()).await;
+            let _ = timeout_at(pause, updates.changed()).await;
         }
     }
 

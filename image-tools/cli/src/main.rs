@@ -210,14 +210,14 @@ struct BuildArgs {
 
 /// Parses a size: `512M`, `4G`.
 fn parse_size(text: &str) -> Result<u64, String> {
-    const FORM: &str = "expected a number followed by M or G, for example 4G";
+    const HINT: &str = "expected a number followed by M or G, for example 4G";
     let text = text.trim_end_matches("iB").trim_end_matches('B');
     let (number, unit) = match text.strip_suffix(['M', 'm']) {
         Some(number) => (number, 1 << 20),
-        None => (text.strip_suffix(['G', 'g']).ok_or(FORM)?, 1 << 30),
+        None => (text.strip_suffix(['G', 'g']).ok_or(HINT)?, 1 << 30),
     };
-    let number: u64 = number.parse().map_err(|_| FORM)?;
-    number.checked_mul(unit).ok_or_else(|| FORM.into())
+    let number: u64 = number.parse().map_err(|_| HINT)?;
+    number.checked_mul(unit).ok_or_else(|| HINT.into())
 }
 
 /// Parses `name=value`.
@@ -235,7 +235,7 @@ fn main() -> ExitCode {
         std::env::set_var("RUST_LIB_BACKTRACE", "0");
     }
     let Arguments { verb: subcommand } = Arguments::parse();
-    let done = match subcommand {
+    let result = match subcommand {
         Command::Build(args) => build(args),
         Command::Configure(args) => configure(args),
         Command::Flash(args) => flash(args),
@@ -243,7 +243,7 @@ fn main() -> ExitCode {
         Command::Lab(args) => lab::run(args).map_err(Into::into),
         Command::Manifest(args) => print_manifest(args),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bramble-image: {error:#}");

@@ -185,16 +185,16 @@ impl Apt {
         })
     }
 
-    /// Runs `part` with the cached package lists. Stale lists name packages that have since been
-    /// replaced, so a failure refreshes the lists and retries once.
+    /// Runs `operation` with the cached package lists. Stale lists name packages that have since
+    /// been replaced, so a failure refreshes the lists and retries once.
     fn with_lists<T>(
         &mut self,
-        mut part: impl FnMut(&Apt) -> Result<T, DiskError>,
+        mut operation: impl FnMut(&Apt) -> Result<T, DiskError>,
     ) -> Result<T, DiskError> {
-        match part(self) {
+        match operation(self) {
             Err(DiskError::Tool { .. } | DiskError::Refused(_)) if !self.refreshed => {
                 self.refresh()?;
-                part(self)
+                operation(self)
             }
             result => result,
         }

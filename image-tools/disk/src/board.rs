@@ -23,7 +23,7 @@ const PI_5_SUITE: &str = "trixie-backports";
 const FILE_SYSTEMS: &[&str] =
     &["nls_cp437", "nls_ascii", "nls_utf8", "vfat", "ext4", "loop", "squashfs"];
 /// The Pi's reset driver. Without it, a crashed kernel never reboots.
-const RESTART_PI: &[&str] = &["bcm2835_wdt"];
+const RESET_PI: &[&str] = &["bcm2835_wdt"];
 /// Disk and controller modules, loaded after the file systems until the boot disk appears.
 const STORAGE: &[&str] = &[
     "virtio_pci",
@@ -61,7 +61,8 @@ const STORAGE_PI: &[&str] = &[
     "sd_mod",
 ];
 
-/// The Pi 5's SD, NVMe and USB controllers with their dependencies. virtio lets QEMU boot the image.
+/// The Pi 5's SD, NVMe and USB controllers with their dependencies. virtio lets QEMU boot the
+/// image.
 const STORAGE_PI_5: &[&str] = &[
     "pinctrl_brcmstb_bcm2712",
     "gpio_brcmstb",
@@ -355,7 +356,7 @@ impl Board {
 
     /// Returns the modules to load on every boot, before searching for the boot disk.
     pub fn first_modules(self) -> impl Iterator<Item = &'static str> {
-        let board_modules = if self.is_pi() { RESTART_PI } else { &[] };
+        let board_modules = if self.is_pi() { RESET_PI } else { &[] };
         FILE_SYSTEMS.iter().chain(board_modules).copied()
     }
 
@@ -387,10 +388,10 @@ impl Board {
         self.first_modules().chain(self.storage_modules()).chain(late)
     }
 
-    /// Returns the modules that the distribution's kernel must provide or, if `makers` is set, the
-    /// modules that the vendor kernel must provide.
-    pub fn needed_modules(self, makers: bool) -> Vec<&'static str> {
-        if makers {
+    /// Returns the modules that the distribution's kernel must provide or, if `vendor_kernel` is
+    /// set, the modules that the vendor kernel must provide.
+    pub fn needed_modules(self, vendor_kernel: bool) -> Vec<&'static str> {
+        if vendor_kernel {
             return VENDOR_REQUIRED_MODULES.to_vec();
         }
         self.modules().filter(|name| !OPTIONAL_MODULES.contains(name)).collect()

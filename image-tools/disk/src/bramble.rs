@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 const PROGRAM: &str = "bramble";
 /// File that holds the path of the last `make build` output, relative to the repository root.
-const BUILT: &str = "target/bramble-path";
+const BUILD_PATH_FILE: &str = "target/bramble-path";
 /// Prefix of the environment variables that bramble reads settings from.
 const ENVIRONMENT: &str = "BRAMBLE_";
 /// The config path passed to bramble, which also appears in its error messages.
@@ -32,12 +32,12 @@ const STDERR_BYTES_MAX: u64 = 2000;
 /// # Errors
 /// The given path is not an executable.
 pub fn find_binary(explicit: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
-    let is_program = |path: &PathBuf| {
+    let is_executable = |path: &PathBuf| {
         path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 1 != 0)
     };
     // Scripts pass an empty path to mean that no binary was given.
     if let Some(path) = explicit.filter(|path| !path.as_os_str().is_empty()) {
-        if is_program(&path.to_path_buf()) {
+        if is_executable(&path.to_path_buf()) {
             // Use an absolute path, because a bare file name would be looked up in PATH.
             let path = fs::canonicalize(path)
                 .with_context(|| format!("failed to resolve {}", path.display()))?;
@@ -51,12 +51,14 @@ pub fn find_binary(explicit: Option<&Path>) -> Result<Option<PathBuf>, DiskError
     }
     let sibling = env::current_exe().ok().and_then(|exe| Some(exe.parent()?.join(PROGRAM)));
     let cwd = env::current_dir().unwrap_or_default();
-    let built = cwd
-        .ancestors()
-        .find_map(|top| fs::read_to_string(top.join(BUILT)).ok().map(|path| top.join(path.trim())));
+    let built = cwd.ancestors().find_map(|ancestor| {
+        fs::read_to_string(ancestor.join(BUILD_PATH_FILE))
+            .ok()
+            .map(|path| ancestor.join(path.trim()))
+    });
     let paths = env::var_os("PATH").unwrap_or_default();
     let found = env::split_paths(&paths).map(|directory| directory.join(PROGRAM));
-    Ok(sibling.into_iter().chain(built).chain(found).find(is_program))
+    Ok(sibling.into_iter().chain(built).chain(found).find(is_executable))
 }
 
 /// Validates the settings with bramble now, because the node would reject them at boot, when nobody

@@ -29,7 +29,7 @@ pub const STEPS: u64 = 8;
 /// Number of hex digits of the content digest in a version string.
 const VERSION_DIGITS: usize = 8;
 /// Maximum length of a user-supplied version, in characters.
-const RELEASE_LETTERS_MAX: usize = 64;
+const RELEASE_CHARS_MAX: usize = 64;
 /// Copy buffer size. All-zero chunks are skipped, which keeps the image sparse.
 const COPY_BYTES: usize = 1 << 20;
 
@@ -60,7 +60,7 @@ pub struct BuildOptions {
 pub struct BuildOutput {
     pub version: String,
     pub image: PathBuf,
-    /// The update file, which carries the slot to running nodes.
+    /// The update file, which delivers the new system to running nodes.
     pub update: PathBuf,
     /// Size of the disk, in bytes.
     pub bytes: u64,
@@ -194,11 +194,11 @@ fn check_programs(options: &BuildOptions) -> Result<(), DiskError> {
 /// Validates a release name, which appears in tables and boot loader files.
 fn check_release(name: &str) -> Result<(), DiskError> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_+~".contains(c);
-    if (1..=RELEASE_LETTERS_MAX).contains(&name.len()) && name.chars().all(is_allowed) {
+    if (1..=RELEASE_CHARS_MAX).contains(&name.len()) && name.chars().all(is_allowed) {
         return Ok(());
     }
     let text = format!(
-        "invalid --release {name:?}: use at most {RELEASE_LETTERS_MAX} letters, digits and \
+        "invalid --release {name:?}: use at most {RELEASE_CHARS_MAX} letters, digits and \
          \".-_+~\""
     );
     Err(DiskError::Refused(text))
@@ -307,10 +307,10 @@ fn write_disk(
     let bytes = options.size.unwrap_or(data.1.end).next_multiple_of(SECTOR_BYTES);
     let mut disk = File::create_new(path).with_context(failed_to("write", path))?;
     disk.set_len(bytes).with_context(failed_to("write", path))?;
-    let mut volume = |number: &(u8, std::ops::Range<u64>), volume: &Volume, name: &str| {
-        let seek = disk.seek(SeekFrom::Start(number.1.start));
+    let mut volume = |range: &(u8, std::ops::Range<u64>), volume: &Volume, name: &str| {
+        let seek = disk.seek(SeekFrom::Start(range.1.start));
         seek.with_context(failed_to("write", path))?;
-        let bytes = number.1.end - number.1.start;
+        let bytes = range.1.end - range.1.start;
         volume.write(&mut disk, bytes).with_context(|| format!("failed to write partition {name}"))
     };
     let bios = (options.board == Board::X86).then(|| grub::bios(&parts.firmware, work.top()));
@@ -328,10 +328,10 @@ fn write_disk(
     }
     let table: [Partition; 4] = entries.try_into().expect("the table has four partitions");
     let code = bios.as_ref().map_or(&[][..], |bios| &bios.code);
-    let first = mbr::write(code, options.board.disk_signature(), &table);
+    let mbr_sector = mbr::write(code, options.board.disk_signature(), &table);
     let core = bios.as_ref().map_or(&[][..], |bios| &bios.core);
     disk.seek(SeekFrom::Start(0))
-        .and_then(|_| disk.write_all(&first))
+        .and_then(|_| disk.write_all(&mbr_sector))
         .and_then(|()| disk.write_all(core))
         .and_then(|()| disk.sync_all())
         .with_context(failed_to("write", path))?;
@@ -367,16 +367,16 @@ fn first_partition(
 /// Copies a file to an offset on the disk, skipping all-zero chunks.
 fn copy_into(source: &Path, disk: &mut File, start: u64) -> Result<(), DiskError> {
     let mut file = File::open(source).with_context(failed_to("read", source))?;
-    let mut part = vec![0; COPY_BYTES];
+    let mut chunk = vec![0; COPY_BYTES];
     let mut position = start;
     loop {
-        let read = file.read(&mut part).with_context(failed_to("read", source))?;
+        let read = file.read(&mut chunk).with_context(failed_to("read", source))?;
         if read == 0 {
             return Ok(());
         }
-        if part[..read].iter().any(|byte| *byte != 0) {
+        if chunk[..read].iter().any(|byte| *byte != 0) {
             disk.seek(SeekFrom::Start(position))
-                .and_then(|_| disk.write_all(&part[..read]))
+                .and_then(|_| disk.write_all(&chunk[..read]))
                 .with_context(|| "failed to write the data partition".into())?;
         }
         position += read as u64;

@@ -75,7 +75,7 @@ pub fn flash(
     let display_path = device.display().to_string();
     let existing = target.bootstrap_file();
     let cluster = options.cluster.unwrap_or_default();
-    let part = if cluster.is_empty() {
+    let role = if cluster.is_empty() {
         None
     } else {
         Some(ClusterKeys::new(&cluster, &options.keys).assign(
@@ -84,7 +84,7 @@ pub fn flash(
             &mut changes,
         )?)
     };
-    let bootstrap = match &part {
+    let bootstrap = match &role {
         Some(BootDiskRole::Bootstraps(bootstrap)) => Some(bootstrap),
         _ => None,
     };
@@ -95,15 +95,15 @@ pub fn flash(
     let overwritten =
         overwritten.filter(|overwritten| bootstrap.is_none() || overwritten.cluster != cluster);
     bramble::check(options.bramble.as_deref(), &changes.settings)?;
-    let ready = flash::check(&image, &target, &changes)?;
+    let checked_image = flash::check(&image, &target, &changes)?;
     bootstrap.map_or(Ok(()), BootstrapWrite::begin)?;
     overwritten.as_ref().map_or(Ok(()), OverwrittenBootstrap::begin)?;
-    let written = flash::write(&ready, &mut target, &changes, false)?;
+    let written = flash::write(&checked_image, &mut target, &changes, false)?;
     overwritten.as_ref().map_or(Ok(()), OverwrittenBootstrap::done)?;
     bootstrap.map_or(Ok(()), BootstrapWrite::placed)?;
     let mut messages =
         vec![format!("{display_path}: {} bytes written and verified", written.finish()?.bytes)];
-    match part {
+    match role {
         Some(BootDiskRole::Bootstraps(bootstrap)) => {
             bootstrap.done()?;
             messages.push(format!("This card bootstraps cluster {cluster}."));
@@ -178,13 +178,13 @@ mod tests {
             assert!(next.contains("power on") && next.contains("--open-api"), "{next}");
             messages[1..].join(" ")
         };
-        let founds = "This card bootstraps cluster home.";
+        let bootstraps = "This card bootstraps cluster home.";
         let warning = "Cluster home no longer has a bootstrap card: flash another card with --cluster \
              home.";
-        assert_eq!(flash("a", "home", "auto"), founds);
+        assert_eq!(flash("a", "home", "auto"), bootstraps);
         assert!(flash("b", "home", "auto").contains("/a bootstraps it"));
         assert_eq!(flash("a", "", "auto"), warning);
-        assert_eq!(flash("b", "home", "auto"), founds);
+        assert_eq!(flash("b", "home", "auto"), bootstraps);
         let configure = |card: &str, cluster| configure(&path(card), options(cluster, "agent"));
         let error = configure("b", "other").unwrap_err().to_string();
         assert!(error.contains("is set up to bootstrap cluster home"), "{error}");

@@ -40,7 +40,7 @@ pub enum BootDiskRole {
 
 /// An in-progress write of the bootstrap file to a card.
 pub struct BootstrapWrite {
-    mark: BootstrapRecord,
+    record: BootstrapRecord,
     /// The card already has the bootstrap file.
     pub is_reflash: bool,
     /// Prevents other processes from writing a bootstrap card concurrently.
@@ -67,7 +67,7 @@ enum RecordState {
 pub struct OverwrittenBootstrap {
     pub cluster: String,
     /// `None` if the cluster's keys are not in the directory or no card was recorded.
-    mark: Option<BootstrapRecord>,
+    record: Option<BootstrapRecord>,
     /// Whether the keys are in the directory.
     has_keys: bool,
 }
@@ -103,8 +103,8 @@ impl ClusterKeys {
         Ok(())
     }
 
-    /// Adds the cluster's keys to `changes`; the first card bootstraps the cluster. `existing` is the
-    /// bootstrap file already on the card.
+    /// Adds the cluster's keys to `changes`; the first card bootstraps the cluster. `existing` is
+    /// the bootstrap file already on the card.
     ///
     /// # Errors
     /// The files are missing or unreadable, or the bootstrap card was left incomplete.
@@ -166,13 +166,13 @@ impl ClusterKeys {
             );
             return Err(DiskError::Refused(text));
         }
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let id = format!("{:x}", since.as_nanos());
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let id = format!("{:x}", since_epoch.as_nanos());
         changes.bootstrap_file =
             Some(format!("{}\n{CARD}{id}\n", bootstrap_file.trim_end()).into_bytes());
         let marker = BootstrapRecord { path: marker, device: card.into(), id };
         Ok(BootDiskRole::Bootstraps(BootstrapWrite {
-            mark: marker,
+            record: marker,
             is_reflash: existing.is_some(),
             _lock: lock,
         }))
@@ -189,9 +189,9 @@ pub fn token_of(bootstrap_file: &[u8]) -> String {
     line(bootstrap_file, TOKEN)
 }
 
-fn line(bootstrap_file: &[u8], beginning: &str) -> String {
+fn line(bootstrap_file: &[u8], prefix: &str) -> String {
     let text = String::from_utf8_lossy(bootstrap_file);
-    let found = text.lines().find_map(|line| line.strip_prefix(beginning));
+    let found = text.lines().find_map(|line| line.strip_prefix(prefix));
     found.unwrap_or_default().trim().to_string()
 }
 
@@ -260,7 +260,7 @@ impl OverwrittenBootstrap {
             return None;
         }
         let record = text.map(|_| BootstrapRecord { path, device: card.into(), id });
-        Some(OverwrittenBootstrap { cluster, mark: record, has_keys: same_cluster })
+        Some(OverwrittenBootstrap { cluster, record, has_keys: same_cluster })
     }
 
     /// Records the start of the write. The card's state is unknown until the write completes.
@@ -268,7 +268,7 @@ impl OverwrittenBootstrap {
     /// # Errors
     /// The record cannot be written.
     pub fn begin(&self) -> Result<(), DiskError> {
-        self.mark.as_ref().map_or(Ok(()), BootstrapRecord::unfinished)
+        self.record.as_ref().map_or(Ok(()), BootstrapRecord::unfinished)
     }
 
     /// Removes the record, so that another card can receive the bootstrap file.
@@ -276,7 +276,7 @@ impl OverwrittenBootstrap {
     /// # Errors
     /// The record cannot be removed.
     pub fn done(&self) -> Result<(), DiskError> {
-        let Some(record) = &self.mark else { return Ok(()) };
+        let Some(record) = &self.record else { return Ok(()) };
         fs::remove_file(&record.path).with_context(failed_to("remove", &record.path))
     }
 }
@@ -306,7 +306,7 @@ impl BootstrapWrite {
     /// # Errors
     /// The record cannot be written.
     pub fn placed(&self) -> Result<(), DiskError> {
-        self.mark.unfinished()
+        self.record.unfinished()
     }
 
     /// Records that the card is bootable.
@@ -317,9 +317,9 @@ impl BootstrapWrite {
         let sentence = format!(
             "The founding file is on the card that was {}. Remove this file to put it on another \
              one instead, and never use the first one again.",
-            self.mark.device
+            self.record.device
         );
-        self.mark.write(RecordState::Complete, &sentence)
+        self.record.write(RecordState::Complete, &sentence)
     }
 }
 
@@ -353,12 +353,12 @@ mod tests {
     fn one_card_bootstraps_and_the_others_join() {
         let dir = tempfile::tempdir().unwrap();
         let keys = ClusterKeys::new("home", dir.path());
-        let give = |existing: Option<&[u8]>| {
+        let assign = |existing: Option<&[u8]>| {
             let mut changes = Changes::default();
             keys.assign("/dev/sdx", existing, &mut changes).map(|part| (part, changes))
         };
         // Also returns the bootstrap file that the card gets.
-        let founds = |existing| match give(existing).unwrap() {
+        let bootstraps = |existing| match assign(existing).unwrap() {
             (BootDiskRole::Bootstraps(bootstrap), changes) => {
                 assert_eq!(changes.settings.token.as_deref(), Some("BRAMBLE-1-ab-cd"));
                 let contents = changes.bootstrap_file.unwrap();
@@ -367,7 +367,7 @@ mod tests {
             }
             (BootDiskRole::Joins(reason), _) => panic!("{reason}"),
         };
-        let joins = || match give(None).unwrap() {
+        let joins = || match assign(None).unwrap() {
             (BootDiskRole::Bootstraps(_), _) => panic!("two bootstrap cards"),
             (BootDiskRole::Joins(reason), changes) => {
                 assert_eq!(
@@ -377,12 +377,12 @@ mod tests {
                 reason
             }
         };
-        let missing = give(None).err().unwrap().to_string();
+        let missing = assign(None).err().unwrap().to_string();
         assert!(missing.contains("bramble cluster new home"), "{missing}");
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ab-cd\n").unwrap();
-        assert!(give(None).is_err());
+        assert!(assign(None).is_err());
         fs::write(dir.path().join("home.founding"), "token: of another").unwrap();
-        assert!(give(None).err().unwrap().to_string().contains("belong to different clusters"));
+        assert!(assign(None).err().unwrap().to_string().contains("belong to different clusters"));
         fs::write(dir.path().join("home.founding"), KEY).unwrap();
         let role = Some("agent".into());
         let agent = Settings { role, ..Settings::default() };
@@ -391,40 +391,40 @@ mod tests {
         assert_eq!(agent.bootstrap_file, None);
         // An interrupted write does not use up the bootstrap file. Other cards join during the
         // write.
-        drop(founds(None));
-        let (bootstrap, _) = founds(None);
+        drop(bootstraps(None));
+        let (bootstrap, _) = bootstraps(None);
         assert!(joins().contains("right now"));
         bootstrap.placed().unwrap();
         drop(bootstrap);
-        let unfinished = give(None).err().unwrap().to_string();
+        let unfinished = assign(None).err().unwrap().to_string();
         assert!(unfinished.contains("home.founded"), "{unfinished}");
         fs::remove_file(dir.path().join("home.founded")).unwrap();
-        let (bootstrap, first) = founds(None);
+        let (bootstrap, first) = bootstraps(None);
         bootstrap.placed().unwrap();
         bootstrap.done().unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // Cards can still join after the cluster's token has been replaced.
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ef-gh\n").unwrap();
-        let (part, changes) = give(None).unwrap();
+        let (part, changes) = assign(None).unwrap();
         assert!(matches!(part, BootDiskRole::Joins(_)));
         assert_eq!(changes.settings.token.as_deref(), Some("BRAMBLE-1-ef-gh"));
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ab-cd\n").unwrap();
         // Reflashing the bootstrap card keeps its role.
-        let (reflash, second) = founds(Some(&first));
+        let (reflash, second) = bootstraps(Some(&first));
         reflash.begin().unwrap();
         reflash.done().unwrap();
         for contents in [b"other", &first[..]] {
-            assert!(matches!(give(Some(contents)).unwrap().0, BootDiskRole::Joins(_)));
+            assert!(matches!(assign(Some(contents)).unwrap().0, BootDiskRole::Joins(_)));
         }
         // A flash that is rejected before writing also preserves the role.
-        drop(founds(Some(&second)));
+        drop(bootstraps(Some(&second)));
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // If the bootstrap card is overwritten, the next card bootstraps the cluster.
         let overwritten = OverwrittenBootstrap::new(&second, dir.path(), "/dev/sdx").unwrap();
         overwritten.begin().unwrap();
-        assert!(give(None).err().unwrap().to_string().contains("was not finished"));
+        assert!(assign(None).err().unwrap().to_string().contains("was not finished"));
         overwritten.done().unwrap();
-        let (bootstrap, third) = founds(None);
+        let (bootstrap, third) = bootstraps(None);
         bootstrap.done().unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // Overwriting any other card does not change the record.
@@ -441,7 +441,7 @@ mod tests {
         reason.begin().and_then(|()| reason.done()).unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // After an interrupted reflash, the card no longer counts as the bootstrap card.
-        founds(Some(&third)).0.begin().unwrap();
-        assert!(give(None).err().unwrap().to_string().contains("flash the same card again"));
+        bootstraps(Some(&third)).0.begin().unwrap();
+        assert!(assign(None).err().unwrap().to_string().contains("flash the same card again"));
     }
 }

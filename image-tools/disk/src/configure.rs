@@ -73,8 +73,8 @@ pub fn change<D: Read + Write + Seek>(
     name: &str,
     changes: &Changes,
 ) -> Result<(), DiskError> {
-    let first = partition(&mut disk, name, layout::CONFIG_PARTITION)?;
-    change_at(disk, first, name, changes)
+    let config_partition = partition(&mut disk, name, layout::CONFIG_PARTITION)?;
+    change_at(disk, config_partition, name, changes)
 }
 
 /// Like [`change`], for a disk whose partition table is not written yet.
@@ -83,12 +83,12 @@ pub fn change<D: Read + Write + Seek>(
 /// See [`change`].
 pub fn change_at<D: Read + Write + Seek>(
     disk: D,
-    first: Partition,
+    config_partition: Partition,
     name: &str,
     changes: &Changes,
 ) -> Result<(), DiskError> {
-    let doing = || format!("failed to open the first partition of {name}");
-    let mut editor = Editor::open(disk, first.bytes().start).with_context(doing)?;
+    let context = || format!("failed to open the first partition of {name}");
+    let mut editor = Editor::open(disk, config_partition.bytes().start).with_context(context)?;
     let old = match editor.read(layout::CONFIG_FILE) {
         Ok(bytes) => match bramble_image_format::text::read(&bytes) {
             Ok(text) => text.into_owned(),

@@ -37,8 +37,8 @@ impl Archive {
 
     fn entry(&mut self, path: &str, mode: u32, data: &[u8], device: (u32, u32)) {
         self.entries += 1;
-        let size = u32::try_from(data.len()).expect("a file of an initramfs has less than 4 GiB");
-        let name = u32::try_from(path.len() + 1).expect("a path has less than 4 GiB");
+        let size = u32::try_from(data.len()).expect("initramfs files are smaller than 4 GiB");
+        let name = u32::try_from(path.len() + 1).expect("paths are shorter than 4 GiB");
         let links = 1;
         // inode, mode, uid, gid, nlink, mtime, size, dev major and minor, rdev major and minor,
         // name length, checksum

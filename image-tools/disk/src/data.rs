@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 /// Space for online resizing is reserved up to this size (2 TiB, in 4 KiB blocks). The kernel uses
 /// another method for larger disks.
-const GROWN_BLOCKS: u64 = (2 << 40) / 4096;
+const RESIZE_BLOCKS_MAX: u64 = (2 << 40) / 4096;
 /// Size of the journal, which does not grow with the disk, in MiB.
 const JOURNAL_MIB: u64 = 8;
 /// All images can share one UUID, because nodes find the partition by number.
@@ -39,7 +39,7 @@ pub fn make(
         names.push(format!("/{}/{name}", layout::PRELOAD_DIR));
     }
     make_file_system(&tree, image, bytes)?;
-    owned_by_root(image, &names)
+    reset_ownership(image, &names)
 }
 
 /// Returns the archive's file name on the node.
@@ -103,7 +103,7 @@ fn make_file_system(tree: &Path, image: &Path, bytes: u64) -> Result<(), DiskErr
     command.args(["-O", FEATURES, "-L", layout::DATA_LABEL, "-U", UUID]);
     command.arg("-J").arg(format!("size={JOURNAL_MIB}"));
     command.arg("-E").arg(format!(
-        "resize={GROWN_BLOCKS},hash_seed={UUID},root_owner=0:0,lazy_itable_init=1,nodiscard"
+        "resize={RESIZE_BLOCKS_MAX},hash_seed={UUID},root_owner=0:0,lazy_itable_init=1,nodiscard"
     ));
     command.arg("-d").arg(tree).arg(image);
     run(&mut command).map(drop)
@@ -114,7 +114,7 @@ const FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetyp
                         flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum";
 
 /// Resets owners and timestamps, which would otherwise come from the user who builds the image.
-fn owned_by_root(image: &Path, names: &[String]) -> Result<(), DiskError> {
+fn reset_ownership(image: &Path, names: &[String]) -> Result<(), DiskError> {
     let all = names.iter().map(String::as_str).chain(["/", "/preload", "/lost+found"]);
     let mut commands = Vec::new();
     for name in all {
@@ -145,10 +145,10 @@ mod tests {
         let path = |name: &str| dir.path().join(name);
         let archive = |name: &str, list: &str| {
             let mut archive = tar::Builder::new(Vec::new());
-            let mut head = tar::Header::new_gnu();
-            head.set_size(list.len() as u64);
-            head.set_mode(0o644);
-            archive.append_data(&mut head, name, list.as_bytes()).unwrap();
+            let mut header = tar::Header::new_gnu();
+            header.set_size(list.len() as u64);
+            header.set_mode(0o644);
+            archive.append_data(&mut header, name, list.as_bytes()).unwrap();
             archive.into_inner().unwrap()
         };
         let complete = crate::initramfs::gzip(&archive("manifest.json", "[{}]"));

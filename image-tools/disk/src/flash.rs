@@ -23,7 +23,7 @@ const BLOCK: usize = 4 << 20;
 const UNFINISHED: u8 = 0;
 
 mod ioctl {
-    nix::ioctl_none!(forget_buffers, 0x12, 97);
+    nix::ioctl_none!(flush_buffers, 0x12, 97);
     nix::ioctl_none!(read_partitions, 0x12, 95);
     nix::ioctl_read!(size, 0x12, 114, u64);
 }
@@ -236,7 +236,7 @@ impl Target {
         if self.device {
             #[expect(unsafe_code)]
             // SAFETY: BLKFLSBUF does not access this process's memory.
-            let result = unsafe { ioctl::forget_buffers(self.file.as_raw_fd()) };
+            let result = unsafe { ioctl::flush_buffers(self.file.as_raw_fd()) };
             result.map_err(io::Error::from).with_context(failed_to("flush", &self.path))?;
         }
         Ok(())
@@ -302,12 +302,12 @@ pub fn check<'i>(
 /// # Errors
 /// A compressed image is truncated or too large, or verification failed.
 pub fn write<'t>(
-    ready: &CheckedImage<'_>,
+    checked_image: &CheckedImage<'_>,
     target: &'t mut Target,
     changes: &Changes,
     hidden: bool,
 ) -> Result<PendingFlash<'t>, DiskError> {
-    let CheckedImage { image, capacity } = *ready;
+    let CheckedImage { image, capacity } = *checked_image;
     let display_path = target.path.display().to_string();
     let bar =
         |bytes, label| if hidden { Progress::hidden() } else { Progress::bytes(bytes, label) };

@@ -83,19 +83,19 @@ pub fn move_into_place(temp_path: &Path, output: &Path) -> Result<(), DiskError>
 /// Replaces the random CID that qemu-img gives a vmdk with one derived from the content.
 fn set_deterministic_cid(raw: &Path, vmdk: &Path) -> Result<(), DiskError> {
     const DIGITS: usize = 8;
-    const HEAD_BYTES: u64 = 1 << 16;
+    const HEADER_BYTES: u64 = 1 << 16;
     let mut digest = Sha256::new();
     let mut source = File::open(raw).with_context(failed_to("read", raw))?;
     io::copy(&mut source, &mut digest).with_context(failed_to("read", raw))?;
-    let number = &hex::encode(digest.finalize())[..DIGITS];
+    let cid = &hex::encode(digest.finalize())[..DIGITS];
     let mut file = OpenOptions::new()
         .read(true)
         .write(true)
         .open(vmdk)
         .with_context(failed_to("open", vmdk))?;
-    let mut head = Vec::new();
-    (&file).take(HEAD_BYTES).read_to_end(&mut head).with_context(failed_to("read", vmdk))?;
-    let (offset, text) = replace_cid(&head, number)
+    let mut header = Vec::new();
+    (&file).take(HEADER_BYTES).read_to_end(&mut header).with_context(failed_to("read", vmdk))?;
+    let (offset, text) = replace_cid(&header, cid)
         .ok_or_else(|| DiskError::Refused("qemu-img wrote a vmdk without CID".into()))?;
     file.seek(SeekFrom::Start(offset as u64))
         .and_then(|_| file.write_all(&text))
@@ -105,13 +105,13 @@ fn set_deterministic_cid(raw: &Path, vmdk: &Path) -> Result<(), DiskError> {
 /// Returns the offset of the CID in a vmdk descriptor, and the rest of the descriptor with the new
 /// CID. qemu-img omits leading zeros, so CIDs differ in length; the descriptor is padded with
 /// zeros. Returns `None` if there is no CID or not enough space.
-fn replace_cid(head: &[u8], number: &str) -> Option<(usize, Vec<u8>)> {
+fn replace_cid(header: &[u8], cid: &str) -> Option<(usize, Vec<u8>)> {
     const KEY: &[u8] = b"\nCID=";
-    let offset = head.windows(KEY.len()).position(|window| window == KEY)? + KEY.len();
-    let rest = &head[offset..];
+    let offset = header.windows(KEY.len()).position(|window| window == KEY)? + KEY.len();
+    let rest = &header[offset..];
     let old = rest.iter().position(|byte| *byte == b'\n')?;
     let end = rest.iter().position(|byte| *byte == 0)?;
-    let mut text = [number.as_bytes(), rest.get(old..end)?].concat();
+    let mut text = [cid.as_bytes(), rest.get(old..end)?].concat();
     // If the old number was longer, zeros overwrite the end of the old text.
     text.resize(text.len().max(end), 0);
     let padding = rest[end..].iter().take_while(|byte| **byte == 0).count();
@@ -125,14 +125,14 @@ mod tests {
     #[test]
     fn cid_of_any_length_is_replaced() {
         for old in ["8ed1faf", "a45b4ecf", "1"] {
-            let text = |number: &str| format!("# x\nversion=1\nCID={number}\nparentCID=ffffffff\n");
-            let mut head = text(old).into_bytes();
-            head.resize(200, 0);
-            let (offset, new) = replace_cid(&head, "0123abcd").unwrap();
-            head[offset..offset + new.len()].copy_from_slice(&new);
+            let text = |cid: &str| format!("# x\nversion=1\nCID={cid}\nparentCID=ffffffff\n");
+            let mut header = text(old).into_bytes();
+            header.resize(200, 0);
+            let (offset, new) = replace_cid(&header, "0123abcd").unwrap();
+            header[offset..offset + new.len()].copy_from_slice(&new);
             let mut expected = text("0123abcd").into_bytes();
             expected.resize(200, 0);
-            assert_eq!(head, expected, "{old}");
+            assert_eq!(header, expected, "{old}");
         }
         assert_eq!(replace_cid(b"no number\0\0\0", "0123abcd"), None);
         assert_eq!(replace_cid(b"\nCID=1\nx\0y", "0123abcd"), None, "no room");

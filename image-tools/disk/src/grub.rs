@@ -41,11 +41,11 @@ pub struct Bios {
 /// A file is missing from the package, or `grub-mkimage` failed.
 pub fn bios(packages: &[PathBuf], work_dir: &Path) -> Result<Bios, DiskError> {
     let directory = directory(packages, "i386-pc")?;
-    let first = directory.join("boot.img");
-    let mut code = fs::read(&first).with_context(failed_to("read", &first))?;
+    let boot_image = directory.join("boot.img");
+    let mut code = fs::read(&boot_image).with_context(failed_to("read", &boot_image))?;
     code.truncate(CODE_BYTES);
     if code.len() < CODE_BYTES {
-        return Err(DiskError::Refused(format!("{} is too short", first.display())));
+        return Err(DiskError::Refused(format!("{} is too short", boot_image.display())));
     }
     code[DRIVE_CHECK_AT..DRIVE_CHECK_AT + 2].copy_from_slice(&NOPS);
     let core = image(&directory, "i386-pc", "(,msdos1)/boot/grub", &["biosdisk"], work_dir)?;

@@ -27,6 +27,7 @@ pub struct ReleaseInfo<'a> {
     pub version: &'a str,
     /// The release date, for example `2026-11-28`.
     pub date: &'a str,
+    /// Whether the images were built with `--pi-files` for a Pi 5, and so also boot on that model.
     pub pi_5: bool,
 }
 

@@ -102,7 +102,7 @@ pub fn partition(sector: &[u8; 512], number: u32) -> Result<Partition, MbrError>
     let index =
         (1..=4).position(|candidate| candidate == number).ok_or(MbrError::Partition(number))?;
     let read_u32 = |at: usize| {
-        let bytes: [u8; 4] = entry(index)[at..at + 4].try_into().expect("four bytes were taken");
+        let bytes: [u8; 4] = entry(index)[at..at + 4].try_into().expect("the slice has 4 bytes");
         u32::from_le_bytes(bytes)
     };
     let parsed = Partition { kind: entry(index)[4], start: read_u32(8), sectors: read_u32(12) };

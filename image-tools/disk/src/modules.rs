@@ -14,8 +14,8 @@ pub struct Module {
     /// Path relative to `lib/modules/VERSION`, for example `kernel/fs/ext4/ext4.ko`.
     pub path: String,
     depends: Vec<String>,
-    soft_before: Vec<String>,
-    soft_after: Vec<String>,
+    softdep_pre: Vec<String>,
+    softdep_post: Vec<String>,
     aliases: Vec<String>,
 }
 
@@ -53,19 +53,19 @@ impl Modules {
         Ok(modules)
     }
 
-    fn collect(&mut self, top: &Path, within: &str) -> Result<(), DiskError> {
-        let directory = top.join(within);
+    fn collect(&mut self, root: &Path, subdirectory: &str) -> Result<(), DiskError> {
+        let directory = root.join(subdirectory);
         for entry in fs::read_dir(&directory).with_context(failed_to("read", &directory))? {
             let entry = entry.with_context(failed_to("read", &directory))?;
-            let path = format!("{within}/{}", entry.file_name().to_string_lossy());
+            let path = format!("{subdirectory}/{}", entry.file_name().to_string_lossy());
             if entry.file_type().with_context(failed_to("read", &directory))?.is_dir() {
-                self.collect(top, &path)?;
+                self.collect(root, &path)?;
             } else if let Some(name) = name_of(&path) {
-                let bytes = module_bytes(&top.join(&path))?;
+                let bytes = module_bytes(&root.join(&path))?;
                 let elf = Elf::new(&bytes).and_then(|elf| elf.modinfo());
                 let modinfo =
                     elf.map_err(|error| DiskError::Refused(format!("{path}: {error}")))?;
-                self.insert(name, Module::from_modinfo(plain_path(&path), &modinfo));
+                self.insert(name, Module::from_modinfo(uncompressed_path(&path), &modinfo));
             }
         }
         Ok(())
@@ -120,11 +120,11 @@ impl Modules {
         if !visited.insert(name.into()) {
             return;
         }
-        for needed in module.soft_before.iter().chain(&module.depends) {
+        for needed in module.softdep_pre.iter().chain(&module.depends) {
             self.visit(needed, visited, load_order);
         }
         load_order.push(module);
-        for after in &module.soft_after {
+        for after in &module.softdep_post {
             self.visit(after, visited, load_order);
         }
     }
@@ -166,8 +166,8 @@ impl Module {
             match token {
                 "pre:" => after = false,
                 "post:" => after = true,
-                name if after => self.soft_after.push(normalize_name(name)),
-                name => self.soft_before.push(normalize_name(name)),
+                name if after => self.softdep_post.push(normalize_name(name)),
+                name => self.softdep_pre.push(normalize_name(name)),
             }
         }
     }
@@ -179,7 +179,7 @@ impl Module {
 
 /// Strips the `.xz` suffix. Modules are stored uncompressed, so that the image compresses better
 /// and the node does not have to decompress them.
-fn plain_path(path: &str) -> String {
+fn uncompressed_path(path: &str) -> String {
     path.strip_suffix(".xz").unwrap_or(path).to_string()
 }
 
@@ -241,13 +241,13 @@ pub fn depmod_files(all: &Modules, selected: &[&Module]) -> Vec<(&'static str, S
         for pattern in &module.aliases {
             alias += &format!("alias {pattern} {name}\n");
         }
-        if !(module.soft_before.is_empty() && module.soft_after.is_empty()) {
+        if !(module.softdep_pre.is_empty() && module.softdep_post.is_empty()) {
             let part = |keyword: &str, names: &[String]| match names {
                 [] => String::new(),
                 names => format!(" {keyword}: {}", names.join(" ")),
             };
             let (before, after) =
-                (part("pre", &module.soft_before), part("post", &module.soft_after));
+                (part("pre", &module.softdep_pre), part("post", &module.softdep_post));
             soft += &format!("softdep {name}{before}{after}\n");
         }
     }

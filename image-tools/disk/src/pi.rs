@@ -89,8 +89,8 @@ impl PiFiles {
     /// A file is missing, or there are modules for several kernels.
     pub fn from_directory(directory: &Path) -> Result<PiFiles, DiskError> {
         let display_path = directory.display();
-        let boots = ["boot/firmware", "boot", "."].map(|name| directory.join(name));
-        let boot = boots.into_iter().find(|boot| boot.join(KERNEL).exists());
+        let boot_dirs = ["boot/firmware", "boot", "."].map(|name| directory.join(name));
+        let boot = boot_dirs.into_iter().find(|boot| boot.join(KERNEL).exists());
         let boot = boot.ok_or_else(|| {
             DiskError::Refused(format!(
                 "{display_path} has no {KERNEL} at its top level or in boot/"
@@ -166,12 +166,12 @@ impl PiFiles {
     }
 
     /// Adds the files that must be on the first partition.
-    pub fn add_to_config_partition(&self, first: &mut Volume) {
+    pub fn add_to_config_partition(&self, volume: &mut Volume) {
         if let Some(path) = self.stage(FIRST_STAGE) {
-            first.add(FIRST_STAGE, Content::File(path));
+            volume.add(FIRST_STAGE, Content::File(path));
         }
         // Without this file, a Pi 3 ignores `autoboot.txt`.
-        first.add("config.txt", Content::Bytes(Vec::new()));
+        volume.add("config.txt", Content::Bytes(Vec::new()));
     }
 
     fn stage(&self, name: &str) -> Option<PathBuf> {
@@ -219,14 +219,14 @@ mod tests {
     #[test]
     fn vendor_directory_is_read() {
         let dir = tempfile::tempdir().unwrap();
-        let top = dir.path();
+        let root = dir.path();
         let write_file = |path: &str| {
-            let path = top.join(path);
+            let path = root.join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, b"x").unwrap();
         };
         let assert_rejected = |part: &str| {
-            let Err(error) = PiFiles::from_directory(top) else { panic!("{part}") };
+            let Err(error) = PiFiles::from_directory(root) else { panic!("{part}") };
             assert!(error.to_string().contains(part), "{error}");
         };
         assert_rejected("has no kernel8.img");
@@ -235,16 +235,16 @@ mod tests {
         write_file("modules/6.6.1-v8+/modules.builtin");
         write_file("modules/6.6.2-v8+/modules.builtin");
         assert_rejected("modules of 2 kernels");
-        fs::remove_dir_all(top.join("modules/6.6.2-v8+")).unwrap();
+        fs::remove_dir_all(root.join("modules/6.6.2-v8+")).unwrap();
         write_file("modules/6.6.1-v8-16k+/modules.builtin");
         write_file("modules/6.6.1-v7+/modules.builtin");
         write_file("boot/bcm2712-rpi-5-b.dtb");
         write_file("boot/overlays/spi.dtbo");
-        let files = PiFiles::from_directory(top).unwrap();
+        let files = PiFiles::from_directory(root).unwrap();
         assert!(files.modules.ends_with("6.6.1-v8+"));
         assert!(files.add_to_slot(&mut Volume::new("X")).is_ok());
         assert!(!files.configuration().contains("upstream"));
-        fs::remove_file(top.join("boot/bcm2712-rpi-5-b.dtb")).unwrap();
+        fs::remove_file(root.join("boot/bcm2712-rpi-5-b.dtb")).unwrap();
         assert!(files.add_to_slot(&mut Volume::new("X")).is_err());
     }
 }

@@ -59,31 +59,32 @@ impl Tree {
     }
 
     /// Writes the tree to a new directory.
-    fn write(&self, top: &Path) -> Result<(), DiskError> {
-        let make = |path: &Path| fs::create_dir_all(path).with_context(failed_to("create", path));
-        make(top)?;
-        let permit = |path: &Path, mode: u32| {
+    fn write(&self, root_dir: &Path) -> Result<(), DiskError> {
+        let create_dir =
+            |path: &Path| fs::create_dir_all(path).with_context(failed_to("create", path));
+        create_dir(root_dir)?;
+        let set_mode = |path: &Path, mode: u32| {
             fs::set_permissions(path, fs::Permissions::from_mode(mode))
                 .with_context(failed_to("write", path))
         };
         for (path, node) in &self.nodes {
             // Set the mode explicitly, independent of the user's umask.
             for (at, _) in path.match_indices('/').filter(|(at, _)| !self.has(&path[..*at])) {
-                make(&top.join(&path[..at]))?;
-                permit(&top.join(&path[..at]), 0o755)?;
+                create_dir(&root_dir.join(&path[..at]))?;
+                set_mode(&root_dir.join(&path[..at]), 0o755)?;
             }
-            let path = top.join(path);
+            let path = root_dir.join(path);
             match node {
                 Node::Directory(mode) => {
-                    make(&path)?;
-                    permit(&path, *mode)?;
+                    create_dir(&path)?;
+                    set_mode(&path, *mode)?;
                 }
                 Node::File(content, mode) => {
                     let mut file = File::create(&path).with_context(failed_to("write", &path))?;
                     let mut reader =
                         content.reader().with_context(failed_to("read the source of", &path))?;
                     io::copy(&mut reader, &mut file).with_context(failed_to("write", &path))?;
-                    permit(&path, *mode)?;
+                    set_mode(&path, *mode)?;
                 }
                 Node::Link(target) => {
                     symlink(target, &path).with_context(failed_to("write", &path))?
@@ -98,12 +99,12 @@ impl Tree {
     /// # Errors
     /// `mksquashfs` failed.
     pub fn squash(&self, work_dir: &Path, image: &Path) -> Result<(), DiskError> {
-        let top = work_dir.join("root");
-        self.write(&top)?;
-        let permit = fs::Permissions::from_mode(0o755);
-        fs::set_permissions(&top, permit).with_context(failed_to("write", &top))?;
+        let root_dir = work_dir.join("root");
+        self.write(&root_dir)?;
+        let permissions = fs::Permissions::from_mode(0o755);
+        fs::set_permissions(&root_dir, permissions).with_context(failed_to("write", &root_dir))?;
         let mut command = tool("mksquashfs");
-        command.arg(&top).arg(image);
+        command.arg(&root_dir).arg(image);
         command.args(["-noappend", "-no-progress", "-quiet", "-all-root", "-no-xattrs"]);
         command.args(["-mkfs-time", "0", "-all-time", "0"]).args(UNCOMPRESSED_FLAGS);
         run(&mut command)?;
@@ -295,16 +296,16 @@ fn applets(bytes: &[u8]) -> Vec<String> {
 
 fn modules(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     let version = parts.modules_directory.file_name().unwrap_or_default().to_string_lossy();
-    let top = format!("usr/lib/modules/{version}");
+    let modules_dir = format!("usr/lib/modules/{version}");
     let mut names: Vec<&str> = parts.board.modules().collect();
     names.extend(parts.modules.with_prefix(NFTABLES_PREFIX));
     let selected = parts.modules.closure(names);
     for module in &selected {
         let bytes = module_bytes(&parts.modules_directory.join(&module.path))?;
-        tree.file(&format!("{top}/{}", module.path), 0o644, Content::Bytes(bytes));
+        tree.file(&format!("{modules_dir}/{}", module.path), 0o644, Content::Bytes(bytes));
     }
     for (name, text) in depmod_files(parts.modules, &selected) {
-        tree.text(&format!("{top}/{name}"), text);
+        tree.text(&format!("{modules_dir}/{name}"), text);
     }
     Ok(())
 }

@@ -130,9 +130,9 @@ impl Settings {
             put(table(&mut file, "bramble")?, key, new_value);
         }
         let text = file.to_string();
-        let (_, complaints) = NodeConfig::parse(&text);
-        if let Some(complaint) = complaints.first() {
-            return Err(DiskError::Refused(format!("invalid settings: {complaint}")));
+        let (_, warnings) = NodeConfig::parse(&text);
+        if let Some(warning) = warnings.first() {
+            return Err(DiskError::Refused(format!("invalid settings: {warning}")));
         }
         Ok(if windows { text.replace('\n', "\r\n") } else { text })
     }
@@ -144,17 +144,18 @@ impl Settings {
 fn uncomment_example(file: &mut DocumentMut, section: &str, key: &str) {
     let text = file.to_string();
     let mut lines: Vec<String> = text.lines().map(String::from).collect();
-    let head = format!("[{section}]");
+    let header = format!("[{section}]");
     let uncommented = |line: &str| line.strip_prefix('#').map(str::to_string);
     let start = match section {
         "" => 0,
-        _ => match lines.iter().position(|line| line.trim_start_matches('#') == head) {
+        _ => match lines.iter().position(|line| line.trim_start_matches('#') == header) {
             Some(at) => at + 1,
             None => return,
         },
     };
-    let section_head = |line: &String| line.trim_start_matches('#').starts_with('[');
-    let end = lines[start..].iter().position(section_head).map_or(lines.len(), |at| start + at);
+    let is_section_header = |line: &String| line.trim_start_matches('#').starts_with('[');
+    let end =
+        lines[start..].iter().position(is_section_header).map_or(lines.len(), |at| start + at);
     let example = [format!("#{key} = "), format!("#{key}=")];
     let is_example = |line: &String| example.iter().any(|example| line.starts_with(example));
     let Some(at) = lines[start..end].iter().position(is_example) else { return };
@@ -294,8 +295,8 @@ mod tests {
         for line in config::TEMPLATE.lines().filter(|line| line.starts_with("# ")) {
             assert!(text.contains(line), "{line}");
         }
-        let (parsed, complaints) = NodeConfig::parse(&text);
-        assert!(complaints.is_empty());
+        let (parsed, warnings) = NodeConfig::parse(&text);
+        assert!(warnings.is_empty());
         assert_eq!(parsed.hostname.as_deref(), Some("pi-1"));
         assert_eq!(parsed.attributes.len(), 2);
         let zone =
@@ -342,8 +343,8 @@ mod tests {
         let with_http = Settings { bramble: vec![("http".into(), "0.0.0.0:80".into())], ..wifi };
         let text = with_http.apply(config::TEMPLATE).unwrap();
         let text = text.replacen("#hostname", "hostname", 1).replacen("#country", "country", 1);
-        let (parsed, complaints) = NodeConfig::parse(&text);
-        assert!(complaints.is_empty(), "{complaints:?}: {text}");
+        let (parsed, warnings) = NodeConfig::parse(&text);
+        assert!(warnings.is_empty(), "{warnings:?}: {text}");
         assert_eq!(parsed.hostname.as_deref(), Some("pi-kitchen"));
         assert_eq!(parsed.wifi.unwrap().country.as_deref(), Some("DE"));
         // A section without an example is appended, and a key below the comments stays in place.

@@ -37,17 +37,17 @@ pub fn unset(text: &str, names: &[String]) -> Result<String, DiskError> {
 
 fn without(text: &str, top: &str, key: Option<&str>) -> Result<String, DiskError> {
     let file = Document::parse(text).map_err(not_toml)?;
-    let Some((head, item)) = file.as_table().get_key_value(top) else { return Ok(text.into()) };
+    let Some((top_key, item)) = file.as_table().get_key_value(top) else { return Ok(text.into()) };
     let Some(key) = key else {
-        let mut ranges = vec![lines(text, head, item)];
+        let mut ranges = vec![lines(text, top_key, item)];
         if let Some(section) = item.as_table() {
             ranges = entries(text, section, |_| true);
-            ranges.extend(head.span());
+            ranges.extend(top_key.span());
         }
-        return Ok(cut(text, ranges));
+        return Ok(remove_lines(text, ranges));
     };
     if let Some(section) = item.as_table() {
-        return Ok(cut(text, entries(text, section, |name| name == key)));
+        return Ok(remove_lines(text, entries(text, section, |name| name == key)));
     }
     // The section is an inline table.
     let mut file: DocumentMut = text.parse().map_err(not_toml)?;
@@ -80,7 +80,7 @@ fn lines(text: &str, key: &Key, item: &Item) -> Range<usize> {
 }
 
 /// Removes every line that overlaps one of the ranges.
-fn cut(text: &str, ranges: Vec<Range<usize>>) -> String {
+fn remove_lines(text: &str, ranges: Vec<Range<usize>>) -> String {
     let mut output = String::with_capacity(text.len());
     let mut start = 0;
     for line in text.split_inclusive('\n') {

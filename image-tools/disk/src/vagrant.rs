@@ -52,8 +52,8 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
         return Err(DiskError::Refused(text));
     }
     let gib = bytes / GIB;
-    let within = output.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let work = WorkDir::new(within.unwrap_or(Path::new(".")))?;
+    let output_dir = output.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let work = WorkDir::new(output_dir.unwrap_or(Path::new(".")))?;
     let raw = work.path("raw");
     fs::copy(image, &raw)
         .with_context(|| format!("failed to copy {} to {}", image.display(), raw.display()))?;
@@ -149,12 +149,12 @@ fn pack(files: &Files, disk: &Path, output: &Path) -> std::io::Result<()> {
     let encoder = GzBuilder::new().mtime(0).write(File::create(output)?, Compression::fast());
     let mut archive = tar::Builder::new(encoder);
     for (name, text) in files {
-        let mut head = tar::Header::new_gnu();
-        head.set_mode(0o644);
-        head.set_mtime(0);
+        let mut header = tar::Header::new_gnu();
+        header.set_mode(0o644);
+        header.set_mtime(0);
         let mut add = |bytes: u64, reader: &mut dyn Read| {
-            head.set_size(bytes);
-            archive.append_data(&mut head, name, reader)
+            header.set_size(bytes);
+            archive.append_data(&mut header, name, reader)
         };
         if text.is_empty() {
             let mut file = File::open(disk)?;

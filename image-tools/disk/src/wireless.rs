@@ -25,12 +25,12 @@ const NEEDED_PI_5: [(&str, &str); 3] = [
     ("brcm/brcmfmac43455-sdio.raspberrypi,5-model-b.txt", "5"),
     ("regulatory.db", "5"),
 ];
-/// Firmware for the Zero 2 W, which has no network at all without it. Only the Raspberry Pi vendor
-/// packages it. The driver tries the model-specific name first.
+/// Firmware for the Zero 2 W, which has no network at all without it. Only Raspberry Pi OS ships
+/// this firmware. The driver tries the model-specific name first.
 const ZERO_2_W: [&str; 2] =
     ["brcm/brcmfmac43430b0-sdio.raspberrypi,model-zero-2-w.bin", "brcm/brcmfmac43430b0-sdio.bin"];
 /// File name suffixes of the variants that an install script selects, and of those it skips.
-const CHOSEN: [&str; 2] = ["-standard", "-debian"];
+const SELECTED_VARIANT_SUFFIXES: [&str; 2] = ["-standard", "-debian"];
 const SKIPPED_VARIANT_SUFFIXES: [&str; 2] = ["-minimal", "-upstream"];
 const LINKS_MAX: usize = 8;
 
@@ -43,8 +43,8 @@ enum File {
 /// Firmware files, keyed by path relative to `/lib/firmware`.
 type Files = BTreeMap<String, File>;
 
-/// Adds wireless firmware to the root file system from the unpacked `packages` and from `extra_dir`, a
-/// directory laid out like `/lib/firmware`. Returns warnings for the user.
+/// Adds wireless firmware to the root file system from the unpacked `packages` and from
+/// `extra_dir`, a directory laid out like `/lib/firmware`. Returns warnings for the user.
 ///
 /// # Errors
 /// A model's firmware is missing, or a link to it is broken.
@@ -100,7 +100,7 @@ fn read(root: &Path, files: &mut Files) {
                 Ok(target) => File::Link(resolve_relative(directory, &target.to_string_lossy())),
                 Err(_) => File::Regular(entry.path()),
             };
-            files.insert(resolve_relative(directory, &chosen(&name)), file);
+            files.insert(resolve_relative(directory, &installed_name(&name)), file);
         }
     }
 }
@@ -114,8 +114,8 @@ fn should_include(name: &str) -> bool {
 }
 
 /// Returns the name under which the package's install script would expose a file.
-fn chosen(name: &str) -> String {
-    CHOSEN.iter().fold(name.to_string(), |name, suffix| name.replace(suffix, ""))
+fn installed_name(name: &str) -> String {
+    SELECTED_VARIANT_SUFFIXES.iter().fold(name.to_string(), |name, suffix| name.replace(suffix, ""))
 }
 
 /// Resolves a link target relative to the firmware root: in `brcm`, `../cypress/a` is `cypress/a`.
@@ -170,7 +170,7 @@ mod tests {
         file("cypress/cyfmac43455-sdio-minimal.bin");
         let link = firmware.join("brcm/brcmfmac43455-sdio.bin");
         symlink("../cypress/cyfmac43455-sdio.bin", link).unwrap();
-        let Err(error) = add(None) else { panic!("a link that leads nowhere is taken") };
+        let Err(error) = add(None) else { panic!("a dangling symlink was accepted") };
         assert!(error.to_string().contains("brcmfmac43455-sdio.bin (Raspberry Pi 3 B+"), "{error}");
         file("cypress/cyfmac43455-sdio-standard.bin");
         let (tree, notes) = add(None).unwrap();

@@ -10,15 +10,15 @@ pub struct WorkDir {
 }
 
 impl WorkDir {
-    /// Creates a directory under `within` that is private to this process.
+    /// Creates a directory under `parent` that is private to this process.
     ///
     /// # Errors
     /// The directory cannot be created.
-    pub fn new(within: &Path) -> Result<WorkDir, DiskError> {
-        fs::create_dir_all(within).with_context(failed_to("create", within))?;
-        remove_stale(within);
+    pub fn new(parent: &Path) -> Result<WorkDir, DiskError> {
+        fs::create_dir_all(parent).with_context(failed_to("create", parent))?;
+        remove_stale(parent);
         for number in 0.. {
-            let top = within.join(format!("work-{}-{number}", std::process::id()));
+            let top = parent.join(format!("work-{}-{number}", std::process::id()));
             match fs::create_dir(&top) {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 result => {
@@ -50,8 +50,8 @@ impl WorkDir {
 }
 
 /// Removes directories left by processes that were killed.
-fn remove_stale(within: &Path) {
-    for entry in fs::read_dir(within).into_iter().flatten().flatten() {
+fn remove_stale(parent: &Path) {
+    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let pid = name.strip_prefix("work-").and_then(|rest| rest.split('-').next());
         let has_exited =

@@ -176,8 +176,8 @@ impl NodeConfig {
     /// Parses the file. Never fails; ignored settings are returned as warnings.
     pub fn parse(text: &str) -> (NodeConfig, Vec<ConfigWarning>) {
         let original = text;
-        let (text, complaints) = read::repair(text);
-        let mut reader = Reader::new(&text, complaints);
+        let (text, warnings) = read::repair(text);
+        let mut reader = Reader::new(&text, warnings);
         let mut config = NodeConfig::default();
         if original.lines().any(read::holds_token) {
             // Treat the token as invalid until a valid one is found under the correct key.

@@ -1,5 +1,5 @@
 //! Formats shared by the image builder and the node: the disk layout, file names, the node's
-//! `bramble.toml`, the boot choice and slot contents.
+//! `bramble.toml`, the choice of A/B boot slot, and slot contents.
 //!
 //! This crate only converts text and bytes. All I/O happens in the image builder (`disk`) and in
 //! the node's PID 1 (`init`).

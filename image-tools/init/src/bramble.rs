@@ -108,8 +108,8 @@ pub fn prepare(settings: &Settings, log_to_console: bool) -> ServiceSpec {
 /// A file on a read-only CD is offered only while the node has no cluster.
 fn provide_bootstrap_file(settings: &Settings) -> bool {
     let read_from_disk = || fs::read(fat::path(BOOTSTRAP_FILE)).ok();
-    let belongs = Path::new(DATA_DIR).join(IDENTITY).exists();
-    let cd = settings.bootstrap_file.as_ref().filter(|_| !belongs);
+    let has_cluster = Path::new(DATA_DIR).join(IDENTITY).exists();
+    let cd = settings.bootstrap_file.as_ref().filter(|_| !has_cluster);
     let Some(bootstrap_file) = cd.cloned().or_else(read_from_disk) else { return false };
     write_file(BOOTSTRAP_FILE_COPY, bootstrap_file, 0o600);
     Path::new(BOOTSTRAP_FILE_COPY).exists()

@@ -82,8 +82,8 @@ fn correct(offset: f64) {
 }
 
 fn set(time: SystemTime) -> io::Result<()> {
-    let since = time.duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
-    sys::set_clock(since.as_secs() as i64, i64::from(since.subsec_micros()))
+    let since_epoch = time.duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
+    sys::set_clock(since_epoch.as_secs() as i64, i64::from(since_epoch.subsec_micros()))
 }
 
 /// Returns how many seconds the clock is behind, according to the first server that responds.
@@ -120,10 +120,10 @@ fn query_ntp(server: IpAddr) -> io::Result<f64> {
     let mut response = [0; 48];
     let count = socket.recv(&mut response)?;
     let received = SystemTime::now();
-    let middle = sent + received.duration_since(sent).unwrap_or_default() / 2;
-    let middle = middle.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+    let midpoint = sent + received.duration_since(sent).unwrap_or_default() / 2;
+    let midpoint = midpoint.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
     time(&response[..count], &request[40..48])
-        .map(|time| time - middle)
+        .map(|time| time - midpoint)
         .ok_or(io::ErrorKind::InvalidData.into())
 }
 
@@ -227,7 +227,7 @@ mod tests {
         response[40..48].copy_from_slice(&[0xe9, 0x2f, 0x8d, 0x80, 0x80, 0, 0, 0]);
         let expected = f64::from(0xe92f_8d80u32) - NTP_TO_UNIX as f64 + 0.5;
         assert_eq!(time(&response, &nonce), Some(expected));
-        assert_eq!(time(&response, &[8; 8]), None, "an answer to somebody else");
+        assert_eq!(time(&response, &[8; 8]), None, "the nonce does not match");
         assert_eq!(time(&response[..40], &nonce), None);
         for (at, value) in [(0, 0xe4), (0, 0x23), (1, 0), (1, 16)] {
             let mut invalid = response;
@@ -248,8 +248,8 @@ mod tests {
         response.extend(b"\x01b\x00\x00\x01\x00\x01\x00\x00\x00\x00\x00\x04\x0a\x00\x00\x01");
         let expected: IpAddr = [10, 0, 0, 1].into();
         assert_eq!(addresses(&response, &request), Some(vec![expected]));
-        assert_eq!(addresses(&response[..response.len() - 8], &request), None, "cut off");
+        assert_eq!(addresses(&response[..response.len() - 8], &request), None, "truncated");
         response[0] = 1;
-        assert_eq!(addresses(&response, &request), None, "another's");
+        assert_eq!(addresses(&response, &request), None, "the query ID does not match");
     }
 }

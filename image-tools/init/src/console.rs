@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 /// The consoles other than `/dev/console`, which refers only to the last console on the kernel
 /// command line. On a PC that is the serial port, but users watch the screen.
-static OTHERS: OnceLock<Vec<File>> = OnceLock::new();
+static OTHER_CONSOLES: OnceLock<Vec<File>> = OnceLock::new();
 
 /// Prints one line to all consoles. Never fails, even without a console.
 pub fn log(text: &str) {
@@ -18,7 +18,7 @@ pub fn log(text: &str) {
 pub fn log_raw(text: &str) {
     let line = format!("{text}\n");
     let _ = std::io::stderr().write_all(line.as_bytes());
-    for mut console in OTHERS.get().into_iter().flatten() {
+    for mut console in OTHER_CONSOLES.get().into_iter().flatten() {
         let _ = console.write_all(line.as_bytes());
     }
 }
@@ -33,7 +33,7 @@ pub fn open() {
     let mut names: Vec<&str> = names.split_ascii_whitespace().collect();
     names.pop();
     let others = names.into_iter().filter_map(|name| open(&format!("/dev/{name}")).ok());
-    let _ = OTHERS.set(others.collect());
+    let _ = OTHER_CONSOLES.set(others.collect());
 }
 
 /// Formats an error and its causes on one line.

@@ -17,7 +17,7 @@ const CONNECTIONS_MAX: usize = 8;
 /// Timeout for reading the request line from a local client.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of requests queued for the main loop.
-const WAITING_MAX: usize = CONNECTIONS_MAX;
+const QUEUED_MAX: usize = CONNECTIONS_MAX;
 
 /// A request and the channel for its response.
 pub struct PendingRequest {
@@ -33,7 +33,7 @@ pub fn listen(wake: io::PipeWriter) -> io::Result<Receiver<PendingRequest>> {
     let _ = fs::remove_file(SOCKET);
     let listener = UnixListener::bind(SOCKET)?;
     fs::set_permissions(SOCKET, fs::Permissions::from_mode(0o600))?;
-    let (sender, receiver) = sync_channel(WAITING_MAX);
+    let (sender, receiver) = sync_channel(QUEUED_MAX);
     let wake = Arc::new(wake);
     let connections = Arc::new(AtomicUsize::new(0));
     let accept = move || {

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn it_grows_to_the_end_and_never_shrinks() {
+    fn the_partition_grows_to_the_end_of_the_disk_and_never_shrinks() {
         for (disk, count, grown) in [
             (1_000_000, 65_536, Some(999_424 - 8192)),
             (999_424, 999_424 - 8192, None),

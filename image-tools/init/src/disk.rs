@@ -77,8 +77,8 @@ impl Disk {
 
     /// Returns a partition's device path, such as `/dev/vda4` or `/dev/mmcblk0p4`.
     pub fn partition(&self, number: u32) -> PathBuf {
-        let between = if self.0.ends_with(|c: char| c.is_ascii_digit()) { "p" } else { "" };
-        Path::new("/dev").join(format!("{}{between}{number}", self.0))
+        let separator = if self.0.ends_with(|c: char| c.is_ascii_digit()) { "p" } else { "" };
+        Path::new("/dev").join(format!("{}{separator}{number}", self.0))
     }
 
     /// Returns the disk's size, in sectors.
@@ -101,8 +101,8 @@ impl Disk {
     }
 
     /// Returns whether `bramble-image` created this disk, based on its partitions and one of its
-    /// labels. Either label suffices, because the user may have changed the first and the other may
-    /// be corrupt.
+    /// labels. Either label suffices, because the user may have changed the config partition's
+    /// label, and the data partition's label may be corrupt.
     fn is_ours(&self) -> bool {
         let Ok(mbr) = self.read_mbr() else { return false };
         let label = |number, field| self.label(mbr.entry(number).start, field);

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 const KERNEL_GROUP: u32 = 1;
 const MESSAGE_BYTES_MAX: usize = 8192;
 /// Receive buffer size in bytes. Events queue up while all device drivers load at boot.
-const WAITING_BYTES_MAX: usize = 4 << 20;
+const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
 /// A device was added or removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Events {
     /// The kernel does not support this socket.
     pub fn listen() -> io::Result<Events> {
         let socket = sys::netlink(libc::NETLINK_KOBJECT_UEVENT, KERNEL_GROUP)?;
-        setsockopt(&socket, RcvBufForce, &WAITING_BYTES_MAX)?;
+        setsockopt(&socket, RcvBufForce, &RECEIVE_BUFFER_BYTES)?;
         Ok(Events(socket))
     }
 

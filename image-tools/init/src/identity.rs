@@ -45,11 +45,11 @@ impl MachineId {
             return MachineId { id: id.into(), moved: false };
         }
         let id = random_id();
-        let keep = || -> io::Result<()> {
+        let save = || -> io::Result<()> {
             fs::create_dir_all(state_dir())?;
             write_durably(&path, format!("{id} {hardware}\n").as_bytes())
         };
-        if let Err(error) = keep() {
+        if let Err(error) = save() {
             log(&format!("failed to save the machine ID: {error}"));
         }
         MachineId { id, moved: saved.is_some() }
@@ -114,9 +114,10 @@ pub fn hostname(machine_id: &MachineId) -> String {
 }
 
 fn name(id: &str) -> String {
-    let makers = network_interfaces().into_iter().map(|(_, address)| address);
-    let makers = makers.filter(|address| address[0] & 0b11 == 0 && *address != [0; 6]).min();
-    default_hostname(makers, id)
+    let universal_macs = network_interfaces().into_iter().map(|(_, address)| address);
+    let universal_macs =
+        universal_macs.filter(|address| address[0] & 0b11 == 0 && *address != [0; 6]).min();
+    default_hostname(universal_macs, id)
 }
 
 fn random_id() -> String {

@@ -14,9 +14,9 @@ use std::path::{Path, PathBuf};
 /// they appear.
 const DEPTH_MAX: usize = 4;
 
-/// Loads the listed modules in order. Those after the marker line are loaded only until `disk_present`
-/// reports the disk, because every driver takes time. Errors are not fatal: a module may find no
-/// device or not match this kernel.
+/// Loads the listed modules in order. Those after the marker line are loaded only until
+/// `disk_present` reports the disk, because every driver takes time. Errors are not fatal: a module
+/// may find no device or not match this kernel.
 pub fn load_list(list: &Path, disk_present: impl Fn() -> bool) {
     let Ok(text) = fs::read_to_string(list) else { return };
     let mut needed = true;

@@ -41,7 +41,7 @@ const POLL_INTERVAL_JOINED: Duration = Duration::from_secs(30);
 /// Consecutive exits after which bramble is reported as crash-looping.
 const CRASH_LOOP_EXITS: u32 = 2;
 /// Maximum attempts to load an image. Uploads can fail while a cluster is forming.
-const LOADS_MAX: u32 = 4;
+const LOAD_ATTEMPTS_MAX: u32 = 4;
 const LOAD_RETRY_DELAY: Duration = Duration::from_secs(10);
 const NO_LEADER: &str = "running, but cannot reach a cluster leader";
 
@@ -126,14 +126,14 @@ impl Node {
             let now = Instant::now();
             let next_poll = self.bramble_enabled.then_some(self.cluster_poll.next_poll);
             let next = next_start.into_iter().chain(next_poll).chain([now + LOOP_INTERVAL]).min();
-            let pause = next.unwrap_or(now).saturating_duration_since(now);
-            if let Err(error) = self.wait(pause) {
+            let timeout = next.unwrap_or(now).saturating_duration_since(now);
+            if let Err(error) = self.wait(timeout) {
                 return error;
             }
         }
     }
 
-    fn wait(&mut self, pause: Duration) -> io::Result<()> {
+    fn wait(&mut self, timeout: Duration) -> io::Result<()> {
         let mut fds = vec![
             PollFd::new(self.signals.as_fd(), PollFlags::POLLIN),
             PollFd::new(self.wake.as_fd(), PollFlags::POLLIN),
@@ -142,8 +142,8 @@ impl Node {
             fds.push(PollFd::new(events.as_fd(), PollFlags::POLLIN));
         }
         // Round up, so that the deadline has passed when poll returns.
-        let pause = u16::try_from(pause.as_millis() + 1).unwrap_or(u16::MAX);
-        match poll(&mut fds, PollTimeout::from(pause)) {
+        let timeout = u16::try_from(timeout.as_millis() + 1).unwrap_or(u16::MAX);
+        match poll(&mut fds, PollTimeout::from(timeout)) {
             Ok(_) | Err(nix::Error::EINTR) => {}
             Err(error) => return Err(error.into()),
         }
@@ -160,7 +160,7 @@ impl Node {
             }
         }
         if ready.get(2) == Some(&true) {
-            self.take_events();
+            self.handle_uevents();
         }
         Ok(())
     }
@@ -187,8 +187,8 @@ impl Node {
         }
     }
 
-    fn take_events(&mut self) {
-        let mut cards = false;
+    fn handle_uevents(&mut self) {
+        let mut network_changed = false;
         while let Some(event) = self.events.as_ref().and_then(Events::next) {
             if let (true, Some(modalias)) = (event.added, &event.modalias) {
                 self.modules.load(modalias);
@@ -196,9 +196,9 @@ impl Node {
             if event.missed {
                 self.modules.coldplug();
             }
-            cards |= event.missed || event.subsystem == "net";
+            network_changed |= event.missed || event.subsystem == "net";
         }
-        if cards {
+        if network_changed {
             self.network.reconcile(&self.config, &self.hostname, &mut self.services);
         }
     }
@@ -282,27 +282,27 @@ impl Node {
         self.failed_loads = if success { 0 } else { self.failed_loads + 1 };
         if success {
             log(&format!("{name}: done"));
-        } else if self.failed_loads < LOADS_MAX {
+        } else if self.failed_loads < LOAD_ATTEMPTS_MAX {
             return log(&format!("{name} failed, retrying"));
         } else {
             self.failed_loads = 0;
             // The archive is moved aside below, so that it is not retried forever.
             self.warnings.push(format!("{name} failed; see /run/log/{name}.log"));
         }
-        let put_away = if success {
+        let cleanup = if success {
             fs::remove_file(&path)
         } else {
             fs::rename(&path, identity::state_dir().join(path.file_name().unwrap_or_default()))
         };
-        if let Err(error) = put_away {
+        if let Err(error) = cleanup {
             log(&format!("{}: {error}", path.display()));
         }
     }
 
     fn status(&self) -> Status {
-        let mut complaints = self.warnings.clone();
-        complaints.extend(self.network.warnings.iter().cloned());
-        complaints.extend(self.network.unconnected(&self.config));
+        let mut warnings = self.warnings.clone();
+        warnings.extend(self.network.warnings.iter().cloned());
+        warnings.extend(self.network.unconnected(&self.config));
         let failure = self
             .services
             .recent_failures(bramble::NAME)
@@ -314,12 +314,12 @@ impl Node {
             (Some(cluster), _) if cluster.leader.is_none() => NO_LEADER.into(),
             (Some(_), _) => "running".into(),
             (None, Some((_, lines))) => {
-                complaints.push("bramble keeps exiting. Last output:".into());
-                complaints.extend(lines.into_iter().map(|line| format!("  {line}")));
+                warnings.push("bramble keeps exiting. Last output:".into());
+                warnings.extend(lines.into_iter().map(|line| format!("  {line}")));
                 "bramble keeps exiting".into()
             }
             (None, None) if matches!(self.config.token, Token::Given(_)) => {
-                complaints.extend(self.services.warning(bramble::NAME));
+                warnings.extend(self.services.warning(bramble::NAME));
                 "starting, or searching for its cluster".into()
             }
             (None, None) => "starting".into(),
@@ -336,7 +336,7 @@ impl Node {
             state,
             starting,
             cluster: self.cluster_poll.cluster.clone(),
-            warnings: complaints,
+            warnings,
             ignored_settings: self.ignored_settings.clone(),
         }
     }
@@ -348,7 +348,7 @@ mod tests {
 
     #[test]
     fn busybox_signals_map_to_shutdown_modes() {
-        for (signal, down) in [
+        for (signal, expected) in [
             (Signal::SIGTERM, Some(ShutdownMode::Reboot)),
             (Signal::SIGUSR2, Some(ShutdownMode::Poweroff)),
             (Signal::SIGUSR1, Some(ShutdownMode::Poweroff)),
@@ -356,7 +356,7 @@ mod tests {
             (Signal::SIGHUP, None),
             (Signal::SIGCHLD, None),
         ] {
-            assert_eq!(shutdown_for_signal(signal), down, "{signal}");
+            assert_eq!(shutdown_for_signal(signal), expected, "{signal}");
         }
     }
 }

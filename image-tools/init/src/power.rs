@@ -20,7 +20,7 @@ const CONTAINER_STOP_TIMEOUT: Duration = Duration::from_secs(15);
 const PROCESS_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Unmount attempts while the kernel is still cleaning up killed processes.
-const UNMOUNTS_MAX: usize = 40;
+const UNMOUNT_ATTEMPTS_MAX: usize = 40;
 
 /// Stops all processes, then reboots or powers off. `bramble` is bramble's PID, if it is running.
 pub fn shut_down(mode: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchdog) -> ! {
@@ -39,10 +39,10 @@ pub fn shut_down(mode: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchd
         let _ = kill(*executor, Signal::SIGTERM);
     }
     wait(CONTAINER_STOP_TIMEOUT, watchdog, || executors.iter().any(|pid| alive(*pid)));
-    let everybody = Pid::from_raw(-1);
-    let _ = kill(everybody, Signal::SIGTERM);
+    let all_processes = Pid::from_raw(-1);
+    let _ = kill(all_processes, Signal::SIGTERM);
     wait(PROCESS_STOP_TIMEOUT, watchdog, || !processes(is_user_process).is_empty());
-    let _ = kill(everybody, Signal::SIGKILL);
+    let _ = kill(all_processes, Signal::SIGKILL);
     wait(PROCESS_STOP_TIMEOUT, watchdog, || !processes(is_user_process).is_empty());
     entropy::save_seed(false);
     nix::unistd::sync();
@@ -59,34 +59,35 @@ pub fn shut_down(mode: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchd
 }
 
 fn unmount_file_systems(watchdog: &Watchdog) {
-    for at in [DATA_DIR, BOOT_DIR] {
-        let unmounted = (0..UNMOUNTS_MAX).any(|_| {
+    for mount_point in [DATA_DIR, BOOT_DIR] {
+        let unmounted = (0..UNMOUNT_ATTEMPTS_MAX).any(|_| {
             watchdog.feed();
-            let done = umount2(at, MntFlags::empty());
-            if done == Err(nix::Error::EBUSY) {
+            let result = umount2(mount_point, MntFlags::empty());
+            if result == Err(nix::Error::EBUSY) {
                 sleep(POLL_INTERVAL);
             }
-            done.is_ok() || done == Err(nix::Error::EINVAL)
+            result.is_ok() || result == Err(nix::Error::EINVAL)
         });
         if !unmounted {
             let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
-            if let Err(error) = mount(None::<&str>, at, None::<&str>, flags, None::<&str>) {
-                log(&format!("failed to unmount {at} or remount it read-only: {error}"));
+            if let Err(error) = mount(None::<&str>, mount_point, None::<&str>, flags, None::<&str>)
+            {
+                log(&format!("failed to unmount {mount_point} or remount it read-only: {error}"));
             }
         }
     }
     nix::unistd::sync();
 }
 
-/// Reaps processes and feeds the watchdog while a condition holds, up to a timeout.
-fn wait(timeout: Duration, watchdog: &Watchdog, mut so: impl FnMut() -> bool) {
+/// Reaps processes and feeds the watchdog while `condition` holds, up to a timeout.
+fn wait(timeout: Duration, watchdog: &Watchdog, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     loop {
         while !matches!(
             waitpid(None, Some(WaitPidFlag::WNOHANG)),
             Err(_) | Ok(WaitStatus::StillAlive)
         ) {}
-        if !so() || start.elapsed() > timeout {
+        if !condition() || start.elapsed() > timeout {
             return;
         }
         watchdog.feed();
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn executors_are_known_by_their_command() {
+    fn executors_are_identified_by_command_line() {
         for (command, executor) in [
             (&b"/usr/bin/bramble\0executor\0/x\0"[..], true),
             (b"/usr/bin/bramble\0up\0", false),

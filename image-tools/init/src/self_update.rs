@@ -18,10 +18,10 @@ const DRAINED_FILE: &str = "alone-drained";
 /// drained the node.
 pub fn record(slot: Slot, drained: bool) {
     let write = |name, text: &str| write_durably(&state_dir().join(name), text.as_bytes());
-    let noted = fs::create_dir_all(state_dir())
+    let result = fs::create_dir_all(state_dir())
         .and_then(|()| if drained { write(DRAINED_FILE, "") } else { remove(DRAINED_FILE) })
         .and_then(|()| write(FILE, &slot.to_string()));
-    if let Err(error) = noted {
+    if let Err(error) = result {
         log(&format!("failed to record slot {slot} for self-confirmation: {error}"));
     }
 }

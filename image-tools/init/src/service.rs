@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 const RESTART_DELAY_MIN: Duration = Duration::from_millis(500);
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
 /// Uptime after which a service counts as healthy and its restart delay is reset.
-const HEALTHY: Duration = Duration::from_secs(60);
+const HEALTHY_UPTIME: Duration = Duration::from_secs(60);
 /// Log size at which the file is rotated, in bytes.
 const LOG_BYTES_MAX: u64 = 512 << 10;
 /// Number of recent output lines retained for error messages.
@@ -79,12 +79,12 @@ pub struct Services(Vec<Service>);
 impl Services {
     pub fn add(&mut self, spec: ServiceSpec) {
         let now = Instant::now();
-        let (pause, output) = (RESTART_DELAY_MIN, SharedOutput::default());
+        let (delay, output) = (RESTART_DELAY_MIN, SharedOutput::default());
         let service = Service {
             spec,
             pid: None,
             started: now,
-            restart_delay: pause,
+            restart_delay: delay,
             next: now,
             exits: 0,
             output,
@@ -143,7 +143,7 @@ impl Services {
         let service = &mut self.0[at];
         service.pid = None;
         let now = Instant::now();
-        if now - service.started > HEALTHY {
+        if now - service.started > HEALTHY_UPTIME {
             (service.restart_delay, service.exits) = (RESTART_DELAY_MIN, 0);
         }
         service.exits += 1;
@@ -228,8 +228,8 @@ fn follow(reader: io::PipeReader, mut log: Log, output: &SharedOutput, log_to_co
 
 /// Extracts the text from a log line of the form `TIME  WARN MODULE: TEXT`.
 fn warning(line: &str) -> Option<String> {
-    let (_, placed) = line.split_once(" WARN ")?;
-    Some(placed.split_once(": ").map_or(placed, |(_, text)| text).to_string())
+    let (_, after_level) = line.split_once(" WARN ")?;
+    Some(after_level.split_once(": ").map_or(after_level, |(_, text)| text).to_string())
 }
 
 /// Reads one line, or the next chunk of an overlong line.
@@ -295,20 +295,20 @@ mod tests {
     fn exited_services_restart_with_backoff() {
         let mut services = Services::default();
         services.add(ServiceSpec::background("one", vec!["/bin/true".into()]));
-        let mut pauses = Vec::new();
+        let mut delays = Vec::new();
         for _ in 0..3 {
             services.0[0].next = Instant::now();
             assert_eq!(services.start_due(), None);
-            let pid = services.pid("one").expect("it runs");
+            let pid = services.pid("one").expect("the service is running");
             nix::sys::wait::waitpid(pid, None).unwrap();
             services.on_exit(pid, "exit 0");
-            pauses.push(services.0[0].next - Instant::now());
-            assert!(services.start_due().is_some(), "later");
+            delays.push(services.0[0].next - Instant::now());
+            assert!(services.start_due().is_some(), "the restart is delayed");
         }
-        assert!(pauses[0] < pauses[1] && pauses[1] < pauses[2], "{pauses:?}");
+        assert!(delays[0] < delays[1] && delays[1] < delays[2], "{delays:?}");
         assert_eq!(services.recent_failures("one").unwrap().0, 3);
         assert_eq!(services.on_exit(Pid::from_raw(1), "not ours"), None);
-        services.0[0].started = Instant::now() - HEALTHY * 2;
+        services.0[0].started = Instant::now() - HEALTHY_UPTIME * 2;
         services.0[0].pid = Some(Pid::from_raw(i32::MAX));
         services.on_exit(Pid::from_raw(i32::MAX), "exit 1");
         assert_eq!((services.0[0].exits, services.0[0].restart_delay), (1, RESTART_DELAY_MIN * 2));
@@ -317,7 +317,7 @@ mod tests {
         let one_shot = ServiceSpec::background("once", vec!["/bin/true".into()]);
         services.add(ServiceSpec { once: true, ..one_shot });
         services.start_due();
-        let pid = services.pid("once").expect("it runs");
+        let pid = services.pid("once").expect("the service is running");
         nix::sys::wait::waitpid(pid, None).unwrap();
         assert_eq!(services.on_exit(pid, "exit 0").as_deref(), Some("once"));
         assert!(services.find("once").is_none());
@@ -332,7 +332,7 @@ mod tests {
         services.start_due();
         // Later tests may run on the same thread.
         before.thread_set_mask().unwrap();
-        let pid = services.pid("three").expect("it runs");
+        let pid = services.pid("three").expect("the service is running");
         kill(pid, Signal::SIGTERM).unwrap();
         let status = nix::sys::wait::waitpid(pid, None).unwrap();
         assert!(matches!(status, WaitStatus::Signaled(_, Signal::SIGTERM, _)), "{status:?}");
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn output_is_kept_plain_and_bounded() {
+    fn output_is_stripped_of_ansi_and_bounded() {
         assert_eq!(
             strip_ansi("\u{1b}[2m12:00\u{1b}[0m \u{1b}[33m WARN\u{1b}[0m x\r\n"),
             "12:00  WARN x"

@@ -36,16 +36,16 @@ impl Settings {
     /// already be loaded.
     pub fn read() -> Settings {
         let config_bytes = fs::read(fat::path(CONFIG_FILE)).unwrap_or_default();
-        let (config, left_out) = NodeConfig::read(&config_bytes);
-        let wait = config == NodeConfig::default() && left_out.is_empty() && is_virtual();
+        let (config, ignored_settings) = NodeConfig::read(&config_bytes);
+        let wait = config == NodeConfig::default() && ignored_settings.is_empty() && is_virtual();
         let Some(cd) = read_cd(wait) else {
-            return Settings { config, ignored_settings: left_out, bootstrap_file: None };
+            return Settings { config, ignored_settings, bootstrap_file: None };
         };
         log("using settings from the CD");
         let text = file_in(&cd, CONFIG_FILE).unwrap_or_default();
-        let (config, left_out) = NodeConfig::read(text);
+        let (config, ignored_settings) = NodeConfig::read(text);
         let bootstrap = file_in(&cd, BOOTSTRAP_FILE).map(<[u8]>::to_vec);
-        Settings { config, ignored_settings: left_out, bootstrap_file: bootstrap }
+        Settings { config, ignored_settings, bootstrap_file: bootstrap }
     }
 }
 
@@ -67,19 +67,19 @@ fn read_cd(wait: bool) -> Option<Vec<u8>> {
 
 /// Returns the content of the named file in a tar archive.
 fn file_in<'a>(tar: &'a [u8], file_name: &str) -> Option<&'a [u8]> {
-    let mut at = 0;
+    let mut offset = 0;
     loop {
-        let head = tar.get(at..at + BLOCK)?;
-        let name = text(&head[..100])?;
-        if name.is_empty() || &head[257..262] != b"ustar" {
+        let header = tar.get(offset..offset + BLOCK)?;
+        let name = text(&header[..100])?;
+        if name.is_empty() || &header[257..262] != b"ustar" {
             return None;
         }
-        let size = usize::from_str_radix(text(&head[124..136])?.trim(), 8).ok()?;
-        let content = tar.get(at + BLOCK..at.checked_add(BLOCK)?.checked_add(size)?)?;
-        if name.trim_start_matches("./") == file_name && matches!(head[156], b'0' | 0) {
+        let size = usize::from_str_radix(text(&header[124..136])?.trim(), 8).ok()?;
+        let content = tar.get(offset + BLOCK..offset.checked_add(BLOCK)?.checked_add(size)?)?;
+        if name.trim_start_matches("./") == file_name && matches!(header[156], b'0' | 0) {
             return Some(content);
         }
-        at += BLOCK + size.next_multiple_of(BLOCK);
+        offset += BLOCK + size.next_multiple_of(BLOCK);
     }
 }
 
@@ -93,14 +93,14 @@ mod tests {
     use super::*;
 
     fn entry(name: &str, content: &[u8]) -> Vec<u8> {
-        let mut head = vec![0; BLOCK];
-        head[..name.len()].copy_from_slice(name.as_bytes());
-        head[124..135].copy_from_slice(format!("{:011o}", content.len()).as_bytes());
-        head[156] = b'0';
-        head[257..262].copy_from_slice(b"ustar");
-        head.extend(content);
-        head.resize(head.len().next_multiple_of(BLOCK), 0);
-        head
+        let mut header = vec![0; BLOCK];
+        header[..name.len()].copy_from_slice(name.as_bytes());
+        header[124..135].copy_from_slice(format!("{:011o}", content.len()).as_bytes());
+        header[156] = b'0';
+        header[257..262].copy_from_slice(b"ustar");
+        header.extend(content);
+        header.resize(header.len().next_multiple_of(BLOCK), 0);
+        header
     }
 
     #[test]

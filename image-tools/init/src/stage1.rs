@@ -38,10 +38,10 @@ pub fn run() -> String {
 
 fn boot() -> Result<Infallible, String> {
     let failed = |context: &str, error: &dyn std::fmt::Display| format!("{context}: {error}");
-    for (kind, at) in [("devtmpfs", "/dev"), ("proc", "/proc"), ("sysfs", "/sys")] {
-        let _ = fs::create_dir(at);
-        let mounted = mount(Some(kind), at, Some(kind), MsFlags::empty(), None::<&str>);
-        mounted.map_err(|error| failed(at, &error))?;
+    for (kind, mount_point) in [("devtmpfs", "/dev"), ("proc", "/proc"), ("sysfs", "/sys")] {
+        let _ = fs::create_dir(mount_point);
+        let mounted = mount(Some(kind), mount_point, Some(kind), MsFlags::empty(), None::<&str>);
+        mounted.map_err(|error| failed(mount_point, &error))?;
     }
     console::open();
     modules::load_list(&Path::new("/").join(MODULES_FILE), || disk::find().is_some());
@@ -127,20 +127,20 @@ fn slot() -> Slot {
     running_slot(&arguments).or_else(booted).or_else(configured).unwrap_or(Slot::A)
 }
 
-fn is_mounted(at: &str) -> bool {
+fn is_mounted(mount_point: &str) -> bool {
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
-    mounts.lines().any(|line| line.split(' ').nth(1) == Some(at))
+    mounts.lines().any(|line| line.split(' ').nth(1) == Some(mount_point))
 }
 
 /// Switches to the new root and deletes the initramfs to free its memory.
 fn switch_root(disk: &Disk, slot: Slot) -> Result<Infallible, Box<dyn std::error::Error>> {
-    for at in [BOOT_DIR, "/dev", "/proc", "/sys", "/run"] {
-        let to = format!("{NEW_ROOT}{at}");
+    for mount_point in [BOOT_DIR, "/dev", "/proc", "/sys", "/run"] {
+        let to = format!("{NEW_ROOT}{mount_point}");
         // The configuration partition is optional; the kernel's file systems are not.
-        if at == BOOT_DIR && !is_mounted(at) {
+        if mount_point == BOOT_DIR && !is_mounted(mount_point) {
             continue;
         }
-        mount(Some(at), to.as_str(), None::<&str>, MsFlags::MS_MOVE, None::<&str>)?;
+        mount(Some(mount_point), to.as_str(), None::<&str>, MsFlags::MS_MOVE, None::<&str>)?;
     }
     chdir(NEW_ROOT)?;
     free_initramfs();

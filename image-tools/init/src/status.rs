@@ -22,7 +22,7 @@ const DEBOUNCE: Duration = Duration::from_secs(3);
 /// Minimum interval between writes. An SD card endures tens of thousands of writes, not millions.
 const WRITE_INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// Maximum time to defer writes while bramble is starting, when the status is about to change.
-const START_MAX: Duration = Duration::from_secs(60);
+const STARTUP_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The cluster state that bramble reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -130,7 +130,7 @@ fn send<T: DeserializeOwned>(method: &str, path: &str) -> io::Result<Option<T>> 
 }
 
 fn split(response: &[u8]) -> Option<(&str, &[u8])> {
-    let end = response.windows(4).position(|four| four == b"\r\n\r\n")?;
+    let end = response.windows(4).position(|window| window == b"\r\n\r\n")?;
     Some((std::str::from_utf8(&response[..end]).ok()?, &response[end + 4..]))
 }
 
@@ -201,9 +201,8 @@ impl Status {
         }
         if !self.ignored_settings.is_empty() {
             lines.extend([String::new(), "Ignored settings in bramble.toml:".into()]);
-            let line = |complaint: &ConfigWarning| {
-                format!("  line {}: {}", complaint.line, complaint.text)
-            };
+            let line =
+                |warning: &ConfigWarning| format!("  line {}: {}", warning.line, warning.text);
             lines.extend(self.ignored_settings.iter().map(line));
         }
         lines.into_iter().map(|line| line + "\r\n").collect()
@@ -249,9 +248,9 @@ impl StatusReporter {
     }
 
     fn is_due(&self, starting: bool, now: Instant) -> bool {
-        let rested = self.last_write.is_none_or(|last| now - last >= WRITE_INTERVAL_MIN);
-        let starting = starting && now - self.start < START_MAX;
-        now - self.changed >= DEBOUNCE && rested && !starting
+        let interval_elapsed = self.last_write.is_none_or(|last| now - last >= WRITE_INTERVAL_MIN);
+        let starting = starting && now - self.start < STARTUP_DELAY_MAX;
+        now - self.changed >= DEBOUNCE && interval_elapsed && !starting
     }
 
     fn write(&mut self, now: Instant) {
@@ -307,13 +306,16 @@ mod tests {
     fn status_writes_are_debounced_and_rate_limited() {
         let now = Instant::now();
         let (printed, written) = <_>::default();
-        let mut teller =
+        let mut reporter =
             StatusReporter { printed, written, changed: now, last_write: None, start: now };
-        assert!(!teller.is_due(false, now) && teller.is_due(false, now + DEBOUNCE));
-        assert!(!teller.is_due(true, now + DEBOUNCE) && teller.is_due(true, now + START_MAX));
-        teller.last_write = Some(now + DEBOUNCE);
-        assert!(!teller.is_due(false, now + WRITE_INTERVAL_MIN));
-        assert!(teller.is_due(false, now + DEBOUNCE + WRITE_INTERVAL_MIN));
+        assert!(!reporter.is_due(false, now) && reporter.is_due(false, now + DEBOUNCE));
+        assert!(
+            !reporter.is_due(true, now + DEBOUNCE)
+                && reporter.is_due(true, now + STARTUP_DELAY_MAX)
+        );
+        reporter.last_write = Some(now + DEBOUNCE);
+        assert!(!reporter.is_due(false, now + WRITE_INTERVAL_MIN));
+        assert!(reporter.is_due(false, now + DEBOUNCE + WRITE_INTERVAL_MIN));
     }
 
     #[test]

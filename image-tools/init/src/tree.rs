@@ -11,9 +11,9 @@ use std::path::Path;
 pub const BRAMBLE_CONFIG: &str = "/etc/bramble/bramble.toml";
 pub const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// Mount options for a tmpfs that only holds small files, such as logs and sockets.
-const SMALL: &str = "mode=755,size=16m";
+const SMALL_TMPFS_OPTIONS: &str = "mode=755,size=16m";
 /// Sysctls that make the host reboot after a kernel error instead of continuing to run.
-const SETTINGS: [(&str, &str); 3] = [
+const SYSCTLS: [(&str, &str); 3] = [
     ("/proc/sys/kernel/panic", "10"),
     ("/proc/sys/kernel/panic_on_oops", "1"),
     ("/proc/sys/kernel/hung_task_timeout_secs", "0"),
@@ -28,14 +28,14 @@ pub fn mount_all() {
         ("tmpfs", "/dev/shm", strict, "mode=1777,size=25%"),
         ("mqueue", "/dev/mqueue", strict | MsFlags::MS_NOEXEC, ""),
         ("tmpfs", "/tmp", strict, "mode=1777,size=25%"),
-        ("tmpfs", "/var", strict, SMALL),
+        ("tmpfs", "/var", strict, SMALL_TMPFS_OPTIONS),
         ("tmpfs", "/root", strict, "mode=700,size=4m"),
         ("cgroup2", "/sys/fs/cgroup", strict | MsFlags::MS_NOEXEC, "nsdelegate"),
     ];
-    for (kind, at, flags, options) in all {
-        let _ = fs::create_dir_all(at);
-        if let Err(error) = mount(Some(kind), at, Some(kind), flags, Some(options)) {
-            log(&format!("failed to mount {at}: {error}"));
+    for (kind, mount_point, flags, options) in all {
+        let _ = fs::create_dir_all(mount_point);
+        if let Err(error) = mount(Some(kind), mount_point, Some(kind), flags, Some(options)) {
+            log(&format!("failed to mount {mount_point}: {error}"));
         }
     }
     for dir in ["/var/lib/bramble", "/var/log", "/var/tmp", "/run/log", "/run/net"] {
@@ -54,7 +54,7 @@ pub fn mount_all() {
         log(&format!("failed to make /etc writable: {error}"));
     }
     delegate_controllers();
-    for (path, value) in SETTINGS {
+    for (path, value) in SYSCTLS {
         // Some settings do not exist in every kernel.
         let _ = fs::write(path, value);
     }
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_images_etc_is_copied_whole() {
+    fn copy_is_recursive_and_preserves_symlinks() {
         let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::create_dir(from.path().join("d")).unwrap();
         fs::write(from.path().join("d/f"), "x").unwrap();

@@ -135,28 +135,28 @@ fn wipe(slot: &mut File) -> io::Result<()> {
 /// Copies and flushes everything except the boot sector, then writes the boot sector.
 fn copy(mut from: impl Read, to: &mut File, length: u64) -> io::Result<()> {
     wipe(to)?;
-    let mut first = vec![0; WIPE_BYTES.min(length as usize)];
-    from.read_exact(&mut first)?;
+    let mut boot_sector = vec![0; WIPE_BYTES.min(length as usize)];
+    from.read_exact(&mut boot_sector)?;
     let mut chunk = vec![0; CHUNK_BYTES];
-    let mut done = first.len() as u64;
-    let mut flushed = done;
-    let mut rest = from.take(length - done);
-    to.seek(SeekFrom::Start(done))?;
-    while done < length {
+    let mut written = boot_sector.len() as u64;
+    let mut flushed = written;
+    let mut rest = from.take(length - written);
+    to.seek(SeekFrom::Start(written))?;
+    while written < length {
         let count = rest.read(&mut chunk)?;
         if count == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         to.write_all(&chunk[..count])?;
-        done += count as u64;
-        if done - flushed >= FLUSH_BYTES {
+        written += count as u64;
+        if written - flushed >= FLUSH_BYTES {
             to.sync_data()?;
-            flushed = done;
+            flushed = written;
         }
     }
     to.sync_data()?;
     to.rewind()?;
-    to.write_all(&first)?;
+    to.write_all(&boot_sector)?;
     to.sync_all()
 }
 
@@ -165,17 +165,17 @@ mod tests {
     use super::*;
     use std::fs;
 
-    struct Lab {
+    struct Fixture {
         dir: tempfile::TempDir,
         content: Vec<u8>,
     }
 
-    impl Lab {
-        fn new() -> Lab {
+    impl Fixture {
+        fn new() -> Fixture {
             let content = (0..100_000u32).flat_map(u32::to_le_bytes).collect();
-            let lab = Lab { dir: tempfile::tempdir().unwrap(), content };
-            fs::write(lab.dir.path().join("slot"), vec![7; 500_000]).unwrap();
-            lab
+            let fixture = Fixture { dir: tempfile::tempdir().unwrap(), content };
+            fs::write(fixture.dir.path().join("slot"), vec![7; 500_000]).unwrap();
+            fixture
         }
 
         fn header(&self) -> Header {
@@ -190,7 +190,7 @@ mod tests {
         }
 
         fn stage(&self, header: &Header, content: &[u8]) -> Result<String, StageError> {
-            self.stage_compressed(header, &packed(content))
+            self.stage_compressed(header, &compress(content))
         }
 
         fn stage_compressed(&self, header: &Header, content: &[u8]) -> Result<String, StageError> {
@@ -204,7 +204,7 @@ mod tests {
         }
     }
 
-    fn packed(content: &[u8]) -> Vec<u8> {
+    fn compress(content: &[u8]) -> Vec<u8> {
         let mut encoder = flate2::write::DeflateEncoder::new(Vec::new(), Default::default());
         encoder.write_all(content).unwrap();
         encoder.finish().unwrap()
@@ -212,30 +212,30 @@ mod tests {
 
     #[test]
     fn update_leaves_the_rest_of_the_slot_unchanged() {
-        let lab = Lab::new();
-        assert_eq!(lab.stage(&lab.header(), &lab.content).unwrap(), "2");
-        assert_eq!(lab.slot()[..lab.content.len()], lab.content);
-        assert_eq!(lab.slot()[lab.content.len()..], [7; 100_000]);
+        let fixture = Fixture::new();
+        assert_eq!(fixture.stage(&fixture.header(), &fixture.content).unwrap(), "2");
+        assert_eq!(fixture.slot()[..fixture.content.len()], fixture.content);
+        assert_eq!(fixture.slot()[fixture.content.len()..], [7; 100_000]);
     }
 
     #[test]
     fn invalid_updates_leave_the_slot_unchanged() {
-        let lab = Lab::new();
-        let valid = lab.header();
-        let mut damaged = lab.content.clone();
+        let fixture = Fixture::new();
+        let valid = fixture.header();
+        let mut damaged = fixture.content.clone();
         damaged[300_000] ^= 1;
         let rejected = [
-            lab.stage(&Header { board: "pi".into(), ..valid.clone() }, &lab.content),
-            lab.stage(&Header { filesystem: 500_001, ..valid.clone() }, &lab.content),
-            lab.stage(&valid, &damaged),
-            lab.stage(&valid, &lab.content[..399_999]),
-            lab.stage_compressed(&valid, &packed(&lab.content)[..9_999]),
-            lab.stage_compressed(&valid, &lab.content),
+            fixture.stage(&Header { board: "pi".into(), ..valid.clone() }, &fixture.content),
+            fixture.stage(&Header { filesystem: 500_001, ..valid.clone() }, &fixture.content),
+            fixture.stage(&valid, &damaged),
+            fixture.stage(&valid, &fixture.content[..399_999]),
+            fixture.stage_compressed(&valid, &compress(&fixture.content)[..9_999]),
+            fixture.stage_compressed(&valid, &fixture.content),
         ];
         for rejected in rejected {
             let rejected = rejected.unwrap_err();
             assert!(!matches!(rejected, StageError::Open { .. }), "{rejected}");
-            assert_eq!(lab.slot(), vec![7; 500_000]);
+            assert_eq!(fixture.slot(), vec![7; 500_000]);
         }
         let missing = write(Path::new("/nowhere"), Path::new("/nowhere"), "x86");
         assert!(matches!(missing, Err(StageError::Open { .. })));
@@ -243,13 +243,16 @@ mod tests {
 
     #[test]
     fn truncated_file_aborts_the_copy() {
-        let lab = Lab::new();
-        let path = lab.dir.path().join("short");
+        let fixture = Fixture::new();
+        let path = fixture.dir.path().join("short");
         fs::write(&path, [1; 10_000]).unwrap();
-        let mut slot =
-            OpenOptions::new().read(true).write(true).open(lab.dir.path().join("slot")).unwrap();
+        let mut slot = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .open(fixture.dir.path().join("slot"))
+            .unwrap();
         let error = copy(&mut File::open(&path).unwrap(), &mut slot, 20_000).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
-        assert_eq!(lab.slot()[..WIPE_BYTES], [0; WIPE_BYTES], "half written, and no file system");
+        assert_eq!(fixture.slot()[..WIPE_BYTES], [0; WIPE_BYTES], "the boot sector stays wiped");
     }
 }

@@ -11,10 +11,10 @@ use std::path::Path;
 const DEVICE: &str = "/dev/watchdog";
 /// Timeouts to try, in order. Both exceed any delay in the main loop. A Pi supports at most 15
 /// seconds.
-const SECONDS: [i32; 2] = [60, 15];
+const TIMEOUTS_SECONDS: [i32; 2] = [60, 15];
 /// Fallback module for hosts without a hardware watchdog. It uses a kernel timer, so it cannot
 /// recover from a kernel hang.
-const SOFT: &str = "softdog";
+const SOFTDOG_MODULE: &str = "softdog";
 
 /// Kernel argument that turns the watchdog `off`. QEMU's Raspberry Pi resets as soon as the
 /// watchdog starts, not when it expires.
@@ -31,7 +31,7 @@ impl Watchdog {
             return Watchdog(None);
         }
         if !Path::new(DEVICE).exists() {
-            modules.load(SOFT);
+            modules.load(SOFTDOG_MODULE);
         }
         let device = OpenOptions::new().write(true).open(DEVICE);
         let Ok(device) = device else {
@@ -39,7 +39,8 @@ impl Watchdog {
             return Watchdog(None);
         };
         // If the device rejects both timeouts, it uses its default.
-        let _ = SECONDS.into_iter().any(|seconds| sys::set_watchdog(&device, seconds).is_ok());
+        let _ =
+            TIMEOUTS_SECONDS.into_iter().any(|seconds| sys::set_watchdog(&device, seconds).is_ok());
         Watchdog(Some(device))
     }
 

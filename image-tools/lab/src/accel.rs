@@ -46,10 +46,11 @@ impl Accel {
         lab_dir: &LabDir,
         interrupt: &Interrupt,
     ) -> Result<Accel, LabError> {
-        let note = lab_dir.accel();
-        let cached = fs::read_to_string(&note).unwrap_or_default();
-        let noted = [Accel::Kvm, Accel::Tcg].into_iter().find(|accel| accel.name() == cached);
-        match (mode, noted) {
+        let cache_path = lab_dir.accel();
+        let cached = fs::read_to_string(&cache_path).unwrap_or_default();
+        let cached_accel =
+            [Accel::Kvm, Accel::Tcg].into_iter().find(|accel| accel.name() == cached);
+        match (mode, cached_accel) {
             (AccelMode::Tcg, _) => return Ok(Accel::Tcg),
             (AccelMode::Auto, Some(accel)) | (AccelMode::Kvm, Some(accel @ Accel::Kvm)) => {
                 return Ok(accel);
@@ -57,7 +58,7 @@ impl Accel {
             _ => {}
         }
         let detected = if kvm_works(lab_dir, interrupt)? { Accel::Kvm } else { Accel::Tcg };
-        fs::write(&note, detected.name()).with_context(failed_to("write", &note))?;
+        fs::write(&cache_path, detected.name()).with_context(failed_to("write", &cache_path))?;
         if mode == AccelMode::Kvm && detected != Accel::Kvm {
             return Err(LabError::refused(
                 "KVM (/dev/kvm) cannot run a VM on this host. Omit --accel kvm to use \
@@ -85,19 +86,20 @@ fn kvm_works(lab_dir: &LabDir, interrupt: &Interrupt) -> Result<bool, LabError> 
     let files = lab_dir.probe_files()?;
     let started_at = Instant::now();
     let started = run(command(QEMU).args(arguments(&base, &files.console, &files.pid)));
-    let spoke = || fs::metadata(&files.console).is_ok_and(|metadata| metadata.len() > 0);
+    let has_console_output =
+        || fs::metadata(&files.console).is_ok_and(|metadata| metadata.len() > 0);
     while started.is_ok()
         && !interrupt.received()
-        && !spoke()
+        && !has_console_output()
         && started_at.elapsed() < CONSOLE_OUTPUT_TIMEOUT
     {
         sleep(POLL_INTERVAL);
     }
-    let spoken = started.is_ok() && spoke();
+    let booted = started.is_ok() && has_console_output();
     machine::stop(&files)?;
     fs::remove_dir_all(&files.top).with_context(failed_to("remove", &files.top))?;
     interrupt.check()?;
-    Ok(spoken)
+    Ok(booted)
 }
 
 /// Returns the QEMU arguments for a probe VM that leaves the image unmodified.

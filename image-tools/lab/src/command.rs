@@ -162,12 +162,12 @@ pub fn run(args: LabArgs) -> Result<(), LabError> {
 fn print_status(args: &StatusArgs) -> Result<(), LabError> {
     let lab = &args.which.lab;
     // Show existing machines even if the config file is missing.
-    let described = if lab.config.exists() || !lab.directory().exists() {
+    let configured = if lab.config.exists() || !lab.directory().exists() {
         config::read(&lab.config)?
     } else {
         Vec::new()
     };
-    let rows = status::collect(&lab.directory(), &described, &args.which.names)?;
+    let rows = status::collect(&lab.directory(), &configured, &args.which.names)?;
     if args.json {
         println!("{}", serde_json::json!(rows));
     } else {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn machines_and_their_files_are_named_in_any_order() {
+    fn machine_names_and_options_parse_in_any_order() {
         let line = |command_line: &str| {
             let command_line = format!("lab {command_line}");
             Line::try_parse_from(command_line.split(' ')).map(|line| line.lab.verb)

@@ -14,7 +14,7 @@ use std::path::Path;
 
 const KEYS: [&str; 6] = ["ip", "cpus", "memory", "memory-reserved", "type", "aliases"];
 /// Legacy keys, which are ignored because all lab machines use the same image.
-const OLD_KEYS: [&str; 3] = ["box", "box-url", "box-version"];
+const LEGACY_KEYS: [&str; 3] = ["box", "box-url", "box-version"];
 /// The installer machine type, which this lab does not need.
 const IGNORED_TYPE: &str = "boot";
 const CPUS: u32 = 1;
@@ -26,7 +26,7 @@ const MEMORY_MIB_MAX: u32 = 1 << 20;
 /// The default network, used if no machine has an address.
 const NETWORK: Ipv4Addr = Ipv4Addr::new(192, 168, 57, 0);
 /// Last octets for automatically assigned addresses.
-const FREE: std::ops::RangeInclusive<u8> = 200..=254;
+const AUTO_ASSIGNED_OCTETS: std::ops::RangeInclusive<u8> = 200..=254;
 
 /// The type of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,14 +121,14 @@ pub fn read(path: &Path) -> Result<Vec<Machine>, LabError> {
         text.map_err(|e| LabError::Config { place: location.clone(), text: e.to_string() })?;
     let machines = parse(&text, &location)?;
     if text.lines().any(has_old_key) {
-        eprintln!("{location}: {} are ignored; use --image instead", OLD_KEYS.join(", "));
+        eprintln!("{location}: {} are ignored; use --image instead", LEGACY_KEYS.join(", "));
     }
     Ok(machines)
 }
 
 fn has_old_key(line: &str) -> bool {
     let tokens = line.split([' ', '\t', '{', ',', '"', '\'']);
-    tokens.filter_map(|token| token.split_once(':')).any(|(key, _)| OLD_KEYS.contains(&key))
+    tokens.filter_map(|token| token.split_once(':')).any(|(key, _)| LEGACY_KEYS.contains(&key))
 }
 
 /// Parses the machines in a config file. `location` is the file name for error messages.
@@ -173,8 +173,8 @@ impl<'y> Fields<'y> {
         self.0?.iter().find_map(value_of_key)
     }
 
-    fn wrong(&self, key: &str, hint: &str) -> String {
-        let value = self.get(key).map_or_else(|| "empty".into(), shown);
+    fn invalid_value(&self, key: &str, hint: &str) -> String {
+        let value = self.get(key).map_or_else(|| "empty".into(), format_value);
         format!("{key} is {value}; {hint}")
     }
 
@@ -183,13 +183,13 @@ impl<'y> Fields<'y> {
         let number = value.as_integer().and_then(|number| u32::try_from(number).ok());
         number
             .filter(|number| (min..=max).contains(number))
-            .ok_or_else(|| self.wrong(key, &format!("use a number from {min} to {max}")))
+            .ok_or_else(|| self.invalid_value(key, &format!("use a number from {min} to {max}")))
     }
 
     fn check_keys(&self) -> Result<(), String> {
         let names = self.0.into_iter().flat_map(|fields| fields.keys());
-        let unknown = names.map(|name| scalar_text(name).unwrap_or_else(|| shown(name)));
-        let is_known = |name: &String| KEYS.iter().chain(&OLD_KEYS).any(|key| key == name);
+        let unknown = names.map(|name| scalar_text(name).unwrap_or_else(|| format_value(name)));
+        let is_known = |name: &String| KEYS.iter().chain(&LEGACY_KEYS).any(|key| key == name);
         match unknown.into_iter().find(|name| !is_known(name)) {
             Some(name) => Err(format!("unknown key {name}; valid keys: {}", KEYS.join(", "))),
             None => Ok(()),
@@ -199,12 +199,13 @@ impl<'y> Fields<'y> {
     fn ip(&self) -> Result<Option<Ipv4Addr>, String> {
         let Some(value) = self.get("ip") else { return Ok(None) };
         let ip = value.as_str().and_then(|text| text.parse::<Ipv4Addr>().ok());
-        let host = |ip: &Ipv4Addr| {
+        let is_host_address = |ip: &Ipv4Addr| {
             let reserved = ip.is_unspecified() || ip.is_loopback() || ip.is_multicast();
             !reserved && !ip.is_broadcast() && (1..=254).contains(&ip.octets()[3])
         };
-        let ip = ip.filter(host);
-        ip.map(Some).ok_or_else(|| self.wrong("ip", "use an IPv4 address, like 192.168.57.90"))
+        let ip = ip.filter(is_host_address);
+        ip.map(Some)
+            .ok_or_else(|| self.invalid_value("ip", "use an IPv4 address, like 192.168.57.90"))
     }
 
     /// Returns the machine's type, or `None` if the type is ignored.
@@ -215,18 +216,18 @@ impl<'y> Fields<'y> {
         }
         let parsed = Kind::ALL.into_iter().find(|kind| value.as_str() == Some(kind.name()));
         let names = Kind::ALL.map(Kind::name).join(", ");
-        parsed.map(Some).ok_or_else(|| self.wrong("type", &format!("use one of {names}")))
+        parsed.map(Some).ok_or_else(|| self.invalid_value("type", &format!("use one of {names}")))
     }
 
     fn aliases(&self) -> Result<Vec<String>, String> {
         let Some(value) = self.get("aliases") else { return Ok(Vec::new()) };
         let is_valid = |name: &String| {
-            let letter = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '-';
-            !name.is_empty() && name.chars().all(letter)
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '-';
+            !name.is_empty() && name.chars().all(is_allowed)
         };
         let name = |alias: &Yaml<'_>| scalar_text(alias).filter(is_valid);
         let names = value.as_sequence().and_then(|list| list.iter().map(name).collect());
-        names.ok_or_else(|| self.wrong("aliases", "use a list of hostnames, like [a.test]"))
+        names.ok_or_else(|| self.invalid_value("aliases", "use a list of hostnames, like [a.test]"))
     }
 }
 
@@ -248,7 +249,7 @@ impl Draft {
         let reserved_mib = fields.count("memory-reserved", 0, 0, MEMORY_MIB_MAX)?;
         if reserved_mib >= memory_mib {
             let hint = format!("it must be less than the {memory_mib} MiB of memory");
-            return Err(fields.wrong("memory-reserved", &hint));
+            return Err(fields.invalid_value("memory-reserved", &hint));
         }
         let cpus = fields.count("cpus", CPUS, 1, CPUS_MAX)?;
         let aliases = fields.aliases()?;
@@ -267,16 +268,16 @@ impl Draft {
 
 fn is_name(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
-    let edges = !text.starts_with('-') && !text.ends_with('-');
-    (1..=63).contains(&text.len()) && edges && text.chars().all(is_allowed)
+    let valid_ends = !text.starts_with('-') && !text.ends_with('-');
+    (1..=63).contains(&text.len()) && valid_ends && text.chars().all(is_allowed)
 }
 
 /// Assigns missing addresses and checks that all addresses are unique and in one network.
 fn with_addresses(drafts: Vec<Draft>) -> Result<Vec<Machine>, String> {
     let mut used_ips = BTreeSet::new();
     let explicit_ips: Vec<_> = drafts.iter().filter_map(|draft| draft.ip).collect();
-    if let Some(twice) = explicit_ips.iter().find(|ip| !used_ips.insert(**ip)) {
-        return Err(format!("ip {twice} is assigned to two machines; change one of them"));
+    if let Some(duplicate) = explicit_ips.iter().find(|ip| !used_ips.insert(**ip)) {
+        return Err(format!("ip {duplicate} is assigned to two machines; change one of them"));
     }
     let networks: BTreeSet<_> = explicit_ips.iter().copied().map(network_of).collect();
     if networks.len() > 1 {
@@ -288,8 +289,9 @@ fn with_addresses(drafts: Vec<Draft>) -> Result<Vec<Machine>, String> {
         ));
     }
     let network = networks.first().copied().unwrap_or(NETWORK);
-    let mut free_ips =
-        FREE.map(|last| address_in(network, last)).filter(move |ip| !used_ips.contains(ip));
+    let mut free_ips = AUTO_ASSIGNED_OCTETS
+        .map(|last| address_in(network, last))
+        .filter(move |ip| !used_ips.contains(ip));
     let mut assign_address = |draft: Draft| -> Result<Machine, String> {
         let name = &draft.machine.name;
         let exhausted_error = || format!("no free address for {name}; set its ip");
@@ -304,13 +306,13 @@ fn scalar_text(value: &Yaml<'_>) -> Option<String> {
     match value {
         Yaml::Value(Scalar::String(text)) => Some(text.to_string()),
         Yaml::Value(Scalar::Integer(number)) => Some(number.to_string()),
-        Yaml::Value(Scalar::Boolean(yes)) => Some(yes.to_string()),
+        Yaml::Value(Scalar::Boolean(flag)) => Some(flag.to_string()),
         _ => None,
     }
 }
 
 /// Formats a value for error messages.
-fn shown(value: &Yaml<'_>) -> String {
+fn format_value(value: &Yaml<'_>) -> String {
     match value {
         Yaml::Value(Scalar::String(text)) => format!("{text:?}"),
         Yaml::Value(Scalar::FloatingPoint(number)) => number.to_string(),

@@ -30,7 +30,7 @@ pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destro
         }
         return Err(LabError::refused(format!("no lab found in {}", directory.display())));
     };
-    let _alone = lab_dir.try_lock()?;
+    let _lock = lab_dir.try_lock()?;
     let machines = lab_dir.machines()?;
     let existing: Vec<_> = machines.iter().map(|(name, _)| name.clone()).collect();
     if let Some(name) = names.iter().find(|name| !existing.contains(name)) {
@@ -45,12 +45,12 @@ pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destro
         remove_lab(lab_dir)?;
         return Ok(Destroyed { machines: removed, lab: true, leaderless: false });
     }
-    let described: Vec<_> = machines.into_iter().filter_map(|(_, machine)| machine).collect();
-    let mut masters = described.iter().filter(|machine| machine.kind.is_voter()).peekable();
+    let definitions: Vec<_> = machines.into_iter().filter_map(|(_, machine)| machine).collect();
+    let mut masters = definitions.iter().filter(|machine| machine.kind.is_voter()).peekable();
     let leaderless =
         masters.peek().is_some() && masters.all(|master| removed.contains(&master.name));
     if !force {
-        check_quorum(&voters(&described, &remaining), &existing, &removed)?;
+        check_quorum(&voters(&definitions, &remaining), &existing, &removed)?;
     }
     removed.iter().try_for_each(|name| remove_vm(&lab_dir, name))?;
     Ok(Destroyed { machines: removed, lab: false, leaderless })
@@ -82,8 +82,8 @@ fn check_quorum(
 ) -> Result<(), LabError> {
     let existing_voters: Vec<_> = voters.iter().filter(|name| existing.contains(name)).collect();
     let remaining = existing_voters.iter().filter(|name| !removed.contains(name)).count();
-    let decide = |count: usize| count * 2 > voters.len();
-    if !decide(existing_voters.len()) || decide(remaining) {
+    let has_quorum = |count: usize| count * 2 > voters.len();
+    if !has_quorum(existing_voters.len()) || has_quorum(remaining) {
         return Ok(());
     }
     Err(LabError::refused(format!(

@@ -47,12 +47,12 @@ pub fn base(lab_dir: &LabDir, image: Option<&Path>) -> Result<PathBuf, LabError>
 
 /// Fingerprints an image file by its path and metadata, without reading its content.
 fn digest(image: &Path) -> Result<String, LabError> {
-    const LETTERS: usize = 16;
+    const HEX_DIGITS: usize = 16;
     let path = image.canonicalize().with_context(failed_to("resolve", image))?;
     let metadata = path.metadata().with_context(failed_to("read", image))?;
-    let times = (metadata.mtime(), metadata.mtime_nsec(), metadata.len(), metadata.ino());
-    let digest = Sha256::digest(format!("{} {times:?}", path.display()));
-    Ok(hex::encode(digest)[..LETTERS].to_string())
+    let fingerprint = (metadata.mtime(), metadata.mtime_nsec(), metadata.len(), metadata.ino());
+    let digest = Sha256::digest(format!("{} {fingerprint:?}", path.display()));
+    Ok(hex::encode(digest)[..HEX_DIGITS].to_string())
 }
 
 /// Returns the most recently added image.

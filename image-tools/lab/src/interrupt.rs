@@ -19,13 +19,13 @@ impl Interrupt {
     /// The handlers cannot be installed.
     pub fn listen() -> Result<Interrupt, LabError> {
         let interrupt = Interrupt::default();
-        let doing = || "failed to install signal handlers".to_string();
+        let context = || "failed to install signal handlers".to_string();
         let runtime =
-            runtime::Builder::new_current_thread().enable_all().build().with_context(doing)?;
+            runtime::Builder::new_current_thread().enable_all().build().with_context(context)?;
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-        let listening = runtime.block_on(async { kinds.map(signal) });
+        let listeners = runtime.block_on(async { kinds.map(signal) });
         for mut listener in
-            listening.into_iter().collect::<Result<Vec<_>, _>>().with_context(doing)?
+            listeners.into_iter().collect::<Result<Vec<_>, _>>().with_context(context)?
         {
             let interrupt = interrupt.clone();
             runtime.spawn(async move {

@@ -21,8 +21,8 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Reads the keys in `directory`, or creates them with the bramble binary (`binary_override`, or
-    /// auto-detected). `founded` means that the lab already has a master; otherwise a node
+    /// Reads the keys in `directory`, or creates them with the bramble binary (`binary_override`,
+    /// or auto-detected). `bootstrapped` means that the lab already has a master; otherwise a node
     /// bootstraps the cluster with the original token.
     ///
     /// # Errors
@@ -30,7 +30,7 @@ impl Keys {
     pub fn load_or_create(
         directory: &Path,
         binary_override: Option<&Path>,
-        founded: bool,
+        bootstrapped: bool,
     ) -> Result<Keys, LabError> {
         if !directory.exists() {
             // Create the keys in a temporary directory, so that an interrupted run leaves no
@@ -54,11 +54,11 @@ impl Keys {
             fs::read(&path).with_context(failed_to("read", &path))
         };
         let bootstrap = read("founding")?;
-        let first = token_of(&bootstrap);
+        let original_token = token_of(&bootstrap);
         let token = String::from_utf8_lossy(&read("token")?).trim().to_string();
-        let bootstrap = Some(bootstrap).filter(|_| !founded || token == first);
+        let bootstrap = Some(bootstrap).filter(|_| !bootstrapped || token == original_token);
         let keys = Keys { token, bootstrap_file: bootstrap, ssh: ssh::public_key(directory)? };
-        if founded { Ok(keys) } else { keys.with_token(directory, first) }
+        if bootstrapped { Ok(keys) } else { keys.with_token(directory, original_token) }
     }
 
     /// Prepares the keys for joining an existing cluster, using its current token if known.
@@ -117,8 +117,9 @@ mod tests {
         let joined = created.join(&keys, Some("another".into())).unwrap();
         assert_eq!((joined.token.as_str(), joined.bootstrap_file), ("another", None));
         // Later calls do not run bramble, and a new token drops the bootstrap file.
-        let reload =
-            |founded| Keys::load_or_create(&keys, Some(Path::new("/nothing")), founded).unwrap();
+        let reload = |bootstrapped| {
+            Keys::load_or_create(&keys, Some(Path::new("/nothing")), bootstrapped).unwrap()
+        };
         assert_eq!((reload(true).token.as_str(), reload(true).bootstrap_file), ("another", None));
         assert_eq!(
             (reload(false).token.as_str(), reload(false).bootstrap_file.as_deref()),

@@ -29,9 +29,9 @@ const KEYS: &str = "keys";
 const IMAGES: &str = "images";
 const MACHINES: &str = "machines";
 const ACCEL: &str = "accel";
-const TRIAL: &str = "trial";
+const KVM_PROBE: &str = "trial";
 /// Length of a lab's ID, which must fit in network interface names.
-const ID_LETTERS: usize = 8;
+const ID_LENGTH: usize = 8;
 
 /// A lab's immutable settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +103,7 @@ impl LabDir {
     ///
     /// # Errors
     /// The directory contains unrelated files, or the lab uses a different network.
-    pub fn open_or_make(
+    pub fn open_or_create(
         directory: &Path,
         machines: &[Machine],
     ) -> Result<(LabDir, bool), LabError> {
@@ -168,14 +168,14 @@ impl LabDir {
     /// # Errors
     /// The directory cannot be created.
     pub fn probe_files(&self) -> Result<VmFiles, LabError> {
-        let files = VmFiles::within(&self.top.join(TRIAL));
+        let files = VmFiles::within(&self.top.join(KVM_PROBE));
         create_private_dir(&files.top)?;
         Ok(files)
     }
 
     pub fn network(&self) -> Network {
         let digest = Sha256::digest(self.top.as_os_str().as_encoded_bytes());
-        let id = hex::encode(digest)[..ID_LETTERS].to_string();
+        let id = hex::encode(digest)[..ID_LENGTH].to_string();
         Network::of(&id, self.description.network, self.description.host)
     }
 
@@ -264,7 +264,7 @@ impl LabDir {
             remove(&path)?;
         }
         // Remove `lab.json` last, because it marks the directory as a lab.
-        for name in [IMAGES, TRIAL, ACCEL, LOCK, DESCRIPTION] {
+        for name in [IMAGES, KVM_PROBE, ACCEL, LOCK, DESCRIPTION] {
             remove(&self.top.join(name))?;
         }
         let _ = fs::remove_dir(&self.top);
@@ -313,7 +313,7 @@ mod tests {
         let top = dir.path().join("some/lab");
         assert!(LabDir::open(&top).unwrap().is_none());
         let configured = machines("m1: {ip: 10.1.2.1}\na1: {ip: 10.1.2.3}");
-        let (lab_dir, new) = LabDir::open_or_make(&top, &configured).unwrap();
+        let (lab_dir, new) = LabDir::open_or_create(&top, &configured).unwrap();
         assert!(new && top.metadata().unwrap().mode() & 0o777 == 0o700);
         assert_eq!(lab_dir.description.host, Ipv4Addr::new(10, 1, 2, 2));
         let files = lab_dir.save_vm(&configured[1]).unwrap();
@@ -325,10 +325,10 @@ mod tests {
         assert!(lab_dir.try_lock().unwrap_err().to_string().contains("command is running"));
         drop(lock);
         // The same lab is reopened, unless the machines' addresses conflict with it.
-        let (reopened, new) = LabDir::open_or_make(&top, &configured).unwrap();
+        let (reopened, new) = LabDir::open_or_create(&top, &configured).unwrap();
         assert!(!new && reopened.network().namespace == lab_dir.network().namespace);
         let error_for =
-            |text: &str| LabDir::open_or_make(&top, &machines(text)).unwrap_err().to_string();
+            |text: &str| LabDir::open_or_create(&top, &machines(text)).unwrap_err().to_string();
         assert!(error_for("m1: {ip: 10.1.3.1}").contains("--dir"));
         assert!(error_for("m1: {ip: 10.1.2.2}").contains("this host's address"));
         fs::write(top.join("mine"), "").unwrap();
@@ -339,10 +339,10 @@ mod tests {
         let remaining: Vec<_> =
             fs::read_dir(&top).unwrap().flatten().map(|e| e.file_name()).collect();
         assert_eq!(remaining, ["mine"]);
-        let message = LabDir::open_or_make(&top, &configured).unwrap_err().to_string();
+        let message = LabDir::open_or_create(&top, &configured).unwrap_err().to_string();
         assert!(message.contains("not empty"), "{message}");
         fs::remove_file(top.join("mine")).unwrap();
-        let (lab_dir, _) = LabDir::open_or_make(&top, &configured).unwrap();
+        let (lab_dir, _) = LabDir::open_or_create(&top, &configured).unwrap();
         lab_dir.remove().unwrap();
         assert!(!top.exists());
     }

@@ -22,10 +22,10 @@ use std::time::{Duration, Instant};
 pub const QEMU: &str = "qemu-system-x86_64";
 /// Size limit of the TCG translation cache, in MiB. Most of it is only used during boot, and QEMU's
 /// default is up to a gigabyte.
-const TRANSLATED_MIB: u32 = 32;
+const TCG_CACHE_MIB: u32 = 32;
 /// All CPU features that QEMU emulates except fast `rep movsb`/`stosb`, which is slow under
 /// emulation and which the kernel would use to clear every page.
-const EMULATED: &str = "max,-erms,-fsrm";
+const EMULATED_CPU: &str = "max,-erms,-fsrm";
 /// A killed process exits immediately unless it is blocked in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -37,7 +37,7 @@ pub fn command(program: &str) -> Command {
     command
 }
 
-/// Starts a machine in a network namespace, attached to the TAP device `plug`.
+/// Starts a machine in a network namespace, attached to the TAP device `tap`.
 ///
 /// # Errors
 /// QEMU is not installed or fails to start. The error includes QEMU's output.
@@ -45,18 +45,18 @@ pub fn start(
     machine: &Machine,
     files: &VmFiles,
     namespace: &str,
-    plug: &str,
+    tap: &str,
     accel: Accel,
 ) -> Result<(), LabError> {
-    let mut started = command("ip");
-    started.args(["netns", "exec", namespace, QEMU]);
-    run(started.args(arguments(machine, files, plug, accel)))?;
+    let mut ip_command = command("ip");
+    ip_command.args(["netns", "exec", namespace, QEMU]);
+    run(ip_command.args(arguments(machine, files, tap, accel)))?;
     Ok(())
 }
 
 /// Returns QEMU's arguments. The VM boots through its own boot loader, so that updates, reboots and
 /// trial slots behave as on real hardware.
-fn arguments(machine: &Machine, files: &VmFiles, plug: &str, accel: Accel) -> Vec<String> {
+fn arguments(machine: &Machine, files: &VmFiles, tap: &str, accel: Accel) -> Vec<String> {
     let name = &machine.name;
     let path = |path: &Path| path.display().to_string().replace(',', ",,");
     let (disk, cd, console) = (path(&files.disk), path(&files.settings), path(&files.console));
@@ -69,7 +69,7 @@ fn arguments(machine: &Machine, files: &VmFiles, plug: &str, accel: Accel) -> Ve
         ("-uuid", uuid(files)),
         ("-machine", "q35".into()),
         ("-accel", accelerator(accel)),
-        ("-cpu", if accel == Accel::Kvm { "host" } else { EMULATED }.into()),
+        ("-cpu", if accel == Accel::Kvm { "host" } else { EMULATED_CPU }.into()),
         ("-smp", machine.cpus.to_string()),
         ("-m", machine.memory_mib.to_string()),
         ("-display", "none".into()),
@@ -81,7 +81,7 @@ fn arguments(machine: &Machine, files: &VmFiles, plug: &str, accel: Accel) -> Ve
         ("-device", "virtio-blk-pci,drive=disk,bootindex=1".into()),
         ("-drive", cd),
         ("-device", "ide-cd,drive=cd".into()),
-        ("-netdev", format!("tap,id=net,ifname={plug},script=no,downscript=no")),
+        ("-netdev", format!("tap,id=net,ifname={tap},script=no,downscript=no")),
         ("-device", format!("virtio-net-pci,netdev=net,romfile=,mac={}", mac(machine))),
         // Free page reporting returns the node's unused memory to the host.
         ("-device", "virtio-balloon-pci,free-page-reporting=on".into()),
@@ -101,7 +101,7 @@ fn accelerator(accel: Accel) -> String {
         Accel::Kvm => "kvm".into(),
         // With one thread per vCPU, QEMU before 8.1 may run stale translations of self-modifying
         // code, which hangs Linux. A single thread boots just as fast.
-        Accel::Tcg => format!("tcg,thread=single,tb-size={TRANSLATED_MIB}"),
+        Accel::Tcg => format!("tcg,thread=single,tb-size={TCG_CACHE_MIB}"),
     }
 }
 
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!((after("-m"), after("-smp")), (vec!["512"], vec!["3"]));
         assert_eq!(
             (after("-accel"), after("-cpu")),
-            (vec!["tcg,thread=single,tb-size=32"], vec![EMULATED])
+            (vec!["tcg,thread=single,tb-size=32"], vec![EMULATED_CPU])
         );
         assert!(
             after("-drive")[0].starts_with("file=/labs/a,,b/machines/p1/disk.qcow2,format=qcow2")

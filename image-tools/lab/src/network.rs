@@ -15,7 +15,7 @@ use std::path::Path;
 pub const IP: &str = "ip";
 const BRIDGE: &str = "lab0";
 /// Name of the veth end inside the namespace.
-const INSIDE: &str = "host0";
+const VETH_PEER: &str = "host0";
 const NAMESPACES: &str = "/run/netns";
 /// VPNs install two /1 routes instead of a default route.
 const DEFAULT_BITS_MAX: u8 = 1;
@@ -35,8 +35,8 @@ pub struct Network {
 impl Network {
     /// Returns the network of the lab with this short ID.
     pub fn of(id: &str, network: Ipv4Addr, host: Ipv4Addr) -> Network {
-        let (namespace, cable) = (format!("bramble-lab-{id}"), format!("blab-{id}"));
-        Network { namespace, veth: cable, network, host }
+        let (namespace, veth) = (format!("bramble-lab-{id}"), format!("blab-{id}"));
+        Network { namespace, veth, network, host }
     }
 
     fn namespace_exists(&self) -> bool {
@@ -55,20 +55,20 @@ impl Network {
             ip(&["netns", "add", &self.namespace])?;
         }
         let netns_args = ["-n", &self.namespace];
-        let within = |args: &[&str]| ip(&[&netns_args[..], args].concat());
-        if within(&["link", "show", BRIDGE]).is_err() {
+        let ip_in_netns = |args: &[&str]| ip(&[&netns_args[..], args].concat());
+        if ip_in_netns(&["link", "show", BRIDGE]).is_err() {
             // Disable the forwarding delay and snooping, so that multicast discovery works as soon
             // as a machine starts.
             let bridge = ["type", "bridge", "forward_delay", "0", "mcast_snooping", "0"];
-            within(&[&["link", "add", BRIDGE][..], &bridge].concat())?;
+            ip_in_netns(&[&["link", "add", BRIDGE][..], &bridge].concat())?;
         }
-        within(&["link", "set", "lo", "up"])?;
-        within(&["link", "set", BRIDGE, "up"])?;
+        ip_in_netns(&["link", "set", "lo", "up"])?;
+        ip_in_netns(&["link", "set", BRIDGE, "up"])?;
         if !self.has_veth() {
-            let peer = ["peer", "name", INSIDE, "netns", &self.namespace];
+            let peer = ["peer", "name", VETH_PEER, "netns", &self.namespace];
             ip(&[&["link", "add", &self.veth, "type", "veth"][..], &peer].concat())?;
         }
-        within(&["link", "set", INSIDE, "master", BRIDGE, "up"])?;
+        ip_in_netns(&["link", "set", VETH_PEER, "master", BRIDGE, "up"])?;
         let address = format!("{}/{PREFIX_BITS}", self.host);
         ip(&["addr", "replace", &address, "dev", &self.veth])?;
         ip(&["link", "set", &self.veth, "up"])?;
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn overlapping_routes_are_detected() {
         let network = u32::from(Ipv4Addr::new(192, 168, 57, 0));
-        for (dst, meets) in [
+        for (dst, expected) in [
             ("default", false),
             ("0.0.0.0/1", false),
             ("128.0.0.0/1", false),
@@ -202,12 +202,12 @@ mod tests {
             ("nonsense/x", false),
         ] {
             let route = Route { dst: dst.into(), dev: "eth0".into() };
-            assert_eq!(route.overlaps(network), meets, "{dst}");
+            assert_eq!(route.overlaps(network), expected, "{dst}");
         }
     }
 
     #[test]
-    fn this_host_takes_an_address_that_no_machine_has() {
+    fn host_gets_the_first_unused_address() {
         let network = Ipv4Addr::new(10, 0, 0, 0);
         let mut used_ips = Vec::new();
         for last in 1..=254 {

@@ -14,11 +14,12 @@ pub fn assign_public_role(machines: &[Machine]) -> Vec<String> {
     let Some((api, agents)) = clients.into_iter().find_map(|api| Some((api, api.agents()?))) else {
         return Vec::new();
     };
-    let lacks = |machine: &&Machine| {
+    let lacks_role = |machine: &&Machine| {
         let agent = agents.iter().find(|agent| agent.name == machine.name);
         agent.is_some_and(|agent| !agent.roles.iter().any(|role| role == PUBLIC))
     };
-    let public = machines.iter().filter(|machine| machine.kind == Kind::AgentPublic).filter(lacks);
+    let public =
+        machines.iter().filter(|machine| machine.kind == Kind::AgentPublic).filter(lacks_role);
     public
         .filter(|machine| api.set_roles(&machine.name, &[PUBLIC]))
         .map(|machine| machine.name.clone())

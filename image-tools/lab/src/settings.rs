@@ -78,11 +78,11 @@ pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError
 fn archive(files: &[(&str, &[u8])]) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     for (name, bytes) in files {
-        let mut head = tar::Header::new_ustar();
-        head.set_mode(0o600);
-        head.set_mtime(0);
-        head.set_size(bytes.len() as u64);
-        archive.append_data(&mut head, name, *bytes)?;
+        let mut header = tar::Header::new_ustar();
+        header.set_mode(0o600);
+        header.set_mtime(0);
+        header.set_size(bytes.len() as u64);
+        archive.append_data(&mut header, name, *bytes)?;
     }
     let mut bytes = archive.into_inner()?;
     bytes.resize(bytes.len().next_multiple_of(SECTOR), 0);
@@ -124,8 +124,8 @@ mod tests {
                     [ssh]\nkeys = [\"ssh-ed25519 AAAA lab\"]\n\n\
                     [bramble]\nopen-api = true\nresources = \"mem:384\"\n";
         assert_eq!(text, expected);
-        let (config, complaints) = NodeConfig::parse(&text);
-        assert!(complaints.is_empty(), "{complaints:?}");
+        let (config, warnings) = NodeConfig::parse(&text);
+        assert!(warnings.is_empty(), "{warnings:?}");
         assert_eq!((config.role, config.attributes.len()), (Role::Agent, 2));
         // A master offers no resources, so none are reserved.
         let m1 = toml(&machine("m1: {type: master, memory-reserved: 100}"), &keys());

@@ -104,8 +104,8 @@ pub fn token(
         match run(tool(SSH).args(arguments).args(["bramble", "token"])) {
             Ok(output) => return Ok(Some(String::from_utf8_lossy(&output).trim().to_string())),
             // Every master has been tried.
-            Err(why) if attempt + 1 >= voters.len() && started_at.elapsed() >= timeout => {
-                let text = format!("failed to get the join token from any master: {why}");
+            Err(error) if attempt + 1 >= voters.len() && started_at.elapsed() >= timeout => {
+                let text = format!("failed to get the join token from any master: {error}");
                 return Err(LabError::Unresponsive(text));
             }
             Err(_) => sleep(RETRY_DELAY),

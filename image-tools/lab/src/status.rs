@@ -165,7 +165,7 @@ mod tests {
             config::parse("m1: {type: master}\na1: {type: agent-private}\na2: {}", "f").unwrap();
         let rows = collect(&top, &all, &[]).unwrap();
         assert!(rows.iter().all(|row| row.state == State::NotCreated) && rows.len() == 3);
-        let (lab_dir, _) = LabDir::open_or_make(&top, &all).unwrap();
+        let (lab_dir, _) = LabDir::open_or_create(&top, &all).unwrap();
         fs::write(lab_dir.save_vm(&all[0]).unwrap().disk, "").unwrap();
         lab_dir.save_vm(&all[1]).unwrap();
         // A machine that is no longer in the file is still shown.

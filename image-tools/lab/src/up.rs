@@ -72,7 +72,7 @@ pub fn up(options: &UpOptions) -> Result<(), LabError> {
     let selected = choose(&all, &options.names, &options.config)?;
     check(&[QEMU, QEMU_IMG, IP, SSH, KEYGEN])?;
     let interrupt = Interrupt::listen()?;
-    let (lab_dir, lab) = LabDir::open_or_make(&options.directory, &all)?;
+    let (lab_dir, lab) = LabDir::open_or_create(&options.directory, &all)?;
     let lock = lab_dir.try_lock()?;
     let running = machine::running(&lab_dir)?;
     print_running(&selected, &running, &options.config);
@@ -120,14 +120,16 @@ fn start(
     }
     let progress = Progress::steps(to_start.len() as u64 + 3);
     progress.step("keys");
-    let disk = |name: &str| lab_dir.files(name).disk.exists();
-    let votes =
+    let has_disk = |name: &str| lab_dir.files(name).disk.exists();
+    let is_voter =
         |saved: &Option<Machine>| saved.as_ref().is_some_and(|machine| machine.kind.is_voter());
-    let founded = lab_dir.machines()?.iter().any(|(name, saved)| votes(saved) && disk(name));
-    let keys = Keys::load_or_create(&lab_dir.keys(), options.bramble.as_deref(), founded)?;
+    let bootstrapped =
+        lab_dir.machines()?.iter().any(|(name, saved)| is_voter(saved) && has_disk(name));
+    let keys = Keys::load_or_create(&lab_dir.keys(), options.bramble.as_deref(), bootstrapped)?;
     interrupt.check()?;
     progress.step("image");
-    let (old, new): (Vec<_>, Vec<_>) = to_start.iter().partition(|machine| disk(&machine.name));
+    let (existing, new): (Vec<_>, Vec<_>) =
+        to_start.iter().partition(|machine| has_disk(&machine.name));
     let base = match new.is_empty() {
         true => None,
         false => Some(disks::base(lab_dir, options.image.as_deref())?),
@@ -140,13 +142,13 @@ fn start(
     let start = |changes: &mut RunChanges, machine: &Machine, keys: &Keys| {
         interrupt.check()?;
         progress.step("machines");
-        changes.machines.push((machine.clone(), !disk(&machine.name)));
+        changes.machines.push((machine.clone(), !has_disk(&machine.name)));
         start_one(lab_dir, machine, keys, base.as_deref(), (&network, accel))?;
         progress.println(&format!("{}: started ({}, {})", machine.name, machine.ip, accel.name()));
         Ok::<_, LabError>(())
     };
-    old.into_iter().try_for_each(|machine| start(changes, machine, &keys))?;
-    let keys = match founded && !new.is_empty() {
+    existing.into_iter().try_for_each(|machine| start(changes, machine, &keys))?;
+    let keys = match bootstrapped && !new.is_empty() {
         // New machines need the current token, which only a master knows. Restarted machines keep
         // running even if this fails.
         true => {
@@ -168,8 +170,8 @@ fn newest_token(
 ) -> Result<Option<String>, LabError> {
     match ssh::token(lab_dir, options.timeout, interrupt, progress) {
         // With `--wait 0`, machines may be started while the first master is still booting.
-        Err(LabError::Unresponsive(why)) if options.timeout.is_zero() => {
-            progress.println(&format!("{why}; new machines use the last known token"));
+        Err(LabError::Unresponsive(reason)) if options.timeout.is_zero() => {
+            progress.println(&format!("{reason}; new machines use the last known token"));
             Ok(None)
         }
         result => result,
@@ -188,12 +190,12 @@ fn start_one(
     if let (Some(base), false) = (base, files.disk.exists()) {
         disks::make(base, &files)?;
     }
-    let plug = network.create_tap(machine.ip)?;
-    machine::start(machine, &files, &network.namespace, &plug, accel)
+    let tap = network.create_tap(machine.ip)?;
+    machine::start(machine, &files, &network.namespace, &tap, accel)
 }
 
 /// Rolls back this run's changes and returns the error that caused the rollback.
-fn roll_back(lab_dir: LabDir, _alone: &LabLock, changes: &RunChanges, why: LabError) -> LabError {
+fn roll_back(lab_dir: LabDir, _lock: &LabLock, changes: &RunChanges, cause: LabError) -> LabError {
     let undo = || {
         if changes.created_entire_lab(&lab_dir)? {
             return destroy::remove_lab(lab_dir);
@@ -207,9 +209,9 @@ fn roll_back(lab_dir: LabDir, _alone: &LabLock, changes: &RunChanges, why: LabEr
         Ok(())
     };
     match undo() {
-        Ok(()) => why,
+        Ok(()) => cause,
         Err(error) => LabError::refused(format!(
-            "{why}; rollback failed: {error}. Run `bramble-image lab destroy` to clean up"
+            "{cause}; rollback failed: {error}. Run `bramble-image lab destroy` to clean up"
         )),
     }
 }

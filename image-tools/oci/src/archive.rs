@@ -136,13 +136,13 @@ fn find_in_both_formats(
     let by_platform = layout::find(archive, host, None).unwrap_or_default();
     let mut images = Vec::new();
     for mut image in docker_save::find(archive)? {
-        let (better, unique): (Vec<ImageReference>, Vec<ImageReference>) = image
+        let (in_layout, manifest_only): (Vec<ImageReference>, Vec<ImageReference>) = image
             .names
             .iter()
             .cloned()
             .partition(|name| by_platform.iter().any(|other| other.names.contains(name)));
-        if better.is_empty() || !unique.is_empty() {
-            image.names = unique;
+        if in_layout.is_empty() || !manifest_only.is_empty() {
+            image.names = manifest_only;
             images.push(image);
         }
     }
@@ -414,8 +414,8 @@ fn link_target(name: &str, entry: &Entry) -> Result<String, ArchiveError> {
     if entry.kind == EntryKind::Hardlink {
         return member_name(&entry.link, entry);
     }
-    let above = name.rsplit_once('/').map_or("", |(above, _)| above);
-    let target = [above.as_bytes(), b"/", &entry.link].concat();
+    let parent = name.rsplit_once('/').map_or("", |(parent, _)| parent);
+    let target = [parent.as_bytes(), b"/", &entry.link].concat();
     member_name(&target, entry)
 }
 

@@ -99,12 +99,12 @@ pub(crate) fn find(
 
 fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, CredentialsError> {
     let from = || from.to_owned();
-    let broken = |error: serde_json::Error| CredentialsError::Json {
+    let json_error = |error: serde_json::Error| CredentialsError::Json {
         from: from(),
         line: error.line(),
         column: error.column(),
     };
-    let mut auths = serde_json::from_slice::<DockerConfig>(config).map_err(broken)?.auths;
+    let mut auths = serde_json::from_slice::<DockerConfig>(config).map_err(json_error)?.auths;
     if auths.is_empty() {
         // The legacy `.dockercfg` format (Docker before 1.7) lists the registries at the top level.
         auths = serde_json::from_slice(config).unwrap_or_default();

@@ -51,7 +51,7 @@ enum ExtraFormats {
 
 fn open<R: Read + Send + 'static>(
     mut reader: R,
-    further: ExtraFormats,
+    extra_formats: ExtraFormats,
 ) -> io::Result<Box<dyn Read + Send>> {
     let mut magic = Vec::new();
     reader.by_ref().take(MAGIC_BYTES).read_to_end(&mut magic)?;
@@ -67,10 +67,10 @@ fn open<R: Read + Send + 'static>(
     if magic.starts_with(&ZSTD_MAGIC) || is_skippable(&magic) {
         return Ok(Box::new(ZstdReader::new(stream)));
     }
-    if further == ExtraFormats::Allowed && magic.starts_with(b"\xfd7zXZ\0") {
+    if extra_formats == ExtraFormats::Allowed && magic.starts_with(b"\xfd7zXZ\0") {
         return Ok(Box::new(XzReader::new_mem_limit(stream, true, XZ_MEMORY_KIB_MAX)));
     }
-    if further == ExtraFormats::Allowed && magic.starts_with(b"BZh") {
+    if extra_formats == ExtraFormats::Allowed && magic.starts_with(b"BZh") {
         return Ok(Box::new(MultiBzDecoder::new(stream)));
     }
     match magic.as_slice() {

@@ -125,10 +125,10 @@ pub fn place(
     let names = clean(name.as_bytes())
         .filter(|_| !name.starts_with('/'))
         .ok_or_else(invalid_destination)?;
-    let (last, above) = names.split_last().ok_or_else(invalid_destination)?;
+    let (last, parent_names) = names.split_last().ok_or_else(invalid_destination)?;
     let failed = |source| ExtractError::Place { name: name.into(), source };
     let mut root = RootDir::open(dir).map_err(failed)?;
-    let parent = root.make_directory(above).map_err(failed)?;
+    let parent = root.make_directory(parent_names).map_err(failed)?;
     if rootdir::lstat(parent.as_fd(), last).map_err(failed)?.is_some() {
         root.remove(parent.as_fd(), last).map_err(failed)?;
     }

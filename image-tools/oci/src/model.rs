@@ -130,8 +130,8 @@ impl Document {
         match raw {
             RawDocument { manifests: Some(manifests), .. } => Ok(Document::Index(manifests)),
             RawDocument { config: Some(config), layers: Some(layers), .. } => {
-                if let Some(odd) = layers.iter().find(|layer| !is_layer(&layer.media_type)) {
-                    return Err(DocumentError::NotAnImage(odd.media_type.clone()));
+                if let Some(non_layer) = layers.iter().find(|layer| !is_layer(&layer.media_type)) {
+                    return Err(DocumentError::NotAnImage(non_layer.media_type.clone()));
                 }
                 Ok(Document::Manifest(Manifest { config, layers }))
             }

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn prefers_the_closest() {
+    fn prefers_the_closest_platform() {
         let cases = [
             ("linux/amd64", &["linux/arm64", "linux/amd64"][..], Some("linux/amd64")),
             ("linux/amd64", &["linux/386", "linux/amd64/v3"], Some("linux/386")),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_fits_itself() {
+    fn the_host_platform_matches_itself() {
         assert_eq!(Platform::host().rank(&Platform::host()), Some(0));
     }
 }

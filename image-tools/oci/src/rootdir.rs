@@ -87,8 +87,8 @@ impl RootDir {
             result => return result,
         }
         for end in 1..=names.len() {
-            let (name, above) = (&names[end - 1], &names[..end - 1]);
-            let parent = self.directory(above)?;
+            let (name, parent_names) = (&names[end - 1], &names[..end - 1]);
+            let parent = self.directory(parent_names)?;
             let existing = lstat(parent.as_fd(), name)?;
             let was_whiteout = existing.as_ref().is_some_and(is_whiteout);
             if was_whiteout {

@@ -70,7 +70,7 @@ pub(crate) struct Unpacked {
     /// Directories that were created implicitly, as parents of other entries.
     pub implied: Vec<PathBuf>,
     /// Hard links to files that are not in this layer.
-    pub links_below: Vec<LowerLayerLink>,
+    pub lower_layer_links: Vec<LowerLayerLink>,
 }
 
 /// A hard link whose target is not in the same layer, and so must be in a lower layer.
@@ -161,18 +161,18 @@ impl<'a> Unpacker<'a> {
     /// Finishes unpacking and returns a summary of the layer.
     pub(crate) fn finish(mut self) -> Result<Unpacked, UnpackError> {
         self.set_directory_times()?;
-        let mut links = std::mem::take(&mut self.summary.links_below);
+        let mut links = std::mem::take(&mut self.summary.lower_layer_links);
         // A later entry may have the same name.
         links.retain(|link| !self.has(&link.path));
-        self.summary.links_below = links;
+        self.summary.lower_layer_links = links;
         self.summary.implied = self.root.implied().into_iter().map(PathBuf::from).collect();
         Ok(self.summary)
     }
 
     fn has(&mut self, path: &OsStr) -> bool {
         let names = clean(path.as_bytes()).unwrap_or_default();
-        let Some((name, above)) = names.split_last() else { return false };
-        let parent = self.root.directory(above);
+        let Some((name, parent_names)) = names.split_last() else { return false };
+        let parent = self.root.directory(parent_names);
         parent.and_then(|parent| rootdir::lstat(parent.as_fd(), name)).is_ok_and(|it| it.is_some())
     }
 
@@ -184,11 +184,13 @@ impl<'a> Unpacker<'a> {
         }
         let names = clean(&entry.path).ok_or_else(|| UnpackError::Escape { path: entry.name() })?;
         self.budget.take_entry(entry.size)?;
-        let Some((name, above)) = names.split_last() else {
+        let Some((name, parent_names)) = names.split_last() else {
             return self.root_entry(entry);
         };
-        let parent =
-            self.root.make_directory(above).map_err(applying("create the parent of", entry))?;
+        let parent = self
+            .root
+            .make_directory(parent_names)
+            .map_err(applying("create the parent of", entry))?;
         let parent = parent.as_fd();
         if self.purpose == Purpose::Layer
             && let Some(hidden_name) = rootdir::strip_prefix(name, WHITEOUT)
@@ -302,10 +304,10 @@ impl<'a> Unpacker<'a> {
             target: target.clone(),
         })?;
         let missing = || UnpackError::LinkTarget { path: entry.name(), target: target.clone() };
-        let (last, above) = names.split_last().ok_or_else(missing)?;
+        let (last, parent_names) = names.split_last().ok_or_else(missing)?;
         // Omit SYMLINK_FOLLOW, so that a hard link to a symlink refers to the symlink and not to
         // its target.
-        let linked = match self.root.directory(above) {
+        let linked = match self.root.directory(parent_names) {
             Ok(from) => rustix::fs::linkat(&*from, last, parent, name, AtFlags::empty()),
             Err(_) => Err(Errno::NOENT),
         };
@@ -313,7 +315,7 @@ impl<'a> Unpacker<'a> {
             Ok(()) => Ok(()),
             Err(Errno::NOENT | Errno::NOTDIR) if self.purpose == Purpose::Layer => {
                 let (path, target) = (join(path), join(&names));
-                self.summary.links_below.push(LowerLayerLink { path, target });
+                self.summary.lower_layer_links.push(LowerLayerLink { path, target });
                 Ok(())
             }
             Err(Errno::NOENT | Errno::NOTDIR) => Err(missing()),

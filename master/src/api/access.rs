@@ -23,7 +23,7 @@ pub(crate) enum Peer {
 }
 
 impl Peer {
-    /// The client's address; `None`: the local socket.
+    /// Returns the client's address, or `None` for the local socket.
     pub(crate) fn address(self) -> Option<IpAddr> {
         match self {
             Peer::Unix => None,
@@ -52,9 +52,9 @@ pub(crate) fn is_external(client: IpAddr, local_addresses: impl FnOnce() -> Vec<
     let private =
         client.is_loopback() || client.is_unicast_link_local() || client.is_unique_local();
     !private
-        && !local_addresses().iter().any(|local_addresses| {
-            local_addresses.segments()[NETWORK] == client.segments()[NETWORK]
-        })
+        && !local_addresses()
+            .iter()
+            .any(|local| local.segments()[NETWORK] == client.segments()[NETWORK])
 }
 
 /// Returns this host's IPv6 addresses.
@@ -76,18 +76,18 @@ pub(crate) fn check(
     open_api: bool,
     login: bool,
 ) -> Result<(), ApiError> {
-    let admits = open_api || login;
+    let allows_remote = open_api || login;
     let address = match peer {
         Peer::Unix => return Ok(()),
-        Peer::External(address) if admits => {
+        Peer::External(address) if allows_remote => {
             return Err(ApiError::ExternalNetwork { peer: address.ip() });
         }
-        Peer::UntrustedLocal(_, client) if !admits => {
+        Peer::UntrustedLocal(_, client) if !allows_remote => {
             return Err(ApiError::UntrustedLocal { who: client });
         }
         Peer::Tcp(address) | Peer::External(address) | Peer::UntrustedLocal(address, _) => address,
     };
-    if !admits && !peer.is_local() {
+    if !allows_remote && !peer.is_local() {
         return Err(ApiError::AccessDenied { peer: address.ip() });
     }
     let host = headers.get(HOST).and_then(|h| h.to_str().ok());
@@ -97,7 +97,7 @@ pub(crate) fn check(
             return Err(ApiError::ForeignOrigin { origin: origin.to_string() });
         }
     }
-    if let Some(host) = host.filter(|host| !admits && could_be_rebound(host)) {
+    if let Some(host) = host.filter(|host| !allows_remote && could_be_rebound(host)) {
         return Err(ApiError::ForeignHost { host: host.to_string() });
     }
     Ok(())
@@ -139,8 +139,8 @@ mod tests {
     use super::*;
     use http::HeaderValue;
 
-    const NEAR: &str = "127.0.0.1:4000";
-    const FAR: &str = "192.168.1.7:4000";
+    const LOCAL_PEER: &str = "127.0.0.1:4000";
+    const REMOTE_PEER: &str = "192.168.1.7:4000";
 
     fn verdict(
         peer: &str,
@@ -172,26 +172,26 @@ mod tests {
         let rows = [
             // peer, method, origin, host, open api, verdict
             ("unix", Method::POST, "http://evil.example", "x", false, "ok"),
-            (NEAR, Method::GET, "", "localhost:8080", false, "ok"),
+            (LOCAL_PEER, Method::GET, "", "localhost:8080", false, "ok"),
             ("[::1]:1", Method::POST, "", "localhost:8080", false, "ok"),
             ("[::ffff:127.0.0.1]:1", Method::POST, "", "", false, "ok"),
-            (FAR, Method::GET, "", "192.168.1.5:8080", false, "401"),
+            (REMOTE_PEER, Method::GET, "", "192.168.1.5:8080", false, "401"),
             ("[fe80::1]:1", Method::GET, "", "", false, "401"),
             ("[::ffff:10.0.2.15]:1", Method::GET, "", "", false, "401"),
-            (FAR, Method::POST, "", "192.168.1.5:8080", true, "ok"),
+            (REMOTE_PEER, Method::POST, "", "192.168.1.5:8080", true, "ok"),
             // A page from another site posts to the node.
-            (NEAR, Method::POST, "http://evil.example", "localhost:8080", false, "403"),
-            (NEAR, Method::DELETE, "null", "localhost:8080", false, "403"),
-            (NEAR, Method::POST, "http://localhost:8080", "localhost:8080", false, "ok"),
-            (NEAR, Method::POST, "http://localhost:3000", "localhost:8080", false, "403"),
-            (FAR, Method::POST, "http://evil.example", "192.168.1.5:8080", true, "403"),
-            (NEAR, Method::POST, "http://localhost:8080", "", false, "403"),
+            (LOCAL_PEER, Method::POST, "http://evil.example", "localhost:8080", false, "403"),
+            (LOCAL_PEER, Method::DELETE, "null", "localhost:8080", false, "403"),
+            (LOCAL_PEER, Method::POST, "http://localhost:8080", "localhost:8080", false, "ok"),
+            (LOCAL_PEER, Method::POST, "http://localhost:3000", "localhost:8080", false, "403"),
+            (REMOTE_PEER, Method::POST, "http://evil.example", "192.168.1.5:8080", true, "403"),
+            (LOCAL_PEER, Method::POST, "http://localhost:8080", "", false, "403"),
             // Reads need no Origin check: the browser hides the response from the page.
-            (NEAR, Method::GET, "http://evil.example", "localhost:8080", false, "ok"),
+            (LOCAL_PEER, Method::GET, "http://evil.example", "localhost:8080", false, "ok"),
             // A DNS name that an attacker has pointed at this host.
-            (NEAR, Method::GET, "", "evil.example:8080", false, "403"),
-            (NEAR, Method::POST, "http://evil.example", "evil.example", false, "403"),
-            (NEAR, Method::GET, "", "evil.example:8080", true, "ok"),
+            (LOCAL_PEER, Method::GET, "", "evil.example:8080", false, "403"),
+            (LOCAL_PEER, Method::POST, "http://evil.example", "evil.example", false, "403"),
+            (LOCAL_PEER, Method::GET, "", "evil.example:8080", true, "ok"),
         ];
         for (peer, method, origin, host, open_api, expected) in rows {
             let actual = verdict(peer, &method, origin, host, open_api);
@@ -226,8 +226,8 @@ mod tests {
         // Users can log in from another host, but not from the internet.
         let login = |peer| check(peer, &Method::GET, &HeaderMap::new(), false, true);
         assert!(matches!(login(external), Err(ApiError::ExternalNetwork { .. })));
-        assert!(login(Peer::Tcp(FAR.parse().unwrap())).is_ok());
-        let task = Peer::UntrustedLocal(NEAR.parse().unwrap(), LocalClient::Task);
+        assert!(login(Peer::Tcp(REMOTE_PEER.parse().unwrap())).is_ok());
+        let task = Peer::UntrustedLocal(LOCAL_PEER.parse().unwrap(), LocalClient::Task);
         assert!(login(task).is_ok());
     }
 

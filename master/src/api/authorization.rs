@@ -218,9 +218,9 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
             let changed = groups.iter().filter_map(|change| match change {
                 // The unchanged parents of the target group need no permission.
                 GroupChange::Put { id, dependencies } => {
-                    let instance_app =
+                    let unchanged =
                         state.group(id).is_some_and(|g| g.dependencies == *dependencies);
-                    (!instance_app).then(|| id.0.clone())
+                    (!unchanged).then(|| id.0.clone())
                 }
                 GroupChange::Create { id, .. } | GroupChange::Remove(id) => Some(id.0.clone()),
             });
@@ -241,11 +241,10 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
         | Command::RollBack { id, .. } => deployment_paths(id),
         Command::RemoveSecret { name } => vec![name.clone()],
         Command::PutJob { job, .. } => {
-            let instance_app =
-                state.jobs.get(&job.name).map(|instance_app| secrets(&instance_app.job.app));
-            let instance_app = instance_app.unwrap_or_default();
+            let existing_secrets = state.jobs.get(&job.name).map(|record| secrets(&record.job.app));
+            let existing_secrets = existing_secrets.unwrap_or_default();
             let new_secrets =
-                secrets(&job.app).into_iter().filter(|secret| !instance_app.contains(secret));
+                secrets(&job.app).into_iter().filter(|secret| !existing_secrets.contains(secret));
             [job.name.path().0].into_iter().chain(new_secrets).collect()
         }
         Command::RemoveJob { name }
@@ -319,7 +318,8 @@ mod tests {
             }
             let path = path.replace('!', "");
             for endpoint in resource.endpoints {
-                let target = endpoint::find(&endpoint.method, &path).expect("its own path");
+                let target =
+                    endpoint::find(&endpoint.method, &path).expect("the endpoint's path matches");
                 let actual = users.each_ref().map(|rights| {
                     match decide(endpoint.requirement, &target, rights) {
                         Decision::Allowed | Decision::NeedsToken => "yes",

@@ -69,7 +69,7 @@ async fn handle_request(
     let method = request.method().clone();
     let path = request.uri().path().to_string();
     let headers = request.headers().clone();
-    let passed_on =
+    let is_forwarded =
         request.extensions().get::<Origin>().is_some_and(|o| o.forward_target.is_some());
     let outcome = admit(shared.clone(), request).await;
     let mut response = outcome.unwrap_or_else(|error| error.reply());
@@ -83,12 +83,13 @@ async fn handle_request(
     let leader = shared.is_leader().then(|| format!("http://{}", shared.advertised_address()));
     reply::add_common_headers(response.headers_mut(), leader.as_deref());
     // CORS is decided by the node that the browser contacted.
-    if !passed_on {
+    if !is_forwarded {
         cors::allow(&shared.allow_origins, &headers, response.headers_mut());
     }
     // A HEAD response has no body, but reports the uncompressed length.
-    let finished = method == Method::HEAD || response.extensions().get::<Forwarded>().is_some();
-    if finished { response } else { compress::gzip(&headers, response).await }
+    let skip_compression =
+        method == Method::HEAD || response.extensions().get::<Forwarded>().is_some();
+    if skip_compression { response } else { compress::gzip(&headers, response).await }
 }
 
 async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply, ApiError> {
@@ -98,10 +99,10 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         return Ok(response);
     }
     let Origin { peer, user, forward_target, .. } = origin;
-    let meant = web_ui::strip_api_prefix(request.uri());
-    let by_page = meant.is_some();
-    if let Some(meant) = meant {
-        *request.uri_mut() = meant;
+    let stripped_uri = web_ui::strip_api_prefix(request.uri());
+    let from_web_ui = stripped_uri.is_some();
+    if let Some(stripped_uri) = stripped_uri {
+        *request.uri_mut() = stripped_uri;
     }
     let (method, headers) = (request.method(), request.headers());
     let target = endpoint::find(method, request.uri().path());
@@ -114,7 +115,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
             Principal::Trusted
         }
         None => match login::authenticate(&shared, peer, method, headers).await {
-            Err(error) if error.status() == StatusCode::UNAUTHORIZED && by_page => {
+            Err(error) if error.status() == StatusCode::UNAUTHORIZED && from_web_ui => {
                 let mut response = error.reply();
                 // The browser would show its own login dialog and cache those credentials
                 // indefinitely.

@@ -58,16 +58,16 @@ mod tests {
 
     #[tokio::test]
     async fn an_app_lock_conflicts_only_with_itself_and_the_global_lock() {
-        let editing = EditLocks::default();
+        let locks = EditLocks::default();
         let (first, other) = (AppId::new("/one"), AppId::new("/other"));
-        let guard = editing.lock_app(&first).await;
-        assert!(!is_ready(editing.lock_app(&first)));
-        assert!(is_ready(editing.lock_app(&other)));
-        assert!(!is_ready(editing.lock_all()));
+        let guard = locks.lock_app(&first).await;
+        assert!(!is_ready(locks.lock_app(&first)));
+        assert!(is_ready(locks.lock_app(&other)));
+        assert!(!is_ready(locks.lock_all()));
         drop(guard);
-        let guard = editing.lock_all().await;
-        assert!(!is_ready(editing.lock_app(&other)) && !is_ready(editing.lock_all()));
+        let guard = locks.lock_all().await;
+        assert!(!is_ready(locks.lock_app(&other)) && !is_ready(locks.lock_all()));
         drop(guard);
-        assert!(is_ready(editing.lock_app(&first)));
+        assert!(is_ready(locks.lock_app(&first)));
     }
 }

@@ -148,12 +148,12 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
     if segments.first().is_some_and(|first| first == "scheduler") {
         segments.insert(0, "v1".into());
     }
-    let mut fitting = RESOURCES.iter().filter(|resource| {
+    let mut candidates = RESOURCES.iter().filter(|resource| {
         resource.behavior != PathBehavior::OwnMethodsOnly || resource.endpoint(method).is_some()
     });
-    fitting.find_map(|resource| {
-        let at = path::match_pattern(resource.path, &segments)?;
-        Some(RouteMatch { resource, params: at })
+    candidates.find_map(|resource| {
+        let params = path::match_pattern(resource.path, &segments)?;
+        Some(RouteMatch { resource, params })
     })
 }
 

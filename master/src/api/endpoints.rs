@@ -9,30 +9,30 @@ use super::marathon::{
 use super::{jobs, metrics, native, static_pages, web_ui};
 use http::Method;
 
-/// `path, answers[, special] { METHOD right[ form] => |call, at, content| answer, ... }`
+/// Syntax: `path, served_by[, behavior] { METHOD requirement[ format] => handler, ... }`
 macro_rules! resources {
-    ($($path:literal, $answers:ident $(, $special:ident)? {
-        $($(#[doc = $summary:literal])? $method:ident $right:ident $($form:ident)? => |$call:pat_param, $at:pat_param, $content:pat_param|
-            $answer:expr),+ $(,)?
+    ($($path:literal, $served_by:ident $(, $behavior:ident)? {
+        $($(#[doc = $summary:literal])? $method:ident $requirement:ident $($format:ident)? => |$call:pat_param, $at:pat_param, $content:pat_param|
+            $body:expr),+ $(,)?
     })+) => {
         pub(crate) static RESOURCES: &[Resource] = &[$(Resource {
             path: $path,
-            served_by: ServedBy::$answers,
-            behavior: resources!(@special $($special)?),
+            served_by: ServedBy::$served_by,
+            behavior: resources!(@behavior $($behavior)?),
             endpoints: &[$(Endpoint {
                 method: Method::$method,
-                format: resources!(@form $($form)?),
-                requirement: Requirement::$right,
+                format: resources!(@format $($format)?),
+                requirement: Requirement::$requirement,
                 #[cfg(test)]
                 summary: concat!($($summary)?),
-                handler: |$call, $at, $content| Box::pin(async move { $answer }),
+                handler: |$call, $at, $content| Box::pin(async move { $body }),
             }),+],
         }),+];
     };
-    (@special) => { PathBehavior::Usual };
-    (@special $special:ident) => { PathBehavior::$special };
-    (@form) => { ResponseFormat::Json };
-    (@form $form:ident) => { ResponseFormat::$form };
+    (@behavior) => { PathBehavior::Usual };
+    (@behavior $behavior:ident) => { PathBehavior::$behavior };
+    (@format) => { ResponseFormat::Json };
+    (@format $format:ident) => { ResponseFormat::$format };
 }
 
 resources! {

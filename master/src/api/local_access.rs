@@ -90,12 +90,12 @@ fn find_socket(client: SocketAddr) -> Option<Entry> {
 }
 
 fn find_socket_once(client: SocketAddr) -> Option<Entry> {
-    let sought = [
+    let lookups = [
         ("/proc/self/net/tcp", proc_format(client)),
         // A dual-stack socket lists its IPv4 address as an IPv4-mapped IPv6 address.
         ("/proc/self/net/tcp6", proc_format(mapped(client))),
     ];
-    sought.iter().find_map(|(path, address)| {
+    lookups.iter().find_map(|(path, address)| {
         let list = fs::read_to_string(path).unwrap_or_default();
         list.lines().skip(1).find_map(|line| entry(line, address))
     })
@@ -138,7 +138,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn sockets_are_read_as_linux_lists_them() {
+    fn parses_proc_net_tcp_entries() {
         let line = "   7: 0100007F:B2F4 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  \
                     1000        0 48213 1 0000000000000000 20 4 30 10 -1";
         let address: SocketAddr = "127.0.0.1:45812".parse().unwrap();
@@ -147,8 +147,8 @@ mod tests {
             assert_eq!(proc_format(mapped(address)), "0000000000000000FFFF00000100007F:B2F4");
         }
         assert_eq!(entry(line, "0100007F:B2F4"), Some(Entry { uid: 1000, inode: 48_213 }));
-        assert_eq!(entry(line, "0100007F:1F90"), None, "the other end is no client");
-        assert_eq!(entry(&line.replace("48213", "0"), "0100007F:B2F4"), None, "nobody holds it");
+        assert_eq!(entry(line, "0100007F:1F90"), None, "the remote address does not match");
+        assert_eq!(entry(&line.replace("48213", "0"), "0100007F:B2F4"), None, "no process owns it");
     }
 
     #[test]
@@ -157,13 +157,13 @@ mod tests {
             let listener = TcpListener::bind(server).unwrap();
             let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let client = stream.local_addr().unwrap();
-            let locals = LocalAccess { owner: None, tasks: "/no such cgroup".into() };
-            assert_eq!(locals.identify(client), LocalClient::Trusted);
+            let access = LocalAccess { owner: None, tasks: "/no such cgroup".into() };
+            assert_eq!(access.identify(client), LocalClient::Trusted);
             let cgroups = fs::read_to_string("/proc/self/cgroup").unwrap();
             let tasks = cgroups.lines().next().unwrap().splitn(3, ':').nth(2).unwrap().to_string();
             assert_eq!(LocalAccess { owner: None, tasks }.identify(client), LocalClient::Task);
             drop(stream);
-            assert_eq!(locals.identify(client), LocalClient::Unknown);
+            assert_eq!(access.identify(client), LocalClient::Unknown);
         }
     }
 }

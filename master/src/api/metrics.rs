@@ -22,11 +22,11 @@ const TICK_MS: u64 = 10;
 /// Serves the metrics as Prometheus text to scrapers and at `/metrics/prometheus`, and as
 /// Dropwizard JSON otherwise.
 pub(crate) async fn metrics(call: &RequestContext, text: bool) -> Reply {
-    let classic = MarathonMetrics::read(call);
+    let marathon_metrics = MarathonMetrics::read(call);
     if !text && !is_scraper(&call.headers) {
-        return reply::json(StatusCode::OK, &classic.dropwizard());
+        return reply::json(StatusCode::OK, &marathon_metrics.dropwizard());
     }
-    let mut out = PrometheusText(classic.text());
+    let mut out = PrometheusText(marathon_metrics.text());
     process_metrics(&mut out, call);
     node_metrics(&mut out, &(call.shared.usage_source)().await);
     master_metrics(&mut out, call);
@@ -166,12 +166,12 @@ fn node_metrics(out: &mut PrometheusText, report: &UsageReport) {
     }
     let mut apps: BTreeMap<&AppId, (u64, u64, u64)> = BTreeMap::new();
     for task in &report.tasks {
-        let (tasks, cpu_seconds, memory) = apps.entry(&task.app).or_default();
-        (*tasks, *cpu_seconds, *memory) =
-            (*tasks + 1, *cpu_seconds + task.busy_ms, *memory + task.memory_bytes);
+        let (tasks, busy_ms, memory) = apps.entry(&task.app).or_default();
+        (*tasks, *busy_ms, *memory) =
+            (*tasks + 1, *busy_ms + task.busy_ms, *memory + task.memory_bytes);
     }
-    for (app, cpu_seconds) in &report.exited_busy_ms {
-        apps.entry(app).or_default().1 += cpu_seconds;
+    for (app, busy_ms) in &report.exited_busy_ms {
+        apps.entry(app).or_default().1 += busy_ms;
     }
     let mut per_app =
         |name: &str, kind: &str, help: &str, value: &dyn Fn(&(u64, u64, u64)) -> f64| {
@@ -247,10 +247,10 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
     let now = api.store.now();
     api.store.read(|state| {
         cluster_metrics(out, state);
-        let problems = active_alerts(state, &vitals, now);
+        let alerts = active_alerts(state, &vitals, now);
         out.head("bramble_problems", "gauge", "Number of active alerts by kind.");
         for kind in AlertKind::KINDS {
-            let count = problems.iter().filter(|problem| problem.kind.kind() == kind).count();
+            let count = alerts.iter().filter(|alert| alert.kind.kind() == kind).count();
             out.value("bramble_problems", &[("kind", kind)], count);
         }
         out.head(
@@ -258,8 +258,8 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
             "gauge",
             "1 for each active alert, labeled with its node or app.",
         );
-        for problem in problems.iter().take(APPS_MAX) {
-            let labels = [("kind", problem.kind.kind()), ("subject", problem.subject.name())];
+        for alert in alerts.iter().take(APPS_MAX) {
+            let labels = [("kind", alert.kind.kind()), ("subject", alert.subject.name())];
             out.value("bramble_problem", &labels, 1);
         }
     });
@@ -269,13 +269,15 @@ fn cluster_metrics(out: &mut PrometheusText, state: &State) {
     out.head("bramble_machines", "gauge", "Number of nodes by state.");
     let drained = |agent: &AgentId| state.draining.contains_key(agent);
     let unreachable = state.agents.values().filter(|agent| !agent.reachable).count();
-    let closed = state
+    let drained_count = state
         .agents
         .values()
         .filter(|candidate| candidate.reachable && drained(&candidate.id))
         .count();
-    let connected = state.agents.len() - unreachable - closed;
-    for (name, count) in [("connected", connected), ("away", unreachable), ("drained", closed)] {
+    let connected = state.agents.len() - unreachable - drained_count;
+    for (name, count) in
+        [("connected", connected), ("away", unreachable), ("drained", drained_count)]
+    {
         out.value("bramble_machines", &[("state", name)], count);
     }
     out.metric(

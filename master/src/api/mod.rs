@@ -51,7 +51,7 @@ use crate::store::Store;
 use crate::streams::OpenStream;
 use crate::vault::Vault;
 use bramble_core::model::{NodeId, State};
-use bramble_net::Dismissal;
+use bramble_net::CloseReason;
 use bramble_protocol::native::HostCertificate;
 use bramble_protocol::usage::UsageReport;
 use rustls::ServerConfig;
@@ -96,7 +96,7 @@ pub struct ApiConfig {
     pub measured: UsageSource,
 }
 
-/// See [`ApiConfig::measured`].
+/// Measures the resource usage of this host and its tasks.
 pub type UsageSource = Arc<dyn Fn() -> MeasureFuture + Send + Sync>;
 pub type MeasureFuture = Pin<Box<dyn Future<Output = UsageReport> + Send>>;
 
@@ -158,7 +158,7 @@ pub struct Api {
     pub roster: Option<Arc<Roster>>,
     pub callers: Arc<Callers>,
     /// Set if the cluster has rejected this node.
-    pub dismissal: watch::Receiver<Option<Dismissal>>,
+    pub dismissal: watch::Receiver<Option<CloseReason>>,
 }
 
 impl Api {
@@ -186,11 +186,11 @@ impl Api {
 
     /// Returns why the cluster has rejected this node, if it has. A master can also learn of its
     /// removal from its own log.
-    pub(crate) fn dismissal(&self) -> Option<Dismissal> {
+    pub(crate) fn dismissal(&self) -> Option<CloseReason> {
         let local_id = self.roster.as_ref().map(|roster| &roster.node_id);
         let removed =
             self.store.read(|s| local_id.is_some_and(|local_id| s.removed.contains_key(local_id)));
-        (*self.dismissal.borrow()).or(removed.then_some(Dismissal::Removed))
+        (*self.dismissal.borrow()).or(removed.then_some(CloseReason::Removed))
     }
 }
 

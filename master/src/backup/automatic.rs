@@ -53,13 +53,13 @@ impl AutomaticBackups {
         let mut changes = store.watch();
         let mut saved = this.files().last().and_then(|path| index_of(path)).unwrap_or(0);
         // The time at which the burst allowance is fully replenished.
-        let mut refilled = Instant::now();
+        let mut replenished_at = Instant::now();
         while !stop.is_cancelled() {
             let due = async {
                 // This can only fail if the store is dropped, and this task holds a reference to
                 // it.
                 let _ = changes.wait_for(|index| *index > saved).await.map(drop);
-                let earliest = refilled.checked_sub(INTERVAL * BURST);
+                let earliest = replenished_at.checked_sub(INTERVAL * BURST);
                 sleep_until(earliest.unwrap_or_else(Instant::now)).await;
                 let quiet = async { while timeout(QUIET, changes.changed()).await.is_ok() {} };
                 let _busy = timeout(DELAY_MAX, quiet).await;
@@ -71,7 +71,7 @@ impl AutomaticBackups {
             }
             // A failed backup is retried after the next change.
             saved = index;
-            refilled = refilled.max(Instant::now()) + INTERVAL;
+            replenished_at = replenished_at.max(Instant::now()) + INTERVAL;
             let (this, backups) = (this.clone(), backups.clone());
             let result = tokio::task::spawn_blocking(move || this.write(index, &backups.make()?));
             if let Ok(Err(error)) = result.await {
@@ -120,7 +120,7 @@ fn index_of(path: &Path) -> Option<u64> {
         .ok()
 }
 
-/// Reads a file past the page cache, which would hide corruption on a failing disk.
+/// Reads a file, bypassing the page cache, which would hide corruption on a failing disk.
 fn read_from_disk(path: &Path) -> io::Result<Vec<u8>> {
     let (mut file, mut bytes) = (File::open(path)?, Vec::new());
     let _only_a_hint =

@@ -61,11 +61,11 @@ impl File {
     fn read(bytes: &[u8]) -> Result<Self, BackupError> {
         /// The fields that every format version has.
         #[derive(Deserialize)]
-        struct Head {
+        struct FormatHeader {
             magic: String,
             format: u32,
         }
-        let head: Head = codec::from_bytes(bytes).map_err(|_| BackupError::NotABackup)?;
+        let head: FormatHeader = codec::from_bytes(bytes).map_err(|_| BackupError::NotABackup)?;
         if head.magic != MAGIC {
             return Err(BackupError::NotABackup);
         }
@@ -87,8 +87,8 @@ impl File {
 /// Returns the associated data of an encrypted body, so that decryption fails with a different
 /// header.
 fn context(header: &Header) -> [String; 5] {
-    let Header { cluster_id, created_at: made_at, index, bramble } = header;
-    [MAGIC.into(), cluster_id.clone(), made_at.0.to_string(), index.to_string(), bramble.clone()]
+    let Header { cluster_id, created_at, index, bramble } = header;
+    [MAGIC.into(), cluster_id.clone(), created_at.0.to_string(), index.to_string(), bramble.clone()]
 }
 
 /// Encodes an unencrypted backup file.
@@ -108,10 +108,10 @@ pub(super) fn write(backup: &Backup) -> Result<Vec<u8>, BackupError> {
 /// # Errors
 /// The file is not a backup, or is already encrypted.
 pub fn seal(file: &[u8], passphrase: &Secret) -> Result<Vec<u8>, BackupError> {
-    seal_in_rounds(file, passphrase, ROUNDS)
+    seal_with_rounds(file, passphrase, ROUNDS)
 }
 
-fn seal_in_rounds(
+fn seal_with_rounds(
     file: &[u8],
     passphrase: &Secret,
     rounds: NonZeroU32,
@@ -174,42 +174,55 @@ mod tests {
         }
     }
 
-    fn word(text: &str) -> Secret {
+    fn test_passphrase(text: &str) -> Secret {
         Secret::new(text.as_bytes().to_vec())
     }
 
-    const FEW: NonZeroU32 = NonZeroU32::new(3).expect("not zero");
+    const TEST_ROUNDS: NonZeroU32 = NonZeroU32::new(3).expect("not zero");
 
-    fn holds(bytes: &[u8], part: &[u8]) -> bool {
+    fn contains_bytes(bytes: &[u8], part: &[u8]) -> bool {
         bytes.windows(part.len()).any(|window| window == part)
     }
 
     #[test]
     fn encrypted_files_leak_nothing_and_need_their_passphrase() {
         let plaintext = write(&backup()).expect("writes");
-        assert!(holds(&plaintext, b"open sesame") && !is_sealed(&plaintext).expect("reads").1);
-        let sealed = seal_in_rounds(&plaintext, &word("p"), FEW).expect("seals");
+        assert!(
+            contains_bytes(&plaintext, b"open sesame") && !is_sealed(&plaintext).expect("reads").1
+        );
+        let sealed =
+            seal_with_rounds(&plaintext, &test_passphrase("p"), TEST_ROUNDS).expect("seals");
         for part in [&b"open sesame"[..], b"authority", b"token"] {
-            assert!(!holds(&sealed, part), "{part:?}");
+            assert!(!contains_bytes(&sealed, part), "{part:?}");
         }
         let (header, is_sealed) = is_sealed(&sealed).expect("reads");
         assert_eq!((header.cluster_id.as_str(), header.index, is_sealed), ("c1", 9, true));
-        let opened = open(&sealed, Some(&word("p"))).expect("opens");
-        assert_eq!(opened.data_key.expect("there").expose(), b"open sesame");
+        let opened = open(&sealed, Some(&test_passphrase("p"))).expect("opens");
+        assert_eq!(opened.data_key.expect("exists").expose(), b"open sesame");
         assert_eq!(opened.snapshot, [1, 2, 3]);
-        assert!(matches!(open(&sealed, Some(&word("q"))), Err(BackupError::Passphrase(_))));
+        assert!(matches!(
+            open(&sealed, Some(&test_passphrase("q"))),
+            Err(BackupError::Passphrase(_))
+        ));
         assert!(matches!(open(&sealed, None), Err(BackupError::Sealed)));
-        assert!(matches!(seal(&sealed, &word("p")), Err(BackupError::Sealed)));
+        assert!(matches!(seal(&sealed, &test_passphrase("p")), Err(BackupError::Sealed)));
         assert!(open(&plaintext, None).is_ok());
     }
 
     #[test]
     fn a_modified_header_fails_decryption() {
-        let sealed = seal_in_rounds(&write(&backup()).expect("writes"), &word("p"), FEW);
+        let sealed = seal_with_rounds(
+            &write(&backup()).expect("writes"),
+            &test_passphrase("p"),
+            TEST_ROUNDS,
+        );
         let mut file = File::read(&sealed.expect("seals")).expect("reads");
         file.header.index += 1;
-        let bent = file.encode().expect("encodes");
-        assert!(matches!(open(&bent, Some(&word("p"))), Err(BackupError::Passphrase(_))));
+        let tampered = file.encode().expect("encodes");
+        assert!(matches!(
+            open(&tampered, Some(&test_passphrase("p"))),
+            Err(BackupError::Passphrase(_))
+        ));
     }
 
     #[test]
@@ -237,7 +250,7 @@ mod tests {
     #[test]
     fn the_file_is_golden() {
         let golden = include_bytes!("fixtures/backup-v1.cbor");
-        let opened = open(golden, Some(&word("golden"))).expect("opens");
+        let opened = open(golden, Some(&test_passphrase("golden"))).expect("opens");
         let expected = backup();
         assert_eq!(opened.snapshot, expected.snapshot);
         assert_eq!(opened.data_key, expected.data_key);

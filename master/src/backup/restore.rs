@@ -40,12 +40,12 @@ pub async fn restore(
     backup: Backup,
     clock: Time,
 ) -> Result<Restored, BackupError> {
-    let authority_key = backup.ca_key.ok_or(BackupError::Missing("CA key"))?;
-    let ca = ClusterCa::from_parts(&authority_key, backup.ca_certificate)?;
+    let ca_key = backup.ca_key.ok_or(BackupError::Missing("CA key"))?;
+    let ca = ClusterCa::from_parts(&ca_key, backup.ca_certificate)?;
     let token = backup.join_token.ok_or(BackupError::Missing("join token"))?;
     let token: JoinToken = String::from_utf8_lossy(token.expose()).parse()?;
-    let image = StateSnapshot::decode(&backup.snapshot)?;
-    let state = image.state();
+    let snapshot = StateSnapshot::decode(&backup.snapshot)?;
+    let state = snapshot.state();
     if state.cluster.is_none() {
         return Err(BackupError::Missing("cluster state"));
     }
@@ -74,8 +74,8 @@ pub async fn restore(
     };
     let log = ConsensusConfig::of_node(data_dir, node_id.clone());
     let (name, role) = (node.name.clone(), node.role);
-    let enter = |state: &mut State| enter(state, node, copy);
-    let removed = restore_snapshot(&log, image, clock, enter).await?;
+    let add_node = |state: &mut State| add_node(state, node, copy);
+    let removed = restore_snapshot(&log, snapshot, clock, add_node).await?;
     let keys = Keys::restore(data_dir, key, ca, token, role)?;
     Ok(Restored {
         cluster_id: keys.cluster_id,
@@ -90,7 +90,7 @@ pub async fn restore(
 
 /// Adds the node to the cluster and gives it a copy of the data key, so that it can decrypt
 /// secrets.
-fn enter(state: &mut State, node: Node, copy: Option<Sealed>) {
+fn add_node(state: &mut State, node: Node, copy: Option<Sealed>) {
     if let (Some(data_key), Some(copy)) = (&mut state.data_key, copy) {
         data_key.copies = BTreeMap::from([(node.id.clone(), copy)]);
     }
@@ -132,8 +132,8 @@ mod tests {
             config.disk_reserve_bytes = 0;
             let (consensus, store) =
                 Consensus::open(config, Arc::new(NoPeers)).await.expect("opens");
-            consensus.bootstrap().await.expect("founds");
-            consensus.wait_for_leader(TIMEOUT).await.expect("leads");
+            consensus.bootstrap().await.expect("bootstraps");
+            consensus.wait_for_leader(TIMEOUT).await.expect("becomes the leader");
             let vault = Arc::new(Vault::new(&identity.key, store.clone(), consensus.clone()));
             let authority = Authority {
                 store: store.clone(),
@@ -146,8 +146,8 @@ mod tests {
             Master { consensus, store, vault, authority, identity, cluster_id }
         }
 
-        async fn found(&self) {
-            let bootstrap_keys = self.authority.bootstrap_keys.as_ref().expect("a founder");
+        async fn bootstrap_cluster(&self) {
+            let bootstrap_keys = self.authority.bootstrap_keys.as_ref().expect("bootstrap keys");
             let bootstrap_node =
                 bootstrap_keys.bootstrap_node(&self.identity, "pi-1", NodeRole::Full);
             let cluster = bootstrap_keys.cluster(&self.cluster_id);
@@ -158,18 +158,18 @@ mod tests {
         }
 
         /// Waits until the cluster CA is stored in the state.
-        async fn provide(&self) {
+        async fn wait_for_stored_ca(&self) {
             let mut changes = self.store.watch();
             let is_present =
                 |state: &State| state.cluster.as_ref().is_some_and(|c| c.ca_key.is_some());
-            let provided = async {
+            let stored = async {
                 while !self.store.read(is_present) {
-                    changes.changed().await.expect("the store lives");
+                    changes.changed().await.expect("the store is alive");
                 }
             };
             tokio::select! {
                 () = self.authority.maintain_keys(CancellationToken::new()) => {}
-                () = provided => {}
+                () = stored => {}
             }
         }
 
@@ -179,18 +179,18 @@ mod tests {
                 vault: self.vault.clone(),
                 ca: self.authority.clone(),
             };
-            backups.make().expect("makes")
+            backups.make().expect("creates a backup")
         }
     }
 
     #[tokio::test]
-    async fn a_restored_node_is_the_cluster_again() {
+    async fn a_restore_recovers_the_cluster_identity_and_secrets() {
         let dir = tempfile::tempdir().expect("a directory");
         let old = Master::start(&dir.path().join("old")).await;
-        old.found().await;
+        old.bootstrap_cluster().await;
         let without_secrets = old.backup().await;
         old.vault.put("db", &Secret::new(b"open sesame".to_vec())).await.expect("puts");
-        old.provide().await;
+        old.wait_for_stored_ca().await;
         let plaintext = old.backup().await;
         let old_token = old.authority.token().expect("opens");
         let old_ca = old.authority.ca().expect("opens").certificate().to_vec();
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(new.authority.token().expect("opens"), old_token);
         assert_eq!(new.authority.ca().expect("opens").certificate(), old_ca);
         let opened = new.store.read(|state| new.vault.open(state, "db")).expect("opens");
-        assert_eq!(opened.expect("is there").expose(), b"open sesame");
+        assert_eq!(opened.expect("the secret exists").expose(), b"open sesame");
         new.vault.put("db", &Secret::new(b"x".to_vec())).await.expect("puts with the same key");
         new.consensus.shutdown().await;
 
@@ -216,7 +216,7 @@ mod tests {
         let backup = open(&without_secrets, None).expect("opens");
         restore(&at, "pi-9", backup, clock).await.expect("restores without a data key");
         let new = Master::start(&at).await;
-        new.vault.put("db", &Secret::new(b"x".to_vec())).await.expect("makes a data key");
+        new.vault.put("db", &Secret::new(b"x".to_vec())).await.expect("creates a data key");
         new.consensus.shutdown().await;
     }
 
@@ -224,7 +224,7 @@ mod tests {
     async fn an_incomplete_backup_writes_nothing() {
         let dir = tempfile::tempdir().expect("a directory");
         let old = Master::start(&dir.path().join("old")).await;
-        old.found().await;
+        old.bootstrap_cluster().await;
         old.vault.put("db", &Secret::new(b"x".to_vec())).await.expect("puts");
         let plaintext = old.backup().await;
         old.consensus.shutdown().await;
@@ -244,8 +244,8 @@ mod tests {
         let at = dir.path().join("k");
         let mut backup = open(&plaintext, None).expect("opens");
         backup.data_key = None;
-        let lacks = restore(&at, "b", backup, Time(0)).await;
-        assert!(matches!(lacks, Err(BackupError::Missing("data key"))));
+        let result = restore(&at, "b", backup, Time(0)).await;
+        assert!(matches!(result, Err(BackupError::Missing("data key"))));
         assert!(!at.exists());
     }
 }

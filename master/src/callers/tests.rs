@@ -6,17 +6,17 @@ use bramble_net::{Alpn, ClusterCa, Endpoint, Identity, NodeKey};
 use std::net::Ipv4Addr;
 
 /// A master, and as many processes with one node's key as a test needs.
-struct Lab {
+struct Fixture {
     ca: ClusterCa,
     key: NodeKey,
     master: Endpoint,
 }
 
-impl Lab {
-    fn new() -> Lab {
+impl Fixture {
+    fn new() -> Fixture {
         let ca = ClusterCa::generate("c1").unwrap();
         let master = endpoint(&ca, NodeKey::generate().unwrap());
-        Lab { ca, key: NodeKey::generate().unwrap(), master }
+        Fixture { ca, key: NodeKey::generate().unwrap(), master }
     }
 
     fn node(&self) -> NodeId {
@@ -44,15 +44,21 @@ fn endpoint(ca: &ClusterCa, key: NodeKey) -> Endpoint {
 
 #[tokio::test]
 async fn a_clone_is_rejected_while_the_original_responds() {
-    let (lab, callers) = (Lab::new(), Callers::default());
-    let (first, second) = (lab.process(), lab.process());
-    let (dialled, original) = lab.link(&first).await;
-    callers.register(&lab.node(), &original);
-    assert!(callers.accept_incarnation(&lab.node(), 1, &original).await);
-    let (_other_dialled, other) = lab.link(&second).await;
-    callers.register(&lab.node(), &other);
-    assert!(!callers.accept_incarnation(&lab.node(), 2, &other).await, "the first one answers");
-    assert!(callers.accept_incarnation(&lab.node(), 1, &original).await, "and goes on");
+    let (fixture, callers) = (Fixture::new(), Callers::default());
+    let (first, second) = (fixture.process(), fixture.process());
+    let (dialled, original) = fixture.link(&first).await;
+    callers.register(&fixture.node(), &original);
+    assert!(callers.accept_incarnation(&fixture.node(), 1, &original).await);
+    let (_other_dialled, other) = fixture.link(&second).await;
+    callers.register(&fixture.node(), &other);
+    assert!(
+        !callers.accept_incarnation(&fixture.node(), 2, &other).await,
+        "the original still responds"
+    );
+    assert!(
+        callers.accept_incarnation(&fixture.node(), 1, &original).await,
+        "the original is still accepted"
+    );
     let clones = callers.cloned(|_| "pi".into());
     assert_eq!(clones.len(), 1);
     assert_eq!(clones[0].address, original.remote_address().to_string());
@@ -60,32 +66,35 @@ async fn a_clone_is_rejected_while_the_original_responds() {
 
     dialled.close(0u32.into(), b"gone");
     original.closed().await;
-    assert!(callers.accept_incarnation(&lab.node(), 2, &other).await, "nobody else is there");
+    assert!(
+        callers.accept_incarnation(&fixture.node(), 2, &other).await,
+        "the original has disconnected"
+    );
 }
 
 #[tokio::test]
 async fn a_restart_is_not_a_clone() {
-    let (lab, callers) = (Lab::new(), Callers::default());
-    let process = lab.process();
-    let (_dialled, original) = lab.link(&process).await;
-    assert!(callers.accept_incarnation(&lab.node(), 1, &original).await);
+    let (fixture, callers) = (Fixture::new(), Callers::default());
+    let process = fixture.process();
+    let (_dialled, original) = fixture.link(&process).await;
+    assert!(callers.accept_incarnation(&fixture.node(), 1, &original).await);
     // The node reconnects from the same port, as after a kill, while the old connection still
     // appears open.
-    let (_again, second_link) = lab.link(&process).await;
-    assert!(callers.accept_incarnation(&lab.node(), 2, &second_link).await);
+    let (_again, second_link) = fixture.link(&process).await;
+    assert!(callers.accept_incarnation(&fixture.node(), 2, &second_link).await);
     assert!(
-        callers.accept_incarnation(&lab.node(), 0, &second_link).await,
-        "one that tells no life"
+        callers.accept_incarnation(&fixture.node(), 0, &second_link).await,
+        "a node that sends no incarnation is accepted"
     );
     assert!(callers.cloned(|_| String::new()).is_empty());
 }
 
 #[tokio::test]
 async fn connections_of_a_removed_node_close_with_the_reason() {
-    let (lab, callers) = (Lab::new(), Callers::default());
-    let process = lab.process();
-    let (dialled, accepted) = lab.link(&process).await;
-    callers.register(&lab.node(), &accepted);
-    callers.disconnect(&lab.node(), Dismissal::Removed);
-    assert_eq!(Dismissal::of(&dialled.closed().await), Some(Dismissal::Removed));
+    let (fixture, callers) = (Fixture::new(), Callers::default());
+    let process = fixture.process();
+    let (dialled, accepted) = fixture.link(&process).await;
+    callers.register(&fixture.node(), &accepted);
+    callers.disconnect(&fixture.node(), CloseReason::Removed);
+    assert_eq!(CloseReason::of(&dialled.closed().await), Some(CloseReason::Removed));
 }

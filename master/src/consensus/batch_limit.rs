@@ -55,24 +55,24 @@ mod tests {
 
     #[test]
     fn batch_size_adapts_to_response_time() {
-        let mut portion = BatchLimit::default();
+        let mut limit = BatchLimit::default();
         let quick = Duration::from_millis(5);
-        assert_eq!(portion.next_batch(1000), 64);
-        portion.record_response(quick, ALLOWED);
-        assert_eq!(portion.next_batch(1000), 128);
+        assert_eq!(limit.next_batch(1000), 64);
+        limit.record_response(quick, ALLOWED);
+        assert_eq!(limit.next_batch(1000), 128);
         // A response just within the timeout does not raise the limit.
-        portion.record_response(Duration::from_millis(40), ALLOWED);
-        assert_eq!(portion.next_batch(1000), 128);
+        limit.record_response(Duration::from_millis(40), ALLOWED);
+        assert_eq!(limit.next_batch(1000), 128);
         // Each missing response halves the limit.
-        assert_eq!((portion.next_batch(1000), portion.next_batch(1000)), (64, 32));
-        portion.record_response(quick, ALLOWED);
+        assert_eq!((limit.next_batch(1000), limit.next_batch(1000)), (64, 32));
+        limit.record_response(quick, ALLOWED);
         // A heartbeat changes nothing, with or without a response.
-        assert_eq!((portion.next_batch(0), portion.next_batch(0)), (0, 0));
-        portion.record_response(quick, ALLOWED);
-        assert_eq!(portion.next_batch(1000), 64);
+        assert_eq!((limit.next_batch(0), limit.next_batch(0)), (0, 0));
+        limit.record_response(quick, ALLOWED);
+        assert_eq!(limit.next_batch(1000), 64);
         for _ in 0..20 {
-            portion.next_batch(1000);
+            limit.next_batch(1000);
         }
-        assert_eq!(portion.next_batch(1000), 1);
+        assert_eq!(limit.next_batch(1000), 1);
     }
 }

@@ -179,9 +179,9 @@ impl Disk {
         Ok(Self::with_backend(DiskBackend::Sled { db, file, reserve }))
     }
 
-    fn with_backend(medium: DiskBackend) -> Self {
+    fn with_backend(backend: DiskBackend) -> Self {
         Self {
-            backend: medium,
+            backend,
             waiting: Mutex::default(),
             failed: OnceLock::new(),
             watermark: Mutex::default(),

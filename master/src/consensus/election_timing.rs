@@ -68,14 +68,14 @@ impl Consensus {
     /// Adjusts the Raft timing until `stop` is cancelled.
     pub async fn watch_election_timing(self: Arc<Self>, stop: CancellationToken) {
         let mut leadership = self.leadership();
-        let mut weather = ElectionTiming::new(Instant::now(), leadership.borrow().term);
+        let mut timing = ElectionTiming::new(Instant::now(), leadership.borrow().term);
         loop {
             let (term, has_leader) = {
                 let current = leadership.borrow_and_update();
                 (current.term, current.leader.is_some())
             };
             let profile = self.profile();
-            let outcome = match weather.observe(Instant::now(), term, has_leader) {
+            let outcome = match timing.observe(Instant::now(), term, has_leader) {
                 Stability::Storm if profile == Some(Profile::Fast) => {
                     tracing::warn!(
                         term,
@@ -97,11 +97,11 @@ impl Consensus {
                 );
                 return;
             }
-            let calm = weather.steady_from.0 + STABLE_AFTER;
+            let stable_at = timing.steady_from.0 + STABLE_AFTER;
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = leadership.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep_until(calm), if self.profile() == Some(Profile::Slow) => {}
+                () = tokio::time::sleep_until(stable_at), if self.profile() == Some(Profile::Slow) => {}
             }
         }
     }
@@ -126,7 +126,7 @@ mod tests {
                 &[(0, 1, true, Stability::Normal), (2_000, 6, true, Stability::Normal)],
             ),
             (
-                "a storm, and none for a while after it was seen",
+                "counting restarts after a storm",
                 &[
                     (0, 1, true, Stability::Normal),
                     (2_000, 7, false, Stability::Storm),
@@ -135,7 +135,7 @@ mod tests {
                 ],
             ),
             (
-                "an election now and then",
+                "occasional elections",
                 &[
                     (0, 1, true, Stability::Normal),
                     (13_000, 4, true, Stability::Normal),
@@ -155,17 +155,21 @@ mod tests {
             ),
         ];
         for (name, observations) in cases {
-            let mut weather = ElectionTiming::new(start, 1);
+            let mut timing = ElectionTiming::new(start, 1);
             for (ms, term, has_leader, expected) in observations {
                 assert_eq!(
-                    weather.observe(at(*ms), *term, *has_leader),
+                    timing.observe(at(*ms), *term, *has_leader),
                     *expected,
                     "{name} at {ms}"
                 );
             }
         }
         let mut restarted = ElectionTiming::new(start, 0);
-        assert_eq!(restarted.observe(at(300), 40, false), Stability::Normal, "its past");
+        assert_eq!(
+            restarted.observe(at(300), 40, false),
+            Stability::Normal,
+            "earlier terms do not count"
+        );
         assert_eq!(restarted.observe(at(900), 41, true), Stability::Normal);
         assert_eq!(restarted.observe(at(5_000), 46, false), Stability::Storm);
     }

@@ -95,7 +95,7 @@ impl EngineParts {
         };
         let timing = profile.candidacy();
         let (peers, election_state) = (self.peers.clone(), self.election_state.clone());
-        let elector = RequestHandler {
+        let request_handler = RequestHandler {
             raft: raft.clone(),
             log: log.clone(),
             election_state: election_state.clone(),
@@ -119,7 +119,7 @@ impl EngineParts {
             raft,
             proposer,
             profile,
-            request_handler: elector,
+            request_handler,
             campaigning: election_state,
             batching,
             supervising,
@@ -143,15 +143,9 @@ impl Engine {
     /// set, in which case they are processed first for up to [`DRAIN_TIMEOUT`].
     pub async fn stop(self, drain: bool) {
         let Engine {
-            raft,
-            proposer,
-            request_handler: elector,
-            campaigning,
-            mut batching,
-            supervising,
-            ..
+            raft, proposer, request_handler, campaigning, mut batching, supervising, ..
         } = self;
-        drop(elector);
+        drop(request_handler);
         if let Some(campaigning) = campaigning {
             campaigning.abort();
             // The task holds the log until it exits.

@@ -67,9 +67,9 @@ impl EntryCache {
     /// Adds an entry with its stored size. An entry that is too large or not contiguous clears the
     /// cache.
     fn add(&mut self, entry: Entry, bytes: usize) {
-        let follows =
+        let is_contiguous =
             self.0.back().is_none_or(|(last, _)| last.log_id.index + 1 == entry.log_id.index);
-        if !follows || bytes > RECENT_BYTES_MAX {
+        if !is_contiguous || bytes > RECENT_BYTES_MAX {
             self.0.clear();
         }
         if bytes <= RECENT_BYTES_MAX {

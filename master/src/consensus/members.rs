@@ -71,8 +71,8 @@ fn list_members(metrics: &Metrics) -> Vec<Member> {
             (true, _) => is_leader(metrics).then_some(0),
             (false, matched) => matched.map(|log| last.saturating_sub(log.index)),
         };
-        let votes = voters.contains(id);
-        let raft_role = if votes { RaftRole::Voter } else { RaftRole::Learner };
+        let is_voter = voters.contains(id);
+        let raft_role = if is_voter { RaftRole::Voter } else { RaftRole::Learner };
         Member { id: peer.id.clone(), raft_role, lag }
     };
     membership.nodes().map(member).collect()

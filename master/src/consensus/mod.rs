@@ -315,9 +315,9 @@ impl Consensus {
 
     /// Handles a request from another master.
     pub async fn handle(&self, request: RaftRequest) -> RaftReply {
-        let elector = read(&self.engine).as_ref().map(|engine| engine.request_handler.clone());
-        match elector {
-            Some(elector) => elector.handle(request).await,
+        let handler = read(&self.engine).as_ref().map(|engine| engine.request_handler.clone());
+        match handler {
+            Some(handler) => handler.handle(request).await,
             None => RaftReply::Stopped(openraft::error::Fatal::Stopped),
         }
     }
@@ -377,7 +377,11 @@ impl Consensus {
         let Some(parts) = read(&self.parts).clone() else { return Err(shut_down()) };
         let engine = self.engine.write().unwrap_or_else(PoisonError::into_inner).take();
         let Some(engine) = engine else { return Err(shut_down()) };
-        tracing::info!(from = ?engine.profile, to = ?profile, "restarting raft with new timing");
+        tracing::info!(
+            from = ?engine.profile,
+            to = ?profile,
+            "restarting raft to apply a new timing profile"
+        );
         engine.stop(true).await;
         let started = match parts.released().await {
             true => parts.start(Some(profile)).await,
@@ -480,10 +484,10 @@ impl Propose for Consensus {
 #[cfg(test)]
 impl Consensus {
     fn disk(&self) -> Arc<disk::Disk> {
-        read(&self.parts).as_ref().expect("it runs").disk.clone()
+        read(&self.parts).as_ref().expect("the voter is running").disk.clone()
     }
 
     fn engine_raft(&self) -> Raft {
-        self.raft().expect("it runs")
+        self.raft().expect("the voter is running")
     }
 }

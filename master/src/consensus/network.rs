@@ -129,7 +129,7 @@ pub(super) async fn handle_request(
                 Err(RaftError::Fatal(fatal)) => RaftReply::Stopped(fatal),
             }
         }
-        RaftRequest::PreVote(candidates) => RaftReply::PreVote(grants(candidates)),
+        RaftRequest::PreVote(candidate_last) => RaftReply::PreVote(grants(candidate_last)),
         RaftRequest::Readmit(_) => RaftReply::Readmitted,
     }
 }

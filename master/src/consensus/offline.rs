@@ -68,15 +68,15 @@ pub fn is_log_lost(config: &ConsensusConfig) -> bool {
     stored.is_some_and(|watermark| watermark.lost.is_some())
 }
 
-/// Initializes `config.dir` with the state in `image` and `config.node` as the only voter. `edit`
-/// must add the node to the state. Removes the other masters and returns them.
+/// Initializes `config.dir` with the state in `snapshot` and `config.node` as the only voter.
+/// `edit` must add the node to the state. Removes the other masters and returns them.
 ///
 /// # Errors
 /// [`ConsensusError::NotEmpty`] if the directory has a log that is not marked as lost, or a write
 /// error.
 pub async fn restore_snapshot(
     config: &ConsensusConfig,
-    image: StateSnapshot,
+    snapshot: StateSnapshot,
     clock: Time,
     edit: impl FnOnce(&mut State),
 ) -> Result<Vec<(NodeId, String)>, ConsensusError> {
@@ -95,7 +95,7 @@ pub async fn restore_snapshot(
     let log = LogStore::new(Arc::new(disk));
     let (snapshots, _) =
         Snapshots::open(&dir.join("snapshots")).map_err(ConsensusError::OpenSnapshots)?;
-    let Contents { last_applied, mut state, .. } = image.0;
+    let Contents { last_applied, mut state, .. } = snapshot.0;
     edit(&mut state);
     let term = last_applied.map_or(0, |id| id.leader_id.term) + 1;
     let removed =
@@ -133,9 +133,9 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
     while next <= last.map_or(0, |id| id.index) {
         let entries = log.try_get_log_entries(next..next + APPLY_BATCH_SIZE).await;
         let entries = entries.map_err(failed)?;
-        let Some(reached) = entries.last().map(|entry| entry.log_id.index) else { break };
+        let Some(batch_end) = entries.last().map(|entry| entry.log_id.index) else { break };
         state_machine.apply(entries).await.map_err(failed)?;
-        next = reached + 1;
+        next = batch_end + 1;
     }
     let Contents { last_applied, membership, state } = state_machine.contents();
     let Some(last_applied) = last_applied.filter(|_| state.cluster.is_some()) else {
@@ -149,8 +149,8 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
         return Err(ConsensusError::AlreadyOnlyMaster);
     }
     let vote = log.read_vote().await.map_err(failed)?;
-    let voted = vote.map_or(0, |vote| vote.leader_id.term);
-    let term = voted.max(last_applied.leader_id.term) + 1;
+    let voted_term = vote.map_or(0, |vote| vote.leader_id.term);
+    let term = voted_term.max(last_applied.leader_id.term) + 1;
     let (last_index, last_change) = (last_applied.index, state.now);
     let removed =
         write_single_voter_snapshot(log, &snapshots, state, (id, node), term, clock).await?;
@@ -232,7 +232,7 @@ mod tests {
         let observed = first + 24 * 3600 * 1000;
         let second = jump_index(500, year(56).plus_ms(24 * 3600 * 1000));
         assert!(second > observed);
-        assert!(jump_index(observed, year(0)) > observed, "also where no clock is set");
+        assert!(jump_index(observed, year(0)) > observed, "also with an unset clock");
         assert!(jump_index(u64::MAX - 1, year(56)) == u64::MAX);
     }
 }

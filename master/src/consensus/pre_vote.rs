@@ -85,11 +85,11 @@ impl Candidacy {
         let mut from = Instant::now() + self.timing.lease;
         let mut wait = self.timing.random_delay(Duration::ZERO);
         loop {
-            let led_until = self
+            let lease_expires_at = self
                 .election_state
                 .last_leader_contact()
                 .map(|last_contact| last_contact + self.timing.lease);
-            let since = [Some(from), led_until, self.election_state.last_voted()];
+            let since = [Some(from), lease_expires_at, self.election_state.last_voted()];
             let due = since.into_iter().flatten().max().unwrap_or(from) + wait;
             if due > Instant::now() {
                 tokio::time::sleep_until(due).await;
@@ -109,8 +109,8 @@ impl Candidacy {
     }
 
     fn may_campaign(&self, metrics: &Metrics) -> bool {
-        let votes = metrics.membership_config.voter_ids().any(|voter| voter == self.raft_id);
-        votes
+        let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == self.raft_id);
+        is_voter
             && metrics.state != ServerState::Leader
             && !self.log.disk().watermark().is_recovering()
             && !self.election_state.abstains.load(Ordering::Relaxed)
@@ -204,7 +204,7 @@ impl RequestHandler {
 
     /// Returns whether to grant a pre-vote: this master has no live leader, and the candidate's log
     /// is at least as up to date as its own.
-    fn grants_pre_vote(&self, candidates: Option<LogId>) -> bool {
+    fn grants_pre_vote(&self, candidate_last: Option<LogId>) -> bool {
         let Some(lease) = self.lease else { return false };
         let (state, acknowledged) = {
             let metrics = self.raft.metrics();
@@ -218,7 +218,7 @@ impl RequestHandler {
                 .last_leader_contact()
                 .is_some_and(|last_contact| last_contact.elapsed() <= lease),
         };
-        !has_leader && self.log.last_log_id().is_ok_and(|local_last| candidates >= local_last)
+        !has_leader && self.log.last_log_id().is_ok_and(|local_last| candidate_last >= local_last)
     }
 }
 

@@ -32,16 +32,16 @@ pub enum Profile {
 }
 
 impl Profile {
-    /// Returns the initial profile for `membership` as seen by `local_id`. A node that has no members and
-    /// does not bootstrap a cluster waits for a leader to add it.
+    /// Returns the initial profile for `membership` as seen by `local_id`. A node that has no
+    /// members and does not bootstrap a cluster waits for a leader to add it.
     pub(super) fn for_membership(
         membership: &Membership<RaftId, Peer>,
         local_id: RaftId,
-        founds: bool,
+        bootstraps: bool,
     ) -> Self {
         let mut members = membership.nodes().map(|(id, _)| *id);
         match (members.next(), members.next()) {
-            (None, _) if founds => Profile::SingleVoter,
+            (None, _) if bootstraps => Profile::SingleVoter,
             (Some(sole_voter), None) if sole_voter == local_id => Profile::SingleVoter,
             _ => Profile::multi_voter(),
         }
@@ -156,11 +156,11 @@ mod tests {
             (&[1], &[1, 2], true, Profile::multi_voter()),
             (&[1, 2, 3], &[1, 2, 3], true, Profile::multi_voter()),
         ];
-        for (voters, nodes, founds, expected) in cases {
+        for (voters, nodes, bootstraps, expected) in cases {
             let nodes: BTreeMap<u64, Peer> = nodes.iter().map(|n| (*n, Peer::default())).collect();
             let voters: BTreeSet<u64> = voters.iter().copied().collect();
             let membership = Membership::new(vec![voters], nodes);
-            assert_eq!(Profile::for_membership(&membership, 1, founds), expected);
+            assert_eq!(Profile::for_membership(&membership, 1, bootstraps), expected);
         }
     }
 }

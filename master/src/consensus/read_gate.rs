@@ -133,6 +133,6 @@ mod tests {
             rounds.join(|| async { Err(ReadError::NoQuorum) }).await,
             Err(ReadError::NoQuorum)
         );
-        assert_eq!(rounds.join(|| async { Ok(()) }).await, Ok(()), "found anew each time");
+        assert_eq!(rounds.join(|| async { Ok(()) }).await, Ok(()), "results are not cached");
     }
 }

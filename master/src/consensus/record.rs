@@ -13,7 +13,7 @@ use thiserror::Error;
 /// Storage format version. bramble reads this version and all earlier ones.
 const RECORD_VERSION: u8 = 1;
 /// Size of the header: a version byte and a 16-bit part count.
-const HEAD_BYTES: usize = 3;
+const HEADER_BYTES: usize = 3;
 /// A key is this prefix, a 64-bit index and a 16-bit part number. The numbers are big-endian so
 /// that keys sort in log order.
 const ENTRY_PREFIX: u8 = b'l';
@@ -101,12 +101,12 @@ pub(super) fn encode(entry: &Entry) -> Result<Vec<Vec<u8>>, RecordError> {
     let leader = &entry.log_id.leader_id;
     let record = RecordRef { term: leader.term, node: leader.node_id, payload: &entry.payload };
     let body = codec::to_bytes(&record).map_err(|source| RecordError::Encode { index, source })?;
-    let count = (HEAD_BYTES + body.len()).div_ceil(VALUE_BYTES_MAX);
-    let head_count =
+    let count = (HEADER_BYTES + body.len()).div_ceil(VALUE_BYTES_MAX);
+    let header_count =
         u16::try_from(count).map_err(|_| RecordError::TooLarge { index, parts: count })?;
-    let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len());
+    let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     bytes.push(RECORD_VERSION);
-    bytes.extend_from_slice(&head_count.to_be_bytes());
+    bytes.extend_from_slice(&header_count.to_be_bytes());
     bytes.extend_from_slice(&body);
     Ok(bytes.chunks(VALUE_BYTES_MAX).map(<[u8]>::to_vec).collect())
 }

@@ -40,7 +40,7 @@ pub(super) async fn step_down(raft: &Raft, id: RaftId) -> Result<(), StepDownErr
     let unused_id = (0..).find(|candidate_id| {
         current.membership_config.nodes().all(|(node, _)| node != candidate_id)
     });
-    let unused_id = unused_id.expect("a membership does not hold every number");
+    let unused_id = unused_id.expect("the members cannot use every Raft id");
     let request = AppendEntriesRequest {
         vote: Vote::new_committed(current.current_term + 1, unused_id),
         prev_log_id: None,

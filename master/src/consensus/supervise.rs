@@ -49,7 +49,7 @@ struct SupervisorState {
     /// The term in which this master is the leader, and the log index that its store must reach
     /// before it acts as the leader.
     own_term: Option<(u64, Option<u64>)>,
-    /// Position and log bytes at the last requested snapshot.
+    /// The log position (and, in `bytes_before`, the appended bytes) at the last snapshot request.
     snapshot_requested: Option<LogId>,
     bytes_before: u64,
     purged: Option<u64>,
@@ -59,19 +59,19 @@ impl Supervisor {
     /// Runs until Raft stops.
     pub async fn run(self) {
         let mut metrics = self.raft.metrics();
-        let mut memory = SupervisorState::default();
+        let mut loop_state = SupervisorState::default();
         loop {
             let current = metrics.borrow_and_update().clone();
             if let Err(fatal) = &current.running_state {
                 self.stopped(Some(fatal));
                 return;
             }
-            let now = memory.leadership(&current);
+            let leadership = loop_state.leadership(&current);
             // Set the clock first, because other modules may use its time as soon as they see that
             // this master is the leader.
-            self.set_clock(&current, &now);
-            self.publish(now);
-            self.compact(&current, &mut memory).await;
+            self.set_clock(&current, &leadership);
+            self.publish(leadership);
+            self.compact(&current, &mut loop_state).await;
             if metrics.changed().await.is_err() {
                 // Raft's final metrics contain the reason why it stopped. If there is no reason, it
                 // panicked.
@@ -85,9 +85,9 @@ impl Supervisor {
     /// Makes the cluster clock use this master's time or follow the leader's. Raft's leader state
     /// alone is not enough: a former leader briefly reports it after a restart, even if another
     /// master is the leader now.
-    fn set_clock(&self, metrics: &Metrics, now: &Leadership) {
+    fn set_clock(&self, metrics: &Metrics, latest: &Leadership) {
         let previous = self.leadership.borrow().clone();
-        if now.is_leader && !(previous.is_leader && previous.term == now.term) {
+        if latest.is_leader && !(previous.is_leader && previous.term == latest.term) {
             self.store.clock().become_leader();
         } else if metrics.state != ServerState::Leader
             && metrics.current_leader.is_some_and(|leader| leader != metrics.id)
@@ -96,15 +96,15 @@ impl Supervisor {
         }
     }
 
-    fn publish(&self, now: Leadership) {
+    fn publish(&self, latest: Leadership) {
         self.leadership.send_if_modified(|current| {
-            if *current == now {
+            if *current == latest {
                 return false;
             }
-            let leader = now.leader.as_ref().map(NodeId::as_str).unwrap_or_default();
-            let is_leader = now.is_leader;
-            tracing::info!(term = now.term, leader, is_leader, "leadership changed");
-            *current = now;
+            let leader = latest.leader.as_ref().map(NodeId::as_str).unwrap_or_default();
+            let is_leader = latest.is_leader;
+            tracing::info!(term = latest.term, leader, is_leader, "leadership changed");
+            *current = latest;
             true
         });
     }
@@ -125,12 +125,12 @@ impl Supervisor {
         }
     }
 
-    async fn compact(&self, metrics: &Metrics, memory: &mut SupervisorState) {
-        if self.snapshot_is_due(metrics, memory) {
+    async fn compact(&self, metrics: &Metrics, loop_state: &mut SupervisorState) {
+        if self.snapshot_is_due(metrics, loop_state) {
             match self.space.check(DiskPriority::Adds) {
                 Ok(()) => {
-                    memory.snapshot_requested = metrics.last_applied;
-                    memory.bytes_before = self.appended_bytes.load(Ordering::Relaxed);
+                    loop_state.snapshot_requested = metrics.last_applied;
+                    loop_state.bytes_before = self.appended_bytes.load(Ordering::Relaxed);
                     // This only fails if raft has stopped, which the loop notices next.
                     let _ = self.raft.trigger().snapshot().await;
                 }
@@ -144,21 +144,21 @@ impl Supervisor {
                 }
             }
         }
-        if let Some(upto) = self.snapshots.purgeable().filter(|u| memory.purged != Some(*u)) {
-            memory.purged = Some(upto);
+        if let Some(upto) = self.snapshots.purgeable().filter(|u| loop_state.purged != Some(*u)) {
+            loop_state.purged = Some(upto);
             let _ = self.raft.trigger().purge_log(upto).await;
         }
     }
 
-    fn snapshot_is_due(&self, metrics: &Metrics, memory: &SupervisorState) -> bool {
+    fn snapshot_is_due(&self, metrics: &Metrics, loop_state: &SupervisorState) -> bool {
         let Some(applied) = metrics.last_applied else { return false };
         // A snapshot is in progress or has just been installed.
-        if memory.snapshot_requested > metrics.snapshot || Some(applied) <= metrics.snapshot {
+        if loop_state.snapshot_requested > metrics.snapshot || Some(applied) <= metrics.snapshot {
             return false;
         }
         let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
         let entries = next(Some(applied)).saturating_sub(next(metrics.snapshot));
-        let bytes = self.appended_bytes.load(Ordering::Relaxed) - memory.bytes_before;
+        let bytes = self.appended_bytes.load(Ordering::Relaxed) - loop_state.bytes_before;
         entries >= self.snapshot_every || bytes >= LOG_BYTES_MAX
     }
 }

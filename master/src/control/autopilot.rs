@@ -77,12 +77,12 @@ fn observe_masters(
         let caught_up = member.and_then(|m| m.lag).is_some_and(|lag| lag <= LAG_MAX);
         // Voters need the data key: a leader without it could neither admit nodes nor deliver
         // secrets to tasks.
-        let able = caught_up && control.store.read(|state| state.holds_data_key(id));
+        let eligible = caught_up && control.store.read(|state| state.holds_data_key(id));
         let liveness = match () {
             () if *id == control.node_id => Liveness::Ready,
             () if since_contact >= control.voter_grace => Liveness::Gone,
             () if since_contact < SUSPECT_AFTER
-                && able
+                && eligible
                 && control.contacts.last_contact(id).is_some() =>
             {
                 Liveness::Ready

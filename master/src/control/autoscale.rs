@@ -21,12 +21,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Scales apps until `stop` is cancelled.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
-    let (mut before, mut pasts) = (Vec::new(), BTreeMap::new());
+    let (mut previous_samples, mut histories) = (Vec::new(), BTreeMap::new());
     loop {
         changes.mark_unchanged();
         let policies = control.store.read(policies);
         if policies.is_empty() {
-            (before, pasts) = (Vec::new(), BTreeMap::new());
+            (previous_samples, histories) = (Vec::new(), BTreeMap::new());
             control.diagnostics.record_metric_errors(BTreeMap::new());
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -38,14 +38,15 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 let Some(metric) = &policy.metric else { return Ok(0.0) };
                 metric::read(control, app, metric).await
             });
-            let (present, metrics) = tokio::join!(measure(control), join_all(metrics));
-            pasts.retain(|app, _| policies.contains_key(app));
-            let (now, wakes) = (control.store.now(), all_can_wake(control));
+            let (samples, metrics) = tokio::join!(measure(control), join_all(metrics));
+            histories.retain(|app, _| policies.contains_key(app));
+            let (now, can_wake) = (control.store.now(), all_can_wake(control));
             let mut metric_errors = BTreeMap::new();
             for ((app, policy), metric) in policies.iter().zip(metrics) {
-                let history = pasts.entry(app.clone()).or_default();
-                let mut load = control.store.read(|state| load(state, now, app, &before, &present));
-                load.busy |= !wakes;
+                let history = histories.entry(app.clone()).or_default();
+                let mut load =
+                    control.store.read(|state| load(state, now, app, &previous_samples, &samples));
+                load.busy |= !can_wake;
                 match metric {
                     Ok(value) => load.metric = value,
                     Err(why) => {
@@ -58,7 +59,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             for (app, why) in control.diagnostics.record_metric_errors(metric_errors) {
                 tracing::warn!(%app, %why, "failed to read autoscaling metric");
             }
-            before = present;
+            previous_samples = samples;
         }
         // Sleep even after a state change, so that a burst of changes causes one measurement.
         tokio::select! {
@@ -92,12 +93,12 @@ async fn evaluate(
     load: &Load,
 ) {
     let now = control.store.now();
-    let looked = control.store.read(|state| {
+    let app_status = control.store.read(|state| {
         let record = state.apps.get(app)?;
         let locked = !state.locked_by([app]).is_empty() && !was_autoscaled(record);
         Some((record.app.version, record.app.instances, locked || has_manual_override(record, now)))
     });
-    let Some((version, instances, skip)) = looked else { return };
+    let Some((version, instances, skip)) = app_status else { return };
     let next = history.next(policy, now, instances, load);
     let Some(ScaleDecision { instances: desired, reason }) = next.filter(|_| !skip) else { return };
     tracing::info!(app_id = %app, from = instances, to = desired, %reason, "autoscaling app");

@@ -34,11 +34,11 @@ impl IdSource for RandomIds {
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
-    let judges_from = Instant::now() + Duration::from_millis(NEW_LEADER_GRACE_MS);
+    let grace_ends_at = Instant::now() + Duration::from_millis(NEW_LEADER_GRACE_MS);
     let mut unreachable = UnreachableSince::default();
     loop {
         changes.mark_unchanged();
-        let pass = reconcile(control, judges_from, &mut unreachable);
+        let pass = reconcile(control, grace_ends_at, &mut unreachable);
         if pass.commands.is_empty() {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -94,18 +94,18 @@ impl UnreachableSince {
 /// Computes the commands that are due: first for deployments, then for apps outside any deployment.
 fn reconcile(
     control: &Control,
-    judges_from: Instant,
+    grace_ends_at: Instant,
     unreachable: &mut UnreachableSince,
 ) -> DeployPass {
-    let until_judging = judges_from.saturating_duration_since(Instant::now());
+    let grace_remaining = grace_ends_at.saturating_duration_since(Instant::now());
     control.store.read(|state| {
         // Use the clock, because a deadline may pass while no entry is applied.
         let now = control.store.now();
         unreachable.update(state);
-        let looked = Instant::now();
-        let mut commands = deploy::unreachable_commands(state, now, &|id| unreachable.leases_expired(id, looked));
+        let checked_at = Instant::now();
+        let mut commands = deploy::unreachable_commands(state, now, &|id| unreachable.leases_expired(id, checked_at));
         for deployment in state.deployments.values() {
-            let grace_elapsed = until_judging.is_zero();
+            let grace_elapsed = grace_remaining.is_zero();
             let rollback = grace_elapsed.then(|| deploy::roll_back_overdue(deployment, state, now, &mut RandomIds));
             match rollback.flatten() {
                 Some(rollback) => {
@@ -118,34 +118,34 @@ fn reconcile(
                 }
             }
         }
-        if until_judging.is_zero() {
+        if grace_remaining.is_zero() {
             commands.extend(deploy::stuck(state, now));
         }
         commands.extend(deploy::expired(state, now));
         commands.extend(deploy::cancel_rebalance(state, now));
-        if control.rebalance && until_judging.is_zero() {
+        if control.rebalance && grace_remaining.is_zero() {
             commands.extend(deploy::rebalance(state, now));
         }
         commands.extend(deploy::reconcile(state, &mut RandomIds));
-        let absence = deploy::next_unreachable_deadline(state, now).map(|at| at.since_ms(now).max(1));
-        let absence = absence.map(Duration::from_millis);
-        let even = deploy::next_rebalance(state, now).map(|at| at.since_ms(now).max(1));
-        let even = even.map(|ms| Duration::from_millis(ms).max(until_judging));
+        let until_unreachable = deploy::next_unreachable_deadline(state, now).map(|at| at.since_ms(now).max(1));
+        let until_unreachable = until_unreachable.map(Duration::from_millis);
+        let until_rebalance = deploy::next_rebalance(state, now).map(|at| at.since_ms(now).max(1));
+        let until_rebalance = until_rebalance.map(|ms| Duration::from_millis(ms).max(grace_remaining));
         let deadlines =
             [deploy::next_deadline(state), deploy::next_stuck(state), deploy::next_expiry(state)];
         let deadline = deadlines.into_iter().flatten().min().map(|deadline| {
             // An expired deadline that triggers no action must not make this loop spin.
             let remaining_ms = if deadline > now { deadline.since_ms(now) } else { RETRY_MS };
-            Duration::from_millis(remaining_ms).max(until_judging)
+            Duration::from_millis(remaining_ms).max(grace_remaining)
         });
-        let until_proven = deploy::next_proven(state, now).map(|at| at.since_ms(now).max(1));
+        let until_proven = deploy::next_available(state, now).map(|at| at.since_ms(now).max(1));
         let until_proven = until_proven.map(Duration::from_millis);
         let pause = deadline
             .into_iter()
             .chain(until_proven)
-            .chain(absence)
-            .chain(unreachable.next_expiry(looked))
-            .chain(even)
+            .chain(until_unreachable)
+            .chain(unreachable.next_expiry(checked_at))
+            .chain(until_rebalance)
             .min();
         DeployPass { commands, pause }
     })

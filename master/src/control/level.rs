@@ -16,15 +16,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut since = None;
     while control.store.read(|state| state.level) < LEVEL {
-        let able = control.store.read(|state| all_support_level(control, state));
-        let since = match able {
+        let all_support = control.store.read(|state| all_support_level(control, state));
+        let since = match all_support {
             true => *since.get_or_insert_with(Instant::now),
             false => {
                 since = None;
                 Instant::now()
             }
         };
-        if able && since.elapsed() >= control.update_grace {
+        if all_support && since.elapsed() >= control.update_grace {
             match control.propose.propose(Command::RaiseLevel { level: LEVEL }).await {
                 Ok(_) => tracing::info!(level = LEVEL, "cluster feature level raised"),
                 Err(error) => {

@@ -37,8 +37,8 @@ pub(super) fn load(
     state: &State,
     now: Time,
     app: &AppId,
-    before: &[AgentSample],
-    present: &[AgentSample],
+    previous_samples: &[AgentSample],
+    current_samples: &[AgentSample],
 ) -> Load {
     let tasks: BTreeMap<&TaskId, bool> = state
         .instances_of(app)
@@ -46,7 +46,7 @@ pub(super) fn load(
         .filter_map(|task| Some((&task.id, now.since_ms(task.started_at?) >= WARMUP_MS)))
         .collect();
     let running = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
-    let was_queried = |agent: &AgentId| present.iter().any(|(id, ..)| id == agent);
+    let was_queried = |agent: &AgentId| current_samples.iter().any(|(id, ..)| id == agent);
     let desired = || state.instances_of(app).filter(|candidate| candidate.goal == Goal::Running);
     let complete = desired()
         .filter_map(|candidate| candidate.task.as_ref())
@@ -55,11 +55,11 @@ pub(super) fn load(
         desired().filter_map(|candidate| state.app_of(candidate).zip(candidate.task.as_ref()));
     let busy = !started.any(|(app, task)| app.is_ready(task));
     let mut load = Load { running, complete, busy, ..Load::default() };
-    let (mut requests, mut waited_ms) = (0.0, 0.0);
+    let (mut requests, mut total_latency_ms) = (0.0, 0.0);
     let (mut stable_samples, mut startup_samples) = (Vec::new(), Vec::new());
     let mut memory = 0;
-    for (agent, at, report) in present {
-        let previous = before.iter().find(|(id, ..)| id == agent);
+    for (agent, at, report) in current_samples {
+        let previous = previous_samples.iter().find(|(id, ..)| id == agent);
         let (Some(now), Some((_, since, Some(previous_report)))) = (report, previous) else {
             load.complete = false;
             continue;
@@ -78,10 +78,10 @@ pub(super) fn load(
             continue;
         };
         load.rate += responses as f64 / seconds;
-        let under_way = |total: u64| total.saturating_sub(old.in_flight_ms.unwrap_or(0));
-        load.concurrency += new.in_flight_ms.map_or(ms, under_way) as f64 / 1000.0 / seconds;
+        let in_flight_delta = |total: u64| total.saturating_sub(old.in_flight_ms.unwrap_or(0));
+        load.concurrency += new.in_flight_ms.map_or(ms, in_flight_delta) as f64 / 1000.0 / seconds;
         requests += responses as f64;
-        waited_ms += ms as f64;
+        total_latency_ms += ms as f64;
         for task in now.tasks.iter().filter(|task| task.app == *app) {
             memory += task.memory_bytes;
             let old = previous_report.tasks.iter().find(|old| old.id == task.id);
@@ -104,7 +104,7 @@ pub(super) fn load(
         load.memory_percent = percent(memory as f64, allocated.mem_bytes);
     }
     if requests > 0.0 {
-        load.latency_ms = waited_ms / requests;
+        load.latency_ms = total_latency_ms / requests;
     }
     load
 }
@@ -121,14 +121,14 @@ mod tests {
 
     /// Returns the load, as reported by `agent`, of an app whose CPU-bound task started at time 0
     /// on `pi`.
-    fn reported_by(agent: &str, stage: TaskState, now: Time) -> Load {
+    fn reported_by(agent: &str, task_state: TaskState, now: Time) -> Load {
         let (app, task_id) = (AppId::new("/a"), TaskId::new("a"));
         let mut state = State::default();
         let record = AppRecord::new(App::with_defaults(app.clone()));
         let id = InstanceId::compose(&app, "1");
         let mut instance = Instance::waiting(id.clone(), app.clone(), record.app.version, Time(0));
         let task = Task::staging(task_id.clone(), AgentId::new("pi"), "pi", Time(0));
-        instance.task = Some(Task { state: stage, started_at: Some(Time(0)), ..task });
+        instance.task = Some(Task { state: task_state, started_at: Some(Time(0)), ..task });
         state.apps.insert(app.clone(), record);
         state.instances.insert(id, instance);
         let started_at = Instant::now();

@@ -28,7 +28,7 @@ impl SentAssignments {
         state: &State,
         agent_id: &AgentId,
         vault: &Vault,
-        is_led_to: impl Fn(&TaskId) -> bool,
+        is_routed_to: impl Fn(&TaskId) -> bool,
     ) -> Option<AssignmentSet> {
         let mut tasks = BTreeMap::new();
         let mut upserts: Vec<Assignment> = Vec::new();
@@ -38,14 +38,14 @@ impl SentAssignments {
             if task.agent_id != *agent_id || task.state.is_terminal() {
                 continue;
             }
-            let mut now = (instance.goal == Goal::Running, instance.assigned_version());
+            let mut desired = (instance.goal == Goal::Running, instance.assigned_version());
             if let Some(before @ (true, _)) = self.tasks.get(&task.id)
-                && !now.0
-                && is_led_to(&task.id)
+                && !desired.0
+                && is_routed_to(&task.id)
             {
-                now = *before;
+                desired = *before;
             }
-            if self.tasks.get(&task.id) != Some(&now) {
+            if self.tasks.get(&task.id) != Some(&desired) {
                 let app = state.assigned_app(instance);
                 let Some(mut assignment) = app.and_then(|app| taskenv::assignment(app, instance))
                 else {
@@ -66,7 +66,7 @@ impl SentAssignments {
                     reported.insert(task.id.clone(), task.last_sequence);
                 }
             }
-            tasks.insert(task.id.clone(), now);
+            tasks.insert(task.id.clone(), desired);
         }
         let remove: Vec<TaskId> =
             self.tasks.keys().filter(|id| !tasks.contains_key(*id)).cloned().collect();
@@ -88,8 +88,9 @@ impl SentAssignments {
     }
 }
 
-/// Decrypts the secrets that the tasks in `assignments` use. Missing or undecryptable secrets are omitted,
-/// so that the agent reports an error for the task instead of starting it with an empty value.
+/// Decrypts the secrets that the tasks in `assignments` use. Missing or undecryptable secrets are
+/// omitted, so that the agent reports an error for the task instead of starting it with an empty
+/// value.
 fn secrets(state: &State, assignments: &[Assignment], vault: &Vault) -> BTreeMap<String, Secret> {
     let mut values = BTreeMap::new();
     let running = assignments.iter().filter(|assignment| assignment.run);

@@ -114,10 +114,10 @@ impl Certificates {
         if sources == cache.sources {
             return cache.current.clone();
         }
-        let (mut present, mut complete) = (BTreeMap::new(), true);
+        let (mut resolved, mut complete) = (BTreeMap::new(), true);
         for (host, secret) in &sources.hosts {
             match cache.certificate(dispatcher, host, secret.as_deref()).await {
-                Ok(certificate) => _ = present.insert(host.clone(), certificate),
+                Ok(certificate) => _ = resolved.insert(host.clone(), certificate),
                 Err(error) => {
                     tracing::warn!(host, %error, "no HTTPS certificate for host");
                     complete = false;
@@ -126,7 +126,7 @@ impl Certificates {
         }
         if !sources.nodes.is_empty() {
             match cache.issue(dispatcher, API_HOST, &sources.nodes).await {
-                Ok(cert) => _ = present.insert(API_HOST.into(), (Origin::Cluster, cert)),
+                Ok(cert) => _ = resolved.insert(API_HOST.into(), (Origin::Cluster, cert)),
                 Err(error) => {
                     tracing::warn!(%error, "failed to issue HTTPS certificate for the agent API");
                     complete = false;
@@ -141,9 +141,9 @@ impl Certificates {
             false => Sources::default(),
         };
         cache.current = Arc::new(
-            present.iter().map(|(host, (_, cert))| (host.clone(), cert.clone())).collect(),
+            resolved.iter().map(|(host, (_, cert))| (host.clone(), cert.clone())).collect(),
         );
-        self.current.send_replace(present.into());
+        self.current.send_replace(resolved.into());
         cache.current.clone()
     }
 }

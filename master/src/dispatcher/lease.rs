@@ -87,17 +87,17 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
     use tokio::sync::{Semaphore, watch};
 
-    struct Sure(bool);
+    struct FixedProof(bool);
 
-    impl LeadershipProof for Sure {
+    impl LeadershipProof for FixedProof {
         fn prove(&self) -> ProofFuture<'_> {
             Box::pin(async { self.0 })
         }
     }
 
-    struct Nothing;
+    struct PendingProposer;
 
-    impl Propose for Nothing {
+    impl Propose for PendingProposer {
         fn propose_for(&self, _: Command, _: Option<Requester>) -> ProposeFuture<'_> {
             Box::pin(std::future::pending())
         }
@@ -106,48 +106,48 @@ mod tests {
     #[tokio::test]
     async fn only_a_confirmed_leader_grants_leases_to_reachable_agents() {
         let agent_id = AgentId::new("n1");
-        for (is_leader, is_away, granted) in
+        for (is_leader, is_unreachable, granted) in
             [(true, false, true), (false, false, false), (true, true, false)]
         {
             let mut state = State::default();
-            if is_away {
+            if is_unreachable {
                 state.unreachable_since.insert(agent_id.clone(), Time(1));
             }
             let store = Arc::new(Store::new(state));
             let key = NodeKey::generate().expect("a key");
-            let vault = Arc::new(Vault::new(&key, store.clone(), Arc::new(Nothing)));
-            let (offers, sure) = (Arc::new(OfferBook::default()), Arc::new(Sure(is_leader)));
+            let vault = Arc::new(Vault::new(&key, store.clone(), Arc::new(PendingProposer)));
+            let (offers, proof) = (Arc::new(OfferBook::default()), Arc::new(FixedProof(is_leader)));
             let leadership = watch::Sender::new(Leadership::default()).subscribe();
             let dispatcher = Dispatcher::new(
                 store,
-                Arc::new(Nothing),
+                Arc::new(PendingProposer),
                 offers,
                 vault,
-                sure,
+                proof,
                 leadership,
                 Arc::default(),
             );
             let (requests_tx, requests_rx) = mpsc::channel(1);
             let (outbox, mut inbox) = mpsc::channel(1);
-            requests_tx.send(7).await.expect("taken");
+            requests_tx.send(7).await.expect("sends");
             let granting = grant(&dispatcher, &agent_id, requests_rx, outbox);
-            assert!(granting.now_or_never().is_none(), "it ends with the session");
+            assert!(granting.now_or_never().is_none(), "runs until the session ends");
             let lease = match inbox.try_recv() {
                 Ok(Outbound::Frame(ToAgent::Lease { requested_ms, ttl_ms })) => {
                     Some((requested_ms, ttl_ms))
                 }
                 _ => None,
             };
-            assert_eq!(lease, granted.then_some((7, LEASE_MS)), "{is_leader} {is_away}");
+            assert_eq!(lease, granted.then_some((7, LEASE_MS)), "{is_leader} {is_unreachable}");
         }
     }
 
-    struct Counted {
+    struct CountingProof {
         proofs: AtomicUsize,
         gate: Semaphore,
     }
 
-    impl LeadershipProof for Counted {
+    impl LeadershipProof for CountingProof {
         fn prove(&self) -> ProofFuture<'_> {
             Box::pin(async {
                 self.proofs.fetch_add(1, Ordering::SeqCst);
@@ -159,7 +159,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_proof_only_covers_earlier_requests() {
-        let counter = Arc::new(Counted { proofs: AtomicUsize::new(0), gate: Semaphore::new(0) });
+        let counter =
+            Arc::new(CountingProof { proofs: AtomicUsize::new(0), gate: Semaphore::new(0) });
         let prover = Arc::new(Prover::new(counter.clone()));
         let request_proof = || {
             let prover = prover.clone();
@@ -175,9 +176,9 @@ mod tests {
             tokio::task::yield_now().await;
         }
         counter.gate.add_permits(2);
-        assert!(first.await.expect("ends"));
+        assert!(first.await.expect("the task completes"));
         for other in others {
-            assert!(other.await.expect("ends"));
+            assert!(other.await.expect("the task completes"));
         }
         assert_eq!(counter.proofs.load(Ordering::SeqCst), 2);
     }

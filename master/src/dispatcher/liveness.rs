@@ -202,7 +202,7 @@ impl Dispatcher {
         self.callers.incarnation(&NodeId::new(agent_id.as_str()))
     }
 
-    /// Records a dropout for each missed agent that returned with the same incarnation: it lost its
+    /// Records a dropout for each silent agent that returned with the same incarnation: it lost its
     /// network, not its power.
     async fn record_dropouts(
         &self,
@@ -285,8 +285,8 @@ fn suspects(watched: &mut BTreeMap<AgentId, AgentLiveness>, now: Instant) -> Vec
     let mut suspects = Vec::new();
     for (id, liveness) in watched.iter_mut() {
         let is_silent = now.duration_since(liveness.last_contact) >= SUSPECT_AFTER;
-        let vouched = liveness.next_probe_at.is_some_and(|until| now < until);
-        if is_silent && !vouched && !liveness.probing {
+        let probe_deferred = liveness.next_probe_at.is_some_and(|until| now < until);
+        if is_silent && !probe_deferred && !liveness.probing {
             liveness.probing = true;
             suspects.push(id.clone());
         }
@@ -298,11 +298,11 @@ fn suspects(watched: &mut BTreeMap<AgentId, AgentLiveness>, now: Instant) -> Vec
 mod tests {
     use super::*;
 
-    fn watched(last_contact: Instant, absent: Option<Instant>) -> AgentLiveness {
+    fn watched(last_contact: Instant, disconnected_at: Option<Instant>) -> AgentLiveness {
         AgentLiveness {
             last_contact,
             packets: 1,
-            disconnected_at: absent,
+            disconnected_at,
             next_probe_at: None,
             probing: false,
         }
@@ -324,7 +324,7 @@ mod tests {
             (id("gone"), watched(now, Some(start))),
         ]);
         assert_eq!(suspects(&mut all, now), [id("silent")]);
-        assert_eq!(suspects(&mut all, now), [], "already asked for");
+        assert_eq!(suspects(&mut all, now), [], "already being probed");
         assert_eq!(suspects(&mut all, now + PROBE_TTL), [id("gone"), id("heard"), id("vouched")]);
         let timeout = Duration::from_secs(10);
         assert_eq!(overdue(&all, timeout, now), [id("gone")]);

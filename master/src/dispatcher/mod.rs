@@ -31,7 +31,7 @@ use crate::vault::Vault;
 use agent_link::AgentLink;
 use bramble_core::model::{Agent, AgentId, NodeId, NodeRole};
 use bramble_core::services::AcmeChallenge;
-use bramble_net::{self as frame, Directory, Dismissal, FrameError, Link, Links};
+use bramble_net::{self as frame, CloseReason, Directory, FrameError, Link, Links};
 use bramble_protocol::message::{StreamRequest, ToAgent};
 pub use certificates::{Certificates, Origin};
 use lease::Prover;
@@ -69,7 +69,7 @@ pub enum DispatchError {
     NoHello,
     #[error("timed out waiting for the agent's hello")]
     HelloTimeout,
-    #[error("{}", Dismissal::Cloned.reason())]
+    #[error("{}", CloseReason::Cloned.reason())]
     Cloned,
     #[error(
         "a node named {name} is already connected ({other}), and hostname constraints could \
@@ -182,13 +182,13 @@ impl Dispatcher {
 
     /// Makes all gateways serve this ACME challenge response. Returns once they do, or after a
     /// timeout, because some may never respond.
-    pub async fn publish_challenge(&self, proof: AcmeChallenge) {
+    pub async fn publish_challenge(&self, challenge: AcmeChallenge) {
         let mut applied_tables = self.applied_tables.subscribe();
-        self.acme_challenge.send_replace(Some(proof.clone()));
-        let all = async {
+        self.acme_challenge.send_replace(Some(challenge.clone()));
+        let all_applied = async {
             loop {
                 let slowest = applied_tables.borrow_and_update().values().min().copied();
-                let number = self.services.number_with(&proof);
+                let number = self.services.number_with(&challenge);
                 if number.is_some_and(|number| slowest.is_some_and(|slowest| slowest >= number)) {
                     return;
                 }
@@ -198,7 +198,7 @@ impl Dispatcher {
             }
         };
         // Continue after a timeout: the ACME server may still reach an up-to-date node.
-        let _ = tokio::time::timeout(CHALLENGE_PUBLISH_TIMEOUT, all).await;
+        let _ = tokio::time::timeout(CHALLENGE_PUBLISH_TIMEOUT, all_applied).await;
     }
 
     /// Stops serving the ACME challenge response.
@@ -242,7 +242,7 @@ impl Dispatcher {
     }
 
     /// Closes an agent's session with the given reason.
-    pub fn close_session(&self, agent_id: &AgentId, rejection: Dismissal) {
+    pub fn close_session(&self, agent_id: &AgentId, rejection: CloseReason) {
         if let Some(link) = self.sessions().get(agent_id).and_then(|s| s.link.connection()) {
             rejection.close(link);
         }
@@ -272,7 +272,7 @@ impl Dispatcher {
     /// Serves an agent's link until it closes. A new session replaces the same agent's previous
     /// session.
     pub async fn serve(&self, link: Link) {
-        let line = AgentLink::Link(link.connection.clone());
+        let agent_link = AgentLink::Link(link.connection.clone());
         let peer = link.peer.as_ref().map(|peer| &peer.node_id);
         if !self.leadership.borrow().is_leader {
             let sent = tokio::time::timeout(
@@ -280,40 +280,40 @@ impl Dispatcher {
                 self.redirect_to_leader(&link.connection, peer),
             );
             if !matches!(sent.await, Ok(Ok(()))) {
-                line.close(CLOSE_NOT_LEADER, "this master is not the leader");
+                agent_link.close(CLOSE_NOT_LEADER, "this master is not the leader");
             }
             return;
         }
         let accepted = async { Ok(link.connection.accept_bi().await?) };
-        self.run_session(peer, line, accepted).await;
+        self.run_session(peer, agent_link, accepted).await;
     }
 
     /// Runs a session for `peer` on the streams from `accepted` until it ends.
     async fn run_session<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
         &self,
         peer: Option<&NodeId>,
-        line: AgentLink,
+        link: AgentLink,
         accepted: impl Future<Output = Result<(S, R), DispatchError>>,
     ) {
         let agent_id = match self.admitted(peer) {
             Ok(agent_id) => agent_id,
             Err(error) => {
                 tracing::warn!(%error, "agent rejected");
-                line.close(CLOSE_REJECTED, &error.to_string());
+                link.close(CLOSE_REJECTED, &error.to_string());
                 return;
             }
         };
-        let opened = match session::open(self, &agent_id, &line, accepted).await {
+        let opened = match session::open(self, &agent_id, &link, accepted).await {
             Ok(opened) => opened,
             Err(error) => {
                 tracing::warn!(%agent_id, %error, "agent rejected");
-                close_with_error(&line, &error);
+                close_with_error(&link, &error);
                 return;
             }
         };
-        let (number, dismissed) = self.add_session(&agent_id, &line);
-        let result = session::run(self, &agent_id, &line, opened, dismissed).await;
-        if line.closed_by_peer() {
+        let (number, dismissed) = self.add_session(&agent_id, &link);
+        let result = session::run(self, &agent_id, &link, opened, dismissed).await;
+        if link.closed_by_peer() {
             self.left().insert(agent_id.clone());
         }
         match result {
@@ -325,7 +325,7 @@ impl Dispatcher {
             }
             Err(error) => {
                 tracing::info!(%agent_id, %error, "agent disconnected");
-                close_with_error(&line, &error);
+                close_with_error(&link, &error);
             }
         }
         self.remove_session(&agent_id, number);
@@ -358,10 +358,10 @@ impl Dispatcher {
         }
     }
 
-    fn add_session(&self, agent_id: &AgentId, line: &AgentLink) -> (u64, CancellationToken) {
+    fn add_session(&self, agent_id: &AgentId, link: &AgentLink) -> (u64, CancellationToken) {
         let number = self.next_session.fetch_add(1, Ordering::Relaxed);
         let dismissed = CancellationToken::new();
-        let session = Session { number, link: line.clone(), dismissed: dismissed.clone() };
+        let session = Session { number, link: link.clone(), dismissed: dismissed.clone() };
         self.left().remove(agent_id);
         let older = self.sessions().insert(agent_id.clone(), session);
         self.changed.send_modify(|n| *n += 1);
@@ -388,8 +388,8 @@ impl Dispatcher {
     /// Drops the session of an agent that has stopped sending packets.
     fn drop_session(&self, agent_id: &AgentId) {
         let session = self.sessions().get(agent_id).map(|s| (s.number, s.link.clone()));
-        if let Some((number, line)) = session {
-            line.close(CLOSE_REPLACED, "agent missed its heartbeats");
+        if let Some((number, link)) = session {
+            link.close(CLOSE_REPLACED, "agent missed its heartbeats");
             self.remove_session(agent_id, number);
         }
     }
@@ -423,10 +423,10 @@ impl Dispatcher {
     }
 }
 
-fn close_with_error(line: &AgentLink, error: &DispatchError) {
-    match (error, line.connection()) {
-        (DispatchError::Cloned, Some(connection)) => Dismissal::Cloned.close(connection),
-        (error, _) => line.close(CLOSE_REJECTED, &error.to_string()),
+fn close_with_error(link: &AgentLink, error: &DispatchError) {
+    match (error, link.connection()) {
+        (DispatchError::Cloned, Some(connection)) => CloseReason::Cloned.close(connection),
+        (error, _) => link.close(CLOSE_REJECTED, &error.to_string()),
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) fn combine_probes(
     if is_alive(&direct) || neighbours.iter().any(is_alive) {
         return Reachability::Alive;
     }
-    match neighbours.contains(&NodeProbeResult::Silent) {
+    match neighbours.contains(&NodeProbeResult::NoResponse) {
         true => Reachability::Down,
         false => Reachability::Unconfirmed,
     }
@@ -92,14 +92,14 @@ impl Dispatcher {
         observation: Option<&NodeObservation>,
     ) -> NodeProbeResult {
         let Some(observation) = observation.cloned() else { return NodeProbeResult::Unknown };
-        let looked = async {
+        let result = async {
             let mut stream =
                 self.open_stream(neighbour, StreamRequest::Probe(observation)).await.ok()?;
             read_frame::<NodeProbeResult>(&mut stream.receive).await.ok().flatten()
         };
         // A neighbour that does not respond provides no evidence about the silent agent.
-        let looked = tokio::time::timeout(INDIRECT_PROBE_TIMEOUT, looked).await;
-        looked.ok().flatten().unwrap_or(NodeProbeResult::Unknown)
+        let result = tokio::time::timeout(INDIRECT_PROBE_TIMEOUT, result).await;
+        result.ok().flatten().unwrap_or(NodeProbeResult::Unknown)
     }
 }
 
@@ -111,14 +111,14 @@ mod tests {
     fn one_successful_probe_means_alive_and_no_neighbours_means_unconfirmed() {
         use NodeProbeResult::*;
         let rows = [
-            (Silent, vec![Silent, Silent], Reachability::Down),
-            (Silent, vec![Silent, Unknown], Reachability::Down),
-            (Silent, vec![Silent, Reachable], Reachability::Alive),
-            (Silent, vec![HostOnly], Reachability::Alive),
-            (Reachable, vec![Silent], Reachability::Alive),
+            (NoResponse, vec![NoResponse, NoResponse], Reachability::Down),
+            (NoResponse, vec![NoResponse, Unknown], Reachability::Down),
+            (NoResponse, vec![NoResponse, Reachable], Reachability::Alive),
+            (NoResponse, vec![HostOnly], Reachability::Alive),
+            (Reachable, vec![NoResponse], Reachability::Alive),
             (HostOnly, vec![], Reachability::Alive),
-            (Silent, vec![], Reachability::Unconfirmed),
-            (Silent, vec![Unknown], Reachability::Unconfirmed),
+            (NoResponse, vec![], Reachability::Unconfirmed),
+            (NoResponse, vec![Unknown], Reachability::Unconfirmed),
             (Unknown, vec![], Reachability::Unconfirmed),
         ];
         for (direct, neighbours, expected) in rows {

@@ -49,19 +49,20 @@ pub(super) struct CurrentTable {
 
 impl ServiceFeed {
     /// Returns the deadline until which gateways may still route to a draining task, or `None` if
-    /// no gateway does. `follows` is the table number that the slowest gateway has applied, or
-    /// `None` if there are no gateways.
-    pub fn routed_until(&self, task_id: &TaskId, follows: Option<u64>) -> Option<Instant> {
+    /// no gateway does. `slowest_applied` is the table number that the slowest gateway has applied,
+    /// or `None` if there are no gateways.
+    pub fn routed_until(&self, task_id: &TaskId, slowest_applied: Option<u64>) -> Option<Instant> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let (number, since) = latest.as_ref()?.draining.get(task_id)?;
         let until = *since + DRAIN_TIMEOUT;
-        (follows? < *number && Instant::now() < until).then_some(until)
+        (slowest_applied? < *number && Instant::now() < until).then_some(until)
     }
 
     /// Returns the number of the latest table if it contains this ACME challenge response.
-    pub fn number_with(&self, proof: &AcmeChallenge) -> Option<u64> {
+    pub fn number_with(&self, challenge: &AcmeChallenge) -> Option<u64> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let latest = latest.as_ref().filter(|cached| cached.table.proof.as_ref() == Some(proof));
+        let latest =
+            latest.as_ref().filter(|cached| cached.table.proof.as_ref() == Some(challenge));
         latest.map(|cached| cached.number)
     }
 
@@ -71,14 +72,14 @@ impl ServiceFeed {
         state: &State,
         masters: &[NodeObservation],
         local_id: Option<&NodeId>,
-        proof: Option<AcmeChallenge>,
+        challenge: Option<AcmeChallenge>,
         time: Time,
     ) -> CurrentTable {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let (before, last, mut draining) = match latest.take() {
             Some(cached) if now < cached.valid_until => {
-                let stale = cached.index != state.applied_index || cached.table.proof != proof;
+                let stale = cached.index != state.applied_index || cached.table.proof != challenge;
                 let recheck_at = if stale { Some(cached.valid_until) } else { cached.due };
                 let (table, number) = (cached.table.clone(), cached.number);
                 *latest = Some(cached);
@@ -91,7 +92,7 @@ impl ServiceFeed {
         let nodes = if nodes == *before.nodes { before.nodes.clone() } else { nodes.into() };
         let (services, next) = services::services(state, &before.services, time);
         let due = next.map(|next| now + Duration::from_millis(next.since_ms(time)));
-        let table = ServiceTable { services, nodes, proof };
+        let table = ServiceTable { services, nodes, proof: challenge };
         // Reuse the same allocation, so that callers can compare pointers.
         let (table, number) = match table == *before && last != 0 {
             true => (before, last),
@@ -112,15 +113,8 @@ impl ServiceFeed {
         let index = state.applied_index;
         let pause = (now.elapsed() * REBUILD_INTERVAL_FACTOR)
             .clamp(REBUILD_INTERVAL_MIN, REBUILD_INTERVAL_MAX);
-        let (lasts_until, built) = (now + pause, table.clone());
-        *latest = Some(CachedTable {
-            table: built,
-            number,
-            index,
-            valid_until: lasts_until,
-            due,
-            draining,
-        });
+        let (valid_until, built) = (now + pause, table.clone());
+        *latest = Some(CachedTable { table: built, number, index, valid_until, due, draining });
         CurrentTable { table, number, recheck_at: due, stale: false }
     }
 }

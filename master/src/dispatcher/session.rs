@@ -71,7 +71,7 @@ impl Drop for GatewayGuard<'_> {
 pub(super) async fn open<S, R: AsyncRead + Unpin>(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
-    line: &AgentLink,
+    agent_link: &AgentLink,
     accepted: impl Future<Output = Result<(S, R), DispatchError>>,
 ) -> Result<Opened<S, R>, DispatchError> {
     let handshake = async {
@@ -83,8 +83,8 @@ pub(super) async fn open<S, R: AsyncRead + Unpin>(
         .await
         .map_err(|_| DispatchError::HelloTimeout)??;
     let node_id = NodeId::new(agent_id.as_str());
-    if let Some(link) = line.connection()
-        && !dispatcher.callers.accept_incarnation(&node_id, incarnation, link).await
+    if let Some(connection) = agent_link.connection()
+        && !dispatcher.callers.accept_incarnation(&node_id, incarnation, connection).await
     {
         return Err(DispatchError::Cloned);
     }
@@ -97,9 +97,9 @@ pub(super) async fn open<S, R: AsyncRead + Unpin>(
 pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
-    line: &AgentLink,
+    link: &AgentLink,
     opened: Opened<S, R>,
-    dismissed: CancellationToken,
+    cancel: CancellationToken,
 ) -> Result<(), DispatchError> {
     let Opened { mut send, receive, agent, gateway } = opened;
     let level = dispatcher.store.read(|state| state.level);
@@ -108,8 +108,8 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let floor = dispatcher.propose.propose(register).await?.index;
     dispatcher.offers.open(agent_id, floor);
     frame::write_chunked(&mut send, &ToAgent::Welcome).await?;
-    let issuer = issuer(dispatcher, line);
-    let _followed = (gateway == GatewayKind::Proxy).then(|| {
+    let issuer = issuer(dispatcher, link);
+    let _gateway_guard = (gateway == GatewayKind::Proxy).then(|| {
         dispatcher.applied_tables.send_modify(|tables| _ = tables.insert(agent_id.clone(), 0));
         GatewayGuard(dispatcher, agent_id)
     });
@@ -118,10 +118,10 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     tokio::select! {
         () = lease::grant(dispatcher, agent_id, lease_rx, outbox.clone()) => Ok(()),
         result = listen(dispatcher, agent_id, receive, outbox, lease_tx) => result,
-        result = send_updates(dispatcher, (agent_id, gateway), send, inbox, issuer, &dismissed) => result,
-        closed = line.closed() => Err(closed),
-        failed = register_again(dispatcher, agent, level) => Err(failed),
-        () = wait_for_last_frame(&dismissed) => Ok(()),
+        result = send_updates(dispatcher, (agent_id, gateway), send, inbox, issuer, &cancel) => result,
+        closed = link.closed() => Err(closed),
+        error = register_again(dispatcher, agent, level) => Err(error),
+        () = wait_for_last_frame(&cancel) => Ok(()),
     }
 }
 
@@ -130,9 +130,9 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
 async fn register_again(dispatcher: &Dispatcher, agent: Agent, mut level: u32) -> DispatchError {
     let mut changes = dispatcher.store.watch();
     loop {
-        let now = dispatcher.store.read(|state| state.level);
-        if now != level {
-            level = now;
+        let current_level = dispatcher.store.read(|state| state.level);
+        if current_level != level {
+            level = current_level;
             let register = Command::RegisterAgent { agent: agent.clone() };
             if let Err(error) = dispatcher.propose.propose(register).await {
                 return error.into();
@@ -145,18 +145,19 @@ async fn register_again(dispatcher: &Dispatcher, agent: Agent, mut level: u32) -
 }
 
 /// Returns once a cancelled session has had time to finish its current frame.
-async fn wait_for_last_frame(dismissed: &CancellationToken) {
-    dismissed.cancelled().await;
+async fn wait_for_last_frame(cancel: &CancellationToken) {
+    cancel.cancelled().await;
     tokio::time::sleep(LAST_FRAME_TIMEOUT).await;
 }
 
 /// Returns the current CA certificate if it issued this connection's certificate. Otherwise returns
 /// an empty value, and the agent gets a new certificate. A simulated connection has no certificate
 /// to replace.
-fn issuer(dispatcher: &Dispatcher, line: &AgentLink) -> Vec<u8> {
-    let present = dispatcher.current_ca().unwrap_or_default();
-    let current = line.connection().is_none_or(|link| frame::issued_by(link, &present));
-    if current { present } else { Vec::new() }
+fn issuer(dispatcher: &Dispatcher, agent_link: &AgentLink) -> Vec<u8> {
+    let current_ca = dispatcher.current_ca().unwrap_or_default();
+    let is_current =
+        agent_link.connection().is_none_or(|connection| frame::issued_by(connection, &current_ca));
+    if is_current { current_ca } else { Vec::new() }
 }
 
 async fn hello(
@@ -186,7 +187,7 @@ async fn send_updates(
     mut send: impl AsyncWrite + Unpin,
     mut inbox: mpsc::Receiver<Outbound>,
     mut issuer: Vec<u8>,
-    dismissed: &CancellationToken,
+    cancel: &CancellationToken,
 ) -> Result<(), DispatchError> {
     let mut changes = dispatcher.store.watch();
     let mut addresses = dispatcher.directory.changes();
@@ -198,7 +199,7 @@ async fn send_updates(
     let mut sent_services: Option<Arc<ServiceTable>> = None;
     let mut sent_certificates: Option<Arc<BTreeMap<String, Secret>>> = None;
     let mut applied_tables = dispatcher.applied_tables.subscribe();
-    let mut proof = dispatcher.acme_challenge.subscribe();
+    let mut acme_challenge = dispatcher.acme_challenge.subscribe();
     loop {
         changes.mark_unchanged();
         addresses.mark_unchanged();
@@ -226,25 +227,25 @@ async fn send_updates(
         }
         let (vault, node_id) = (&dispatcher.vault, dispatcher.node_id.as_ref());
         let time = dispatcher.store.now();
-        let current_proof = proof.borrow_and_update().clone();
-        let present = dispatcher.store.read(|state| {
-            dispatcher.services.table(state, &sent_masters, node_id, current_proof, time)
+        let current_challenge = acme_challenge.borrow_and_update().clone();
+        let services = dispatcher.store.read(|state| {
+            dispatcher.services.table(state, &sent_masters, node_id, current_challenge, time)
         });
         // A task is stopped only after every gateway has stopped routing to it.
-        let slowest = applied_tables.borrow_and_update().values().min().copied();
-        let (set, look_again) = {
-            let led_until = Cell::new(present.recheck_at);
-            let is_led_to = |task: &TaskId| {
-                let until = match present.stale {
+        let oldest_applied = applied_tables.borrow_and_update().values().min().copied();
+        let (set, recheck_at) = {
+            let next_recheck = Cell::new(services.recheck_at);
+            let is_routed = |task: &TaskId| {
+                let until = match services.stale {
                     // The table is stale, so keep the task running until the next table is built.
-                    true => present.recheck_at.filter(|_| slowest.is_some()),
-                    false => dispatcher.services.routed_until(task, slowest),
+                    true => services.recheck_at.filter(|_| oldest_applied.is_some()),
+                    false => dispatcher.services.routed_until(task, oldest_applied),
                 };
-                led_until.set(led_until.get().into_iter().chain(until).min());
+                next_recheck.set(next_recheck.get().into_iter().chain(until).min());
                 until.is_some()
             };
-            let set = dispatcher.store.read(|state| sent.next(state, agent_id, vault, is_led_to));
-            (set, led_until.get())
+            let set = dispatcher.store.read(|state| sent.next(state, agent_id, vault, is_routed));
+            (set, next_recheck.get())
         };
         if let Some(set) = set {
             tracing::debug!(%agent_id, generation = set.generation, put = set.put.len(),
@@ -264,32 +265,34 @@ async fn send_updates(
         if gateway != GatewayKind::None {
             let previous = sent_services.as_deref();
             let mut updates = match &sent_services {
-                Some(sent) if Arc::ptr_eq(sent, &present.table) => Vec::new(),
-                _ => ServiceUpdate::between(previous, &present.table),
+                Some(sent) if Arc::ptr_eq(sent, &services.table) => Vec::new(),
+                _ => ServiceUpdate::between(previous, &services.table),
             };
-            updates.iter_mut().for_each(|update| update.number = present.number);
+            updates.iter_mut().for_each(|update| update.number = services.number);
             for updates in updates {
                 frame::write_chunked(&mut send, &ToAgent::Services(updates)).await?;
             }
-            sent_services = Some(present.table.clone());
+            sent_services = Some(services.table.clone());
         }
         if gateway == GatewayKind::Proxy {
-            let now = dispatcher.certificates.of(dispatcher, &present.table).await;
-            if sent_certificates.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, &now)) {
-                for updates in CertificateUpdate::between(sent_certificates.as_deref(), &now) {
+            let certificates = dispatcher.certificates.of(dispatcher, &services.table).await;
+            if sent_certificates.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, &certificates)) {
+                for updates in
+                    CertificateUpdate::between(sent_certificates.as_deref(), &certificates)
+                {
                     frame::write_chunked(&mut send, &ToAgent::Certificates(updates)).await?;
                 }
-                sent_certificates = Some(now);
+                sent_certificates = Some(certificates);
             }
         }
         tokio::select! {
-            () = dismissed.cancelled() => return Ok(()),
-            () = sleep_until(look_again), if look_again.is_some() => {}
-            Ok(()) = applied_tables.changed(), if look_again.is_some() => {}
+            () = cancel.cancelled() => return Ok(()),
+            () = sleep_until(recheck_at), if recheck_at.is_some() => {}
+            Ok(()) = applied_tables.changed(), if recheck_at.is_some() => {}
             changed = changes.changed() => if changed.is_err() { return Ok(()) },
             changed = addresses.changed() => if changed.is_err() { return Ok(()) },
-            Ok(()) = proof.changed() => {}
-            down = inbox.recv() => match down {
+            Ok(()) = acme_challenge.changed() => {}
+            outbound = inbox.recv() => match outbound {
                 Some(Outbound::Frame(frame)) => frame::write_chunked(&mut send, &frame).await?,
                 Some(Outbound::Resync) => sent.reset(),
                 None => return Ok(()),

@@ -24,7 +24,7 @@ impl Dispatcher {
             let _ = write_frame(&mut send, &self.not_leader_message(Some(peer))).await;
             return;
         }
-        let line = AgentLink::Memory { ended: CancellationToken::new(), packets };
-        self.run_session(Some(peer), line, std::future::ready(Ok((send, receive)))).await;
+        let link = AgentLink::Memory { ended: CancellationToken::new(), packets };
+        self.run_session(Some(peer), link, std::future::ready(Ok((send, receive)))).await;
     }
 }

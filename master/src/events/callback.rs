@@ -128,7 +128,7 @@ pub async fn deliver(hub: Arc<Hub>, store: Arc<Store>, stop: CancellationToken) 
             let worker = stop.child_token();
             match CallbackUrl::parse(&url) {
                 // Subscribe before spawning the task, so that no event is missed.
-                Ok(to) => drop(tokio::spawn(run(to, hub.listen(), worker.clone()))),
+                Ok(callback) => drop(tokio::spawn(run(callback, hub.listen(), worker.clone()))),
                 Err(_) => tracing::warn!("ignoring an event callback with an invalid URL"),
             }
             running.insert(url, worker);
@@ -141,8 +141,8 @@ pub async fn deliver(hub: Arc<Hub>, store: Arc<Store>, stop: CancellationToken) 
 }
 
 /// Delivers events to one callback.
-async fn run(to: CallbackUrl, mut stream: Stream, stop: CancellationToken) {
-    let mut pause = BACKOFF_MIN;
+async fn run(callback: CallbackUrl, mut stream: Stream, stop: CancellationToken) {
+    let mut backoff = BACKOFF_MIN;
     loop {
         let notice = tokio::select! {
             () = stop.cancelled() => return,
@@ -153,34 +153,34 @@ async fn run(to: CallbackUrl, mut stream: Stream, stop: CancellationToken) {
         };
         tokio::select! {
             () = stop.cancelled() => return,
-            () = deliver_with_retries(&to, &notice, &mut pause) => {}
+            () = deliver_with_retries(&callback, &notice, &mut backoff) => {}
         }
     }
 }
 
 /// Delivers an event, backing off between attempts. Later events wait in the queue in the meantime,
 /// and are dropped if it is full.
-async fn deliver_with_retries(to: &CallbackUrl, notice: &Notice, pause: &mut Duration) {
+async fn deliver_with_retries(callback: &CallbackUrl, notice: &Notice, backoff: &mut Duration) {
     // Log only the host, because the path may contain a secret.
-    let host = &to.address;
+    let host = &callback.address;
     // The Marathon versions that supported callbacks used the heavy format.
     let json = Bytes::from(notice.json(PlanFormat::Heavy));
     for attempt in 1..=ATTEMPTS_MAX {
-        let posted = tokio::time::timeout(DELIVERY_TIMEOUT, post(to, json.clone())).await;
+        let posted = tokio::time::timeout(DELIVERY_TIMEOUT, post(callback, json.clone())).await;
         match posted.map_err(|_| DeliveryError::Timeout).and_then(|posted| posted) {
             Ok(status) => {
                 if !status.is_success() {
                     // The receiver got the event, so a retry would get the same response.
                     tracing::info!(host, status = status.as_u16(), "callback rejected event");
                 }
-                *pause = BACKOFF_MIN;
+                *backoff = BACKOFF_MIN;
                 return;
             }
             Err(error) => {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
                 tracing::info!(host, attempt, %error, cause, "failed to deliver event to callback");
-                tokio::time::sleep(*pause).await;
-                *pause = (*pause * 2).min(BACKOFF_MAX);
+                tokio::time::sleep(*backoff).await;
+                *backoff = (*backoff * 2).min(BACKOFF_MAX);
             }
         }
     }
@@ -191,21 +191,21 @@ async fn deliver_with_retries(to: &CallbackUrl, notice: &Notice, pause: &mut Dur
     );
 }
 
-async fn post(to: &CallbackUrl, json: Bytes) -> Result<StatusCode, DeliveryError> {
-    let stream = bramble_net::connect(&to.address).await.map_err(DeliveryError::Connect)?;
+async fn post(callback: &CallbackUrl, json: Bytes) -> Result<StatusCode, DeliveryError> {
+    let stream = bramble_net::connect(&callback.address).await.map_err(DeliveryError::Connect)?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::post(&to.path)
-        .header(HOST, &to.authority)
+    let request = Request::post(&callback.path)
+        .header(HOST, &callback.authority)
         .header(CONTENT_TYPE, "application/json")
         .body(Full::new(json))?;
-    let driven = async {
+    let drive_connection = async {
         // Connection errors also surface in the response.
         let _ = connection.await;
         std::future::pending::<Infallible>().await
     };
     tokio::select! {
         response = sender.send_request(request) => Ok(response?.status()),
-        never = driven => match never {},
+        never = drive_connection => match never {},
     }
 }
 

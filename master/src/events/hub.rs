@@ -55,7 +55,7 @@ struct Listener {
 /// A listener's subscription, which ends when dropped.
 pub struct Stream {
     hub: Arc<Hub>,
-    number: u64,
+    id: u64,
     receiver: mpsc::Receiver<Arc<Notice>>,
     /// The address of a `/v2/events` client, for the event that is published when it disconnects.
     remote: Option<String>,
@@ -86,17 +86,17 @@ impl Hub {
         if streams >= STREAMS_MAX {
             return None;
         }
-        let (number, receiver) = inner.add_listener(filter, Some(disconnect));
+        let (id, receiver) = inner.add_listener(filter, Some(disconnect));
         let body = EventBody::StreamAttached { remote_address: remote.clone() };
         inner.broadcast(&Arc::new(Notice::of(body, self.now())));
-        Some(Stream { hub: self.clone(), number, receiver, remote: Some(remote) })
+        Some(Stream { hub: self.clone(), id, receiver, remote: Some(remote) })
     }
 
     /// Subscribes a callback listener, which drops events instead of being disconnected if it is
     /// too slow.
     pub fn listen(self: &Arc<Self>) -> Stream {
-        let (number, receiver) = self.lock().add_listener(EventFilter::default(), None);
-        Stream { hub: self.clone(), number, receiver, remote: None }
+        let (id, receiver) = self.lock().add_listener(EventFilter::default(), None);
+        Stream { hub: self.clone(), id, receiver, remote: None }
     }
 
     /// Sends events to every listener without blocking.
@@ -133,10 +133,10 @@ impl Inner {
         disconnect: Option<CancellationToken>,
     ) -> (u64, mpsc::Receiver<Arc<Notice>>) {
         let (sender, receiver) = mpsc::channel(EVENTS_BUFFERED_MAX);
-        let number = self.next;
+        let id = self.next;
         self.next += 1;
-        self.listeners.insert(number, Listener { sender, filter, disconnect });
-        (number, receiver)
+        self.listeners.insert(id, Listener { sender, filter, disconnect });
+        (id, receiver)
     }
 
     fn broadcast(&mut self, notice: &Arc<Notice>) {
@@ -173,7 +173,7 @@ impl Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        self.hub.lock().listeners.remove(&self.number);
+        self.hub.lock().listeners.remove(&self.id);
         if let Some(remote_address) = self.remote.take() {
             self.hub.publish(EventBody::StreamDetached { remote_address });
         }
@@ -189,7 +189,7 @@ mod tests {
         Hub::new(Arc::new(ClusterClock::new(WallClock::default(), Time(0))))
     }
 
-    fn note(number: usize) -> EventBody {
+    fn event(number: usize) -> EventBody {
         EventBody::AppTerminated { app_id: format!("/{number}") }
     }
 
@@ -207,7 +207,7 @@ mod tests {
             hub.attach(name.into(), EventFilter::default(), CancellationToken::new()).unwrap()
         };
         let mut first = attach("a");
-        hub.publish(note(1));
+        hub.publish(event(1));
         let second = attach("b");
         drop(second);
         for expected in [
@@ -221,13 +221,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_filter_lets_nothing_else_through() {
+    async fn a_filter_passes_only_the_listed_types() {
         let hub = Arc::new(hub());
         let types = ["app_terminated_event".to_string(), "x".to_string()].into();
         let filter = EventFilter { types, include_native: false };
         let mut stream = hub.attach("a".into(), filter, CancellationToken::new()).unwrap();
         hub.publish(EventBody::SchedulerDisconnected {});
-        hub.publish(note(1));
+        hub.publish(event(1));
         assert_eq!(next_event(&mut stream).await, "app_terminated_event /1");
     }
 
@@ -238,10 +238,10 @@ mod tests {
         let mut callback = hub.listen();
         let mut slow = hub.attach("a".into(), EventFilter::default(), disconnect.clone()).unwrap();
         for number in 1..EVENTS_BUFFERED_MAX {
-            hub.publish(note(number));
+            hub.publish(event(number));
         }
         assert!(!disconnect.is_cancelled());
-        hub.publish(note(0));
+        hub.publish(event(0));
         assert!(disconnect.is_cancelled());
         let mut received = 0;
         while slow.next().await.is_some() {
@@ -251,12 +251,12 @@ mod tests {
         for _ in 0..EVENTS_BUFFERED_MAX {
             callback.next().await.unwrap();
         }
-        hub.publish(note(7));
+        hub.publish(event(7));
         assert_eq!(next_event(&mut callback).await, "app_terminated_event /7");
     }
 
     #[tokio::test]
-    async fn streams_are_counted() {
+    async fn open_streams_are_limited() {
         let hub = Arc::new(hub());
         let attach = || hub.attach("a".into(), EventFilter::default(), CancellationToken::new());
         let mut streams: Vec<Stream> = (0..STREAMS_MAX).map(|_| attach().unwrap()).collect();

@@ -1,6 +1,6 @@
 //! An event and its wire formats.
 
-use super::translate::TranslatedEvents;
+use super::translate::TranslatedEvent;
 use bramble_core::model::{Deployment, Time};
 use bramble_protocol::rest::event::{EventBody, EventJson};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ pub struct Notice {
 }
 
 impl Notice {
-    pub(super) fn new(translated: TranslatedEvents, at: Time) -> Self {
+    pub(super) fn new(translated: TranslatedEvent, at: Time) -> Self {
         Self {
             body: translated.body,
             at,
@@ -37,7 +37,7 @@ impl Notice {
 
     /// Creates an event that does not come from the log.
     pub(super) fn of(body: EventBody, at: Time) -> Self {
-        Self::new(TranslatedEvents { body, deployment: None }, at)
+        Self::new(TranslatedEvent { body, deployment: None }, at)
     }
 
     /// Returns the name of the event type.

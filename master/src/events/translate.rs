@@ -18,25 +18,25 @@ use std::sync::Arc;
 const CANCELLED: &str = "The upgrade has been cancelled";
 
 /// An event, with the deployment that supplies the groups for the heavy plan format.
-pub(super) struct TranslatedEvents {
+pub(super) struct TranslatedEvent {
     pub body: EventBody,
     pub deployment: Option<Arc<Deployment>>,
 }
 
 /// Translates the events of one log entry.
-pub(super) fn translate(events: Vec<Event>) -> Vec<TranslatedEvents> {
-    let mut telling =
+pub(super) fn translate(events: Vec<Event>) -> Vec<TranslatedEvent> {
+    let mut translator =
         Translator { output: Vec::new(), group: None, checks: Vec::new(), request: None };
     for event in events {
-        telling.translate_event(event);
+        translator.translate_event(event);
     }
-    telling.flush_group();
-    telling.flush_checks();
-    telling.output
+    translator.flush_group();
+    translator.flush_checks();
+    translator.output
 }
 
 struct Translator {
-    output: Vec<TranslatedEvents>,
+    output: Vec<TranslatedEvent>,
     /// The group that a request targeted, held until its deployment event arrives, if there is one.
     group: Option<(GroupId, Time)>,
     /// Health check events, held until the event for the deployment that changes the checks.
@@ -47,11 +47,11 @@ struct Translator {
 
 impl Translator {
     fn emit(&mut self, body: EventBody) {
-        self.output.push(TranslatedEvents { body, deployment: None });
+        self.output.push(TranslatedEvent { body, deployment: None });
     }
 
     fn emit_for_deployment(&mut self, deployment: &Arc<Deployment>, body: EventBody) {
-        self.output.push(TranslatedEvents { body, deployment: Some(deployment.clone()) });
+        self.output.push(TranslatedEvent { body, deployment: Some(deployment.clone()) });
     }
 
     fn flush_group(&mut self) {
@@ -69,7 +69,7 @@ impl Translator {
 
     fn translate_event(&mut self, event: Event) {
         // Marathon's clients do not know about jobs.
-        if is_of_job(&event) {
+        if is_job_event(&event) {
             return;
         }
         match event {
@@ -77,24 +77,24 @@ impl Translator {
                 self.request = Some((requester, command));
             }
             Event::AppChanged { app_id, version, added_checks, removed_checks } => {
-                self.checks.extend(removed(&app_id, removed_checks));
-                self.checks.extend(added_checks.iter().map(|c| added(&app_id, version, c)));
+                self.checks.extend(checks_removed(&app_id, removed_checks));
+                self.checks.extend(added_checks.iter().map(|c| check_added(&app_id, version, c)));
             }
             Event::AppRemoved { app_id, removed_checks } => {
-                self.checks.extend(removed(&app_id, removed_checks));
+                self.checks.extend(checks_removed(&app_id, removed_checks));
             }
             Event::GroupChanged { group_id, version } => {
                 self.flush_group();
                 self.group = Some((group_id, version));
             }
-            Event::DeploymentStarted { deployment, .. } => self.started(deployment),
-            Event::DeploymentStep { deployment, .. } => self.stepped(&deployment),
-            Event::DeploymentFinished { deployment, .. } => self.finished(&deployment),
+            Event::DeploymentStarted { deployment, .. } => self.deployment_started(deployment),
+            Event::DeploymentStep { deployment, .. } => self.deployment_stepped(&deployment),
+            Event::DeploymentFinished { deployment, .. } => self.deployment_finished(&deployment),
             Event::DeploymentCancelled { deployment, .. } => {
-                self.failed(&deployment, CANCELLED);
+                self.deployment_failed(&deployment, CANCELLED);
             }
             Event::DeploymentRolledBack { deployment, reason, .. } => {
-                self.failed(&deployment, &reason.to_string());
+                self.deployment_failed(&deployment, &reason.to_string());
             }
             Event::InstanceAdded { instance_id, app_id, version } => {
                 self.emit(EventBody::InstanceChanged {
@@ -108,9 +108,9 @@ impl Translator {
             }
             Event::TaskAssigned { instance, .. } => {
                 let containers = instance.task.iter().flat_map(|task| &task.containers);
-                let all: Vec<String> = containers.map(|c| c.status.name.clone()).collect();
-                self.containers(&instance, &all);
-                self.task(&instance);
+                let names: Vec<String> = containers.map(|c| c.status.name.clone()).collect();
+                self.emit_container_updates(&instance, &names);
+                self.emit_task_state(&instance);
             }
             Event::TaskStatusChanged {
                 was,
@@ -120,11 +120,11 @@ impl Translator {
                 changed_containers,
                 ..
             } => {
-                self.containers(&instance, &changed_containers);
-                self.reported(&instance, (was, was_healthy), &failed_checks);
+                self.emit_container_updates(&instance, &changed_containers);
+                self.task_status_changed(&instance, (was, was_healthy), &failed_checks);
             }
-            Event::TaskReachable { instance, reachable: true } => self.task(&instance),
-            Event::TaskReachable { instance, reachable: false } => self.unreachable(&instance),
+            Event::TaskReachable { instance, reachable: true } => self.emit_task_state(&instance),
+            Event::TaskReachable { instance, reachable: false } => self.emit_unreachable(&instance),
             Event::AppTerminated { app_id } => {
                 self.emit(EventBody::AppTerminated { app_id: app_id.0 });
             }
@@ -139,13 +139,15 @@ impl Translator {
                 message: run.message,
                 host: run.last.map(|(_, _, host)| host),
             }),
-            Event::UnknownTaskEnded { task_id, state } => self.unknown(&task_id, state),
+            Event::UnknownTaskEnded { task_id, state } => {
+                self.emit_unknown_terminated(&task_id, state)
+            }
             // Marathon has no event for these.
             _ => {}
         }
     }
 
-    fn started(&mut self, deployment: Arc<Deployment>) {
+    fn deployment_started(&mut self, deployment: Arc<Deployment>) {
         let mut affected = deployment.affected();
         if let Some((requester, command)) = self.request.take()
             && let Command::ChangeApps { changes, .. } = &*command
@@ -154,7 +156,7 @@ impl Translator {
             if affected.is_empty() {
                 affected.push(change.app_id().clone());
             }
-            if let Some(body) = requested(&requester, change, &deployment) {
+            if let Some(body) = request_event(&requester, change, &deployment) {
                 self.emit(body);
             }
         }
@@ -164,18 +166,18 @@ impl Translator {
         self.group = Some((group_id, deployment.version));
         self.flush_group();
         if !deployment.plan.steps.is_empty() {
-            self.info(&deployment);
+            self.emit_deployment_info(&deployment);
         }
         self.flush_checks();
     }
 
-    fn info(&mut self, deployment: &Arc<Deployment>) {
+    fn emit_deployment_info(&mut self, deployment: &Arc<Deployment>) {
         let current_step = step_at(deployment, deployment.current_step);
         let plan = plan(deployment);
         self.emit_for_deployment(deployment, EventBody::DeploymentInfo { plan, current_step });
     }
 
-    fn step_done(&mut self, deployment: &Arc<Deployment>, index: u32) {
+    fn emit_step_success(&mut self, deployment: &Arc<Deployment>, index: u32) {
         let current_step = step_at(deployment, index);
         let plan = plan(deployment);
         self.emit_for_deployment(
@@ -184,20 +186,20 @@ impl Translator {
         );
     }
 
-    fn stepped(&mut self, deployment: &Arc<Deployment>) {
-        self.step_done(deployment, deployment.current_step.saturating_sub(1));
-        self.info(deployment);
+    fn deployment_stepped(&mut self, deployment: &Arc<Deployment>) {
+        self.emit_step_success(deployment, deployment.current_step.saturating_sub(1));
+        self.emit_deployment_info(deployment);
     }
 
-    fn finished(&mut self, deployment: &Arc<Deployment>) {
+    fn deployment_finished(&mut self, deployment: &Arc<Deployment>) {
         if !deployment.plan.steps.is_empty() {
-            self.step_done(deployment, deployment.current_step);
+            self.emit_step_success(deployment, deployment.current_step);
         }
         let (id, plan) = (deployment.id.0.clone(), plan(deployment));
         self.emit_for_deployment(deployment, EventBody::DeploymentSuccess { id, plan });
     }
 
-    fn failed(&mut self, deployment: &Arc<Deployment>, reason: &str) {
+    fn deployment_failed(&mut self, deployment: &Arc<Deployment>, reason: &str) {
         let current_step = step_at(deployment, deployment.current_step);
         let failure = EventBody::DeploymentStepFailure { plan: plan(deployment), current_step };
         self.emit_for_deployment(deployment, failure);
@@ -207,7 +209,7 @@ impl Translator {
     }
 
     /// Emits the events for a task state change.
-    fn task(&mut self, instance: &Instance) {
+    fn emit_task_state(&mut self, instance: &Instance) {
         let Some(task) = &instance.task else { return };
         // For Marathon's clients, each container of a pod is a task, but the pod itself is not.
         if task.containers.is_empty() {
@@ -224,7 +226,7 @@ impl Translator {
     }
 
     /// Emits status updates for a pod's changed containers.
-    fn containers(&mut self, instance: &Instance, changed: &[String]) {
+    fn emit_container_updates(&mut self, instance: &Instance, changed: &[String]) {
         let Some(task) = &instance.task else { return };
         for container in &task.containers {
             let TaskContainer { status, .. } = container;
@@ -241,7 +243,7 @@ impl Translator {
     }
 
     /// Reports a task whose state is unknown because its agent is unreachable.
-    fn unreachable(&mut self, instance: &Instance) {
+    fn emit_unreachable(&mut self, instance: &Instance) {
         let Some(task) = &instance.task else { return };
         let status = status_update(instance, task);
         let status = StatusUpdateJson { task_status: TASK_UNREACHABLE, ..status };
@@ -256,7 +258,7 @@ impl Translator {
         });
     }
 
-    fn reported(
+    fn task_status_changed(
         &mut self,
         instance: &Instance,
         (was, was_healthy): (TaskState, Option<bool>),
@@ -279,14 +281,14 @@ impl Translator {
         if was != task.state {
             // Only state changes are reported. Progress within a state, such as an image pull, is
             // not.
-            self.task(instance);
+            self.emit_task_state(instance);
         }
         if was_healthy != task.healthy && !task.state.is_terminal() {
-            self.health(instance, task.healthy);
+            self.emit_health_change(instance, task.healthy);
         }
     }
 
-    fn health(&mut self, instance: &Instance, healthy: Option<bool>) {
+    fn emit_health_change(&mut self, instance: &Instance, healthy: Option<bool>) {
         let version = timestamp::format(instance.version);
         if let Some(alive) = healthy {
             self.emit(EventBody::HealthStatusChanged {
@@ -304,7 +306,7 @@ impl Translator {
         });
     }
 
-    fn unknown(&mut self, task_id: &TaskId, state: TaskState) {
+    fn emit_unknown_terminated(&mut self, task_id: &TaskId, state: TaskState) {
         let Some(instance_id) = task_id.instance() else { return };
         self.emit(EventBody::UnknownInstanceTerminated {
             run_spec_id: app_of(&instance_id),
@@ -314,7 +316,7 @@ impl Translator {
     }
 }
 
-fn is_of_job(event: &Event) -> bool {
+fn is_job_event(event: &Event) -> bool {
     match event {
         Event::TaskAssigned { instance, .. }
         | Event::TaskStatusChanged { instance, .. }
@@ -327,7 +329,7 @@ fn is_of_job(event: &Event) -> bool {
     }
 }
 
-fn added(app_id: &AppId, version: Time, check: &HealthCheck) -> EventBody {
+fn check_added(app_id: &AppId, version: Time, check: &HealthCheck) -> EventBody {
     EventBody::AddHealthCheck {
         app_id: app_id.0.clone(),
         version: timestamp::format(version),
@@ -335,7 +337,7 @@ fn added(app_id: &AppId, version: Time, check: &HealthCheck) -> EventBody {
     }
 }
 
-fn removed(app_id: &AppId, count: u32) -> impl Iterator<Item = EventBody> {
+fn checks_removed(app_id: &AppId, count: u32) -> impl Iterator<Item = EventBody> {
     let app_id = app_id.0.clone();
     (0..count).map(move |_| EventBody::RemoveHealthCheck { app_id: app_id.clone() })
 }
@@ -368,7 +370,7 @@ fn unhealthy_kill(instance: &Instance, task: &Task) -> EventBody {
 
 /// Returns the event for a request on one app or pod. Marathon has no such event for a restart or
 /// for the removal of an app.
-fn requested(
+fn request_event(
     requester: &Requester,
     change: &AppChange,
     deployment: &Deployment,
@@ -416,8 +418,9 @@ pub(crate) fn group_of(apps: &[AppId]) -> String {
 /// Extracts the app id from an instance id. App ids cannot contain underscores, so the conversion
 /// is unambiguous.
 fn app_of(id: &InstanceId) -> String {
-    let safe = id.as_str().rsplit_once(".instance-").map_or(id.as_str(), |(safe, _)| safe);
-    format!("/{}", safe.replace('_', "/"))
+    let escaped_id =
+        id.as_str().rsplit_once(".instance-").map_or(id.as_str(), |(escaped_id, _)| escaped_id);
+    format!("/{}", escaped_id.replace('_', "/"))
 }
 
 #[cfg(test)]

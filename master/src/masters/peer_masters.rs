@@ -30,7 +30,7 @@ pub struct PeerMasters {
     links: Arc<Links>,
     store: Arc<Store>,
     leader_route: watch::Receiver<LeaderRoute>,
-    counted: Mutex<Option<(Instant, String)>>,
+    cached_reason: Mutex<Option<(Instant, String)>>,
 }
 
 impl PeerMasters {
@@ -43,19 +43,19 @@ impl PeerMasters {
         ping: Ping,
     ) -> Self {
         let (sender, route) = watch::channel(route_for(&local_id, &leadership.borrow()));
-        tokio::spawn(follow(local_id.clone(), leadership, sender));
+        tokio::spawn(track_leadership(local_id.clone(), leadership, sender));
         Self {
             ping,
             node_id: local_id,
             links,
             store,
             leader_route: route,
-            counted: Mutex::default(),
+            cached_reason: Mutex::default(),
         }
     }
 
     /// Pings the other masters and describes how many are reachable.
-    async fn count(&self) -> String {
+    async fn describe_reachability(&self) -> String {
         let masters: Vec<NodeId> = self.store.read(|state| {
             let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
             masters.map(|node| node.id.clone()).collect()
@@ -101,16 +101,16 @@ fn route_for(local_id: &NodeId, leadership: &Leadership) -> LeaderRoute {
     }
 }
 
-async fn follow(
+async fn track_leadership(
     local_id: NodeId,
     mut leadership: watch::Receiver<Leadership>,
     sender: watch::Sender<LeaderRoute>,
 ) {
     loop {
-        let now = route_for(&local_id, &leadership.borrow_and_update());
+        let route = route_for(&local_id, &leadership.borrow_and_update());
         sender.send_if_modified(|current| {
-            let changed = *current != now;
-            *current = now;
+            let changed = *current != route;
+            *current = route;
             changed
         });
         if leadership.changed().await.is_err() {
@@ -136,11 +136,11 @@ impl Masters for PeerMasters {
     fn unavailable_reason(&self) -> UnavailableReasonFuture<'_> {
         Box::pin(async move {
             // Hold the lock during the count, so that concurrent callers share the result.
-            let mut cached = self.counted.lock().await;
+            let mut cached = self.cached_reason.lock().await;
             match &*cached {
                 Some((at, reason)) if at.elapsed() < COUNT_CACHE_TTL => reason.clone(),
                 _ => {
-                    let reason = self.count().await;
+                    let reason = self.describe_reachability().await;
                     *cached = Some((Instant::now(), reason.clone()));
                     reason
                 }

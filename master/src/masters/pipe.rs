@@ -7,19 +7,19 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// QUIC error code for a stream that was dropped before it finished.
-const BROKEN: VarInt = VarInt::from_u32(1);
+const RESET_CODE: VarInt = VarInt::from_u32(1);
 
 /// A bidirectional QUIC stream that is reset if dropped before shutdown, so that the peer gets an
 /// error. By default, quinn would finish the stream as if it were complete.
 pub(super) struct QuicPipe {
     send: SendStream,
     receive: RecvStream,
-    ended: bool,
+    shut_down: bool,
 }
 
 impl QuicPipe {
     pub(super) fn new(send: SendStream, receive: RecvStream) -> Self {
-        Self { send, receive, ended: false }
+        Self { send, receive, shut_down: false }
     }
 }
 
@@ -47,16 +47,16 @@ impl AsyncWrite for QuicPipe {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.ended = true;
+        self.shut_down = true;
         AsyncWrite::poll_shutdown(Pin::new(&mut self.send), cx)
     }
 }
 
 impl Drop for QuicPipe {
     fn drop(&mut self) {
-        if !self.ended {
+        if !self.shut_down {
             // This fails only if the stream has already ended.
-            let _ = self.send.reset(BROKEN);
+            let _ = self.send.reset(RESET_CODE);
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::peer_masters::open;
 use super::{LeaderRoute, Masters, OpenFuture, UnavailableReasonFuture};
 use bramble_core::model::{NodeId, NodeRole};
-use bramble_net::{Alpn, Directory, Dismissal, Endpoint, Links};
+use bramble_net::{Alpn, CloseReason, Directory, Endpoint, Links};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -18,8 +18,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub struct RemoteMasters {
     links: Arc<Links>,
     leader_route: watch::Receiver<LeaderRoute>,
-    verdict: watch::Receiver<Option<Dismissal>>,
-    _poll_task: AbortOnDropHandle<()>,
+    dismissal: watch::Receiver<Option<CloseReason>>,
+    _resolver_task: AbortOnDropHandle<()>,
 }
 
 impl RemoteMasters {
@@ -29,9 +29,9 @@ impl RemoteMasters {
         let directory = links.directory().clone();
         let (sender, route) = watch::channel(LeaderRoute::Masters(masters(&directory)));
         let dismissal = endpoint.dismissal();
-        tokio::spawn(follow(directory.clone(), dismissal.clone(), sender));
+        tokio::spawn(track_masters(directory.clone(), dismissal.clone(), sender));
         let resolver = AbortOnDropHandle::new(tokio::spawn(resolve_seeds(endpoint, directory)));
-        Self { links, leader_route: route, verdict: dismissal, _poll_task: resolver }
+        Self { links, leader_route: route, dismissal, _resolver_task: resolver }
     }
 }
 
@@ -79,20 +79,21 @@ fn masters(directory: &Directory) -> Vec<NodeId> {
     observed.map(|observed| observed.node_id).take(MASTERS_TRIED_MAX).collect()
 }
 
-async fn follow(
+async fn track_masters(
     directory: Arc<Directory>,
-    mut dismissal: watch::Receiver<Option<Dismissal>>,
+    mut dismissal: watch::Receiver<Option<CloseReason>>,
     sender: watch::Sender<LeaderRoute>,
 ) {
     let mut changes = directory.changes();
     loop {
         changes.mark_unchanged();
         // Masters do not serve a node that the cluster has rejected.
-        let parted = dismissal.borrow_and_update().is_some();
-        let now = LeaderRoute::Masters(if parted { Vec::new() } else { masters(&directory) });
+        let is_rejected = dismissal.borrow_and_update().is_some();
+        let route =
+            LeaderRoute::Masters(if is_rejected { Vec::new() } else { masters(&directory) });
         sender.send_if_modified(|current| {
-            let modified = *current != now;
-            *current = now;
+            let modified = *current != route;
+            *current = route;
             modified
         });
         tokio::select! {
@@ -121,7 +122,7 @@ impl Masters for RemoteMasters {
             LeaderRoute::Masters(masters) => masters.len(),
             _ => 0,
         };
-        let dismissal = *self.verdict.borrow();
+        let dismissal = *self.dismissal.borrow();
         let reason = match (dismissal, known_masters) {
             (Some(rejection), _) => rejection.message(),
             (None, 0) => "this node has not discovered a master yet".to_string(),
@@ -137,17 +138,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_master_seen_before_the_directory_is_followed_is_known() {
+    async fn a_master_recorded_before_tracking_starts_is_routable() {
         let endpoint = Arc::new(Endpoint::bind("127.0.0.1:0".parse().unwrap(), None).unwrap());
         let directory = Arc::new(Directory::default());
         let links = Arc::new(Links::new(endpoint.clone(), directory.clone()));
-        let distant = RemoteMasters::new(endpoint, links);
+        let remote_masters = RemoteMasters::new(endpoint, links);
         // No async task has run yet, because the test has not awaited anything.
         let master = NodeId::new("master");
         directory.record(&master, NodeRole::Full, "127.0.0.1:1".parse().unwrap());
-        let mut route = distant.leader_route();
+        let mut route = remote_masters.leader_route();
         let routed = route.wait_for(|route| route.routes_to(&master));
         let routed = tokio::time::timeout(Duration::from_secs(10), routed).await;
-        assert!(routed.is_ok(), "{:?}", distant.leader_route().borrow());
+        assert!(routed.is_ok(), "{:?}", remote_masters.leader_route().borrow());
     }
 }

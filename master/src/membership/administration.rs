@@ -10,7 +10,7 @@ use crate::store::Store;
 use bramble_core::autopilot::{MembershipChange, RaftRole};
 use bramble_core::command::{Command, Rejection};
 use bramble_core::model::{NodeId, NodeRole, NodeTombstone, State};
-use bramble_net::{Dismissal, LinkError};
+use bramble_net::{CloseReason, LinkError};
 use bramble_protocol::native::RemovedNode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl Administration {
         let request = PeerRequest::Remove { node_id: node_id.clone() };
         match self.peers.request(&leader, &request).await {
             // The leader closed its links to this node before it could respond.
-            Err(LinkError::Dismissal { dismissal: Dismissal::Removed, .. })
+            Err(LinkError::CloseReason { dismissal: CloseReason::Removed, .. })
                 if node_id == self.node_id =>
             {
                 let name = name.unwrap_or_default();
@@ -224,8 +224,8 @@ impl Administration {
             return Ok(());
         }
         self.membership.resume_campaigning();
-        let take = MembershipChange::SetVoters(BTreeSet::from([self.node_id.clone()]));
-        if let Err(error) = self.membership.change(take).await {
+        let restore_vote = MembershipChange::SetVoters(BTreeSet::from([self.node_id.clone()]));
+        if let Err(error) = self.membership.change(restore_vote).await {
             tracing::warn!(%error, "failed to restore this master as a voter after a failed leadership transfer");
         }
         Err(AdministrationError::NoLeader)
@@ -250,16 +250,17 @@ impl Administration {
             candidates.sort();
             candidates
         };
-        let able = |(_, id): &(u64, NodeId)| self.store.read(|state| state.holds_data_key(id));
+        let has_data_key =
+            |(_, id): &(u64, NodeId)| self.store.read(|state| state.holds_data_key(id));
         let mut changes = self.store.watch();
         let wait = async {
             loop {
                 changes.mark_unchanged();
                 let learners = learners();
                 let no_learners = learners.is_empty();
-                let heir = learners.into_iter().find(able);
-                if heir.is_some() || no_learners || changes.changed().await.is_err() {
-                    return heir.map(|(_, id)| id);
+                let successor = learners.into_iter().find(has_data_key);
+                if successor.is_some() || no_learners || changes.changed().await.is_err() {
+                    return successor.map(|(_, id)| id);
                 }
             }
         };

@@ -109,7 +109,12 @@ impl Admission {
             Refusal::NotNow(error.to_string())
         })?;
         let name = node.name.clone();
-        tracing::info!(node_id = %node.id, %name, role = ?node.role, note, "admitting node");
+        let role = match node.role {
+            NodeRole::Full => "master,agent",
+            NodeRole::Master => "master",
+            NodeRole::Agent => "agent",
+        };
+        tracing::info!(node_id = %node.id, %name, %role, note, "admitting node");
         match self.propose.propose(Command::AdmitNode { node }).await {
             Ok(_) => Ok(Admitted { certificate, name, note }),
             Err(ProposeError::Rejected(rejection)) => Err(Refusal::Never(rejection.to_string())),
@@ -126,12 +131,12 @@ impl Admission {
                 None => other.name.clone(),
             };
             let has_same_name = |other: &&Node| other.id != node.id && name_of(other) == node.name;
-            let namesakes = state.nodes.values().filter(has_same_name).map(|other| NameConflict {
+            let conflicts = state.nodes.values().filter(has_same_name).map(|other| NameConflict {
                 id: other.id.clone(),
                 connected: other.id == self.node_id || connected.contains(&other.id),
                 unreachable_since: state.unreachable_since.get(&other.id.agent()).copied(),
             });
-            namesakes.max_by_key(|other| other.connected)
+            conflicts.max_by_key(|other| other.connected)
         })
     }
 }

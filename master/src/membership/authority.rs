@@ -70,12 +70,12 @@ impl Authority {
     pub fn ca(&self) -> Result<ClusterCa, ClusterKeysError> {
         let cluster = self.store.read(|state| state.cluster.clone());
         let cluster = cluster.ok_or(ClusterKeysError::NotBootstrapped)?;
-        let private = match (&cluster.ca_key, &self.bootstrap_keys) {
+        let private_key = match (&cluster.ca_key, &self.bootstrap_keys) {
             (Some(sealed), _) => self.vault.unseal(AUTHORITY, sealed)?,
             (None, Some(bootstrap)) => bootstrap.ca.private_key(),
             (None, None) => return Err(ClusterKeysError::NotYet),
         };
-        Ok(ClusterCa::from_parts(&private, cluster.ca_certificate)?)
+        Ok(ClusterCa::from_parts(&private_key, cluster.ca_certificate)?)
     }
 
     /// Returns the join token.
@@ -102,12 +102,12 @@ impl Authority {
         let mut changes = self.store.watch();
         loop {
             changes.mark_unchanged();
-            let done = tokio::select! {
+            let succeeded = tokio::select! {
                 () = stop.cancelled() => return,
-                done = self.reconcile() => done,
+                succeeded = self.reconcile() => succeeded,
             };
             let retry = async {
-                match done {
+                match succeeded {
                     true => std::future::pending().await,
                     false => tokio::time::sleep(RETRY_DELAY).await,
                 }
@@ -122,14 +122,14 @@ impl Authority {
 
     /// Stores or rotates the keys if needed, and returns whether that succeeded.
     async fn reconcile(&self) -> bool {
-        let (is_stored, due) = self.store.read(|state| {
+        let (is_stored, rotation_due) = self.store.read(|state| {
             let cluster = state.cluster.as_ref();
-            let due = cluster.is_some_and(|cluster| cluster.rotation_due);
-            (cluster.is_some_and(|cluster| cluster.ca_key.is_some()), due)
+            let rotation_due = cluster.is_some_and(|cluster| cluster.rotation_due);
+            (cluster.is_some_and(|cluster| cluster.ca_key.is_some()), rotation_due)
         });
         let result = match &self.bootstrap_keys {
             Some(bootstrap) if !is_stored => self.store_bootstrap_keys(bootstrap).await,
-            _ if due => self.rotate_keys().await,
+            _ if rotation_due => self.rotate_keys().await,
             _ => return true,
         };
         if let Err(error) = &result {

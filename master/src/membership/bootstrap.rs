@@ -112,10 +112,10 @@ impl Keys {
             ca.save(&ca_path, &key)?;
             ca
         };
-        let token = load_or_mint_token(&data_dir.join(TOKEN_FILE), &ca)?;
+        let token = load_or_generate_token(&data_dir.join(TOKEN_FILE), &ca)?;
         let identity = match existing {
             Some(identity) => identity,
-            None => own_identity(&identity_dir, key, &ca, role)?,
+            None => issue_identity(&identity_dir, key, &ca, role)?,
         };
         let cluster_id = ca.cluster_id()?;
         Ok(Keys { identity, bootstrap: Some(BootstrapKeys { ca, token }), cluster_id })
@@ -136,7 +136,7 @@ impl Keys {
         ca.save(&data_dir.join(CA_FILE), &key)?;
         write_private(&data_dir.join(TOKEN_FILE), token.to_string().as_bytes())
             .map_err(BootstrapError::SaveToken)?;
-        let identity = own_identity(&identity_dir(data_dir), key, &ca, role)?;
+        let identity = issue_identity(&identity_dir(data_dir), key, &ca, role)?;
         let cluster_id = ca.cluster_id()?;
         Ok(Keys { identity, bootstrap: Some(BootstrapKeys { ca, token }), cluster_id })
     }
@@ -177,7 +177,7 @@ impl BootstrapKeys {
     }
 }
 
-fn own_identity(
+fn issue_identity(
     directory: &Path,
     key: NodeKey,
     ca: &ClusterCa,
@@ -189,7 +189,7 @@ fn own_identity(
     Ok(identity)
 }
 
-fn load_or_mint_token(path: &Path, ca: &ClusterCa) -> Result<JoinToken, BootstrapError> {
+fn load_or_generate_token(path: &Path, ca: &ClusterCa) -> Result<JoinToken, BootstrapError> {
     match std::fs::read_to_string(path) {
         Ok(text) => Ok(text.trim().parse()?),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -206,14 +206,14 @@ mod tests {
     use super::*;
 
     fn token(keys: &Keys) -> String {
-        keys.bootstrap.as_ref().expect("a founder").token.to_string()
+        keys.bootstrap.as_ref().expect("a bootstrap node").token.to_string()
     }
 
     #[test]
     fn keys_are_created_once_and_reloaded() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let first = Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
-        let reloaded = Keys::load_or_create(dir.path(), NodeRole::Full).expect("finds keys");
+        let first = Keys::load_or_create(dir.path(), NodeRole::Full).expect("creates keys");
+        let reloaded = Keys::load_or_create(dir.path(), NodeRole::Full).expect("loads keys");
         assert_eq!(first.identity.key.node_id(), reloaded.identity.key.node_id());
         assert_eq!(token(&first), token(&reloaded));
         assert_eq!(first.cluster_id, reloaded.cluster_id);
@@ -222,9 +222,9 @@ mod tests {
     #[test]
     fn recovers_from_a_crash_before_the_certificate() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let first = Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
+        let first = Keys::load_or_create(dir.path(), NodeRole::Full).expect("creates keys");
         let certificate = identity_dir(dir.path()).join("node.crt");
-        std::fs::remove_file(certificate).expect("there is a certificate");
+        std::fs::remove_file(certificate).expect("removes the certificate");
         let reloaded = Keys::load_or_create(dir.path(), NodeRole::Full).expect("loads");
         assert_eq!(first.identity.key.node_id(), reloaded.identity.key.node_id());
         assert_eq!(first.cluster_id, reloaded.cluster_id);
@@ -233,8 +233,8 @@ mod tests {
     #[test]
     fn the_ca_is_unusable_without_the_node_key() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
-        std::fs::remove_dir_all(identity_dir(dir.path())).expect("there is an identity");
+        Keys::load_or_create(dir.path(), NodeRole::Full).expect("creates keys");
+        std::fs::remove_dir_all(identity_dir(dir.path())).expect("removes the identity");
         let result = Keys::load_or_create(dir.path(), NodeRole::Full);
         assert!(matches!(result, Err(BootstrapError::Authority(CaError::Open { .. }))));
     }
@@ -242,15 +242,15 @@ mod tests {
     #[test]
     fn an_agent_directory_cannot_bootstrap() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
-        std::fs::remove_file(dir.path().join(CA_FILE)).expect("there is an authority");
+        Keys::load_or_create(dir.path(), NodeRole::Full).expect("creates keys");
+        std::fs::remove_file(dir.path().join(CA_FILE)).expect("removes the CA file");
         let joined =
             Keys::load_or_create(dir.path(), NodeRole::Full).expect("a master that joined");
         assert!(joined.bootstrap.is_none());
-        std::fs::remove_dir_all(identity_dir(dir.path())).expect("there is an identity");
+        std::fs::remove_dir_all(identity_dir(dir.path())).expect("removes the identity");
         let agent = Keys::load_or_create(dir.path(), NodeRole::Agent).expect("an agent");
         assert_eq!(agent.role().expect("read"), NodeRole::Agent);
-        std::fs::remove_file(dir.path().join(CA_FILE)).expect("there is an authority");
+        std::fs::remove_file(dir.path().join(CA_FILE)).expect("removes the CA file");
         let result = Keys::load_or_create(dir.path(), NodeRole::Full);
         assert!(matches!(result, Err(BootstrapError::AgentOnly { .. })));
     }

@@ -7,7 +7,7 @@
 use crate::consensus::Consensus;
 use crate::store::Store;
 use bramble_core::model::NodeId;
-use bramble_net::{Dismissal, Link, issued_by};
+use bramble_net::{CloseReason, Link, issued_by};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -60,8 +60,8 @@ impl MemberLinks {
             tracing::warn!(%node_id, %address, "rejected connection from a removed node");
         }
         match self.consensus.is_leader() {
-            true => Dismissal::Removed.close(&link.connection),
-            false => Dismissal::reject_unconfirmed(&link.connection),
+            true => CloseReason::Removed.close(&link.connection),
+            false => CloseReason::reject_unconfirmed(&link.connection),
         }
     }
 }
@@ -88,9 +88,9 @@ mod tests {
 
     #[test]
     fn a_node_is_logged_once_a_minute() {
-        let (limiter, begin) = (LogLimiter::default(), Instant::now());
+        let (limiter, start) = (LogLimiter::default(), Instant::now());
         let at = |id: &str, after| {
-            limiter.should_log(&NodeId::new(id), begin + Duration::from_secs(after))
+            limiter.should_log(&NodeId::new(id), start + Duration::from_secs(after))
         };
         assert!(at("a", 0) && !at("a", 1) && at("b", 1));
         assert!(!at("a", 59) && at("a", 60) && !at("b", 60));

@@ -12,7 +12,7 @@ use crate::vault::Vault;
 use bramble_core::command::Command;
 use bramble_core::level::LEVEL;
 use bramble_core::model::{NodeId, NodeRole};
-use bramble_net::{Directory, Dismissal, FrameError, Link, read_frame, write_frame};
+use bramble_net::{CloseReason, Directory, FrameError, Link, read_frame, write_frame};
 use bramble_protocol::codec::CodecError;
 use bramble_protocol::secret::Secret;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct PeerServer {
     pub directory: Arc<Directory>,
     pub administration: Arc<Administration>,
     pub callers: Arc<Callers>,
-    /// The incarnation number of this process: see [`Callers`].
+    /// The incarnation number of this process. See [`Callers`].
     pub incarnation: u64,
     /// Rate-limits the log line about masters whose messages cannot be decoded.
     pub(crate) decode_errors: LogLimiter,
@@ -47,7 +47,7 @@ impl PeerServer {
         // know the masters that joined after the backup.
         if self.consensus.is_leader() && self.role(&peer).is_none() && !self.is_leaving(&peer) {
             tracing::warn!(node_id = %peer, "rejected a master that is not a member");
-            return Dismissal::reject_unconfirmed(&link.connection);
+            return CloseReason::reject_unconfirmed(&link.connection);
         }
         loop {
             let accepted = tokio::select! {
@@ -58,7 +58,7 @@ impl PeerServer {
             let (mut send, mut receive) = match accepted {
                 Ok(streams) => streams,
                 Err(error) => {
-                    if let Some(rejection) = Dismissal::of(&error) {
+                    if let Some(rejection) = CloseReason::of(&error) {
                         self.admission.peers.record_dismissal(rejection);
                     }
                     return;
@@ -78,7 +78,7 @@ impl PeerServer {
                     Ok(None) | Err(_) => return,
                 };
                 if !server.callers.accept_incarnation(&peer, incarnation, &connection).await {
-                    Dismissal::Cloned.close(&connection);
+                    CloseReason::Cloned.close(&connection);
                     return;
                 }
                 let reply = server.reply(&peer, request).await;
@@ -128,8 +128,10 @@ impl PeerServer {
     async fn reply(&self, peer: &NodeId, request: PeerRequest) -> PeerReply {
         match request {
             PeerRequest::Raft(request) => PeerReply::Raft(self.consensus.handle(request).await),
-            PeerRequest::Greet { observations: sightings } => {
-                sightings.iter().for_each(|observation| self.directory.record_gossip(observation));
+            PeerRequest::Greet { observations } => {
+                observations
+                    .iter()
+                    .for_each(|observation| self.directory.record_gossip(observation));
                 let leader = self.consensus.leadership().borrow().leader.clone();
                 PeerReply::Greeted { leader, observations: self.directory.gossip(peer) }
             }

@@ -2,7 +2,7 @@
 //! nothing in it.
 //!
 //! A node that bootstraps a cluster from a file cannot know whether another node did the same. It
-//! may therefore abandon its cluster as long as nothing is lost, which a marker file records. The
+//! may therefore abandon its cluster while nothing would be lost. A marker file records this. The
 //! marker is removed before the first other node is admitted, never after, because an admitted node
 //! must be able to find its cluster again.
 
@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 /// The marker file, relative to the data directory.
 const MARKER_FILE: &str = "master/provisional";
 const MARKER_TEXT: &[u8] =
-    b"This node has founded a cluster that no other node has joined. Should \
-    it hear that the cluster exists already, it gives its own up.\n";
+    b"This node bootstrapped a cluster that no other node has joined. If it \
+    discovers an existing cluster with the same token, it abandons its own and joins that one.\n";
 /// Time after which every node that can reach a new cluster is assumed to have discovered it. From
 /// then on, user data makes the cluster permanent.
 const DISCOVERY_WINDOW: Duration = Duration::from_secs(10);
@@ -68,8 +68,8 @@ pub struct Provisional {
 impl Provisional {
     /// Reads the marker in this data directory.
     pub fn of(data_dir: &Path) -> Provisional {
-        let stands = AtomicBool::new(data_dir.join(MARKER_FILE).exists());
-        Provisional { data_dir: data_dir.into(), active: stands }
+        let active = AtomicBool::new(data_dir.join(MARKER_FILE).exists());
+        Provisional { data_dir: data_dir.into(), active }
     }
 
     /// Returns whether the cluster can still be abandoned.
@@ -152,11 +152,11 @@ impl Provisional {
 
     /// Makes the cluster permanent once users have stored data in it.
     pub async fn watch(self: Arc<Self>, store: Arc<Store>, stop: CancellationToken) {
-        let mut pause = DISCOVERY_WINDOW;
+        let mut delay = DISCOVERY_WINDOW;
         while self.is_active() {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(pause) => pause = RETRY_DELAY,
+                () = tokio::time::sleep(delay) => delay = RETRY_DELAY,
             }
             if !store.read(has_user_data) {
                 continue;
@@ -218,7 +218,7 @@ mod tests {
             let directory = tempfile::tempdir().expect("a directory");
             let path = Identity::key_path(&identity_dir(directory.path()));
             let key = NodeKey::load_or_create(&path).expect("a key");
-            Fixture { directory, file: BootstrapFile::generate("home").expect("mints"), key }
+            Fixture { directory, file: BootstrapFile::generate("home").expect("generates"), key }
         }
 
         fn provisional(&self) -> Provisional {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn bootstrap_from_a_file_creates_the_files_cluster() {
+    fn bootstrap_from_a_file_uses_its_cluster_id_and_token() {
         let fixture = Fixture::new();
         assert!(!fixture.provisional().is_active());
         fixture.provisional().begin(&fixture.file, &fixture.key).expect("begins");
@@ -243,15 +243,15 @@ mod tests {
         // bootstrap in progress.
         let reloaded = fixture.provisional();
         assert!(reloaded.is_active());
-        let ca = reloaded.authority(&fixture.key).expect("reads").expect("there");
+        let ca = reloaded.authority(&fixture.key).expect("reads").expect("a CA");
         assert_eq!(ca.certificate(), fixture.file.ca.certificate());
         assert!(reloaded.token().expect("reads") == Some(fixture.file.token.clone()));
         reloaded.begin(&fixture.file, &fixture.key).expect("begins again");
         let keys = fixture.keys();
-        let bootstrap = keys.bootstrap.expect("a founder");
+        let bootstrap = keys.bootstrap.expect("a bootstrap node");
         assert_eq!(keys.cluster_id, fixture.file.cluster_id);
         assert!(bootstrap.token == fixture.file.token);
-        reloaded.finalize().expect("settles");
+        reloaded.finalize().expect("finalizes");
         assert!(!reloaded.is_active() && !fixture.provisional().is_active());
     }
 
@@ -268,7 +268,7 @@ mod tests {
         let certificate = certificate.expect("issues");
         let joined = Identity::new(fixture.key.clone(), certificate, ca.certificate().to_vec());
         let provisional = fixture.provisional();
-        provisional.abandon(&joined.expect("an identity")).expect("gives up");
+        provisional.abandon(&joined.expect("an identity")).expect("abandons");
         for path in ["master/raft", "agent", CA_FILE, TOKEN_FILE, MARKER_FILE] {
             assert!(!fixture.has(path), "{path}");
         }

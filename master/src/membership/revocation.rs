@@ -6,7 +6,7 @@ use crate::consensus::Consensus;
 use crate::raft_members::Membership;
 use crate::store::Store;
 use bramble_core::model::{AgentId, NodeId};
-use bramble_net::{Dismissal, Links};
+use bramble_net::{CloseReason, Links};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Ends the session of an agent, with a reason.
-pub type EndSession = Box<dyn Fn(&AgentId, Dismissal) + Send + Sync>;
+pub type EndSession = Box<dyn Fn(&AgentId, CloseReason) + Send + Sync>;
 
 /// Disconnects removed nodes from this master.
 pub struct Revocation {
@@ -40,7 +40,7 @@ impl Revocation {
             changes.mark_unchanged();
             let removed: BTreeSet<NodeId> =
                 self.store.read(|state| state.removed.keys().cloned().collect());
-            let notified = *dismissal.borrow_and_update() == Some(Dismissal::Removed);
+            let notified = *dismissal.borrow_and_update() == Some(CloseReason::Removed);
             if removed.contains(&self.node_id) || notified {
                 self.consensus.abstain(true);
             }
@@ -49,8 +49,8 @@ impl Revocation {
                 let _not_leading = self.consensus.step_down().await;
             }
             for node in removed.difference(&revoked) {
-                self.callers.disconnect(node, Dismissal::Removed);
-                (self.end_session)(&node.agent(), Dismissal::Removed);
+                self.callers.disconnect(node, CloseReason::Removed);
+                (self.end_session)(&node.agent(), CloseReason::Removed);
             }
             let removal_pending = self.purge_removed_addresses(&removed);
             revoked = removed;
@@ -79,7 +79,7 @@ impl Revocation {
         let removed_ids: BTreeSet<NodeId> =
             removed.iter().filter(|id| !members.contains(*id)).cloned().collect();
         for node in removed_ids.iter().filter(|node| !self.links.directory().is_removed(node)) {
-            self.links.drop_links(node, Dismissal::Removed.reason());
+            self.links.drop_links(node, CloseReason::Removed.reason());
         }
         let removal_pending = removed_ids.len() < removed.len();
         self.links.directory().set_removed(removed_ids);

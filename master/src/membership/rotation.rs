@@ -15,22 +15,22 @@ impl Authority {
     /// Nothing has changed then, and the call can be retried.
     pub(crate) async fn rotate_keys(&self) -> Result<(), ClusterKeysError> {
         let peers = self.peers.as_ref().ok_or(ClusterKeysError::NoPeers)?;
-        let drawn = self.vault.generate_key()?;
-        let (current_ca, masters, resealed) = self.store.read(|state| {
+        let new_key = self.vault.generate_key()?;
+        let (current_key_id, masters, resealed) = self.store.read(|state| {
             let members = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
             let masters = members.count();
             (
                 state.data_key.as_ref().map(|key| key.id.clone()),
                 masters,
-                self.vault.reseal(state, &drawn),
+                self.vault.reseal(state, &new_key),
             )
         });
-        let replaces = current_ca.ok_or(ClusterKeysError::NotYet)?;
+        let replaces = current_key_id.ok_or(ClusterKeysError::NotYet)?;
         let secrets = resealed?;
         // Give the other masters copies before using the new key, so that they can decrypt the data
         // if the leader is lost.
-        let mut copies = peers.collect_copies(&self.store, &drawn.id, &drawn.bytes).await;
-        copies.insert(peers.own().clone(), self.vault.copy(&drawn.id, &drawn.bytes)?);
+        let mut copies = peers.collect_copies(&self.store, &new_key.id, &new_key.bytes).await;
+        copies.insert(peers.own().clone(), self.vault.copy(&new_key.id, &new_key.bytes)?);
         if copies.len() * 2 <= masters {
             return Err(ClusterKeysError::TooFewCopies { copies: copies.len(), masters });
         }
@@ -40,12 +40,12 @@ impl Authority {
         let text = Secret::new(token.to_string().into_bytes());
         let keys = NewKeys {
             replaces,
-            data_key: DataKey { id: drawn.id.clone(), copies },
+            data_key: DataKey { id: new_key.id.clone(), copies },
             secrets,
             ca_certificate: ca.certificate().to_vec(),
-            ca_key: drawn.seal(AUTHORITY, &ca.private_key())?,
+            ca_key: new_key.seal(AUTHORITY, &ca.private_key())?,
             join_secret_sha256: token.secret_sha256(),
-            join_token: drawn.seal(JOIN_TOKEN, &text)?,
+            join_token: new_key.seal(JOIN_TOKEN, &text)?,
         };
         self.propose.propose(Command::ReplaceKeys { keys: Box::new(keys) }).await?;
         tracing::warn!("rotated the CA, data key and join token because a master was removed");

@@ -16,13 +16,13 @@ pub(super) fn fetch(update: &AppUpdate, errors: &mut Vec<FieldError>) -> Option<
             errors.push(FieldError::new("/uris", "may not be set in conjunction with fetch"));
             None
         }
-        (Some(uris), None) => Some(uris.iter().map(|uri| of_uri(uri)).collect()),
+        (Some(uris), None) => Some(uris.iter().map(|uri| fetch_from_uri(uri)).collect()),
         (None, Some(fetch)) => Some(fetch.clone()),
         (None, None) => (uris.is_some() || fetch.is_some()).then(Vec::new),
     }
 }
 
-fn of_uri(uri: &str) -> Fetch {
+fn fetch_from_uri(uri: &str) -> Fetch {
     Fetch {
         uri: uri.to_string(),
         extract: ARCHIVES.iter().any(|suffix| uri.ends_with(suffix)),

@@ -44,12 +44,13 @@ fn empty() -> Container {
 fn canonical(update: &ContainerUpdate, errors: &mut Vec<FieldError>) -> Container {
     let legacy = update.docker.as_ref().and_then(|d| d.port_mappings.as_ref());
     let canonical = update.port_mappings.as_ref();
-    let filled = |mappings: Option<&Vec<PortMapping>>| mappings.is_some_and(|m| !m.is_empty());
-    if filled(legacy) && filled(canonical) {
+    let is_non_empty =
+        |mappings: Option<&Vec<PortMapping>>| mappings.is_some_and(|m| !m.is_empty());
+    if is_non_empty(legacy) && is_non_empty(canonical) {
         let message = "cannot specify both portMappings and docker.portMappings";
         errors.push(FieldError::new("/container", message));
     }
-    let mappings = if filled(canonical) { canonical } else { legacy.or(canonical) };
+    let mappings = if is_non_empty(canonical) { canonical } else { legacy.or(canonical) };
     if let Some(docker) = &update.docker {
         reject_unsupported(update.kind, docker, errors);
     }
@@ -64,13 +65,13 @@ fn canonical(update: &ContainerUpdate, errors: &mut Vec<FieldError>) -> Containe
 
 fn reject_unsupported(kind: ContainerKind, docker: &DockerUpdate, errors: &mut Vec<FieldError>) {
     let is_mesos = kind == ContainerKind::Mesos;
-    let unfit = [
+    let unsupported = [
         (docker.has_credential, "credential"),
         (is_mesos && docker.network.is_some(), "network"),
         (is_mesos && !docker.parameters.is_empty(), "parameters"),
         (is_mesos && docker.port_mappings.as_ref().is_some_and(|m| !m.is_empty()), "portMappings"),
     ];
-    for (is_specified, key) in unfit {
+    for (is_specified, key) in unsupported {
         if is_specified {
             errors.push(FieldError::new(format!("/container/docker/{key}"), "must be empty"));
         }
@@ -110,10 +111,10 @@ fn with_discovery(
     container
 }
 
-/// Removes the port mappings of an app on the host network. With `keeps`, mappings that the request
-/// sets together with `networks` are retained, so that `core::validate` can report them.
-pub(super) fn drop_mappings(container: &mut Container, keeps: bool) {
-    if !(keeps && container.port_mappings.as_ref().is_some_and(|m| !m.is_empty())) {
+/// Removes the port mappings of an app on the host network. With `keep_explicit`, mappings that the
+/// request sets together with `networks` are retained, so that `core::validate` can report them.
+pub(super) fn drop_mappings(container: &mut Container, keep_explicit: bool) {
+    if !(keep_explicit && container.port_mappings.as_ref().is_some_and(|m| !m.is_empty())) {
         container.port_mappings = None;
     }
 }

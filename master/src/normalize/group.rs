@@ -68,13 +68,13 @@ pub fn define(
 ) -> Result<GroupChanges, Vec<FieldError>> {
     let mut walk = Walk::new(current, now);
     walk.group(update, id, "");
-    if walk.errors.is_empty() { Ok(walk.work) } else { Err(walk.errors) }
+    if walk.errors.is_empty() { Ok(walk.changes) } else { Err(walk.errors) }
 }
 
 struct Walk<'a> {
     current: &'a Group,
     now: Time,
-    work: GroupChanges,
+    changes: GroupChanges,
     errors: Vec<FieldError>,
     apps: BTreeSet<String>,
     groups: BTreeSet<String>,
@@ -85,7 +85,7 @@ impl<'a> Walk<'a> {
         Self {
             current,
             now,
-            work: GroupChanges::default(),
+            changes: GroupChanges::default(),
             errors: Vec::new(),
             apps: BTreeSet::new(),
             groups: BTreeSet::new(),
@@ -109,7 +109,7 @@ impl<'a> Walk<'a> {
             Some(texts) => self.dependencies(texts, id.as_str(), path),
             None => existing.unwrap_or_default(),
         };
-        self.work.groups.push(GroupChange::Put { id: id.clone(), dependencies });
+        self.changes.groups.push(GroupChange::Put { id: id.clone(), dependencies });
         // Ignore `pods`: they are defined through their own endpoint, and appear here only if the
         // client copied an earlier response.
         if let Some(apps) = update.apps.given() {
@@ -144,12 +144,17 @@ impl<'a> Walk<'a> {
         let removed = members.filter(|(id, app)| {
             !app.is_pod() && is_direct(id.as_str(), group) && !self.apps.contains(id.as_str())
         });
-        self.work.apps.extend(removed.map(|(id, _)| AppChange::Remove(id.clone())));
+        self.changes.apps.extend(removed.map(|(id, _)| AppChange::Remove(id.clone())));
     }
 
     /// Resolves an app or pod id. Records an error and returns `None` if the id is invalid or
     /// duplicated.
-    fn own_id(&mut self, id: &Field<String>, group: &GroupId, path: &str) -> Option<AppId> {
+    fn resolve_member_id(
+        &mut self,
+        id: &Field<String>,
+        group: &GroupId,
+        path: &str,
+    ) -> Option<AppId> {
         let resolved = match id.given() {
             Some(text) => validate::resolve(text, group.as_str())
                 .map_err(|errors| FieldError { path: "/id".into(), errors })
@@ -170,18 +175,18 @@ impl<'a> Walk<'a> {
             self.fail(path, FieldError::new("/id", format!("{id} is defined twice")));
             return None;
         }
-        self.check_kinds(id.as_str(), path);
+        self.check_id_conflict(id.as_str(), path);
         Some(id)
     }
 
     fn put(&mut self, app: App) {
         let exists = self.current.apps.contains_key(&app.id);
         let change = if exists { AppChange::Update } else { AppChange::Create };
-        self.work.apps.push(change(app));
+        self.changes.apps.push(change(app));
     }
 
     fn member(&mut self, update: &AppUpdate, group: &GroupId, path: &str) {
-        let Some(id) = self.own_id(&update.id, group, path) else { return };
+        let Some(id) = self.resolve_member_id(&update.id, group, path) else { return };
         let mut update = update.clone();
         if let Field::Given(texts) = &update.dependencies {
             let ids = self.dependencies(&texts.clone(), group.as_str(), path);
@@ -198,13 +203,13 @@ impl<'a> Walk<'a> {
     }
 
     fn violations(&mut self, app: &App, path: &str) {
-        let mut broken: Vec<Violation> = validate::validate(app);
+        let mut violations: Vec<Violation> = validate::validate(app);
         let old = self.current.apps.get(&app.id).map(Arc::as_ref);
-        broken.extend(validate::validate_new(old, app));
+        violations.extend(validate::validate_new(old, app));
         if let Some(old) = old {
-            broken.extend(validate::validate_change(old, app));
+            violations.extend(validate::validate_change(old, app));
         }
-        for error in fields(&broken) {
+        for error in fields(&violations) {
             self.fail(path, error);
         }
     }
@@ -225,7 +230,7 @@ impl<'a> Walk<'a> {
                     self.fail(&path, FieldError::new("/id", format!("{id} is defined twice")));
                 }
                 Ok(id) => {
-                    self.check_kinds(id.as_str(), &path);
+                    self.check_id_conflict(id.as_str(), &path);
                     for key in check_exclusive(update).err().into_iter().flatten() {
                         self.fail(&path, key);
                     }
@@ -251,10 +256,10 @@ impl<'a> Walk<'a> {
             .filter(|id| is_direct(id.as_str(), group) && !is_retained(id))
             .cloned()
             .collect();
-        self.work.groups.extend(removed.into_iter().map(GroupChange::Remove));
+        self.changes.groups.extend(removed.into_iter().map(GroupChange::Remove));
     }
 
-    fn check_kinds(&mut self, id: &str, path: &str) {
+    fn check_id_conflict(&mut self, id: &str, path: &str) {
         if self.apps.contains(id) && self.groups.contains(id) {
             let message = "Groups and Applications may not have the same identifier.";
             self.fail(path, FieldError::new("/id", message));
@@ -287,7 +292,7 @@ pub fn scale(
     factor_ppm: u64,
 ) -> Result<GroupChanges, Vec<FieldError>> {
     let mut changes = GroupChanges::default();
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     for (_, app) in current.apps_below(id).filter(|(_, app)| !app.is_pod()) {
         let desired =
             (u128::from(app.instances) * u128::from(factor_ppm)).div_ceil(u128::from(PPM));
@@ -295,12 +300,13 @@ pub fn scale(
         let instances = u32::try_from(desired).unwrap_or(u32::MAX);
         let scaled = App { instances, ..app.clone() };
         for violation in validate::validate(&scaled) {
-            broken.push(Violation::new("/scaleBy", format!("{}: {}", app.id, violation.message)));
+            violations
+                .push(Violation::new("/scaleBy", format!("{}: {}", app.id, violation.message)));
         }
         changes.apps.push(AppChange::Update(scaled));
     }
-    broken.truncate(ERRORS_MAX);
-    if broken.is_empty() { Ok(changes) } else { Err(fields(&broken)) }
+    violations.truncate(ERRORS_MAX);
+    if violations.is_empty() { Ok(changes) } else { Err(fields(&violations)) }
 }
 
 /// Returns the changes that restore everything below `id` to its state in `previous`.
@@ -323,9 +329,10 @@ pub fn restore(current: &Group, id: &GroupId, previous: &Group) -> GroupChanges 
             removed.push(group);
         }
     }
-    let vanishes = |app: &AppId| removed.iter().any(|group| app.0.starts_with(&group.prefix()));
+    let is_in_removed_group =
+        |app: &AppId| removed.iter().any(|group| app.0.starts_with(&group.prefix()));
     for (app, _) in current.apps_below(id) {
-        if !previous.apps.contains_key(app) && !vanishes(app) {
+        if !previous.apps.contains_key(app) && !is_in_removed_group(app) {
             changes.apps.push(AppChange::Remove(app.clone()));
         }
     }

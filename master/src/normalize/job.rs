@@ -24,8 +24,9 @@ const DISK: f64 = 256.0;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobRequest {
     pub job: Job,
-    /// The next start time, followed by the number of remaining runs.
+    /// The next start time.
     pub next: Option<Time>,
+    /// The number of remaining runs.
     pub left: Option<u32>,
     /// Run counts carried over from another scheduler.
     pub counts: RunCounts,
@@ -72,13 +73,14 @@ pub fn job(
     // `epsilon`.
     let retained_schedule =
         existing.as_ref().and_then(|record| same_schedule(record, object, dialect));
-    let begins = match existing.is_some() && !(retained_schedule.is_none() && starts_now(object)) {
-        true => now,
-        false => Time(now.0.saturating_sub(late_ms.max(1))),
-    };
+    let earliest_start =
+        match existing.is_some() && !(retained_schedule.is_none() && starts_now(object)) {
+            true => now,
+            false => Time(now.0.saturating_sub(late_ms.max(1))),
+        };
     let resumes = retained_schedule.is_some()
         && existing.as_ref().is_some_and(|existing| !existing.runs.is_empty());
-    let (trigger, mut next, remaining) = reader.trigger(retained_schedule, now, begins);
+    let (trigger, mut next, remaining) = reader.trigger(retained_schedule, now, earliest_start);
     if let (Trigger::Schedule(schedule), true) = (&trigger, resumes) {
         next = next.and(schedule.next_after(now));
     }
@@ -234,9 +236,9 @@ pub fn checked(definition: &Value, now: Time) -> (App, Vec<FieldError>) {
     };
     match normalize(&update, id, None, now) {
         Ok(app) => {
-            let mut broken = validate::validate(&app);
-            broken.extend(validate::validate_new(None, &app));
-            (app, fields(&broken))
+            let mut violations = validate::validate(&app);
+            violations.extend(validate::validate_new(None, &app));
+            (app, fields(&violations))
         }
         Err(errors) => (default_app(), errors),
     }
@@ -274,8 +276,8 @@ fn same_schedule(
     let submitted: Map<String, Value> = serde_json::from_str(&record.job.written).ok()?;
     let is_unchanged = |key: &str| submitted.get(key) == object.get(key);
     // Chronos clients resubmit a finite schedule to run the job again.
-    let anew = dialect != Dialect::Native && schedule.times.is_some();
-    (as_shown || (is_unchanged("schedule") && is_unchanged("scheduleTimeZone") && !anew))
+    let is_rerun = dialect != Dialect::Native && schedule.times.is_some();
+    (as_shown || (is_unchanged("schedule") && is_unchanged("scheduleTimeZone") && !is_rerun))
         .then(|| schedule.clone())
 }
 
@@ -294,16 +296,16 @@ fn verbatim_fields(object: &Map<String, Value>) -> Map<String, Value> {
     ];
     let keys = field_names.iter().chain(&PASSTHROUGH_FIELDS);
     let present = keys.filter_map(|key| Some(((*key).to_string(), object.get(*key)?.clone())));
-    let mut all: Map<String, Value> = present.filter(|(_, value)| !value.is_null()).collect();
+    let mut stored: Map<String, Value> = present.filter(|(_, value)| !value.is_null()).collect();
     // Chronos clients do not expect a `docker` object in a container.
-    if let Some(container) = all.get_mut("container").and_then(Value::as_object_mut)
+    if let Some(container) = stored.get_mut("container").and_then(Value::as_object_mut)
         && let Some(Value::Object(docker)) = container.remove("docker")
     {
         for (key, value) in docker {
             container.entry(key).or_insert(value);
         }
     }
-    all
+    stored
 }
 
 #[cfg(test)]

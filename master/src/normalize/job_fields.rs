@@ -92,8 +92,8 @@ pub fn unknown(body: &Value) -> Vec<FieldError> {
     let inner = unknown_fields(docker, "/container/docker", "a job's container", &[&CONTAINER]);
     let items = LISTS.into_iter().flat_map(|(path, valid_fields)| {
         let items = body.pointer(path).and_then(Value::as_array).into_iter().flatten().enumerate();
-        items.flat_map(move |(at, item)| {
-            unknown_fields(Some(item), &format!("{path}({at})"), "this item", &[valid_fields])
+        items.flat_map(move |(index, item)| {
+            unknown_fields(Some(item), &format!("{path}({index})"), "this item", &[valid_fields])
         })
     });
     job.into_iter().chain(outer).chain(inner).chain(items).collect()
@@ -103,7 +103,7 @@ pub fn unknown(body: &Value) -> Vec<FieldError> {
 fn unknown_fields(
     object: Option<&Value>,
     path: &str,
-    whose: &str,
+    subject: &str,
     valid_fields: &[&[&str]],
 ) -> Vec<FieldError> {
     let valid_fields: Vec<&str> = valid_fields.concat();
@@ -121,7 +121,7 @@ fn unknown_fields(
             Some(suggestion) => format!("did you mean {suggestion}?"),
             None => format!("valid fields: {}", valid_fields.join(", ")),
         };
-        FieldError::new(format!("{path}/{name}"), format!("{whose} has no such field; {hint}"))
+        FieldError::new(format!("{path}/{name}"), format!("{subject} has no such field; {hint}"))
     };
     names.filter(|name| !valid_fields.contains(&name.as_str())).map(to_error).collect()
 }

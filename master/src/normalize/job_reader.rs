@@ -122,7 +122,7 @@ impl<'a> Reader<'a> {
         &mut self,
         retained_schedule: Option<Schedule>,
         now: Time,
-        begins: Time,
+        earliest_start: Time,
     ) -> (Trigger, Option<Time>, Option<u32>) {
         let (schedule, zone) = (self.text("schedule"), self.text("scheduleTimeZone"));
         let parents: BTreeSet<JobName> = self.texts("parents").into_iter().map(JobName).collect();
@@ -137,11 +137,11 @@ impl<'a> Reader<'a> {
         }
         match retained_schedule.map_or_else(|| jobs::parse(&schedule, &zone, now), Ok) {
             Ok(parsed_schedule) => {
-                let begins = match &parsed_schedule.rule {
-                    Rule::Every { .. } => begins,
-                    Rule::Cron(_) => begins.max(now),
+                let earliest_start = match &parsed_schedule.rule {
+                    Rule::Every { .. } => earliest_start,
+                    Rule::Cron(_) => earliest_start.max(now),
                 };
-                let (next, remaining) = parsed_schedule.begin(begins, now);
+                let (next, remaining) = parsed_schedule.begin(earliest_start, now);
                 (Trigger::Schedule(parsed_schedule), next, remaining)
             }
             Err(error) => {
@@ -240,13 +240,13 @@ impl<'a> Reader<'a> {
         };
         let fetch = self.items("fetch").iter().map(rename_output_file);
         // Jobs exported from Chronos list the same files in both fields.
-        let mut all: Vec<Value> = fetch.collect();
+        let mut entries: Vec<Value> = fetch.collect();
         let uri = |entry: &Value| entry.get("uri").cloned();
         let additional: Vec<Value> = uris
-            .filter(|candidate| !all.iter().any(|other| uri(other) == uri(candidate)))
+            .filter(|candidate| !entries.iter().any(|other| uri(other) == uri(candidate)))
             .collect();
-        all.extend(additional);
-        Value::Array(all)
+        entries.extend(additional);
+        Value::Array(entries)
     }
 
     pub fn constraints(&mut self) -> Value {

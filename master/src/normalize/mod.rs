@@ -70,7 +70,7 @@ pub fn normalize(
     app.container = networking.container;
     app.port_definitions = networking.port_definitions;
     merge_command(update, &mut app);
-    merge_amounts(update, &mut app);
+    merge_resources(update, &mut app);
     merge_strategies(update, &mut app);
     app.require_ports = update.require_ports.or(app.require_ports) && app.is_host_network();
     merge_checks(update, &mut app);
@@ -103,7 +103,7 @@ fn merge_command(update: &AppUpdate, app: &mut App) {
         update.accepted_resource_roles.or_option(app.accepted_resource_roles.take());
 }
 
-fn merge_amounts(update: &AppUpdate, app: &mut App) {
+fn merge_resources(update: &AppUpdate, app: &mut App) {
     assign(&update.instances, &mut app.instances);
     assign(&update.cpus_milli, &mut app.resources.cpus_milli);
     assign(&update.mem_bytes, &mut app.resources.mem_bytes);
@@ -129,8 +129,8 @@ fn merge_checks(update: &AppUpdate, app: &mut App) {
     assign(&update.readiness_checks, &mut app.readiness_checks);
     let has_ports = !app.port_definitions.is_empty() || !app.port_mappings().is_empty();
     for check in &mut app.health_checks {
-        let names_no_port = check.port.is_none() && check.port_index.is_none();
-        if has_ports && names_no_port && check.kind != HealthCheckKind::Command {
+        let has_no_port = check.port.is_none() && check.port_index.is_none();
+        if has_ports && has_no_port && check.kind != HealthCheckKind::Command {
             check.port_index = Some(0);
         }
     }

@@ -35,22 +35,23 @@ pub(super) fn resolve(
     errors: &mut Vec<FieldError>,
 ) -> Networking {
     reject_conflicting_fields(update, errors);
-    let (spoken, requested) = requested_networks(update, errors);
+    let (syntax, requested) = requested_networks(update, errors);
     let networks = requested
         .or_else(|| base.map(|b| b.networks.clone()))
         .unwrap_or_else(|| vec![Network::Host]);
     let is_host = networks.iter().all(|n| matches!(n, Network::Host));
     let definitions = definitions(update);
-    let is_canonical = spoken == NetworkSyntax::Canonical
-        || (spoken == NetworkSyntax::Unspecified && base.is_some());
+    let is_canonical = syntax == NetworkSyntax::Canonical
+        || (syntax == NetworkSyntax::Unspecified && base.is_some());
     if !is_host && is_canonical && update.port_definitions.given().is_some_and(|d| !d.is_empty()) {
         let message = "portDefinitions are only allowed with host-networking";
         errors.push(FieldError::new("/portDefinitions", message));
     }
     let container = container::resolve(update, base, errors).map(|mut container| {
         if is_host {
-            let keeps = spoken == NetworkSyntax::Canonical && update.container.is_specified();
-            container::drop_mappings(&mut container, keeps);
+            let keep_explicit =
+                syntax == NetworkSyntax::Canonical && update.container.is_specified();
+            container::drop_mappings(&mut container, keep_explicit);
         }
         container
     });
@@ -75,17 +76,17 @@ pub(super) fn resolve(
 fn reject_conflicting_fields(update: &AppUpdate, errors: &mut Vec<FieldError>) {
     let docker = update.container.given().and_then(|c| c.docker.as_ref());
     let has_networks = update.networks.given().is_some_and(|n| !n.is_empty());
-    let mut refuse = |condition: bool, path: &str, message: &str| {
+    let mut reject_if = |condition: bool, path: &str, message: &str| {
         if condition {
             errors.push(FieldError::new(path, message));
         }
     };
-    refuse(
+    reject_if(
         has_networks && docker.is_some_and(|d| d.network.is_some()),
         "/",
         "must not specify both container.docker.network and networks",
     );
-    refuse(
+    reject_if(
         has_networks && update.ip_address.is_specified(),
         "/",
         "cannot mix deprecated and canonical network APIs",
@@ -94,13 +95,13 @@ fn reject_conflicting_fields(update: &AppUpdate, errors: &mut Vec<FieldError>) {
     let ports = update.ports.given().filter(|ports| !ports.is_empty());
     let definitions = update.port_definitions.given().filter(|d| !d.is_empty());
     let has_ports = ports.is_some() || definitions.is_some();
-    refuse(
+    reject_if(
         update.ip_address.is_specified() && has_ports,
         "/",
         "cannot specify both an IP address and port",
     );
     if let (Some(ports), Some(definitions)) = (ports, definitions) {
-        refuse(
+        reject_if(
             !ports.iter().eq(definitions.iter().map(|d| &d.port)),
             "/",
             "cannot specify both ports and port definitions",
@@ -110,7 +111,7 @@ fn reject_conflicting_fields(update: &AppUpdate, errors: &mut Vec<FieldError>) {
     let count = fixed.len();
     fixed.sort_unstable();
     fixed.dedup();
-    refuse(fixed.len() != count, "/ports", "ports must be unique");
+    reject_if(fixed.len() != count, "/ports", "ports must be unique");
 }
 
 /// Returns the networks in the request and the syntax that it uses.
@@ -147,18 +148,18 @@ fn requested_networks(
 fn canonical(index: usize, network: &NetworkUpdate, errors: &mut Vec<FieldError>) -> Network {
     let has_name = network.name.as_ref().is_some_and(|n| !n.is_empty());
     let has_labels = !network.labels.is_empty();
-    let mut refuse = |condition: bool, message: &str| {
+    let mut reject_if = |condition: bool, message: &str| {
         if condition {
             errors.push(FieldError::new(format!("/networks({index})"), message));
         }
     };
     match network.mode {
         NetworkMode::Host => {
-            refuse(has_name || has_labels, "Host networks may not have names or labels");
+            reject_if(has_name || has_labels, "Host networks may not have names or labels");
             Network::Host
         }
         NetworkMode::Bridge => {
-            refuse(has_name, "Bridge networks may not have names");
+            reject_if(has_name, "Bridge networks may not have names");
             // Its labels are for Mesos plugins, which bramble does not have.
             Network::Bridge
         }

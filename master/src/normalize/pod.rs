@@ -52,10 +52,10 @@ fn with_host_ports(mut pod: Pod, networks: &[Network]) -> Pod {
 /// Returns all validation errors for a pod, including those that apply when updating an existing
 /// pod.
 pub fn pod_violations(app: &App, old: Option<&App>) -> Vec<Violation> {
-    let mut broken = validate::validate(app);
-    broken.extend(validate::validate_new(old, app));
+    let mut violations = validate::validate(app);
+    violations.extend(validate::validate_new(old, app));
     if let Some(old) = old.filter(|old| old.is_pod()) {
-        broken.extend(validate::validate_change(old, app));
+        violations.extend(validate::validate_change(old, app));
     }
-    broken
+    violations
 }

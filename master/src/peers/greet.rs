@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between rounds without a leader, and with a known leader.
 const LEADERLESS_INTERVAL: Duration = Duration::from_millis(500);
-const HELLO_INTERVAL: Duration = Duration::from_secs(30);
+const GREET_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay after a change, because addresses often change several times in a row.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
 
@@ -39,11 +39,12 @@ impl Peers {
             let has_leader = leadership.borrow_and_update().leader.is_some();
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.round(&endpoint) => {}
+                () = self.greet_all(&endpoint) => {}
             }
             // A node that the cluster has rejected uses the longer interval.
             let is_member = endpoint.dismissal().borrow().is_none();
-            let pause = if has_leader || !is_member { HELLO_INTERVAL } else { LEADERLESS_INTERVAL };
+            let interval =
+                if has_leader || !is_member { GREET_INTERVAL } else { LEADERLESS_INTERVAL };
             let changed = async {
                 tokio::select! {
                     _ = addresses.changed() => {}
@@ -53,13 +54,13 @@ impl Peers {
             };
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(interval) => {}
                 () = changed => {}
             }
         }
     }
 
-    async fn round(&self, endpoint: &Endpoint) {
+    async fn greet_all(&self, endpoint: &Endpoint) {
         let masters = self.links.directory().masters();
         let known_ids: BTreeSet<NodeId> = masters
             .iter()
@@ -67,8 +68,8 @@ impl Peers {
             .filter(|id| *id != self.node_id)
             .collect();
         let seeds = masters.iter().filter(|(id, _)| id.is_none()).map(|(_, address)| *address);
-        let strangers = join_all(seeds.map(|address| self.identify(endpoint, address)));
-        tokio::join!(join_all(known_ids.iter().map(|id| self.hello(id))), strangers);
+        let identify_seeds = join_all(seeds.map(|address| self.identify(endpoint, address)));
+        tokio::join!(join_all(known_ids.iter().map(|id| self.greet_master(id))), identify_seeds);
     }
 
     /// Identifies the node at an unknown address.
@@ -79,17 +80,17 @@ impl Peers {
         link.connection.close(0u32.into(), b"now known");
         if peer.node_id != self.node_id {
             self.links.directory().record(&peer.node_id, peer.role, address);
-            self.hello(&peer.node_id).await;
+            self.greet_master(&peer.node_id).await;
         }
     }
 
-    async fn hello(&self, node: &NodeId) {
+    async fn greet_master(&self, node: &NodeId) {
         let directory = self.links.directory();
         let request = PeerRequest::Greet { observations: directory.gossip(node) };
         match tokio::time::timeout(RESPONSE_TIMEOUT, self.request(node, &request)).await {
-            Ok(Ok(PeerReply::Greeted { observations: sightings, .. })) => {
+            Ok(Ok(PeerReply::Greeted { observations, .. })) => {
                 let others =
-                    sightings.iter().filter(|observation| observation.node_id != self.node_id);
+                    observations.iter().filter(|observation| observation.node_id != self.node_id);
                 others.for_each(|observation| directory.record_gossip(observation));
             }
             Ok(Ok(_)) => tracing::debug!(node_id = %node, "unexpected response to greeting"),

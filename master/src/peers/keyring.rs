@@ -44,16 +44,16 @@ impl Peers {
                 continue;
             }
             let leader = leadership.borrow().leader.clone();
-            let result = tokio::select! {
+            let stored = tokio::select! {
                 () = stop.cancelled() => return,
-                result = self.fetch_copy(store, vault, propose, leader) => result,
+                stored = self.fetch_copy(store, vault, propose, leader) => stored,
             };
             // Do not retry on every state change, because a master that is catching up sees
             // thousands.
             tokio::select! {
                 () = stop.cancelled() => return,
-                goes_on = wait_for_copy(store, vault, &mut changes) => if !goes_on { return },
-                () = tokio::time::sleep(if result { STORED_RETRY_DELAY } else { RETRY_DELAY }) => {}
+                store_open = wait_for_copy(store, vault, &mut changes) => if !store_open { return },
+                () = tokio::time::sleep(if stored { STORED_RETRY_DELAY } else { RETRY_DELAY }) => {}
             }
         }
     }
@@ -88,7 +88,9 @@ impl Peers {
         propose: &dyn Propose,
         leader: Option<NodeId>,
     ) -> bool {
-        let Some((id, bytes)) = self.shared_key(store, leader.as_ref()).await else { return false };
+        let Some((id, bytes)) = self.request_data_key(store, leader.as_ref()).await else {
+            return false;
+        };
         let copy = match vault.copy(&id, &bytes) {
             Ok(copy) => copy,
             Err(error) => {
@@ -96,19 +98,23 @@ impl Peers {
                 return false;
             }
         };
-        let handed_in = self.submit_copy(propose, leader, id, copy).await;
-        match &handed_in {
+        let submitted = self.submit_copy(propose, leader, id, copy).await;
+        match &submitted {
             Ok(()) => tracing::info!("stored this master's copy of the data key"),
             Err(reason) => tracing::info!(
                 reason,
                 "failed to store this master's copy of the data key, will retry"
             ),
         }
-        handed_in.is_ok()
+        submitted.is_ok()
     }
 
     /// Requests the data key from the leader, and falls back to the other masters.
-    async fn shared_key(&self, store: &Store, leader: Option<&NodeId>) -> Option<(String, Secret)> {
+    async fn request_data_key(
+        &self,
+        store: &Store,
+        leader: Option<&NodeId>,
+    ) -> Option<(String, Secret)> {
         let masters = others(store, &self.node_id);
         let first = leader.filter(|id| **id != self.node_id).into_iter();
         for node in first.chain(masters.iter().filter(|id| Some(*id) != leader)) {
@@ -153,8 +159,8 @@ impl Peers {
 /// the store has closed.
 async fn wait_for_copy(store: &Store, vault: &Vault, changes: &mut watch::Receiver<u64>) -> bool {
     let key = || store.read(|state| state.data_key.as_ref().map(|key| key.id.clone()));
-    let lacking = key();
-    while vault.lacks_copy() && key() == lacking {
+    let missing_key_id = key();
+    while vault.lacks_copy() && key() == missing_key_id {
         if changes.changed().await.is_err() {
             return false;
         }

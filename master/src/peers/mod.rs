@@ -16,7 +16,7 @@ use crate::consensus::{PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest};
 use crate::peer_contacts::PeerContacts;
 use crate::store::Store;
 use bramble_core::model::{NodeId, NodeRole};
-use bramble_net::{Alpn, Dismissal, LinkError, Links};
+use bramble_net::{Alpn, CloseReason, LinkError, Links};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -36,12 +36,12 @@ impl Peers {
         Self { node_id: local_id, links, callers, last_responses: Mutex::default() }
     }
 
-    /// Returns the masters that responded within `time`.
-    pub fn responded_within(&self, time: Duration) -> Vec<NodeId> {
+    /// Returns the masters that responded within `window`.
+    pub fn responded_within(&self, window: Duration) -> Vec<NodeId> {
         let responses = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
         responses
             .iter()
-            .filter(|(_, (at, _))| at.elapsed() < time)
+            .filter(|(_, (at, _))| at.elapsed() < window)
             .map(|(id, _)| id.clone())
             .collect()
     }
@@ -52,7 +52,7 @@ impl Peers {
     }
 
     /// Records that another master has rejected this node.
-    pub fn record_dismissal(&self, rejection: Dismissal) {
+    pub fn record_dismissal(&self, rejection: CloseReason) {
         self.links.endpoint().set_dismissal(Some(rejection));
     }
 
@@ -69,13 +69,13 @@ impl Peers {
             RequestEnvelope { incarnation: self.links.endpoint().incarnation(), request };
         let response = self.links.call::<_, ResponseEnvelope>(node, Alpn::Raft, &envelope).await;
         let ResponseEnvelope { incarnation, level, reply } = response.inspect_err(|error| {
-            if let LinkError::Dismissal { dismissal: rejection, .. } = error {
+            if let LinkError::CloseReason { dismissal: rejection, .. } = error {
                 self.links.endpoint().set_dismissal(Some(*rejection));
             }
         })?;
         let link = self.links.get_or_connect(node, Alpn::Raft).await?;
         if !self.callers.accept_incarnation(node, incarnation, &link).await {
-            let rejection = Dismissal::Cloned;
+            let rejection = CloseReason::Cloned;
             rejection.close(&link);
             let reason = "a second host with the same node key responded".to_string();
             return Err(LinkError::Unreachable { node: node.clone(), reason });

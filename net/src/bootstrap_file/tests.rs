@@ -5,12 +5,12 @@ fn parsed(text: &str) -> Result<BootstrapFile, BootstrapFileError> {
 }
 
 fn text(file: &BootstrapFile) -> String {
-    String::from_utf8(file.render().expose().to_vec()).expect("a founding file is text")
+    String::from_utf8(file.render().expose().to_vec()).expect("a bootstrap file is UTF-8")
 }
 
 #[test]
 fn a_bootstrap_file_round_trips() {
-    let generated = BootstrapFile::generate("home").expect("mints");
+    let generated = BootstrapFile::generate("home").expect("generates");
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("any name.at all");
     let contents = text(&generated);
@@ -22,8 +22,8 @@ fn a_bootstrap_file_round_trips() {
     assert_eq!(loaded.ca.private_key(), generated.ca.private_key());
     assert!(loaded.token == generated.token && loaded.cluster_id.len() == 36);
     // Windows line endings are accepted.
-    parsed(&contents.replace('\n', "\r\n")).expect("whole");
-    let other = BootstrapFile::generate("home").expect("mints");
+    parsed(&contents.replace('\n', "\r\n")).expect("parses");
+    let other = BootstrapFile::generate("home").expect("generates");
     assert!(other.cluster_id != generated.cluster_id && other.token != generated.token);
 }
 
@@ -38,8 +38,8 @@ fn the_format_is_stable() {
 
 #[test]
 fn errors_name_the_file_the_problem_and_the_fix() {
-    let valid = text(&BootstrapFile::generate("home").expect("mints"));
-    let other = text(&BootstrapFile::generate("home").expect("mints"));
+    let valid = text(&BootstrapFile::generate("home").expect("generates"));
+    let other = text(&BootstrapFile::generate("home").expect("generates"));
     let line = |text: &str, field: &str| {
         let line = text.lines().find(|line| line.starts_with(&format!("{field}: ")));
         line.expect("it has the field").to_string()
@@ -65,17 +65,23 @@ fn errors_name_the_file_the_problem_and_the_fix() {
     }
     let mut bytes = valid.into_bytes();
     bytes[200] = 0xff;
-    let error = BootstrapFile::parse(Path::new("/f"), &bytes).err().expect("no text").to_string();
+    let error = BootstrapFile::parse(Path::new("/f"), &bytes)
+        .err()
+        .expect("invalid UTF-8 is rejected")
+        .to_string();
     assert!(error.contains("not valid UTF-8"), "{error}");
-    let error = BootstrapFile::read(Path::new("/nowhere/f")).err().expect("none").to_string();
+    let error = BootstrapFile::read(Path::new("/nowhere/f"))
+        .err()
+        .expect("a missing file is an error")
+        .to_string();
     assert!(error.contains("/nowhere/f"), "{error}");
 }
 
 #[test]
 fn fields_from_two_clusters_are_rejected() {
     let (first, other) = (
-        BootstrapFile::generate("a").expect("mints"),
-        BootstrapFile::generate("a").expect("mints"),
+        BootstrapFile::generate("a").expect("generates"),
+        BootstrapFile::generate("a").expect("generates"),
     );
     let mixed = BootstrapFile { token: other.token, ..first };
     let error = parsed(&text(&mixed)).err().expect("refused").to_string();

@@ -58,7 +58,7 @@ impl Discovery {
     /// Announces this node as a candidate until the guard is dropped.
     ///
     /// # Errors
-    /// When the text does not fit in a DNS record or the daemon has stopped.
+    /// When the TXT data does not fit in a DNS record or the daemon has stopped.
     pub async fn announce_candidacy(
         &self,
         candidate: &BootstrapCandidate,
@@ -152,12 +152,17 @@ mod tests {
 
     #[test]
     fn exactly_one_of_two_candidates_bootstraps() {
-        let stand = |id: &str, founded| BootstrapCandidate {
+        let new_candidate = |id: &str, bootstrapped| BootstrapCandidate {
             cluster: "c".into(),
             node_id: NodeId::new(id),
-            bootstrapped: founded,
+            bootstrapped,
         };
-        let all = [stand("a", false), stand("b", false), stand("a1", true), stand("b", true)];
+        let all = [
+            new_candidate("a", false),
+            new_candidate("b", false),
+            new_candidate("a1", true),
+            new_candidate("b", true),
+        ];
         for (n, candidate) in all.iter().enumerate() {
             assert!(!candidate.precedes(candidate));
             for other in &all[n + 1..] {

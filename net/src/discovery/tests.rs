@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::process::Command;
 
 /// A QUIC socket for IPv4 and IPv6.
-const BOTH: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 7443);
+const DUAL_STACK: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 7443);
 /// A QUIC socket for IPv4 only.
 const IPV4: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7443);
 
@@ -29,8 +29,8 @@ const LAN: &[&str] = &[
     "addr add 2001:db8::7/64 dev lan0 nodad",
 ];
 
-/// Run `work` on a simulated host, after these `ip` commands.
-fn on_a_host<F: Future<Output = ()>>(
+/// Runs `work` in a new network namespace that is set up with these `ip` commands.
+fn in_network_namespace<F: Future<Output = ()>>(
     commands: &'static [&'static str],
     work: impl FnOnce() -> F + Send + 'static,
 ) {
@@ -39,12 +39,12 @@ fn on_a_host<F: Future<Output = ()>>(
     }
     let host = std::thread::spawn(move || {
         if let Err(e) = unshare(CloneFlags::CLONE_NEWNET) {
-            return skip(&format!("this machine makes no network namespace: {e}"));
+            return skip(&format!("cannot create a network namespace: {e}"));
         }
         for command in commands {
             match Command::new("ip").args(command.split(' ')).status() {
                 Ok(status) => assert!(status.success(), "ip {command}"),
-                Err(e) => return skip(&format!("the program ip (iproute2) is missing: {e}")),
+                Err(e) => return skip(&format!("ip (iproute2) is missing: {e}")),
             }
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -75,17 +75,17 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
         "addr add 192.0.2.7/24 dev lan0",
         "addr add 198.51.100.7/24 dev skipped0",
     ];
-    on_a_host(commands, || async {
+    in_network_namespace(commands, || async {
         let skip = |name: &str| name.starts_with("skipped");
         let (first, second) =
-            (Discovery::start(BOTH, skip).await, Discovery::start(BOTH, skip).await);
+            (Discovery::start(DUAL_STACK, skip).await, Discovery::start(DUAL_STACK, skip).await);
         let (first, second) = (first.expect("starts"), second.expect("starts"));
         let mut browse = second.browse().await.expect("browses");
         let registration = first.announce(announcement("pi-7")).await.expect("announces");
         let found = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
                 // The first response may contain only a link-local IPv6 address.
-                let found = browse.next().await.expect("discovery goes on");
+                let found = browse.next().await.expect("discovery is running");
                 if found.addresses.iter().any(SocketAddr::is_ipv4) {
                     return found;
                 }
@@ -105,15 +105,15 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
 
 #[test]
 fn an_ipv4_only_node_announces_and_discovers_only_ipv4() {
-    on_a_host(LAN, || async {
-        for (announcer_addr, browser_addr) in [(IPV4, BOTH), (BOTH, IPV4)] {
+    in_network_namespace(LAN, || async {
+        for (announcer_addr, browser_addr) in [(IPV4, DUAL_STACK), (DUAL_STACK, IPV4)] {
             let first = Discovery::start(announcer_addr, |_| false).await.expect("starts");
             let second = Discovery::start(browser_addr, |_| false).await.expect("starts");
             let mut browse = second.browse().await.expect("browses");
             let registration = first.announce(announcement("pi-7")).await.expect("announces");
             let found =
                 tokio::time::timeout(TEST_TIMEOUT, browse.next()).await.expect("found in time");
-            let found = found.expect("discovery goes on");
+            let found = found.expect("discovery is running");
             assert_eq!(found.addresses, ["192.0.2.7:7443".parse().expect("an address")]);
             drop(registration);
             first.shutdown().await;
@@ -124,32 +124,34 @@ fn an_ipv4_only_node_announces_and_discovers_only_ipv4() {
 
 #[test]
 fn bootstrap_candidates_are_discovered_separately_from_nodes() {
-    on_a_host(LAN, || async {
-        let (first, second) =
-            (Discovery::start(BOTH, |_| false).await, Discovery::start(BOTH, |_| false).await);
+    in_network_namespace(LAN, || async {
+        let (first, second) = (
+            Discovery::start(DUAL_STACK, |_| false).await,
+            Discovery::start(DUAL_STACK, |_| false).await,
+        );
         let (first, second) = (first.expect("starts"), second.expect("starts"));
-        let stand = |id: &str| BootstrapCandidate {
+        let new_candidate = |id: &str| BootstrapCandidate {
             cluster: "c1".into(),
             node_id: NodeId::new(id.repeat(32)),
             bootstrapped: false,
         };
-        let (candidate, lower_priority) = (stand("ab"), stand("cd"));
+        let (candidate, lower_priority) = (new_candidate("ab"), new_candidate("cd"));
         let mut nodes = second.browse().await.expect("browses");
         let mut candidates = second.candidates().await.expect("listens");
         assert!(
             candidates.ahead_of(&lower_priority).is_none()
                 && first.announced_at().borrow().is_none()
         );
-        let candidacy = first.announce_candidacy(&candidate, 7443).await.expect("stands");
+        let candidacy = first.announce_candidacy(&candidate, 7443).await.expect("announces");
         let discovered = tokio::time::timeout(TEST_TIMEOUT, async {
             while candidates.ahead_of(&lower_priority).is_none() {
                 candidates.changed().await;
             }
         });
-        discovered.await.expect("heard in time");
+        discovered.await.expect("discovered in time");
         assert_eq!(candidates.ahead_of(&lower_priority), Some(&candidate));
         let foreign = BootstrapCandidate { cluster: "c2".into(), ..lower_priority.clone() };
-        for other in [&candidate, &stand("aa"), &foreign] {
+        for other in [&candidate, &new_candidate("aa"), &foreign] {
             assert_eq!(candidates.ahead_of(other), None, "{other:?}");
         }
         let mut announced_at = first.announced_at();
@@ -165,7 +167,7 @@ fn bootstrap_candidates_are_discovered_separately_from_nodes() {
                 candidates.changed().await;
             }
         });
-        withdrawn.await.expect("gone in time");
+        withdrawn.await.expect("withdrawn in time");
         first.shutdown().await;
         second.shutdown().await;
         assert!(nodes.next().await.is_none(), "a candidate is not a node");
@@ -174,15 +176,15 @@ fn bootstrap_candidates_are_discovered_separately_from_nodes() {
 
 #[test]
 fn a_node_with_a_web_ui_responds_to_its_mdns_name() {
-    on_a_host(LAN, || async {
+    in_network_namespace(LAN, || async {
         let discovery = Discovery::start(IPV4, |_| false).await.expect("starts");
-        let _page = discovery.announce_web_ui("pi-7", 8080).await.expect("announces");
+        let _web_ui = discovery.announce_web_ui("pi-7", 8080).await.expect("announces");
         let client = ServiceDaemon::new().expect("starts");
-        let responses = client.resolve_hostname("pi-7.local.", None).expect("asks");
+        let responses = client.resolve_hostname("pi-7.local.", None).expect("queries");
         let found = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
                 if let HostnameResolutionEvent::AddressesFound(_, found) =
-                    responses.recv_async().await.expect("the client goes on")
+                    responses.recv_async().await.expect("the client is running")
                 {
                     return found;
                 }
@@ -191,15 +193,15 @@ fn a_node_with_a_web_ui_responds_to_its_mdns_name() {
         let found = found.await.expect("found in time");
         let found: Vec<IpAddr> = found.iter().map(ScopedIp::to_ip_addr).collect();
         assert_eq!(found, [IpAddr::from([192, 0, 2, 7])]);
-        client.shutdown().expect("ends");
+        client.shutdown().expect("shuts down");
         discovery.shutdown().await;
     });
 }
 
 #[test]
 fn a_host_without_network_does_not_fail() {
-    on_a_host(&[], || async {
-        let discovery = Discovery::start(BOTH, |_| false).await.expect("starts");
+    in_network_namespace(&[], || async {
+        let discovery = Discovery::start(DUAL_STACK, |_| false).await.expect("starts");
         let _browse = discovery.browse().await.expect("browses");
         let _announced = discovery.announce(announcement("pi-7")).await.expect("announces");
         discovery.shutdown().await;

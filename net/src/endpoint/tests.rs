@@ -11,7 +11,7 @@ const ANY_PORT: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, 0);
 fn identity(ca: &ClusterCa, role: NodeRole) -> Identity {
     let key = NodeKey::generate().expect("a key");
     let certificate = ca.issue(key.public_key(), &key.node_id(), role).expect("issues");
-    Identity::new(key, certificate, ca.certificate().to_vec()).expect("fits")
+    Identity::new(key, certificate, ca.certificate().to_vec()).expect("a valid identity")
 }
 
 fn endpoint(ca: &ClusterCa, role: NodeRole) -> (Endpoint, Peer) {
@@ -25,21 +25,21 @@ fn addr(endpoint: &Endpoint) -> SocketAddr {
 }
 
 fn ca() -> ClusterCa {
-    ClusterCa::generate("c1").expect("mints")
+    ClusterCa::generate("c1").expect("generates")
 }
 
 /// The error code with which the other side closed a link.
 async fn closed_by_peer(link: &Link) -> u32 {
     match link.connection.closed().await {
         ConnectionError::ApplicationClosed(close) => {
-            u32::try_from(close.error_code.into_inner()).expect("small codes")
+            u32::try_from(close.error_code.into_inner()).expect("the code fits in u32")
         }
-        other => panic!("closed otherwise: {other}"),
+        other => panic!("unexpected close reason: {other}"),
     }
 }
 
 #[tokio::test]
-async fn links_know_both_ends_and_carry_frames() {
+async fn links_authenticate_both_peers_and_carry_frames() {
     let ca = ca();
     let (master, master_peer) = endpoint(&ca, NodeRole::Master);
     let (agent, agent_peer) = endpoint(&ca, NodeRole::Agent);
@@ -56,7 +56,7 @@ async fn links_know_both_ends_and_carry_frames() {
     send.finish().expect("finishes");
     let (_, mut recv) = accepted.connection.accept_bi().await.expect("accepts");
     assert_eq!(read_frame::<String>(&mut recv).await.expect("reads").as_deref(), Some("hello"));
-    assert_eq!(read_frame::<String>(&mut recv).await.expect("ends"), None);
+    assert_eq!(read_frame::<String>(&mut recv).await.expect("a clean EOF"), None);
 
     master.close().await;
     assert_eq!(closed_by_peer(&dialled).await, CLOSE_DONE);
@@ -71,23 +71,23 @@ async fn another_cluster_is_refused_by_both_sides() {
     let result = stranger.connect(addr(&master), Alpn::Agent, None).await;
     assert!(matches!(result, Err(EndpointError::Handshake { .. })), "{result:?}");
 
-    // A node that trusts our CA but has a certificate of another one.
+    // A node that trusts our CA but has a certificate from another CA.
     let mut identity = identity(&their_ca, NodeRole::Full);
     identity.ca = our_ca.certificate().to_vec();
-    let spy = Endpoint::bind(ANY_PORT.into(), Some(identity)).expect("binds");
-    match spy.connect(addr(&master), Alpn::Raft, None).await {
+    let impostor = Endpoint::bind(ANY_PORT.into(), Some(identity)).expect("binds");
+    match impostor.connect(addr(&master), Alpn::Raft, None).await {
         Err(EndpointError::Handshake { .. }) => {}
         // In TLS 1.3 the client can finish before the server has checked its certificate.
         Ok(link) => {
             assert!(matches!(link.connection.closed().await, ConnectionError::ConnectionClosed(_)))
         }
-        Err(other) => panic!("refused otherwise: {other}"),
+        Err(other) => panic!("unexpected error: {other}"),
     }
 
     // `accept` never returns a rejected link, so the first link is that of the allowed node.
-    let (friend, peer) = endpoint(&our_ca, NodeRole::Full);
+    let (member, peer) = endpoint(&our_ca, NodeRole::Full);
     let (link, accepted) =
-        tokio::join!(friend.connect(addr(&master), Alpn::Raft, None), master.accept());
+        tokio::join!(member.connect(addr(&master), Alpn::Raft, None), master.accept());
     link.expect("connects");
     assert_eq!(accepted.expect("accepts").peer, Some(peer));
 }
@@ -110,21 +110,21 @@ async fn roles_are_enforced_on_both_sides() {
         (&full_node, &agent, Alpn::Agent, Some(true)),
         (&master, &agent, Alpn::Raft, Some(true)),
     ];
-    for (at, (from, to, alpn, refuser)) in cases.into_iter().enumerate() {
+    for (index, (from, to, alpn, client_rejects)) in cases.into_iter().enumerate() {
         let dialled = from.connect(addr(to), alpn, None).await;
-        match refuser {
+        match client_rejects {
             None => {
-                dialled.unwrap_or_else(|e| panic!("case {at}: {e}"));
-                assert!(to.accept().await.is_some(), "case {at}");
+                dialled.unwrap_or_else(|e| panic!("case {index}: {e}"));
+                assert!(to.accept().await.is_some(), "case {index}");
             }
             Some(true) => {
-                assert!(matches!(dialled, Err(EndpointError::Role { .. })), "{at}: {dialled:?}");
+                assert!(matches!(dialled, Err(EndpointError::Role { .. })), "{index}: {dialled:?}");
                 // The server accepts the link, which the client then closes.
                 to.accept().await;
             }
             Some(false) => {
-                let link = dialled.unwrap_or_else(|e| panic!("case {at}: {e}"));
-                assert_eq!(closed_by_peer(&link).await, CLOSE_ROLE, "case {at}");
+                let link = dialled.unwrap_or_else(|e| panic!("case {index}: {e}"));
+                assert_eq!(closed_by_peer(&link).await, CLOSE_ROLE, "case {index}");
             }
         }
     }
@@ -143,8 +143,10 @@ async fn only_joining_works_without_a_certificate() {
             ..NodeTrustStore::default()
         }));
         let config = uncertified.client_config(None, alpn, trust).expect("configures");
-        let link =
-            uncertified.dial(addr(&master), alpn, config, None).await.expect("TLS lets it in");
+        let link = uncertified
+            .dial(addr(&master), alpn, config, None)
+            .await
+            .expect("the handshake succeeds");
         assert_eq!(closed_by_peer(&link).await, CLOSE_NO_CERTIFICATE);
     }
     let trust = Trust::Nodes(Arc::new(NodeTrustStore {
@@ -176,7 +178,7 @@ async fn concurrent_joins_are_limited() {
 }
 
 #[tokio::test]
-async fn another_node_than_expected_is_refused() {
+async fn an_unexpected_node_is_rejected() {
     let ca = ca();
     let (master, master_peer) = endpoint(&ca, NodeRole::Full);
     let (agent, agent_peer) = endpoint(&ca, NodeRole::Agent);
@@ -190,22 +192,22 @@ async fn another_node_than_expected_is_refused() {
 }
 
 #[tokio::test]
-async fn an_identity_can_come_later() {
+async fn an_identity_can_be_set_after_binding() {
     let ca = ca();
     let joiner = Endpoint::bind(ANY_PORT.into(), None).expect("binds");
     let (agent, peer) = endpoint(&ca, NodeRole::Agent);
-    joiner.set_identity(identity(&ca, NodeRole::Master)).expect("takes it");
+    joiner.set_identity(identity(&ca, NodeRole::Master)).expect("sets the identity");
     agent.connect(addr(&joiner), Alpn::Agent, None).await.expect("connects");
     assert_eq!(joiner.accept().await.expect("accepts").peer, Some(peer));
 }
 
-/// Certificates that expired in 2001 are accepted: the present date is not used.
+/// Certificates that expired in 2001 are accepted: the current date is not used.
 #[tokio::test]
 async fn the_wall_clock_is_not_consulted() {
     use rcgen::{
         BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd,
     };
-    let dated = |name: &str| {
+    let expired_params = |name: &str| {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -215,19 +217,19 @@ async fn the_wall_clock_is_not_consulted() {
         params
     };
     let ca_pair = KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("a key");
-    let mut ca = dated("an old authority");
+    let mut ca = expired_params("an old authority");
     ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     let ca_der = ca.self_signed(&ca_pair).expect("signs").der().to_vec();
     let issuer = Issuer::new(ca, ca_pair);
-    let old = || {
+    let expired_endpoint = || {
         let key = NodeKey::generate().expect("a key");
         let public = rcgen::SubjectPublicKeyInfo::from_der(key.public_key()).expect("a key");
-        let certificate = dated(key.node_id().as_str()).signed_by(&public, &issuer);
+        let certificate = expired_params(key.node_id().as_str()).signed_by(&public, &issuer);
         let certificate = certificate.expect("signs").der().to_vec();
-        let identity = Identity::new(key, certificate, ca_der.clone()).expect("fits");
+        let identity = Identity::new(key, certificate, ca_der.clone()).expect("a valid identity");
         Endpoint::bind(ANY_PORT.into(), Some(identity)).expect("binds")
     };
-    let (first, second) = (old(), old());
+    let (first, second) = (expired_endpoint(), expired_endpoint());
     first.connect(addr(&second), Alpn::Raft, None).await.expect("connects");
     assert!(second.accept().await.is_some());
 }
@@ -239,14 +241,14 @@ async fn a_stalled_handshake_does_not_block_others() {
     let (master, _) = endpoint(&ca, NodeRole::Full);
     let (slow, _) = endpoint(&ca, NodeRole::Agent);
     let (agent, peer) = endpoint(&ca, NodeRole::Agent);
-    let wire = UdpSocket::bind(ANY_PORT).await.expect("binds");
-    let wire_addr = wire.local_addr().expect("bound");
-    let stalled = tokio::spawn(async move { slow.connect(wire_addr, Alpn::Agent, None).await });
-    let mut first = [0; 2048];
-    let (length, _) = wire.recv_from(&mut first).await.expect("the first word");
-    wire.send_to(&first[..length], addr(&master)).await.expect("passed on");
+    let relay = UdpSocket::bind(ANY_PORT).await.expect("binds");
+    let relay_addr = relay.local_addr().expect("bound");
+    let stalled = tokio::spawn(async move { slow.connect(relay_addr, Alpn::Agent, None).await });
+    let mut packet = [0; 2048];
+    let (length, _) = relay.recv_from(&mut packet).await.expect("the first packet");
+    relay.send_to(&packet[..length], addr(&master)).await.expect("forwards");
     // The master's response proves that this handshake has begun.
-    wire.recv_from(&mut first).await.expect("the answer, not passed on");
+    relay.recv_from(&mut packet).await.expect("the response, which is not forwarded");
 
     agent.connect(addr(&master), Alpn::Agent, None).await.expect("connects");
     assert_eq!(master.accept().await.expect("accepts").peer, Some(peer));
@@ -256,49 +258,54 @@ async fn a_stalled_handshake_does_not_block_others() {
 
 fn certified(ca: &ClusterCa, key: &NodeKey) -> Identity {
     let certificate = ca.issue(key.public_key(), &key.node_id(), NodeRole::Full).expect("issues");
-    Identity::new(key.clone(), certificate, ca.certificate().to_vec()).expect("fits")
+    Identity::new(key.clone(), certificate, ca.certificate().to_vec()).expect("a valid identity")
 }
 
 /// A node that was off while the CA was replaced still trusts its pinned masters, and no others.
 /// They trust the node as long as they know the previous CA, and issue it a new certificate.
 #[tokio::test]
 async fn a_pinned_master_is_trusted_after_the_ca_was_replaced() {
-    let (old, new) =
-        (ClusterCa::generate("c1").expect("mints"), ClusterCa::generate("c1").expect("mints"));
+    let (old, new) = (
+        ClusterCa::generate("c1").expect("generates"),
+        ClusterCa::generate("c1").expect("generates"),
+    );
     let keys: Vec<NodeKey> = (0..3).map(|_| NodeKey::generate().expect("a key")).collect();
-    let [sleeper, pinned, stranger] = [&keys[0], &keys[1], &keys[2]];
+    let [offline_key, pinned, stranger] = [&keys[0], &keys[1], &keys[2]];
     let local = || (std::net::Ipv4Addr::LOCALHOST, 0).into();
-    let slept = Endpoint::bind(local(), Some(certified(&old, sleeper))).expect("binds");
+    let offline_node = Endpoint::bind(local(), Some(certified(&old, offline_key))).expect("binds");
     let dir = tempfile::tempdir().expect("a directory");
-    slept.persist_in(dir.path()).expect("keeps");
-    slept.pin([pinned.node_id()].into()).expect("pins");
+    offline_node.persist_in(dir.path()).expect("persists");
+    offline_node.pin([pinned.node_id()].into()).expect("pins");
 
-    for (master, believed) in [(pinned, true), (stranger, false)] {
+    for (master, trusted) in [(pinned, true), (stranger, false)] {
         let master = Endpoint::bind(local(), Some(certified(&new, master))).expect("binds");
-        master.set_extra_cas(vec![old.certificate().to_vec()]).expect("believes");
+        master.set_extra_cas(vec![old.certificate().to_vec()]).expect("trusts the CA");
         let at = master.local_addr().expect("bound");
-        let dialled = slept.connect(at, Alpn::Raft, None).await;
-        assert_eq!(dialled.is_ok(), believed, "{dialled:?}");
-        if believed {
+        let dialled = offline_node.connect(at, Alpn::Raft, None).await;
+        assert_eq!(dialled.is_ok(), trusted, "{dialled:?}");
+        if trusted {
             let link = master.accept().await.expect("accepts");
-            assert_eq!(link.peer.map(|peer| peer.node_id), Some(sleeper.node_id()));
+            assert_eq!(link.peer.map(|peer| peer.node_id), Some(offline_key.node_id()));
             assert!(issued_by(&link.connection, old.certificate()));
             assert!(!issued_by(&link.connection, new.certificate()));
         }
     }
 
-    let renewed = certified(&new, sleeper);
-    slept.renew(renewed.certificate.clone(), renewed.ca.clone()).expect("renews");
-    let stored = Identity::load(dir.path()).expect("reads").expect("is there");
+    let renewed = certified(&new, offline_key);
+    offline_node.renew(renewed.certificate.clone(), renewed.ca.clone()).expect("renews");
+    let stored = Identity::load(dir.path()).expect("reads").expect("exists");
     assert_eq!((stored.certificate, stored.ca), (renewed.certificate, renewed.ca));
     let foreign = certified(&new, stranger);
-    assert!(slept.renew(foreign.certificate, foreign.ca).is_err(), "another's certificate");
-    let restarted = Endpoint::bind(local(), Some(certified(&new, sleeper))).expect("binds");
-    restarted.persist_in(dir.path()).expect("keeps");
+    assert!(
+        offline_node.renew(foreign.certificate, foreign.ca).is_err(),
+        "a certificate for another key"
+    );
+    let restarted = Endpoint::bind(local(), Some(certified(&new, offline_key))).expect("binds");
+    restarted.persist_in(dir.path()).expect("persists");
     let master = Endpoint::bind(local(), Some(certified(&old, pinned))).expect("binds");
-    master.set_extra_cas(vec![new.certificate().to_vec()]).expect("believes");
+    master.set_extra_cas(vec![new.certificate().to_vec()]).expect("trusts the CA");
     let at = master.local_addr().expect("bound");
-    restarted.connect(at, Alpn::Raft, None).await.expect("the pins were kept");
+    restarted.connect(at, Alpn::Raft, None).await.expect("the pins were persisted");
 }
 
 #[tokio::test]
@@ -309,7 +316,7 @@ async fn links_of_a_killed_process_are_reset_when_it_restarts() {
     let options = EndpointOptions { link_seed: seed, ..EndpointOptions::default() };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let first = {
-        let _there = runtime.enter();
+        let _guard = runtime.enter();
         Endpoint::bind_with(ANY_PORT.into(), Some(identity.clone()), options).expect("binds")
     };
     let at = addr(&first);
@@ -317,10 +324,11 @@ async fn links_of_a_killed_process_are_reset_when_it_restarts() {
     let link = agent.connect(at, Alpn::Agent, None).await.expect("connects");
     // Drop the endpoint's tasks without closing its links, as SIGKILL would.
     let shutdown = std::thread::spawn(move || runtime.shutdown_timeout(Duration::from_secs(10)));
-    shutdown.join().expect("is over");
+    shutdown.join().expect("shuts down");
     drop(first);
     let restarted = Endpoint::bind_with(at, Some(identity), options).expect("binds again");
-    let (mut send, _receive) = link.connection.open_bi().await.expect("nothing is known yet");
+    let (mut send, _receive) =
+        link.connection.open_bi().await.expect("the link still appears open");
     write_frame(&mut send, &"anyone there?".to_string()).await.expect("is queued");
     // Without a stateless reset, the link would close with a timeout.
     assert_eq!(link.connection.closed().await, ConnectionError::Reset);

@@ -19,20 +19,20 @@ impl Endpoint {
     /// # Errors
     /// When the identity is invalid.
     pub fn set_identity(&self, identity: Identity) -> Result<(), EndpointError> {
-        let mut believed = self.trust_store.read().expect("no holder of this lock panics").clone();
-        if !believed.cas.contains(&identity.ca) {
-            believed.cas.insert(0, identity.ca.clone());
+        let mut trust_store = self.trust_store.read().expect("the lock is not poisoned").clone();
+        if !trust_store.cas.contains(&identity.ca) {
+            trust_store.cas.insert(0, identity.ca.clone());
         }
-        let believed = Arc::new(believed);
+        let trust_store = Arc::new(trust_store);
         let names = Alpn::ALL.map(|alpn| alpn.as_str().as_bytes());
-        let crypto = tls::server_config(&identity, believed.clone(), &names);
+        let crypto = tls::server_config(&identity, trust_store.clone(), &names);
         let server = transport::server_config(crypto.map_err(EndpointError::Tls)?, self.options);
         let client =
-            |alpn| self.client_config(Some(&identity), alpn, Trust::Nodes(believed.clone()));
+            |alpn| self.client_config(Some(&identity), alpn, Trust::Nodes(trust_store.clone()));
         let (agent, raft) = (client(Alpn::Agent)?, client(Alpn::Raft)?);
         let (api, peer) = (client(Alpn::Api)?, client(Alpn::Peer)?);
-        let dialler = Arc::new(ClientConfigs { identity, agent, raft, api, peer });
-        *self.identity.write().expect("no holder of this lock panics") = Some(dialler);
+        let configs = Arc::new(ClientConfigs { identity, agent, raft, api, peer });
+        *self.identity.write().expect("the lock is not poisoned") = Some(configs);
         self.quic.set_server_config(Some(server));
         Ok(())
     }
@@ -56,7 +56,7 @@ impl Endpoint {
     pub fn pin(&self, masters: BTreeSet<NodeId>) -> Result<(), EndpointError> {
         let _one_at_a_time = self.trust_update.lock().unwrap_or_else(PoisonError::into_inner);
         let text: String = masters.iter().map(|id| format!("{id}\n")).collect();
-        let cas = self.trust_store.read().expect("no holder of this lock panics").cas.clone();
+        let cas = self.trust_store.read().expect("the lock is not poisoned").cas.clone();
         if self.set_trust_store(NodeTrustStore { cas, pinned: masters })?
             && let Some(directory) = self.directory.get()
             && let Err(error) = write_private(&directory.join(PINNED_FILE), text.as_bytes())
@@ -72,18 +72,18 @@ impl Endpoint {
     /// When a certificate is invalid.
     pub fn set_extra_cas(&self, cas: Vec<Vec<u8>>) -> Result<(), EndpointError> {
         let _one_at_a_time = self.trust_update.lock().unwrap_or_else(PoisonError::into_inner);
-        let pinned = self.trust_store.read().expect("no holder of this lock panics").pinned.clone();
+        let pinned = self.trust_store.read().expect("the lock is not poisoned").pinned.clone();
         self.set_trust_store(NodeTrustStore { cas, pinned }).map(drop)
     }
 
     /// Replaces the trust store and returns whether it changed.
-    fn set_trust_store(&self, believed: NodeTrustStore) -> Result<bool, EndpointError> {
+    fn set_trust_store(&self, trust_store: NodeTrustStore) -> Result<bool, EndpointError> {
         {
-            let mut current = self.trust_store.write().expect("no holder of this lock panics");
-            if *current == believed {
+            let mut current = self.trust_store.write().expect("the lock is not poisoned");
+            if *current == trust_store {
                 return Ok(false);
             }
-            *current = believed;
+            *current = trust_store;
         }
         match self.identity() {
             Some(identity) => self.set_identity(identity).map(|()| true),
@@ -113,7 +113,7 @@ impl Endpoint {
 
     /// Returns the identity that this node presents.
     pub fn identity(&self) -> Option<Identity> {
-        let dialler = self.identity.read().expect("no holder of this lock panics");
-        dialler.as_ref().map(|dialler| dialler.identity.clone())
+        let configs = self.identity.read().expect("the lock is not poisoned");
+        configs.as_ref().map(|configs| configs.identity.clone())
     }
 }

@@ -83,7 +83,7 @@ impl WildcardUdpSocket {
             Some(&mut control),
             MsgFlags::empty(),
         )?;
-        let at = message.cmsgs()?.find_map(|control| match control {
+        let local_ip = message.cmsgs()?.find_map(|control| match control {
             ControlMessageOwned::Ipv4PacketInfo(info) => {
                 Some(Ipv4Addr::from(u32::from_be(info.ipi_spec_dst.s_addr)).into())
             }
@@ -92,8 +92,8 @@ impl WildcardUdpSocket {
             }
             _ => None,
         });
-        match (message.address.as_ref().and_then(to_socket_addr), at) {
-            (Some(client), Some(at)) => Ok((message.bytes, UdpClient { client, local_ip: at })),
+        match (message.address.as_ref().and_then(to_socket_addr), local_ip) {
+            (Some(client), Some(local_ip)) => Ok((message.bytes, UdpClient { client, local_ip })),
             _ => Err(io::Error::from(io::ErrorKind::InvalidData)),
         }
     }
@@ -105,16 +105,19 @@ impl WildcardUdpSocket {
     pub async fn reply(&self, to: UdpClient, datagram: &[u8]) -> io::Result<()> {
         let (v4, v6);
         let control = match to.local_ip {
-            IpAddr::V4(at) => {
+            IpAddr::V4(local_ip) => {
                 v4 = in_pktinfo {
                     ipi_ifindex: 0,
-                    ipi_spec_dst: in_addr { s_addr: u32::from(at).to_be() },
+                    ipi_spec_dst: in_addr { s_addr: u32::from(local_ip).to_be() },
                     ipi_addr: in_addr { s_addr: 0 },
                 };
                 ControlMessage::Ipv4PacketInfo(&v4)
             }
-            IpAddr::V6(at) => {
-                v6 = in6_pktinfo { ipi6_addr: in6_addr { s6_addr: at.octets() }, ipi6_ifindex: 0 };
+            IpAddr::V6(local_ip) => {
+                v6 = in6_pktinfo {
+                    ipi6_addr: in6_addr { s6_addr: local_ip.octets() },
+                    ipi6_ifindex: 0,
+                };
                 ControlMessage::Ipv6PacketInfo(&v6)
             }
         };
@@ -154,9 +157,9 @@ mod tests {
             let port = server.port().expect("bound");
             client.send_to(b"who?", (destination, port)).await.expect("sends");
             let mut buffer = [0; 16];
-            let (length, asker) = server.receive(&mut buffer).await.expect("receives");
-            assert_eq!((&buffer[..length], asker.local_ip), (&b"who?"[..], destination));
-            server.reply(asker, b"me").await.expect("answers");
+            let (length, sender) = server.receive(&mut buffer).await.expect("receives");
+            assert_eq!((&buffer[..length], sender.local_ip), (&b"who?"[..], destination));
+            server.reply(sender, b"me").await.expect("responds");
             let (length, from) = client.recv_from(&mut buffer).await.expect("receives");
             assert_eq!((&buffer[..length], from.ip()), (&b"me"[..], destination));
         }

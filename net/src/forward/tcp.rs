@@ -15,7 +15,7 @@ const BUFFER_BYTES: usize = 64 * 1024;
 
 thread_local! {
     /// A buffer shared by all connections on this thread, so that idle connections need no buffer.
-    static PIECE: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER_BYTES].into());
+    static COPY_BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER_BYTES].into());
 }
 
 /// Copies both directions of a connection until both have closed.
@@ -23,15 +23,16 @@ thread_local! {
 /// # Errors
 /// When either connection fails.
 pub async fn forward_tcp(mut stream: TcpStream, mut other: TcpStream) -> io::Result<()> {
-    let (one_reads, one_writes) = stream.split();
-    let (other_reads, other_writes) = other.split();
-    tokio::try_join!(copy(one_reads, other_writes), copy(other_reads, one_writes)).map(|_| ())
+    let (stream_reader, stream_writer) = stream.split();
+    let (other_reader, other_writer) = other.split();
+    tokio::try_join!(copy(stream_reader, other_writer), copy(other_reader, stream_writer))
+        .map(|_| ())
 }
 
 async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
     loop {
         from.readable().await?;
-        let chunk = PIECE.with_borrow_mut(|chunk| {
+        let chunk = COPY_BUFFER.with_borrow_mut(|chunk| {
             let length = from.try_read(chunk)?;
             let mut sent = 0;
             // Usually the destination accepts the whole chunk at once.
@@ -89,17 +90,17 @@ mod tests {
         let expected = sent.clone();
         let sending = tokio::spawn(async move {
             client.write_all(&sent).await.expect("sends");
-            client.shutdown().await.expect("ends");
+            client.shutdown().await.expect("shuts down");
             let mut response = String::new();
-            client.read_to_string(&mut response).await.expect("an answer");
+            client.read_to_string(&mut response).await.expect("a response");
             response
         });
         let mut received = Vec::new();
-        server.read_to_end(&mut received).await.expect("all of it");
+        server.read_to_end(&mut received).await.expect("reads to EOF");
         assert!(received == expected, "{} bytes", received.len());
-        server.write_all(b"thanks").await.expect("it still listens");
+        server.write_all(b"thanks").await.expect("the other direction is still open");
         drop(server);
-        assert_eq!(sending.await.expect("it ends"), "thanks");
-        copying.await.expect("it ends").expect("without an error");
+        assert_eq!(sending.await.expect("the task completes"), "thanks");
+        copying.await.expect("the task completes").expect("without an error");
     }
 }

@@ -24,7 +24,7 @@ const DATAGRAM_BYTES_MAX: usize = 65_507;
 
 thread_local! {
     /// A buffer shared by all clients on this thread, so that idle clients need no buffer.
-    static ANSWER: RefCell<Box<[u8]>> = RefCell::new(vec![0; DATAGRAM_BYTES_MAX].into());
+    static REPLY_BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; DATAGRAM_BYTES_MAX].into());
 }
 
 /// Forwards every datagram that arrives at `socket`, and the replies. The `server` callback selects
@@ -42,10 +42,10 @@ pub async fn forward_udp(
         while tasks.try_join_next().is_some() {}
         // An error here means that a client rejected an earlier reply (ICMP); the port stays open.
         let Ok((length, from)) = socket.receive(&mut buffer).await else { continue };
-        let before = clients.get(&from).filter(|(_, queue)| !queue.is_closed());
-        let before = before.map(|(server, _)| *server);
-        let Some(to) = server(from.client, before) else { continue };
-        if before != Some(to) {
+        let previous_server = clients.get(&from).filter(|(_, queue)| !queue.is_closed());
+        let previous_server = previous_server.map(|(server, _)| *server);
+        let Some(to) = server(from.client, previous_server) else { continue };
+        if previous_server != Some(to) {
             clients.remove(&from);
             clients.retain(|_, (_, queue)| !queue.is_closed());
             if clients.len() >= CLIENTS_MAX {
@@ -84,7 +84,7 @@ async fn forward_client(
                 None => return,
             },
             Ok(()) = upstream.readable() => {
-                let response = ANSWER.with_borrow_mut(|buffer| {
+                let response = REPLY_BUFFER.with_borrow_mut(|buffer| {
                     upstream.try_recv(buffer).map(|length| buffer[..length].to_vec())
                 });
                 if let Ok(response) = response {

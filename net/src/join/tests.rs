@@ -29,13 +29,13 @@ impl Admit for Cluster {
 fn identity(ca: &ClusterCa) -> Identity {
     let key = NodeKey::generate().expect("a key");
     let certificate = ca.issue(key.public_key(), &key.node_id(), NodeRole::Full).expect("issues");
-    Identity::new(key, certificate, ca.certificate().to_vec()).expect("fits")
+    Identity::new(key, certificate, ca.certificate().to_vec()).expect("a valid identity")
 }
 
 fn cluster() -> (Cluster, Endpoint, SocketAddr) {
-    let ca = ClusterCa::generate("c1").expect("mints");
+    let ca = ClusterCa::generate("c1").expect("generates");
     let endpoint = listening(identity(&ca));
-    let token = JoinToken::generate(ca.certificate()).expect("mints");
+    let token = JoinToken::generate(ca.certificate()).expect("generates");
     let addr = endpoint.local_addr().expect("bound");
     (Cluster { ca, token, requests: Mutex::default() }, endpoint, addr)
 }
@@ -50,7 +50,7 @@ fn listening(identity: Identity) -> Endpoint {
 
 async fn serve_next_join(endpoint: &Endpoint, cluster: &Cluster) {
     let link = endpoint.accept().await.expect("a joiner");
-    serve_join(link, cluster).await.expect("answers");
+    serve_join(link, cluster).await.expect("responds");
 }
 
 #[tokio::test]
@@ -64,14 +64,15 @@ async fn a_host_with_the_token_becomes_a_node() {
     let joined = joined.expect("joins");
     assert_eq!(joined.cluster_id, "c1");
     assert_eq!(joined.ca, cluster.ca.certificate());
-    let request = cluster.requests.lock().expect("locks").pop().expect("was asked");
+    let request = cluster.requests.lock().expect("locks").pop().expect("a request");
     assert_eq!(request.1, cluster.token.secret_sha256());
     assert_eq!((request.0.name.as_str(), request.0.role), ("pi-7", NodeRole::Agent));
     assert_eq!((request.0.id, request.0.public_key.as_slice()), (key.node_id(), key.public_key()));
 
-    let identity = Identity::new(key.clone(), joined.certificate, joined.ca).expect("fits");
+    let identity =
+        Identity::new(key.clone(), joined.certificate, joined.ca).expect("a valid identity");
     let node = listening(identity);
-    node.connect(addr, Alpn::Agent, None).await.expect("the new node is believed");
+    node.connect(addr, Alpn::Agent, None).await.expect("the new node is trusted");
     let peer = endpoint.accept().await.expect("accepts").peer.expect("a certificate");
     assert_eq!((peer.node_id, peer.role), (key.node_id(), NodeRole::Agent));
 }
@@ -81,8 +82,8 @@ async fn a_default_name_may_be_replaced() {
     let (cluster, endpoint, addr) = cluster();
     let key = NodeKey::generate().expect("a key");
     for (default_name, expected) in [(false, "pi"), (true, "pi-2")] {
-        let applicant = JoiningNode { default_name, ..agent(&key, "pi") };
-        let joining = join(addr, &cluster.token, applicant);
+        let joining_node = JoiningNode { default_name, ..agent(&key, "pi") };
+        let joining = join(addr, &cluster.token, joining_node);
         let (joined, ()) = tokio::join!(joining, serve_next_join(&endpoint, &cluster));
         assert_eq!(joined.expect("joins").name, expected);
     }
@@ -92,7 +93,7 @@ async fn a_default_name_may_be_replaced() {
 async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
     let (cluster, endpoint, addr) = cluster();
     let key = NodeKey::generate().expect("a key");
-    let stale = JoinToken::generate(cluster.ca.certificate()).expect("mints");
+    let stale = JoinToken::generate(cluster.ca.certificate()).expect("generates");
     let long_name = "x".repeat(64);
     for (token, name, reason) in [
         (&stale, "pi-7", "not this cluster's"),
@@ -119,12 +120,12 @@ async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
 async fn the_secret_is_not_sent_to_another_cluster() {
     let (cluster, honest, honest_addr) = cluster();
     let key = NodeKey::generate().expect("a key");
-    let foreign_ca = ClusterCa::generate("c1").expect("mints");
+    let foreign_ca = ClusterCa::generate("c1").expect("generates");
     let stranger = listening(identity(&foreign_ca));
-    let mut lying = identity(&foreign_ca);
-    lying.ca = cluster.ca.certificate().to_vec();
-    let liar = listening(lying);
-    for (endpoint, honest) in [(&stranger, true), (&liar, false)] {
+    let mut forged_identity = identity(&foreign_ca);
+    forged_identity.ca = cluster.ca.certificate().to_vec();
+    let impostor = listening(forged_identity);
+    for (endpoint, honest) in [(&stranger, true), (&impostor, false)] {
         let addr = endpoint.local_addr().expect("bound");
         let result = join(addr, &cluster.token, agent(&key, "pi-7")).await;
         assert!(
@@ -132,15 +133,18 @@ async fn the_secret_is_not_sent_to_another_cluster() {
             "{result:?}"
         );
         assert_eq!(result.unwrap_err().is_ca_mismatch(), honest);
-        // `accept` still gives links that were opened before the close; there must be none.
+        // `accept` still returns links that were opened before the close; there must be none.
         endpoint.close().await;
-        assert!(endpoint.accept().await.is_none(), "a joiner spoke to a stranger");
+        assert!(
+            endpoint.accept().await.is_none(),
+            "the joining node connected to an untrusted node"
+        );
     }
     let (joined, ()) = tokio::join!(
         join(honest_addr, &cluster.token, agent(&key, "pi-7")),
         serve_next_join(&honest, &cluster)
     );
-    joined.expect("joins the right one");
+    joined.expect("joins its own cluster");
 }
 
 /// A request that was signed for another session, or for another key, is refused.
@@ -176,7 +180,7 @@ async fn a_proof_of_another_session_or_key_is_refused() {
             write_frame(&mut send, &request).await.expect("writes");
             let reply = read_frame_within(&mut recv, JOIN_FRAME_BYTES_MAX).await;
             link.connection.close(VarInt::from_u32(0), b"done");
-            reply.expect("reads").expect("an answer")
+            reply.expect("reads").expect("a response")
         };
         let (reply, ()) = tokio::join!(send_request, serve_next_join(&endpoint, &cluster));
         match reply {

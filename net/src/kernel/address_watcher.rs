@@ -42,9 +42,9 @@ impl<S: Fn(&str) -> bool> AddressWatcher<S> {
     pub(crate) async fn changed(&mut self) -> Option<()> {
         loop {
             self.notifications.next().await?;
-            let now = addresses(&self.skip);
-            if now != self.known {
-                self.known = now;
+            let current = addresses(&self.skip);
+            if current != self.known {
+                self.known = current;
                 return Some(());
             }
         }
@@ -52,11 +52,14 @@ impl<S: Fn(&str) -> bool> AddressWatcher<S> {
 }
 
 fn addresses(skip: impl Fn(&str) -> bool) -> BTreeSet<String> {
-    let all =
+    let interfaces =
         getifaddrs().into_iter().flatten().filter(|interface| !skip(&interface.interface_name));
     // An interface without a carrier keeps its address but is unusable.
     let is_running = |flags: InterfaceFlags| flags.contains(InterfaceFlags::IFF_RUNNING);
-    let all = all.filter(|interface| is_running(interface.flags));
-    all.filter_map(|interface| Some(format!("{} {}", interface.interface_name, interface.address?)))
+    let interfaces = interfaces.filter(|interface| is_running(interface.flags));
+    interfaces
+        .filter_map(|interface| {
+            Some(format!("{} {}", interface.interface_name, interface.address?))
+        })
         .collect()
 }

@@ -24,7 +24,7 @@ const SOURCE: u16 = 1;
 const PROTOCOL: u16 = 2;
 const PROTOCOL_NUMBER: u16 = 1;
 const SOURCE_PORT: u16 = 2;
-const TARGET_PORT: u16 = 3;
+const DESTINATION_PORT: u16 = 3;
 /// Bits of an attribute's type field that hold its number.
 const TYPE_MASK: u16 = 0x3fff;
 const HEADER_BYTES: usize = 16;
@@ -157,7 +157,7 @@ fn flow(message: &[u8]) -> Option<(FlowEndpoint, Vec<u8>)> {
         ip: <[u8; 4]>::try_from(source).ok()?.into(),
         udp: part(reply, PROTOCOL_NUMBER) == Some(&[nix::libc::IPPROTO_UDP as u8]),
         port: port(reply, SOURCE_PORT),
-        original_port: port(original_tuple, TARGET_PORT),
+        original_port: port(original_tuple, DESTINATION_PORT),
     };
     Some((endpoint, original.to_vec()))
 }
@@ -181,7 +181,7 @@ mod tests {
             let addresses = attribute(nested | ADDRESSES, &attribute(SOURCE, &from));
             let number = attribute(PROTOCOL_NUMBER, &[17]);
             let port = attribute(SOURCE_PORT, &port.to_be_bytes());
-            let to = attribute(TARGET_PORT, &to.to_be_bytes());
+            let to = attribute(DESTINATION_PORT, &to.to_be_bytes());
             let protocol = attribute(nested | PROTOCOL, &[number, port, to].concat());
             attribute(nested | kind, &[addresses, protocol].concat())
         };

@@ -42,27 +42,28 @@ struct Chain {
 pub struct Firewall {
     chains: Vec<Chain>,
     /// When the chains were read, and the nftables generation at that time.
-    read: Option<(Instant, Option<u32>)>,
+    last_read: Option<(Instant, Option<u32>)>,
 }
 
 impl Firewall {
     /// Reloads the rules if they may have changed, and returns whether they were reloaded. A call
     /// without a reload costs one netlink request.
     pub async fn refresh(&mut self) -> bool {
-        let now = generation().ok();
-        if self.read.is_some_and(|(at, previous)| previous == now && at.elapsed() < REREAD_INTERVAL)
-        {
+        let current_generation = generation().ok();
+        if self.last_read.is_some_and(|(at, previous)| {
+            previous == current_generation && at.elapsed() < REREAD_INTERVAL
+        }) {
             return false;
         }
         self.chains = read_nftables().await;
         self.chains.extend(read_legacy().await);
-        self.read = Some((Instant::now(), now));
+        self.last_read = Some((Instant::now(), current_generation));
         true
     }
 
     /// Returns whether the rules have been read at least once.
     pub fn is_loaded(&self) -> bool {
-        self.read.is_some()
+        self.last_read.is_some()
     }
 
     /// Returns whether packets at this hook are dropped unless a rule accepts them.
@@ -95,7 +96,7 @@ impl Firewall {
                 tracing::warn!(rule, "failed to add a rule to {DOCKER_CHAIN}");
             }
         }
-        self.read = None;
+        self.last_read = None;
         self.refresh().await;
     }
 
@@ -222,10 +223,12 @@ fn parse_nftables(listing: &Value) -> Vec<Chain> {
         let unconditional = ["match", "xt", "limit", "vmap"].iter().all(|key| part(key).is_none());
         chain.default_deny |= unconditional && part("drop").or(part("reject")).is_some();
         if target.is_some() || part("accept").is_some() {
-            for test in parts.iter().map(|part| &part["match"]).filter(|test| test["op"] == "==") {
-                if matches!(test["left"]["meta"]["key"].as_str(), Some("iifname" | "iif")) {
-                    let set = test["right"]["set"].as_array().into_iter().flatten();
-                    let names = set.chain([&test["right"]]).filter_map(Value::as_str);
+            for condition in
+                parts.iter().map(|part| &part["match"]).filter(|condition| condition["op"] == "==")
+            {
+                if matches!(condition["left"]["meta"]["key"].as_str(), Some("iifname" | "iif")) {
+                    let set = condition["right"]["set"].as_array().into_iter().flatten();
+                    let names = set.chain([&condition["right"]]).filter_map(Value::as_str);
                     chain.interfaces.extend(names.map(String::from));
                 }
             }
@@ -290,7 +293,7 @@ mod tests {
     use serde_json::json;
 
     fn commands(chains: Vec<Chain>) -> Vec<String> {
-        let alerts = Firewall { chains, read: None }.alerts("bramble0");
+        let alerts = Firewall { chains, last_read: None }.alerts("bramble0");
         alerts.into_iter().map(|alert| alert.command).collect()
     }
 

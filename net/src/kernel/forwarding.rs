@@ -44,14 +44,14 @@ async fn has_bridges_or_tunnels() -> io::Result<bool> {
     let serving = tokio::spawn(connection);
     let links = handle.link().get().execute().try_collect::<Vec<LinkMessage>>().await;
     serving.abort();
-    let forwards = |part: &LinkInfo| {
+    let needs_forwarding = |part: &LinkInfo| {
         matches!(part, LinkInfo::Kind(InfoKind::Bridge | InfoKind::Tun | InfoKind::Wireguard))
     };
-    let info = |link: &LinkMessage| {
+    let is_bridge_or_tunnel = |link: &LinkMessage| {
         link.attributes.iter().any(|attribute| match attribute {
-            LinkAttribute::LinkInfo(parts) => parts.iter().any(forwards),
+            LinkAttribute::LinkInfo(parts) => parts.iter().any(needs_forwarding),
             _ => false,
         })
     };
-    Ok(links.map_err(io::Error::other)?.iter().any(info))
+    Ok(links.map_err(io::Error::other)?.iter().any(is_bridge_or_tunnel))
 }

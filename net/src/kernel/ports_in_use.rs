@@ -82,19 +82,19 @@ pub fn ports_in_use_of(tcp: bool) -> io::Result<Vec<u16>> {
 /// # Errors
 /// The kernel lacks `tcp_diag` or `udp_diag`.
 pub fn check_socket_diagnostics() -> io::Result<()> {
-    [&TCP[0], &UDP[0]].into_iter().try_for_each(|table| by_netlink(table).map(drop))
+    [&TCP[0], &UDP[0]].into_iter().try_for_each(|table| read_netlink(table).map(drop))
 }
 
 fn read_tables(tables: &[Table]) -> io::Result<Vec<u16>> {
     let mut ports = Vec::new();
     for table in tables {
         // Some kernels are built without `CONFIG_INET_DIAG`, or lack its module.
-        ports.extend(by_netlink(table).or_else(|_| by_file(table))?);
+        ports.extend(read_netlink(table).or_else(|_| read_proc(table))?);
     }
     Ok(ports)
 }
 
-fn by_netlink(table: &Table) -> io::Result<Vec<u16>> {
+fn read_netlink(table: &Table) -> io::Result<Vec<u16>> {
     let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
@@ -139,7 +139,7 @@ fn by_netlink(table: &Table) -> io::Result<Vec<u16>> {
     }
 }
 
-fn by_file(table: &Table) -> io::Result<Vec<u16>> {
+fn read_proc(table: &Table) -> io::Result<Vec<u16>> {
     match fs::read_to_string(table.path) {
         Ok(text) => {
             Ok(text.lines().filter_map(|line| port_of_line(line, table.proc_state)).collect())
@@ -166,13 +166,13 @@ mod tests {
 
     #[test]
     fn lines_of_the_socket_tables_are_read() {
-        let head = "  sl  local_address rem_address   st tx_queue rx_queue";
+        let header = "  sl  local_address rem_address   st tx_queue rx_queue";
         let listen = "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000";
         let established = "   1: 0100007F:1F91 0100007F:C0DE 01 00000000:00000000 00:00000000";
-        let six = "   0: 00000000000000000000000000000000:0016 0000:0000 0A 0:0 00:0";
+        let ipv6 = "   0: 00000000000000000000000000000000:0016 0000:0000 0A 0:0 00:0";
         let ports = |line| port_of_line(line, TCP[0].proc_state);
         assert_eq!(
-            [head, listen, established, six, ""].map(ports),
+            [header, listen, established, ipv6, ""].map(ports),
             [None, Some(8080), None, Some(22), None]
         );
     }
@@ -186,7 +186,7 @@ mod tests {
         let listening = tcp.each_ref().map(|socket| socket.local_addr().expect("bound"));
         let client = std::net::TcpStream::connect(listening[0]).expect("connects");
         let connected = client.local_addr().expect("bound").port();
-        for read in [by_netlink, by_file] {
+        for read in [read_netlink, read_proc] {
             for (table, local_addr) in TCP.iter().zip(listening) {
                 let ports = read(table).expect("the table is read");
                 assert!(ports.contains(&local_addr.port()), "{ports:?}");
@@ -205,10 +205,10 @@ mod tests {
 
     /// Uses more sockets than fit in one netlink response.
     #[test]
-    fn many_sockets_are_all_seen() {
+    fn all_sockets_of_a_multipart_response_are_listed() {
         let all: Vec<_> =
             (0..400).map(|_| TcpListener::bind("127.0.0.1:0").expect("binds")).collect();
-        let ports = by_netlink(&TCP[0]).expect("the table is read");
+        let ports = read_netlink(&TCP[0]).expect("the table is read");
         for listener in all {
             assert!(ports.contains(&listener.local_addr().expect("bound").port()));
         }

@@ -9,11 +9,12 @@ struct TestNode {
     node_id: NodeId,
 }
 
-fn side(ca: &ClusterCa, role: NodeRole) -> TestNode {
+fn test_node(ca: &ClusterCa, role: NodeRole) -> TestNode {
     let key = NodeKey::generate().expect("a key");
     let node_id = key.node_id();
     let certificate = ca.issue(key.public_key(), &node_id, role).expect("issues");
-    let identity = Identity::new(key, certificate, ca.certificate().to_vec()).expect("fits");
+    let identity =
+        Identity::new(key, certificate, ca.certificate().to_vec()).expect("a valid identity");
     let endpoint = Endpoint::bind((Ipv4Addr::LOCALHOST, 0).into(), Some(identity)).expect("binds");
     TestNode { endpoint: Arc::new(endpoint), node_id }
 }
@@ -46,8 +47,8 @@ fn links(node: &TestNode) -> Links {
 
 #[tokio::test]
 async fn calls_share_a_link_and_find_the_node_behind_wrong_addresses() {
-    let ca = ClusterCa::generate("c").expect("mints");
-    let [client, server, third] = [0; 3].map(|_| side(&ca, NodeRole::Full));
+    let ca = ClusterCa::generate("c").expect("generates");
+    let [client, server, third] = [0; 3].map(|_| test_node(&ca, NodeRole::Full));
     server.serve();
     third.serve();
     let links = links(&client);
@@ -61,51 +62,57 @@ async fn calls_share_a_link_and_find_the_node_behind_wrong_addresses() {
         |n: u64| async move { links.call::<u64, u64>(&server.node_id, Alpn::Raft, &n).await };
     let responses = futures_util::future::join_all((1..20).map(call)).await;
     assert!(
-        responses.into_iter().zip(1..20).all(|(response, n)| response.expect("answers") == n * 2)
+        responses.into_iter().zip(1..20).all(|(response, n)| response.expect("responds") == n * 2)
     );
     let first =
-        links.get_or_connect(&server.node_id, Alpn::Raft).await.expect("stands").stable_id();
+        links.get_or_connect(&server.node_id, Alpn::Raft).await.expect("connects").stable_id();
     let second =
-        links.get_or_connect(&server.node_id, Alpn::Raft).await.expect("stands").stable_id();
+        links.get_or_connect(&server.node_id, Alpn::Raft).await.expect("connects").stable_id();
     assert_eq!(first, second);
     assert_eq!(links.directory().addresses(&server.node_id)[0], server.address());
 }
 
 #[tokio::test]
 async fn a_broken_link_reconnects() {
-    let ca = ClusterCa::generate("c").expect("mints");
-    let [client, server] = [0; 2].map(|_| side(&ca, NodeRole::Full));
+    let ca = ClusterCa::generate("c").expect("generates");
+    let [client, server] = [0; 2].map(|_| test_node(&ca, NodeRole::Full));
     server.serve();
     let links = links(&client);
     links.directory().seed(server.address());
-    let link = links.get_or_connect(&server.node_id, Alpn::Peer).await.expect("stands");
+    let link = links.get_or_connect(&server.node_id, Alpn::Peer).await.expect("connects");
     link.close(0u32.into(), b"cut");
     let response = links.call::<u64, u64>(&server.node_id, Alpn::Peer, &4).await;
     assert_eq!(response.expect("a fresh link"), 8);
     links.drop_links(&server.node_id, "removed");
-    assert_eq!(links.call::<u64, u64>(&server.node_id, Alpn::Peer, &5).await.expect("again"), 10);
+    assert_eq!(
+        links.call::<u64, u64>(&server.node_id, Alpn::Peer, &5).await.expect("reconnects"),
+        10
+    );
 }
 
 #[tokio::test]
 async fn cancelling_a_call_does_not_cancel_the_dial() {
-    let ca = ClusterCa::generate("c").expect("mints");
-    let [client, server] = [0; 2].map(|_| side(&ca, NodeRole::Full));
+    let ca = ClusterCa::generate("c").expect("generates");
+    let [client, server] = [0; 2].map(|_| test_node(&ca, NodeRole::Full));
     server.serve();
     let links = links(&client);
     links.directory().seed(server.address());
     {
         let call = links.get_or_connect(&server.node_id, Alpn::Raft);
         let result = tokio::time::timeout(std::time::Duration::ZERO, call).await;
-        assert!(result.is_err(), "a dial takes longer than nothing");
+        assert!(result.is_err(), "the call times out before the dial completes");
     }
     let slot = links.slot(&server.node_id, Alpn::Raft);
-    slot.subscribe().wait_for(|now| matches!(now, Slot::Up(_))).await.expect("it comes up");
+    slot.subscribe()
+        .wait_for(|state| matches!(state, Slot::Up(_)))
+        .await
+        .expect("the link is established");
 }
 
 #[tokio::test]
 async fn agents_serve_only_the_peer_protocol() {
-    let ca = ClusterCa::generate("c").expect("mints");
-    let [client, server] = [0; 2].map(|_| side(&ca, NodeRole::Agent));
+    let ca = ClusterCa::generate("c").expect("generates");
+    let [client, server] = [0; 2].map(|_| test_node(&ca, NodeRole::Agent));
     server.serve();
     let links = links(&client);
     links.directory().seed(server.address());

@@ -224,8 +224,8 @@ mod tests {
 
     #[test]
     fn certificates_contain_node_id_and_role() {
-        let ca = ClusterCa::generate("3f1c").expect("mints");
-        assert_eq!(ca.cluster_id().expect("named"), "3f1c");
+        let ca = ClusterCa::generate("3f1c").expect("generates");
+        assert_eq!(ca.cluster_id().expect("a cluster ID"), "3f1c");
         let key = NodeKey::generate().expect("a key");
         for role in [NodeRole::Full, NodeRole::Master, NodeRole::Agent] {
             let der = ca.issue(key.public_key(), &key.node_id(), role).expect("issues");
@@ -244,7 +244,7 @@ mod tests {
     fn a_ca_round_trips_through_its_file() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("ca");
-        let ca = ClusterCa::generate("c1").expect("mints");
+        let ca = ClusterCa::generate("c1").expect("generates");
         let node = NodeKey::generate().expect("a key");
         ca.save(&path, &node).expect("saves");
         let holds_key = || {
@@ -264,14 +264,14 @@ mod tests {
         };
         fs::write(&path, to_bytes(&early).expect("encodes")).expect("writes");
         assert!(holds_key());
-        ClusterCa::load(&path, &node).expect("loads a key in the clear");
+        ClusterCa::load(&path, &node).expect("loads an unencrypted key");
         assert!(!holds_key(), "loading encrypts the key");
         let loaded = ClusterCa::load(&path, &node).expect("loads");
         assert_eq!(loaded.certificate(), ca.certificate());
         let key = NodeKey::generate().expect("a key");
         let id = key.node_id();
         let der = loaded.issue(key.public_key(), &id, NodeRole::Agent).expect("issues");
-        crate::tls::verify_issued(&der, ca.certificate()).expect("by the same authority");
+        crate::tls::verify_issued(&der, ca.certificate()).expect("issued by the same CA");
         fs::write(&path, b"junk").expect("writes");
         assert!(matches!(ClusterCa::load(&path, &node), Err(CaError::Decode(_))));
     }

@@ -68,9 +68,12 @@ pub fn peer_of(certificate: &[u8]) -> Result<Peer, CertificateError> {
         .next()
         .and_then(|name| name.as_str().ok())
         .ok_or(CertificateError::Missing { field: "node id (common name)" })?;
-    let keyed = node_id_of(parsed.public_key().raw);
-    if keyed.as_str() != subject_id {
-        return Err(CertificateError::NameIsNotKey { named: subject_id.to_string(), keyed });
+    let key_id = node_id_of(parsed.public_key().raw);
+    if key_id.as_str() != subject_id {
+        return Err(CertificateError::NameIsNotKey {
+            named: subject_id.to_string(),
+            keyed: key_id,
+        });
     }
     let role = subject
         .iter_organizational_unit()
@@ -79,7 +82,7 @@ pub fn peer_of(certificate: &[u8]) -> Result<Peer, CertificateError> {
         .ok_or(CertificateError::Missing { field: "role (organizational unit)" })?;
     let role =
         role_from_text(role).ok_or_else(|| CertificateError::UnknownRole(role.to_string()))?;
-    Ok(Peer { node_id: keyed, role })
+    Ok(Peer { node_id: key_id, role })
 }
 
 /// Reads the cluster ID from a CA certificate (DER).

@@ -72,17 +72,17 @@ impl HttpsCa {
     /// When the PEM does not contain a CA certificate and a usable key.
     pub fn open(pem: &Secret) -> Result<HttpsCa, HttpsCaError> {
         let text = std::str::from_utf8(pem.expose()).map_err(|_| HttpsCaError::NoPem)?;
-        let mut vouchers: Vec<String> = blocks(text, "CERTIFICATE").collect();
-        if vouchers.is_empty() {
+        let mut certificates: Vec<String> = blocks(text, "CERTIFICATE").collect();
+        if certificates.is_empty() {
             return Err(HttpsCaError::NoPem);
         }
-        let certificate = vouchers.remove(0);
+        let certificate = certificates.remove(0);
         if !is_ca_certificate(&certificate) {
             return Err(HttpsCaError::NotACa);
         }
         let issuer = Issuer::from_ca_cert_pem(&certificate, key_of(text)?);
         let issuer = issuer.map_err(HttpsCaError::Unusable)?;
-        Ok(HttpsCa { certificate, cross_certificates: vouchers, issuer })
+        Ok(HttpsCa { certificate, cross_certificates: certificates, issuer })
     }
 
     /// Cross-signs the next CA, so that clients that trust this CA also trust the next. Returns the
@@ -103,10 +103,10 @@ impl HttpsCa {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = date_time_ymd(2000, 1, 1);
         params.not_after = date_time_ymd(YEAR_LAST, 1, 1);
-        let voucher = params.signed_by(&key_of(&text)?, &self.issuer);
-        let voucher = voucher.map_err(HttpsCaError::Generate)?.pem();
+        let cross_signed = params.signed_by(&key_of(&text)?, &self.issuer);
+        let cross_signed = cross_signed.map_err(HttpsCaError::Generate)?.pem();
         for cross_certificate in
-            [&voucher].into_iter().chain(&self.cross_certificates).take(CROSS_CERTIFICATES_MAX)
+            [&cross_signed].into_iter().chain(&self.cross_certificates).take(CROSS_CERTIFICATES_MAX)
         {
             text = format!("{}\n{cross_certificate}", text.trim_end());
         }
@@ -131,8 +131,8 @@ impl HttpsCa {
     /// As [`HttpsCa::issue`].
     pub fn issue_for_api(&self, names: &[String], now: i64) -> Result<Secret, HttpsCaError> {
         let (issued, key) = self.sign(names, now)?;
-        let vouchers = self.cross_certificates.concat();
-        Ok(Secret::new((issued + &vouchers + &self.certificate + &key).into_bytes()))
+        let cross_certificates = self.cross_certificates.concat();
+        Ok(Secret::new((issued + &cross_certificates + &self.certificate + &key).into_bytes()))
     }
 
     /// Returns a new certificate and its private key in PEM.
@@ -183,12 +183,12 @@ fn block(text: &str, kind: &str) -> Option<String> {
 
 /// Returns all PEM blocks whose label ends with `kind`.
 fn blocks<'a>(text: &'a str, kind: &str) -> impl Iterator<Item = String> + use<'a> {
-    let head = format!("{kind}-----");
+    let suffix = format!("{kind}-----");
     let mut lines = text.lines();
     std::iter::from_fn(move || {
-        let begins =
-            |line: &&str| line.starts_with("-----BEGIN ") && line.trim_end().ends_with(&head);
-        let mut block = format!("{}\n", lines.by_ref().find(begins)?.trim_end());
+        let is_begin_line =
+            |line: &&str| line.starts_with("-----BEGIN ") && line.trim_end().ends_with(&suffix);
+        let mut block = format!("{}\n", lines.by_ref().find(is_begin_line)?.trim_end());
         for line in lines.by_ref() {
             block.push_str(line.trim_end());
             block.push('\n');
@@ -244,35 +244,36 @@ mod tests {
         use rustls::client::WebPkiServerVerifier;
         use rustls::client::danger::ServerCertVerifier;
         use rustls::pki_types::{ServerName, UnixTime};
-        let mut present = HttpsCa::generate("1").expect("mints");
-        let first = HttpsCa::open(&present).expect("opens");
-        let anchor = certified_key(present.expose()).expect("a pair").cert.remove(0);
+        let mut current_pem = HttpsCa::generate("1").expect("generates");
+        let first = HttpsCa::open(&current_pem).expect("opens");
+        let anchor = certified_key(current_pem.expose()).expect("a pair").cert.remove(0);
         let mut roots = rustls::RootCertStore::empty();
         roots.add(anchor).expect("a root");
         let provider = rustls::crypto::ring::default_provider().into();
-        let knows_first = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
-        let knows_first = knows_first.build().expect("a verifier");
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
+        let verifier = verifier.build().expect("a verifier");
         for cluster in ["2", "3", "4"] {
-            let next = HttpsCa::generate(cluster).expect("mints");
-            present = HttpsCa::open(&present).expect("opens").cross_sign(&next).expect("vouches");
-            let now = HttpsCa::open(&present).expect("opens");
-            let issued = now.issue_for_api(&["pi".into()], 1_798_000_000).expect("issues");
+            let next = HttpsCa::generate(cluster).expect("generates");
+            current_pem =
+                HttpsCa::open(&current_pem).expect("opens").cross_sign(&next).expect("cross-signs");
+            let current_ca = HttpsCa::open(&current_pem).expect("opens");
+            let issued = current_ca.issue_for_api(&["pi".into()], 1_798_000_000).expect("issues");
             let chain = certified_key(issued.expose()).expect("a pair").cert;
             let name = ServerName::try_from("pi").expect("a name");
             let at = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_798_000_000));
-            let verified = knows_first.verify_server_cert(&chain[0], &chain[1..], &name, &[], at);
+            let verified = verifier.verify_server_cert(&chain[0], &chain[1..], &name, &[], at);
             assert!(verified.is_ok(), "{cluster}: {verified:?}");
-            assert_eq!(certificate_pem(chain.last().expect("a chain")), now.certificate);
+            assert_eq!(certificate_pem(chain.last().expect("a chain")), current_ca.certificate);
         }
         let cross_signed =
-            first.cross_sign(&HttpsCa::generate("5").expect("mints")).expect("vouches");
+            first.cross_sign(&HttpsCa::generate("5").expect("generates")).expect("cross-signs");
         let cross_signed = HttpsCa::open(&cross_signed).expect("opens");
         assert_eq!(cross_signed.cross_certificates.len(), 1);
     }
 
     #[test]
     fn certificates_have_one_host_and_a_limited_validity() {
-        let generated = HttpsCa::generate("3f1c").expect("mints");
+        let generated = HttpsCa::generate("3f1c").expect("generates");
         let https_ca = HttpsCa::open(&generated).expect("opens");
         // Test with the end of 2026, and with a clock that was never set.
         for (now, years) in [(1_798_000_000, 2), (0, 99)] {

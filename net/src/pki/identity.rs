@@ -312,20 +312,23 @@ mod tests {
     #[test]
     fn an_interrupted_renewal_is_completed() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let (old, new) =
-            (ClusterCa::generate("c").expect("mints"), ClusterCa::generate("c").expect("m"));
+        let (old, new) = (
+            ClusterCa::generate("c").expect("generates"),
+            ClusterCa::generate("c").expect("generates"),
+        );
         let key = NodeKey::generate().expect("a key");
         identity(&key, &old).save(dir.path()).expect("saves");
         let renewed = identity(&key, &new);
         renewed.replace(dir.path()).expect("replaces");
-        let load = || Identity::load(dir.path()).expect("reads").expect("is there");
+        let load = || Identity::load(dir.path()).expect("reads").expect("exists");
         assert_eq!(load().ca, new.certificate());
         // Simulate a crash after the CA file was written but before the certificate file was.
         let renewal =
             PendingRenewal { certificate: renewed.certificate.clone(), ca: renewed.ca.clone() };
         let pending_path = dir.path().join(RENEWED_FILE);
         fs::write(&pending_path, to_bytes(&renewal).expect("encodes")).expect("writes");
-        fs::write(dir.path().join(CERTIFICATE_FILE), identity(&key, &old).certificate).expect("w");
+        fs::write(dir.path().join(CERTIFICATE_FILE), identity(&key, &old).certificate)
+            .expect("writes");
         assert_eq!(load().certificate, renewed.certificate);
         assert!(!pending_path.exists());
     }
@@ -333,14 +336,15 @@ mod tests {
     fn identity(key: &NodeKey, ca: &ClusterCa) -> Identity {
         let certificate =
             ca.issue(key.public_key(), &key.node_id(), NodeRole::Full).expect("issues");
-        Identity::new(key.clone(), certificate, ca.certificate().to_vec()).expect("fits")
+        Identity::new(key.clone(), certificate, ca.certificate().to_vec())
+            .expect("a valid identity")
     }
 
     #[test]
     fn a_key_is_generated_once_and_stays_private() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("deep/node.key");
-        let generated = NodeKey::load_or_create(&path).expect("makes");
+        let generated = NodeKey::load_or_create(&path).expect("creates");
         assert_eq!(mode(&path), 0o600);
         fs::set_permissions(&path, Permissions::from_mode(0o644)).expect("sets");
         let loaded = NodeKey::load_or_create(&path).expect("loads");
@@ -349,7 +353,8 @@ mod tests {
         assert_eq!(generated.node_id().as_str().len(), 64);
         assert_eq!(generated.public_key().len(), SPKI_PREFIX.len() + KEY_BYTES);
         assert_eq!(generated.node_id(), node_id_of(generated.public_key()));
-        let entries: Vec<_> = fs::read_dir(path.parent().expect("deep")).expect("reads").collect();
+        let entries: Vec<_> =
+            fs::read_dir(path.parent().expect("a parent")).expect("reads").collect();
         assert_eq!(entries.len(), 1, "{entries:?}");
     }
 
@@ -380,11 +385,11 @@ mod tests {
     #[test]
     fn an_identity_is_complete_or_absent() {
         let directory = tempfile::tempdir().expect("a directory");
-        let key = NodeKey::load_or_create(&Identity::key_path(directory.path())).expect("makes");
-        assert!(Identity::load(directory.path()).expect("looks").is_none());
-        let ca = ClusterCa::generate("c1").expect("mints");
+        let key = NodeKey::load_or_create(&Identity::key_path(directory.path())).expect("creates");
+        assert!(Identity::load(directory.path()).expect("loads").is_none());
+        let ca = ClusterCa::generate("c1").expect("generates");
         identity(&key, &ca).save(directory.path()).expect("saves");
-        let loaded = Identity::load(directory.path()).expect("loads").expect("is there");
+        let loaded = Identity::load(directory.path()).expect("loads").expect("exists");
         assert_eq!(loaded.key.node_id(), key.node_id());
         assert_eq!(loaded.ca, ca.certificate());
         for name in [KEY_FILE, CERTIFICATE_FILE, CA_FILE] {

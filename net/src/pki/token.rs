@@ -178,16 +178,16 @@ mod tests {
 
     #[test]
     fn tokens_round_trip() {
-        let minted = JoinToken::generate(b"a certificate").expect("mints");
-        let text = minted.to_string();
-        assert_eq!(text.parse(), Ok(minted.clone()));
-        assert_eq!(format!("  {}\n", text.to_lowercase()).parse(), Ok(minted.clone()));
-        assert_eq!(minted.ca_sha256, <[u8; 32]>::from(Sha256::digest(b"a certificate")));
-        assert!(minted.matches_ca(b"a certificate") && !minted.matches_ca(b"another"));
-        assert_eq!(minted.ca_short(), short_ca(b"a certificate"));
-        assert!(text.contains(&format!("BRAMBLE-1-{}", minted.ca_short())));
-        assert_ne!(JoinToken::generate(b"a certificate").expect("mints"), minted);
-        assert!(!format!("{minted:?}").contains(&hex::encode(minted.secret)));
+        let generated = JoinToken::generate(b"a certificate").expect("generates");
+        let text = generated.to_string();
+        assert_eq!(text.parse(), Ok(generated.clone()));
+        assert_eq!(format!("  {}\n", text.to_lowercase()).parse(), Ok(generated.clone()));
+        assert_eq!(generated.ca_sha256, <[u8; 32]>::from(Sha256::digest(b"a certificate")));
+        assert!(generated.matches_ca(b"a certificate") && !generated.matches_ca(b"another"));
+        assert_eq!(generated.ca_short(), short_ca(b"a certificate"));
+        assert!(text.contains(&format!("BRAMBLE-1-{}", generated.ca_short())));
+        assert_ne!(JoinToken::generate(b"a certificate").expect("generates"), generated);
+        assert!(!format!("{generated:?}").contains(&hex::encode(generated.secret)));
     }
 
     #[test]

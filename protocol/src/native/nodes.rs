@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct LocalNode {
     pub id: String,
     pub name: String,
-    /// Absent before 0.2.0, like the uptime.
+    /// This field and the uptime are absent before version 0.2.0.
     pub version: Option<String>,
     pub uptime_seconds: Option<u64>,
 }

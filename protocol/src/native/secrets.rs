@@ -15,7 +15,7 @@ pub struct SecretView {
     pub name: String,
     /// Starts at 1 and increases with each new value.
     pub version: u64,
-    /// `2015-02-05T11:45:31.026Z`.
+    /// An RFC 3339 timestamp, such as `2015-02-05T11:45:31.026Z`.
     pub created_at: String,
     pub changed_at: String,
     /// Apps that reference the secret.

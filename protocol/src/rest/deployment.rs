@@ -72,7 +72,7 @@ pub fn deployment(
     let steps = &deployment.plan.steps;
     let total = u32::try_from(steps.len()).unwrap_or(u32::MAX);
     let (pods, apps): (Vec<AppId>, Vec<AppId>) =
-        deployment.affected().into_iter().partition(|id| deployment.is_of_pod(id));
+        deployment.affected().into_iter().partition(|id| deployment.affects_pod(id));
     let current = usize::try_from(deployment.current_step).ok().and_then(|i| steps.get(i));
     DeploymentJson {
         id: deployment.id.0.clone(),

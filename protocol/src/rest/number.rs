@@ -144,7 +144,7 @@ mod tests {
     fn number(text: &str) -> Number {
         match serde_json::from_str(text).unwrap() {
             Value::Number(number) => number,
-            other => panic!("{other} is no number"),
+            other => panic!("{other} is not a number"),
         }
     }
 

@@ -10,7 +10,7 @@ use serde::Serialize;
 /// them.
 pub const REASONS: [&str; 10] = bramble_core::scheduler::Reason::FUNNEL;
 
-/// The input data for one app in the launch queue.
+/// The launch queue state of one app, before conversion to JSON.
 #[derive(Clone, Debug)]
 pub struct QueuedApp<'a> {
     pub app: &'a App,

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn running_and_ended_tasks() {
+    fn running_and_terminated_tasks_are_serialized() {
         let (instance, record) = sample(TaskState::Running);
         assert_eq!(
             serde_json::to_string(&task(&instance, &record, 1, vec![10000])).unwrap(),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_names_everything() {
+    fn a_task_failure_has_all_fields() {
         let failure = TaskFailure {
             task_id: TaskId::new("t"),
             agent_id: AgentId::new("g"),

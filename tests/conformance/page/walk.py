@@ -217,7 +217,7 @@ def by_keyboard(page: Page, url: str) -> None:
 
 def in_korean(page: Page) -> None:
     page.get_by_label("Language").select_option("ko")
-    expect(page.get_by_role("link", name="머신")).to_be_visible()
+    expect(page.get_by_role("link", name="노드")).to_be_visible()
     page.get_by_role("combobox").first.select_option("en")
     expect(page.get_by_role("link", name="Nodes")).to_be_visible()
 

@@ -1,7 +1,7 @@
 //! Applies commands in arbitrary order. Nothing may panic, a rejected command must change nothing,
 //! and a snapshot must restore the same state.
 
-use crate::bench::{TestCluster, agent, health_check};
+use crate::harness::{TestCluster, agent, health_check};
 use crate::choices::Choices;
 use crate::normalize::{normalize, resolve_id};
 use bramble_core::command::{AppChange, Command, GroupChange, InstancePlacement};
@@ -31,31 +31,31 @@ const DEFINITIONS: [&str; 6] = [
 /// Applies the commands that `data` selects.
 pub fn apply(data: &[u8]) {
     let mut choices = Choices::new(data);
-    let mut bench = TestCluster::with(vec![agent("n1", 2000, 1024), agent("n2", 1500, 700)]);
-    while !choices.done() && bench.entries.len() < COMMANDS_MAX {
-        for command in commands(&mut bench, &mut choices) {
-            attempt(&mut bench, command);
+    let mut cluster = TestCluster::with(vec![agent("n1", 2000, 1024), agent("n2", 1500, 700)]);
+    while !choices.done() && cluster.entries.len() < COMMANDS_MAX {
+        for command in commands(&mut cluster, &mut choices) {
+            attempt(&mut cluster, command);
         }
     }
     let mut replayed = State::default();
-    for (at, entry) in bench.entries.iter().enumerate() {
+    for (at, entry) in cluster.entries.iter().enumerate() {
         if at % 16 == 8 {
             replayed = restored(&replayed);
         }
         let _ = state_machine::apply(&mut replayed, entry);
     }
-    assert!(replayed == bench.state, "the same entries give another state");
+    assert!(replayed == cluster.state, "the same entries give another state");
 }
 
-fn attempt(bench: &mut TestCluster, command: Command) {
+fn attempt(cluster: &mut TestCluster, command: Command) {
     let shown = format!("{command:?}");
-    let before = content(&bench.state);
-    let clock = bench.state.now;
-    if let Err(rejection) = bench.apply(command) {
-        assert!(content(&bench.state) == before, "{shown}: {rejection}, and something changed");
+    let before = content(&cluster.state);
+    let clock = cluster.state.now;
+    if let Err(rejection) = cluster.apply(command) {
+        assert!(content(&cluster.state) == before, "{shown}: {rejection}, and something changed");
     }
-    assert!(bench.state.now >= clock, "{shown} turned the clock back");
-    assert_eq!(bench.state.applied_index, bench.entries.len() as u64, "{shown}");
+    assert!(cluster.state.now >= clock, "{shown} turned the clock back");
+    assert_eq!(cluster.state.applied_index, cluster.entries.len() as u64, "{shown}");
 }
 
 /// The state without the fields that a rejected command may change.
@@ -70,9 +70,9 @@ fn restored(state: &State) -> State {
     again
 }
 
-fn commands(bench: &mut TestCluster, choices: &mut Choices<'_>) -> Vec<Command> {
-    let deployment_id = DeploymentId::new(format!("d{}", bench.entries.len()));
-    let state = &bench.state;
+fn commands(cluster: &mut TestCluster, choices: &mut Choices<'_>) -> Vec<Command> {
+    let deployment_id = DeploymentId::new(format!("d{}", cluster.entries.len()));
+    let state = &cluster.state;
     vec![match choices.below(24) {
         0..=2 => {
             let changes = choices.some(3, |choices| app_change(choices));
@@ -107,15 +107,15 @@ fn commands(bench: &mut TestCluster, choices: &mut Choices<'_>) -> Vec<Command> 
         15 => return member(choices),
         16 => return vec![secret(choices)],
         17 => volumes(state, choices),
-        18..=20 => return bench.deployer(),
+        18..=20 => return cluster.deployer(),
         21 | 22 => {
-            bench.place();
+            cluster.place();
             return Vec::new();
         }
         _ => {
             let ms = u64::from(choices.byte()) * 4_000;
-            let clock = if choices.flag() { bench.clock + ms } else { bench.clock - ms / 100 };
-            bench.clock = clock;
+            let clock = if choices.flag() { cluster.clock + ms } else { cluster.clock - ms / 100 };
+            cluster.clock = clock;
             return Vec::new();
         }
     }]
@@ -232,7 +232,7 @@ fn secret(choices: &mut Choices<'_>) -> Command {
     let key_id = choices.pick(&KEYS).copied().unwrap_or_default().to_string();
     let sealed = Sealed(vec![choices.byte(); 8]);
     match choices.below(3) {
-        0 => Command::KeepDataKey { id: key_id, node_id: NodeId::new("n1"), copy: sealed },
+        0 => Command::StoreDataKey { id: key_id, node_id: NodeId::new("n1"), copy: sealed },
         1 => Command::PutSecret { name, key_id, value: sealed },
         _ => Command::RemoveSecret { name },
     }

@@ -6,9 +6,9 @@
 #[allow(dead_code)]
 mod normalize;
 
-#[path = "../../../core/tests/cluster/bench.rs"]
+#[path = "../../../core/tests/cluster/harness.rs"]
 #[allow(dead_code)]
-mod bench;
+mod harness;
 
 mod app_json;
 mod apply;

@@ -33,7 +33,7 @@ macro_rules! encodings {
 /// Checks `T` against `encodings/<name>.cbor`.
 ///
 /// # Panics
-/// A stored sample is not read without loss, or `T` has a name that no sample uses.
+/// A stored sample does not round-trip, or `T` has a name that no sample uses.
 pub fn check<T: Serialize + DeserializeOwned>(name: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("encodings/{name}.cbor"));
     let mut stored: Vec<Value> = std::fs::read(&path).map_or(Vec::new(), |bytes| decode(&bytes));

@@ -1,5 +1,5 @@
-//! A serde deserializer that invents values: every option is set, every collection has one item,
-//! and each enum takes its variants in turn.
+//! A serde deserializer that generates values: every option is set, every collection has one item,
+//! and each enum cycles through its variants.
 
 use serde::de::value::Error;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
@@ -16,7 +16,7 @@ pub fn samples<T: DeserializeOwned>() -> Vec<T> {
     let (mut sampler, mut samples, mut idle_rounds) = (Sampler::default(), Vec::new(), 0);
     while idle_rounds < IDLE_ROUNDS {
         let before = sampler.covered.len();
-        let sample = T::deserialize(&mut sampler).expect("the type accepts an invented value");
+        let sample = T::deserialize(&mut sampler).expect("the type accepts a generated value");
         idle_rounds += 1;
         if samples.is_empty() || sampler.covered.len() > before {
             samples.push(sample);

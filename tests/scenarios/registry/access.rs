@@ -1,12 +1,12 @@
 //! Registry authentication and transport: passwords, tokens, certificates and plain HTTP.
 
 use super::{can_run, fails, push, runs, says, speaker};
-use crate::secrets::{PASSWORD, nothing_is_written, put};
+use crate::secrets::{PASSWORD, assert_no_secret_on_disk, put};
 use bramble_tests::{Node, NodeBuilder, Protection, RunningRegistry, Server, eventually, succeed};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// An address of this machine only, but not its loopback address.
+/// An address of this host only, but not its loopback address.
 const ADDRESS: &str = "10.77.0.1";
 
 /// Start a node that also has [`ADDRESS`]; `prepare` runs before the start, inside the node's
@@ -22,7 +22,7 @@ fn node_with_address<T>(builder: NodeBuilder, prepare: impl FnOnce(&Node) -> T) 
 }
 
 fn credentials(file: &Path, registry: &str, user: &str, password: &str) {
-    // With the base64 program of coreutils, so that bramble does not check its own encoding.
+    // Encode with coreutils' base64, so that the test does not depend on bramble's encoder.
     let mut base64 = std::process::Command::new("sh");
     base64.args(["-c", "printf %s \"$1\" | base64 -w0", "sh", &format!("{user}:{password}")]);
     let auth = succeed(base64);
@@ -101,7 +101,7 @@ fn a_secret_of_the_app_is_its_login() {
     put(&node, "registry/login", login(credentials).as_bytes());
     says(&node, "keeper", "secret");
     assert!(!failure.contains(PASSWORD) && !node.log().contains(PASSWORD));
-    nothing_is_written(&node);
+    assert_no_secret_on_disk(&node);
 }
 
 #[test]

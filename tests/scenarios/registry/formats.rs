@@ -29,8 +29,8 @@ fn make_index(layout: &Path, name: &str, architectures: &[&str]) {
     std::fs::write(&file, outer).expect("the index can be written");
 }
 
-/// An OCI layout with one name for two images: the one for another processor prints `wrong`, the
-/// one for this machine prints `right`.
+/// An OCI layout with one name for two images: the one for another architecture prints `wrong`, the
+/// one for this host prints `right`.
 fn two_platforms(node: &Node, name: &str) -> PathBuf {
     let native = host_architecture();
     let foreign = if native == "arm64" { "amd64" } else { "arm64" };
@@ -79,18 +79,18 @@ fn load(node: &Node, archive: &Path, image: &str) {
     let output = node.bramble(&["load", &archive.display().to_string()]);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{}: {stderr}", archive.display());
-    assert_eq!(stderr, "", "a progress bar where no terminal is");
+    assert_eq!(stderr, "", "a progress bar was printed without a terminal");
     let printed = String::from_utf8_lossy(&output.stdout);
     let rest = printed.strip_prefix(&format!("loaded {image} (")).and_then(|r| r.split_once(")\n"));
     assert!(rest.is_some_and(|(size, rest)| !size.is_empty() && rest.is_empty()), "{printed:?}");
 }
 
-/// Compress an archive with a program of the machine.
+/// Compress an archive with a tool installed on the host.
 fn compressed(archive: &Path, program: &str, extension: &str) -> PathBuf {
     let target = PathBuf::from(format!("{}.{extension}", archive.display()));
     let mut pack = std::process::Command::new(program);
     pack.arg("-c").arg(archive);
-    let output = pack.output().expect("the archive is packed");
+    let output = pack.output().expect("the archive is compressed");
     assert!(output.status.success(), "{program}: {}", output.status);
     std::fs::write(&target, output.stdout).expect("the archive is written");
     target

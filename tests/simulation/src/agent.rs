@@ -34,9 +34,9 @@ pub struct AgentNode {
 
 impl AgentNode {
     pub fn new(record: Agent) -> Self {
-        let (paper, host, handles) =
+        let (ledger_disk, host, handles) =
             (MemoryStorage::default(), SimulatedHost::new(), Arc::default());
-        Self { record, ledger_disk: paper, host, handles }
+        Self { record, ledger_disk, host, handles }
     }
 
     pub fn reconciling(&self) -> Option<ReconcilerHandle> {

@@ -180,13 +180,13 @@ impl Client {
         self.send_request(now, request.intent, request.command, request.lost);
     }
 
-    fn send_request(&mut self, since: Duration, wish: Intent, command: Command, lost: bool) {
+    fn send_request(&mut self, since: Duration, intent: Intent, command: Command, lost: bool) {
         let id = self.next_id;
         self.next_id += 1;
         let packet =
             Packet::ClientRequest { from: self.me, id, command: Box::new(command.clone()) };
         self.net.send(self.me, self.turn % self.masters, packet);
-        self.pending = Some(PendingRequest { id, since, intent: wish, command, lost });
+        self.pending = Some(PendingRequest { id, since, intent, command, lost });
     }
 
     fn send_next(&mut self, now: Duration) {

@@ -9,27 +9,27 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// 2026-01-01, the start of all wall clocks: seconds since 1970.
-const WALL_BEGIN_S: u64 = 1_767_225_600;
+const WALL_START_S: u64 = 1_767_225_600;
 /// Start of monotonic clocks, so that nothing underflows.
-const MONOTONIC_BEGIN_S: u64 = 1_000_000;
+const MONOTONIC_START_S: u64 = 1_000_000;
 
-static ON: AtomicBool = AtomicBool::new(false);
+static ENABLED: AtomicBool = AtomicBool::new(false);
 static STATE: AtomicU64 = AtomicU64::new(0);
 static NOW_NS: AtomicU64 = AtomicU64::new(0);
-static BEGIN: OnceLock<Instant> = OnceLock::new();
+static START: OnceLock<Instant> = OnceLock::new();
 static WALL_OFFSET_MS: AtomicI64 = AtomicI64::new(0);
 
 /// Makes all randomness and time depend on `seed` from now on.
 pub fn begin(seed: u64) {
     STATE.store(seed, Ordering::Relaxed);
     NOW_NS.store(0, Ordering::Relaxed);
-    ON.store(true, Ordering::Relaxed);
-    BEGIN.get_or_init(Instant::now);
+    ENABLED.store(true, Ordering::Relaxed);
+    START.get_or_init(Instant::now);
 }
 
 /// Fills `bytes` with the next random bytes. Returns `false` outside a run.
 pub fn fill(bytes: &mut [u8]) -> bool {
-    if !ON.load(Ordering::Relaxed) {
+    if !ENABLED.load(Ordering::Relaxed) {
         return false;
     }
     for chunk in bytes.chunks_mut(8) {
@@ -61,12 +61,12 @@ pub fn now() -> Duration {
     }
     // The runtime's clock was initialized from this clock, so both show the same time.
     let instant = tokio::time::Instant::now().into_std();
-    BEGIN.get().map_or(world_time, |begin| instant.saturating_duration_since(*begin))
+    START.get().map_or(world_time, |begin| instant.saturating_duration_since(*begin))
 }
 
-/// The time of the run at which monotonic clocks show `ms` milliseconds.
+/// Converts a monotonic clock reading of `ms` milliseconds to the time since the start of the run.
 pub fn since_begin(ms: u64) -> Duration {
-    Duration::from_millis(ms).saturating_sub(Duration::from_secs(MONOTONIC_BEGIN_S))
+    Duration::from_millis(ms).saturating_sub(Duration::from_secs(MONOTONIC_START_S))
 }
 
 /// Sets the wall clock skew of the node that runs next.
@@ -76,13 +76,13 @@ pub fn set_wall_offset(ms: i64) {
 
 /// Reads the wall clock or the monotonic clock. Returns `None` outside a run.
 pub fn read(wall: bool) -> Option<Duration> {
-    if !ON.load(Ordering::Relaxed) {
+    if !ENABLED.load(Ordering::Relaxed) {
         return None;
     }
     if !wall {
-        return Some(Duration::from_secs(MONOTONIC_BEGIN_S) + now());
+        return Some(Duration::from_secs(MONOTONIC_START_S) + now());
     }
-    let true_ms = Duration::from_secs(WALL_BEGIN_S) + now();
+    let true_ms = Duration::from_secs(WALL_START_S) + now();
     let ms = i64::try_from(true_ms.as_millis()).expect("a run is short");
     let ms = ms.saturating_add(WALL_OFFSET_MS.load(Ordering::Relaxed)).max(0);
     Some(Duration::from_millis(ms.unsigned_abs()))

@@ -110,7 +110,7 @@ impl Faults {
         let mut soon = |ms: std::ops::Range<u64>| Duration::from_millis(self.rng.random_range(ms));
         let crash = now + soon(5..25);
         let restart_at = crash + soon(1..20);
-        let (isolate_at, together) = (now + soon(10..30), now + soon(1_000..2_500));
+        let (isolate_at, heal_at) = (now + soon(10..30), now + soon(1_000..2_500));
         self.planned.push((crash, Fault::Crash(voter)));
         self.planned.push((restart_at, Fault::Restart(voter)));
         for third in (0..self.masters).filter(|third| *third != voter && *third != candidate) {
@@ -118,7 +118,7 @@ impl Faults {
             self.planned.push((restart_at, Fault::Heal(voter, third)));
             self.planned.push((restart_at, Fault::Heal(third, voter)));
         }
-        self.isolate(isolate_at, together, candidate);
+        self.isolate(isolate_at, heal_at, candidate);
     }
 
     fn random_duration(&mut self) -> Duration {
@@ -150,11 +150,11 @@ impl Faults {
                 }
             }
             9..=10 => {
-                let weather = LinkQuality {
+                let quality = LinkQuality {
                     delay_max_ms: [3, 10, 40, 120][self.rng.random_range(0..4)],
                     loss_percent: [0, 2, 10, 30][self.rng.random_range(0..4)],
                 };
-                self.planned.push((now, Fault::LinkQuality(weather)));
+                self.planned.push((now, Fault::LinkQuality(quality)));
                 self.planned.push((until, Fault::LinkQuality(LinkQuality::HEALTHY)));
             }
             _ => {

@@ -22,7 +22,7 @@ const CREATE_MS_MAX: u64 = 40;
 /// Longest time for a container to exit after a stop request, in milliseconds.
 const STOP_MS_MAX: u64 = 300;
 /// Percentage of containers that cannot be created.
-const REFUSED_PERCENT: u32 = 2;
+const CREATE_FAILURE_PERCENT: u32 = 2;
 
 /// One container of a task.
 #[derive(Clone, Debug)]
@@ -87,21 +87,21 @@ impl SimulatedHost {
         let processes = self.processes();
         processes
             .iter()
-            .filter(|(_, b)| b.is_alive())
-            .map(|(id, b)| (id.clone(), b.clone()))
+            .filter(|(_, process)| process.is_alive())
+            .map(|(id, process)| (id.clone(), process.clone()))
             .collect()
     }
 
     /// Terminates the containers whose exit time or lease expiry has passed.
     pub fn advance(&self, now: Duration) {
         let mut changed = false;
-        for b in self.processes().values_mut().filter(|b| b.is_alive()) {
-            if b.lease_ends.is_some_and(|due| due <= now) {
-                b.ended = Some(ExitRecord { lease_over: true, ..exit(143, true) });
+        for process in self.processes().values_mut().filter(|process| process.is_alive()) {
+            if process.lease_ends.is_some_and(|due| due <= now) {
+                process.ended = Some(ExitRecord { lease_over: true, ..exit(143, true) });
                 changed = true;
             }
-            if let Some((_, exit)) = b.exit.as_ref().filter(|(due, _)| *due <= now) {
-                b.ended = Some(exit.clone());
+            if let Some((_, exit)) = process.exit.as_ref().filter(|(due, _)| *due <= now) {
+                process.ended = Some(exit.clone());
                 changed = true;
             }
         }
@@ -124,19 +124,19 @@ fn exit(code: i32, stopped: bool) -> ExitRecord {
 impl Container for SimulatedContainer {
     async fn start(&self) -> Result<(), TerminalStatus> {
         let mut processes = self.host.processes();
-        let Some(b) = processes.get_mut(&self.id) else {
+        let Some(process) = processes.get_mut(&self.id) else {
             return Err(TerminalStatus::failed("it is gone"));
         };
-        b.started = true;
-        if let (Some(lifetime), None) = (b.lifetime, &b.exit) {
-            b.exit = Some((determinism::now() + lifetime, exit(1, false)));
+        process.started = true;
+        if let (Some(lifetime), None) = (process.lifetime, &process.exit) {
+            process.exit = Some((determinism::now() + lifetime, exit(1, false)));
         }
         Ok(())
     }
 
     async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
-        if let Some(b) = self.host.processes().get_mut(&self.id) {
-            b.resources = spec.resources;
+        if let Some(process) = self.host.processes().get_mut(&self.id) {
+            process.resources = spec.resources;
         }
         Ok(())
     }
@@ -151,10 +151,10 @@ impl Container for SimulatedContainer {
     async fn stop(&self, grace_ms: u64) {
         let delay_ms = rand::rng().random_range(0..=STOP_MS_MAX.min(grace_ms));
         let due = determinism::now() + Duration::from_millis(delay_ms);
-        if let Some(b) = self.host.processes().get_mut(&self.id)
-            && b.exit.as_ref().is_none_or(|(before, _)| *before > due)
+        if let Some(process) = self.host.processes().get_mut(&self.id)
+            && process.exit.as_ref().is_none_or(|(before, _)| *before > due)
         {
-            b.exit = Some((due, exit(143, true)));
+            process.exit = Some((due, exit(143, true)));
         }
     }
 
@@ -163,8 +163,8 @@ impl Container for SimulatedContainer {
         loop {
             match self.host.processes().get(&self.id) {
                 None => return ContainerExit::ExecutorDied,
-                Some(b) => {
-                    if let Some(exit) = &b.ended {
+                Some(process) => {
+                    if let Some(exit) = &process.ended {
                         return ContainerExit::Exited(exit.clone());
                     }
                 }
@@ -222,7 +222,7 @@ impl Driver for SimulatedHost {
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         let created = || self.0.created.lock().unwrap_or_else(PoisonError::into_inner);
         let restarted = !created().insert(task.task_id.clone());
-        if rand::rng().random_ratio(REFUSED_PERCENT, 100) {
+        if rand::rng().random_ratio(CREATE_FAILURE_PERCENT, 100) {
             return Err(TerminalStatus::failed("no such program"));
         }
         let process = Process {
@@ -249,11 +249,11 @@ impl Driver for SimulatedHost {
         &self,
         _: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> BTreeMap<TaskId, RecoveredTask<SimulatedContainer>> {
-        let recovered = |(id, b): (&TaskId, &Process)| {
+        let recovered = |(id, process): (&TaskId, &Process)| {
             let container = SimulatedContainer { host: self.clone(), id: id.clone() };
-            let recovered = match &b.ended {
+            let recovered = match &process.ended {
                 Some(exit) => RecoveredTask::Exited(ContainerExit::Exited(exit.clone())),
-                None if b.started => RecoveredTask::Running(container),
+                None if process.started => RecoveredTask::Running(container),
                 None => RecoveredTask::Created(container),
             };
             (id.clone(), recovered)

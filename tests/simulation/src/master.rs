@@ -116,7 +116,7 @@ impl MasterNode {
         node_index: NodeIndex,
         nodes: Arc<Vec<NodeId>>,
         masters: Arc<Vec<NodeId>>,
-        founds: bool,
+        bootstraps: bool,
         planted: Option<Planted>,
     ) {
         let port = Port::new(net, node_index);
@@ -125,15 +125,15 @@ impl MasterNode {
         let mut config = ConsensusConfig::new(&self.dir, self.id.clone());
         config.snapshot_every = SNAPSHOT_EVERY;
         config.disk_reserve_bytes = 0;
-        config.bootstraps = founds;
+        config.bootstraps = bootstraps;
         // The watermark would detect the planted loss of a vote before any invariant does.
         config.watermark = planted.is_none().then(|| self.dir.join("watermark"));
         let link = Arc::new(SimulatedPeerLink { port: port.clone(), masters: masters.clone() });
         let apply = planted::apply(planted);
         let (consensus, store) =
             Consensus::open_applying(config, link, apply).await.expect("its own log is readable");
-        if founds {
-            consensus.bootstrap().await.expect("an empty log takes its founding");
+        if bootstraps {
+            consensus.bootstrap().await.expect("bootstrapping an empty log succeeds");
         }
         let propose: Arc<dyn Propose> = consensus.clone();
         let statuses = planted::statuses(planted, &propose);

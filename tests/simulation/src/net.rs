@@ -66,9 +66,9 @@ pub enum Packet {
 pub enum ClientResponse {
     Committed(u64),
     Rejected(String),
-    /// Nothing was done.
+    /// The command was not proposed, because this master is not the leader.
     NotLeader,
-    /// It may or may not be committed.
+    /// The command may or may not have been committed.
     Unknown(String),
 }
 
@@ -88,7 +88,7 @@ struct StreamState {
     endpoints: [NodeIndex; 2],
     /// The segments in flight to each end, with their earliest arrival times.
     in_flight: [VecDeque<(Duration, Segment)>; 2],
-    /// Since when the link has been down in at least one direction.
+    /// The time at which the link went down in at least one direction.
     silent_since: Option<Duration>,
 }
 
@@ -158,8 +158,8 @@ impl Net {
         }
     }
 
-    pub fn set_link_quality(&self, weather: LinkQuality) {
-        self.lock().quality = weather;
+    pub fn set_link_quality(&self, quality: LinkQuality) {
+        self.lock().quality = quality;
     }
 
     /// Partitions or heals the link in this direction.
@@ -198,11 +198,10 @@ impl Net {
         let mut inner = self.lock();
         let line = inner.next_stream;
         inner.next_stream += 1;
-        let flying = Default::default();
-        inner.streams.insert(
-            line,
-            StreamState { endpoints: [from, to], in_flight: flying, silent_since: None },
-        );
+        let in_flight = Default::default();
+        inner
+            .streams
+            .insert(line, StreamState { endpoints: [from, to], in_flight, silent_since: None });
         inner.push(line, from, Segment::Open);
         line
     }
@@ -275,26 +274,26 @@ impl Inner {
 
     fn deliver_stream(&mut self, id: u64) {
         let now = self.now;
-        let Some(line) = self.streams.get(&id) else { return };
-        let [a, b] = line.endpoints;
+        let Some(stream) = self.streams.get(&id) else { return };
+        let [a, b] = stream.endpoints;
         let up = self.inboxes[a].is_some() && self.inboxes[b].is_some();
         if !up || self.partitions.contains(&(a, b)) || self.partitions.contains(&(b, a)) {
-            let since = line.silent_since.unwrap_or(now);
+            let since = stream.silent_since.unwrap_or(now);
             if now - since >= IDLE_TIMEOUT {
                 return self.drop_stream(id);
             }
-            if let Some(line) = self.streams.get_mut(&id) {
-                line.silent_since = Some(since);
+            if let Some(stream) = self.streams.get_mut(&id) {
+                stream.silent_since = Some(since);
             }
             return;
         }
         let mut arrived = Vec::new();
-        let Some(line) = self.streams.get_mut(&id) else { return };
-        line.silent_since = None;
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        stream.silent_since = None;
         for side in 0..2 {
-            while line.in_flight[side].front().is_some_and(|(due, _)| *due <= now) {
-                let Some((_, segment)) = line.in_flight[side].pop_front() else { break };
-                arrived.push((line.endpoints[1 - side], line.endpoints[side], segment));
+            while stream.in_flight[side].front().is_some_and(|(due, _)| *due <= now) {
+                let Some((_, segment)) = stream.in_flight[side].pop_front() else { break };
+                arrived.push((stream.endpoints[1 - side], stream.endpoints[side], segment));
             }
         }
         for (from, to, segment) in arrived {
@@ -314,14 +313,14 @@ impl Inner {
 
     fn streams_of(&self, node_index: NodeIndex) -> Vec<u64> {
         let node_streams =
-            self.streams.iter().filter(|(_, line)| line.endpoints.contains(&node_index));
+            self.streams.iter().filter(|(_, stream)| stream.endpoints.contains(&node_index));
         node_streams.map(|(id, _)| *id).collect()
     }
 
     /// Closes both ends of a lost connection.
     fn drop_stream(&mut self, id: u64) {
-        let Some(line) = self.streams.remove(&id) else { return };
-        let [a, b] = line.endpoints;
+        let Some(stream) = self.streams.remove(&id) else { return };
+        let [a, b] = stream.endpoints;
         for (from, to) in [(a, b), (b, a)] {
             self.deliver_packet(from, to, Packet::End { line: id });
         }

@@ -49,14 +49,14 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
     let scratch = scratch.map_err(|e| format!("failed to create the snapshot directory: {e}"))?;
     determinism::begin(seed);
     determinism::set_now(Duration::ZERO);
-    let mut dice = StdRng::seed_from_u64(seed);
-    let mut branch = || StdRng::seed_from_u64(dice.random());
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut fork_rng = || StdRng::seed_from_u64(rng.random());
     let net = Net::new(seed, NODES + 1, Trace::new(printed));
-    let world = World::new(net, scratch.path(), branch(), branch(), planted);
-    let faults = Faults::new(branch(), MASTERS, NODES);
-    let faulty = Duration::from_millis(branch().random_range(FAULTS_MS));
-    let storage = planted.is_none().then(branch);
-    Run { world, invariants: invariants::all(), ticks: 0 }.execute(faults, faulty, storage)
+    let world = World::new(net, scratch.path(), fork_rng(), fork_rng(), planted);
+    let faults = Faults::new(fork_rng(), MASTERS, NODES);
+    let fault_duration = Duration::from_millis(fork_rng().random_range(FAULTS_MS));
+    let storage = planted.is_none().then(fork_rng);
+    Run { world, invariants: invariants::all(), ticks: 0 }.execute(faults, fault_duration, storage)
 }
 
 struct Run {
@@ -69,11 +69,11 @@ impl Run {
     fn execute(
         mut self,
         mut faults: Faults,
-        faulty: Duration,
+        fault_duration: Duration,
         storage: Option<StdRng>,
     ) -> Result<Outcome, String> {
         self.until(BOOTSTRAP_TIMEOUT, "the cluster forms", World::is_formed)?;
-        let end = self.world.now + faulty;
+        let end = self.world.now + fault_duration;
         if let Some(rng) = storage {
             faults.plan_storage(rng, self.world.now..end);
         }
@@ -100,10 +100,10 @@ impl Run {
         self.check_invariants(true)?;
         let (digest, events) = self.world.net.sum();
         let acknowledged = self.world.client.acknowledged.len();
-        let surely =
+        let confirmed_apps =
             self.world.client.apps.values().filter(|k| **k != ExpectedApp::Indeterminate).count();
         let took = self.world.now;
-        Ok(Outcome { digest, events, acknowledged: acknowledged + surely, took })
+        Ok(Outcome { digest, events, acknowledged: acknowledged + confirmed_apps, took })
     }
 
     /// Waits until the cluster has converged and is stable.

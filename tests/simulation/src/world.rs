@@ -81,7 +81,7 @@ fn node(node_index: NodeIndex) -> model::Node {
         id: node_id(node_index),
         name: format!("node-{node_index}"),
         role: if node_index < MASTERS { NodeRole::Master } else { NodeRole::Agent },
-        public_key: vec![u8::try_from(node_index).expect("few places")],
+        public_key: vec![u8::try_from(node_index).expect("the node index fits in a byte")],
         admitted_at: Time(0),
     }
 }
@@ -203,7 +203,7 @@ impl World {
             Fault::Restart(node_index) => self.start(node_index),
             Fault::Partition(from, to) => self.net.set_partitioned(from, to, true),
             Fault::Heal(from, to) => self.net.set_partitioned(from, to, false),
-            Fault::LinkQuality(weather) => self.net.set_link_quality(weather),
+            Fault::LinkQuality(quality) => self.net.set_link_quality(quality),
             Fault::Clock(node_index, offset) => self.nodes[node_index].wall_offset_ms = offset,
             Fault::DiskFull(node_index, full) => self.masters[node_index].disk.set_full(full),
             Fault::CorruptLog { master, position, tail } => {
@@ -225,11 +225,13 @@ impl World {
         self.net.note(&[7], || format!("{fault:?}"));
     }
 
-    /// Admits removed masters again, as an operator would. Does nothing between two attempts.
+    /// Admits removed masters again, as an operator would. Runs only every 500 ms of simulated
+    /// time.
     pub fn readmit_removed(&self) {
         let removed = |id: &NodeId| {
-            let mut insides = self.masters.iter().filter_map(MasterNode::running);
-            insides.any(|handles| handles.store.read(|state| state.removed.contains_key(id)))
+            let mut running_masters = self.masters.iter().filter_map(MasterNode::running);
+            running_masters
+                .any(|handles| handles.store.read(|state| state.removed.contains_key(id)))
         };
         if self.now.as_millis().is_multiple_of(500) {
             let node_indexes = (0..MASTERS).filter(|node_index| removed(&node_id(*node_index)));
@@ -276,9 +278,9 @@ impl World {
         match node_index.checked_sub(MASTERS) {
             None => {
                 let master = self.masters[node_index].clone();
-                let founds = node_index == 0 && self.nodes[node_index].incarnation == 0;
+                let bootstraps = node_index == 0 && self.nodes[node_index].incarnation == 0;
                 let ids = self.ids.clone();
-                runtime.spawn(master.run(net, node_index, ids, masters, founds, planted));
+                runtime.spawn(master.run(net, node_index, ids, masters, bootstraps, planted));
             }
             Some(agent) => {
                 let agent = self.agents[agent].clone();

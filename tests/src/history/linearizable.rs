@@ -26,12 +26,12 @@ struct Interval {
 /// # Errors
 /// Says why the history is impossible, and shows the requests around that time.
 pub fn check(history: &[Operation], initial: Value) -> Result<(), String> {
-    let closed = close(history)?;
-    let Err(furthest) = search(&closed, initial) else { return Ok(()) };
+    let intervals = to_intervals(history)?;
+    let Err(furthest) = search(&intervals, initial) else { return Ok(()) };
     let mut sorted: Vec<&Operation> = history.iter().collect();
     sorted.sort_by_key(|operation| operation.invoked);
     // The earliest end of a request that the longest order does not contain.
-    let stuck = closed.iter().filter(|c| !furthest.contains(&c.origin)).map(|c| c.to).min();
+    let stuck = intervals.iter().filter(|c| !furthest.contains(&c.origin)).map(|c| c.to).min();
     let stuck = stuck.unwrap_or_default();
     let position = sorted.iter().filter(|operation| operation.invoked <= stuck).count();
     let first = position.saturating_sub(SHOWN_MAX / 2);
@@ -44,8 +44,9 @@ pub fn check(history: &[Operation], initial: Value) -> Result<(), String> {
     Err(format!("the history is not linearizable around {stuck}:\n{}", lines.join("\n")))
 }
 
-/// Give every request an end, and leave out those that prove nothing.
-fn close(history: &[Operation]) -> Result<Vec<Interval>, String> {
+/// Assigns every request an end time, and drops failed reads and unacknowledged writes that nobody
+/// read.
+fn to_intervals(history: &[Operation]) -> Result<Vec<Interval>, String> {
     let mut first_seen: HashMap<Value, u64> = HashMap::new();
     for operation in history {
         if let (Kind::Read(value), End::Completed(at)) = (operation.kind, operation.end) {
@@ -53,7 +54,7 @@ fn close(history: &[Operation]) -> Result<Vec<Interval>, String> {
             *earliest = (*earliest).min(at);
         }
     }
-    let mut closed = Vec::new();
+    let mut intervals = Vec::new();
     for (origin, operation) in history.iter().enumerate() {
         let to = match (operation.kind, operation.end) {
             (_, End::Completed(at)) => at,
@@ -69,15 +70,16 @@ fn close(history: &[Operation]) -> Result<Vec<Interval>, String> {
                 (Some(earliest), _) => *earliest,
             },
         };
-        closed.push(Interval { kind: operation.kind, from: operation.invoked, to, origin });
+        intervals.push(Interval { kind: operation.kind, from: operation.invoked, to, origin });
     }
-    Ok(closed)
+    Ok(intervals)
 }
 
 /// The beginnings and ends of requests, sorted by time, as a list from which requests can be
 /// removed and put back.
 struct Timeline {
-    /// Each is a request, and whether this is its end; the first event comes before all others.
+    /// Each event is a request index and whether it marks the request's end. The first event is a
+    /// sentinel.
     events: Vec<(usize, bool)>,
     next: Vec<usize>,
     previous: Vec<usize>,
@@ -85,7 +87,7 @@ struct Timeline {
     positions: Vec<(usize, usize)>,
 }
 
-/// Before all events.
+/// The index of the sentinel that precedes all events.
 const HEAD: usize = 0;
 
 impl Timeline {
@@ -144,7 +146,7 @@ fn search(requests: &[Interval], initial: Value) -> Result<(), HashSet<usize>> {
     let mut timeline = Timeline::of(requests);
     let mut value = initial;
     let mut done = vec![0u64; requests.len().div_ceil(64)];
-    let mut been: HashSet<(Vec<u64>, Value)> = HashSet::new();
+    let mut visited: HashSet<(Vec<u64>, Value)> = HashSet::new();
     let mut order: Vec<(usize, Value)> = Vec::new();
     let mut longest: Vec<usize> = Vec::new();
     let mut cursor = timeline.next[HEAD];
@@ -168,7 +170,7 @@ fn search(requests: &[Interval], initial: Value) -> Result<(), HashSet<usize>> {
         let mut next_done = done.clone();
         next_done[request / 64] |= 1 << (request % 64);
         match after {
-            Some(after) if been.insert((next_done.clone(), after)) => {
+            Some(after) if visited.insert((next_done.clone(), after)) => {
                 order.push((request, value));
                 if order.len() > longest.len() {
                     longest = order.iter().map(|(number, _)| *number).collect();

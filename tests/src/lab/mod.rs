@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use switch::Switch;
 
-/// Programs that a lab needs, besides root rights.
+/// Programs that a lab needs, besides root privileges.
 const TOOLS: [&str; 4] = ["ip", "nft", "tc", "nsenter"];
 
-/// Settings of a machine in a lab.
+/// Settings of a host in a lab.
 #[derive(Clone, Debug)]
 pub struct Host {
     name: String,
@@ -25,7 +25,7 @@ pub struct Host {
     nat: bool,
 }
 
-/// Machines and the switch between them. Everything is removed when it is dropped.
+/// Hosts and the switch that connects them. Everything is removed when it is dropped.
 pub struct Lab {
     // Dropped in this order: nodes, switch, slots.
     hosts: Vec<Node>,
@@ -57,7 +57,7 @@ impl Host {
         self
     }
 
-    /// Add a first network card, with the same address on every such host.
+    /// Adds a NAT interface as the first interface. It has the same address on every such host.
     pub fn nat(mut self) -> Self {
         self.nat = true;
         self
@@ -65,7 +65,7 @@ impl Host {
 }
 
 /// Whether labs can be set up here. With `CI=true` it must be possible.
-pub fn can_set_up(test: &str) -> bool {
+pub fn can_set_up_lab(test: &str) -> bool {
     crate::can_run_containers(test) && has_tools(test, &TOOLS)
 }
 
@@ -95,8 +95,8 @@ impl Lab {
         switch::renumber(&hosts.iter().map(assignment).collect::<Vec<_>>());
     }
 
-    /// The numbers of all hosts.
-    pub fn everyone(&self) -> std::ops::Range<usize> {
+    /// Returns the indexes of all hosts.
+    pub fn all_hosts(&self) -> std::ops::Range<usize> {
         0..self.hosts.len()
     }
 
@@ -108,7 +108,7 @@ impl Lab {
         &mut self.hosts[host]
     }
 
-    /// The number of the host with this name.
+    /// Returns the index of the host with this name.
     pub fn named(&self, name: &str) -> usize {
         let index = self.plans.iter().position(|plan| plan.name == name);
         index.unwrap_or_else(|| panic!("no host is called {name}"))
@@ -118,7 +118,7 @@ impl Lab {
         &self.addresses[host]
     }
 
-    /// The processes that hold the hosts' networks, always the present ones.
+    /// Returns the PIDs that hold the hosts' network namespaces, updated when a host reboots.
     pub fn networks(&self) -> Arc<Vec<AtomicU32>> {
         self.networks.clone()
     }
@@ -130,7 +130,7 @@ impl Lab {
         }
     }
 
-    /// Kill only bramble; its executors and tasks go on.
+    /// Kill only bramble; its executors and tasks keep running.
     pub fn kill(&mut self, host: usize) {
         self.hosts[host].stop(Signal::SIGKILL);
     }
@@ -177,11 +177,12 @@ impl Lab {
     }
 
     /// Split the hosts into groups that cannot reach each other. A host in no group reaches all.
-    pub fn split(&self, camps: &[&[usize]]) {
-        for camp in camps {
-            let others = camps.iter().filter(|other| *other != camp).flat_map(|other| other.iter());
+    pub fn split(&self, groups: &[&[usize]]) {
+        for group in groups {
+            let others =
+                groups.iter().filter(|other| *other != group).flat_map(|other| other.iter());
             let others: Vec<usize> = others.copied().collect();
-            for host in *camp {
+            for host in *group {
                 self.switch.ignore(self.pid(*host), &others);
             }
         }
@@ -189,26 +190,26 @@ impl Lab {
 
     /// Undo [`Lab::split`].
     pub fn unite(&self) {
-        for host in self.everyone() {
+        for host in self.all_hosts() {
             self.switch.ignore(self.pid(host), &[]);
         }
     }
 
-    /// Limit a host's cable to so many kilobits per second in each direction; `None`: no limit.
+    /// Limits a host's link to `kilobits` per second in each direction. `None` removes the limit.
     pub fn slow(&self, host: usize, kilobits: Option<u32>) {
         self.switch.slow(host, self.pid(host), kilobits);
     }
 
     /// Give all hosts addresses of another network, all at once.
     pub fn renumber(&mut self, network: u8) {
-        self.addresses = self.everyone().map(|host| address(network, host)).collect();
-        self.assign_addresses(&self.everyone().collect::<Vec<_>>());
+        self.addresses = self.all_hosts().map(|host| address(network, host)).collect();
+        self.assign_addresses(&self.all_hosts().collect::<Vec<_>>());
     }
 
     /// Give each host the address that the next one had, all at once.
     pub fn rotate_addresses(&mut self) {
         self.addresses.rotate_left(1);
-        self.assign_addresses(&self.everyone().collect::<Vec<_>>());
+        self.assign_addresses(&self.all_hosts().collect::<Vec<_>>());
     }
 }
 

@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const APP: &str = "/v2/apps/register";
-/// Pause of a client between two requests: clients and cluster use the same two cores.
+/// Delay between a client's requests, because the clients share two cores with the cluster.
 const PAUSE: Duration = Duration::from_millis(15);
 /// Longer than an election, so that few outcomes are unknown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -80,19 +80,19 @@ impl Lab {
         Clients { start, stop, history, threads }
     }
 
-    /// The present value of the register, from every host.
+    /// Reads the register's current value from every host.
     pub fn register(&self) -> Vec<Value> {
         let read = |host: usize| {
-            crate::eventually(&format!("a current answer of host {host}"), || {
+            crate::eventually(&format!("a non-stale response from host {host}"), || {
                 register_value(&self.node(host).request("GET", APP, None, REQUEST_TIMEOUT).ok()?)
             })
         };
-        self.everyone().map(read).collect()
+        self.all_hosts().map(read).collect()
     }
 }
 
 impl Clients {
-    /// The present time, on the clock of the history.
+    /// Returns the current time on the history's clock.
     pub fn now(&self) -> u64 {
         self.start.elapsed().as_nanos() as u64
     }
@@ -111,15 +111,15 @@ impl Clients {
 
     /// Waits until `additional` further requests have completed.
     pub fn wait_for_requests(&self, additional: usize) {
-        let enough = self.so_far().len() + additional;
-        crate::eventually("more requests", || (self.so_far().len() >= enough).then_some(()));
+        let target_count = self.so_far().len() + additional;
+        crate::eventually("more requests", || (self.so_far().len() >= target_count).then_some(()));
     }
 
     /// Stops the clients, waits for their last responses and returns the history.
     pub fn stop(mut self) -> Vec<Operation> {
         self.stop.store(true, Ordering::SeqCst);
         for thread in std::mem::take(&mut self.threads) {
-            thread.join().expect("a client ends");
+            thread.join().expect("clients do not panic");
         }
         self.so_far()
     }
@@ -154,12 +154,12 @@ impl Client {
 
     fn send_request(&mut self) -> Option<Operation> {
         let node = self.random_below(self.networks.len() as u64) as usize;
-        let writes = self.random_below(2) == 0;
+        let is_write = self.random_below(2) == 0;
         let network = self.networks[node].load(Ordering::SeqCst);
         let operation = |kind, invoked, outcome| {
             Some(Operation { client: self.number, node, kind, invoked, end: outcome })
         };
-        if !writes {
+        if !is_write {
             let invoked = self.now();
             let response = request(network, ("GET", APP), None, REQUEST_TIMEOUT).ok()?;
             let value = register_value(&response)?;

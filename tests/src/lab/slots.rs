@@ -2,7 +2,7 @@
 
 use std::sync::{Condvar, Mutex, MutexGuard};
 
-/// Most hosts that run at once: with more, two cores are so slow that timeouts expire.
+/// Maximum number of hosts that run at once. With more, two cores are so slow that timeouts expire.
 const HOSTS_MAX: usize = 8;
 
 static TAKEN: Mutex<usize> = Mutex::new(0);
@@ -11,7 +11,7 @@ static RELEASED: Condvar = Condvar::new();
 /// Slots for a number of hosts, released on drop.
 pub struct HostSlots(usize);
 
-/// If a test failed while it held the lock, the number is still right.
+/// Ignores lock poisoning, because the count stays valid if a test panics while holding the lock.
 fn taken() -> MutexGuard<'static, usize> {
     TAKEN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }

@@ -7,13 +7,13 @@ use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
 /// The network interface at the host's end of its cable.
-pub const CARD: &str = "eth0";
+pub const HOST_INTERFACE: &str = "eth0";
 /// The NAT interface that VirtualBox gives every guest: it has the same address everywhere and no
 /// route to the other guests.
 pub const NAT_INTERFACE: &str = "nat0";
 const NAT_ADDRESS: &str = "10.0.2.15/24";
 const NAT_GATEWAY: &str = "10.0.2.2";
-/// These chains get packets before those of bramble.
+/// This priority makes the chains see packets before bramble's chains do.
 const CHAIN: &str = "type filter hook ingress device \"DEVICE\" priority -500";
 
 /// The switch. When it is dropped, its namespace and all cables are removed.
@@ -21,8 +21,8 @@ pub struct Switch {
     anchor: Child,
 }
 
-/// Run a command to its end; panics with its errors if it fails.
-fn must(mut command: Command) {
+/// Runs a command to completion, and panics with its stderr if it fails.
+fn run_or_panic(mut command: Command) {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {}: {stderr}", output.status);
@@ -50,7 +50,7 @@ fn filter(pid: u32, table: &str, device: &str, rules: &[String]) {
     }
     let mut command = inside(pid, "nft", "-f -");
     let mut child = command.stdin(Stdio::piped()).spawn().expect("nft starts");
-    child.stdin.take().expect("piped").write_all(script.as_bytes()).expect("it reads");
+    child.stdin.take().expect("piped").write_all(script.as_bytes()).expect("stdin is writable");
     assert!(child.wait().expect("nft ends").success(), "{script}");
 }
 
@@ -64,7 +64,7 @@ impl Switch {
     }
 
     fn run(&self, program: &str, arguments: &str) {
-        must(inside(self.anchor.id(), program, arguments));
+        run_or_panic(inside(self.anchor.id(), program, arguments));
     }
 
     /// The hardware address of a host.
@@ -72,7 +72,7 @@ impl Switch {
         format!("02:b7:00:00:00:{:02x}", host + 1)
     }
 
-    /// Connect a host whose network `pid` holds; with `nat` it gets another card first.
+    /// Connect a host whose network `pid` holds; with `nat`, it gets a NAT interface first.
     pub fn plug(&self, host: usize, pid: u32, nat: bool) {
         // The cable of a host that was switched off stays until the kernel has removed its network.
         let old = format!("link del p{host}");
@@ -80,15 +80,19 @@ impl Switch {
         let switch_pid = self.anchor.id();
         if nat {
             self.cable(&format!("n{host}"), pid, NAT_INTERFACE);
-            must(inside(pid, "ip", &format!("addr add {NAT_ADDRESS} dev {NAT_INTERFACE}")));
-            must(inside(pid, "ip", &format!("link set {NAT_INTERFACE} up")));
-            must(inside(pid, "ip", &format!("route add default via {NAT_GATEWAY}")));
+            run_or_panic(inside(pid, "ip", &format!("addr add {NAT_ADDRESS} dev {NAT_INTERFACE}")));
+            run_or_panic(inside(pid, "ip", &format!("link set {NAT_INTERFACE} up")));
+            run_or_panic(inside(pid, "ip", &format!("route add default via {NAT_GATEWAY}")));
         }
         let port = format!("p{host}");
-        self.cable(&port, pid, CARD);
-        must(inside(switch_pid, "ip", &format!("link set {port} master br0")));
-        must(inside(pid, "ip", &format!("link set {CARD} address {}", Self::mac(host))));
-        must(inside(pid, "ip", &format!("link set {CARD} up")));
+        self.cable(&port, pid, HOST_INTERFACE);
+        run_or_panic(inside(switch_pid, "ip", &format!("link set {port} master br0")));
+        run_or_panic(inside(
+            pid,
+            "ip",
+            &format!("link set {HOST_INTERFACE} address {}", Self::mac(host)),
+        ));
+        run_or_panic(inside(pid, "ip", &format!("link set {HOST_INTERFACE} up")));
     }
 
     /// A cable from this switch, not connected to the bridge yet.
@@ -97,7 +101,7 @@ impl Switch {
         let veth_args = format!(
             "link add {port} netns {switch_pid} type veth peer name {interface} netns {pid}"
         );
-        must({
+        run_or_panic({
             let mut command = Command::new("ip");
             command.args(veth_args.split(' '));
             command
@@ -119,25 +123,27 @@ impl Switch {
     /// Drop all packets to the host (whose network `pid` holds), or none.
     pub fn drop_incoming(&self, pid: u32, enabled: bool) {
         let rules = if enabled { vec!["drop".to_string()] } else { Vec::new() };
-        filter(pid, "deaf", CARD, &rules);
+        filter(pid, "deaf", HOST_INTERFACE, &rules);
     }
 
     /// Drop all packets from these other hosts to a host (whose network `pid` holds).
     pub fn ignore(&self, pid: u32, others: &[usize]) {
         let rule = |other: &usize| format!("ether saddr {} drop", Self::mac(*other));
-        filter(pid, "ignored", CARD, &others.iter().map(rule).collect::<Vec<_>>());
+        filter(pid, "ignored", HOST_INTERFACE, &others.iter().map(rule).collect::<Vec<_>>());
     }
 
-    /// Limit the cable to so many kilobits per second in each direction; `None` removes the limit.
+    /// Limits the link to `kilobits` per second in each direction; `None` removes the limit.
     pub fn slow(&self, host: usize, pid: u32, kilobits: Option<u32>) {
-        for (network, device) in [(self.anchor.id(), format!("p{host}")), (pid, CARD.to_string())] {
+        for (network, device) in
+            [(self.anchor.id(), format!("p{host}")), (pid, HOST_INTERFACE.to_string())]
+        {
             let qdisc = match kilobits {
                 Some(rate) => {
                     format!("replace dev {device} root tbf rate {rate}kbit burst 4kb latency 300ms")
                 }
                 None => format!("del dev {device} root"),
             };
-            must(inside(network, "tc", &format!("qdisc {qdisc}")));
+            run_or_panic(inside(network, "tc", &format!("qdisc {qdisc}")));
         }
     }
 }
@@ -160,7 +166,8 @@ impl Drop for Switch {
 pub fn renumber(hosts: &[(u32, String)]) {
     let change = |(pid, address): &(u32, String)| {
         let script = format!(
-            "ip addr flush dev {CARD} scope global && ip addr add {address} brd + dev {CARD}"
+            "ip addr flush dev {HOST_INTERFACE} scope global && \
+             ip addr add {address} brd + dev {HOST_INTERFACE}"
         );
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/proc/{pid}/ns/net")).args(["sh", "-ec", &script]);

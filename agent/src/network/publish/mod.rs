@@ -60,14 +60,14 @@ impl fmt::Display for Transport {
     }
 }
 
-/// Host port -> container.
+/// Maps each published host port to a container's address and port.
 pub type PortMaps = BTreeMap<(Transport, u16), SocketAddrV4>;
 
 /// The desired ports, published by nftables where that works and by the proxy otherwise.
 pub struct PortPublisher {
     desired: Mutex<DesiredPorts>,
     /// Notified of every change.
-    watched: watch::Sender<PortMaps>,
+    changes: watch::Sender<PortMaps>,
     active: tokio::sync::Mutex<Active>,
 }
 
@@ -151,7 +151,7 @@ impl PortPublisher {
         port_maps: watch::Sender<PortMaps>,
     ) -> PortPublisher {
         PortPublisher {
-            watched: port_maps,
+            changes: port_maps,
             desired: Mutex::new(DesiredPorts { maps: PortMaps::new(), generation: 0 }),
             active: tokio::sync::Mutex::new(Active {
                 nft,
@@ -171,7 +171,7 @@ impl PortPublisher {
         let mut desired = self.desired.lock().expect("no holder of this lock panics");
         change(&mut desired.maps);
         desired.generation += 1;
-        self.watched.send_if_modified(|current| {
+        self.changes.send_if_modified(|current| {
             let changed = *current != desired.maps;
             current.clone_from(&desired.maps);
             changed

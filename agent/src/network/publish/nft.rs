@@ -41,17 +41,17 @@ impl NftPublisher {
         let ranges: Vec<String> =
             self.remote_ranges.iter().map(|(from, to)| format!("{from}-{to}")).collect();
         let (ranges, subnet) = (ranges.join(", "), self.subnet);
-        let refuse = format!(
+        let reject_rule = format!(
             "ip daddr != {subnet} ip daddr {{ {ranges} }} reject with icmp type host-unreachable"
         );
         format!(
             "  chain elsewhere {{
     type filter hook forward priority 0; policy accept;
-    iifname \"{bridge}\" {refuse}
+    iifname \"{bridge}\" {reject_rule}
   }}
   chain elsewhere_from_host {{
     type filter hook output priority 0; policy accept;
-    {refuse}
+    {reject_rule}
   }}
 ",
             bridge = self.bridge
@@ -62,10 +62,10 @@ impl NftPublisher {
     /// accept `dstnat` in the output hook.
     fn script(&self, maps: &PortMaps) -> String {
         let (table, bridge, subnet) = (&self.table, &self.bridge, self.subnet);
-        let refusals = self.reject_chains();
+        let reject_chains = self.reject_chains();
         let tcp = map_text("tcp_ports", Transport::Tcp, maps);
         let udp = map_text("udp_ports", Transport::Udp, maps);
-        let to_containers = "\
+        let dnat_rules = "\
             fib daddr type local meta l4proto tcp dnat to tcp dport map @tcp_ports\n    \
             fib daddr type local meta l4proto udp dnat to udp dport map @udp_ports";
         // First chain: route_localnet lets the bridge carry packets from 127.0.0.1, which would
@@ -77,17 +77,17 @@ impl NftPublisher {
 table ip {table} {{}}
 delete table ip {table}
 table ip {table} {{
-{tcp}{udp}{refusals}  chain guard {{
+{tcp}{udp}{reject_chains}  chain guard {{
     type filter hook prerouting priority -300; policy accept;
     iifname \"{bridge}\" ip daddr 127.0.0.0/8 drop
   }}
   chain incoming {{
     type nat hook prerouting priority -100; policy accept;
-    {to_containers}
+    {dnat_rules}
   }}
   chain local {{
     type nat hook output priority -100; policy accept;
-    {to_containers}
+    {dnat_rules}
   }}
   chain leaving {{
     type nat hook postrouting priority 100; policy accept;

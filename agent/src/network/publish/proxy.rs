@@ -114,10 +114,10 @@ async fn serve(
             let bind = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
             let listener = retry_while_in_use(in_use, bind).await?;
             // Ignore errors, since the host may not have IPv6.
-            let further = listen_at(of_ipv6(port)).ok();
+            let ipv6_listener = listen_at(of_ipv6(port)).ok();
             Ok(tokio::spawn(async move {
                 tokio::join!(serve_tcp(listener, to), async {
-                    if let Some(listener) = further {
+                    if let Some(listener) = ipv6_listener {
                         serve_tcp(listener, to).await;
                     }
                 });

@@ -62,8 +62,8 @@ pub struct NetnsProcess {
 
 impl NetnsProcess {
     pub fn start() -> NetnsProcess {
-        // `unshare` runs after exec, not between fork and exec: the kernel can need long for a new
-        // namespace, and until exec the child would hold copies of the sockets and locks of all
+        // `unshare` runs after exec, not between fork and exec: creating a namespace can be
+        // slow, and until exec the child would hold copies of the sockets and locks of all
         // parallel tests.
         let mut child = Command::new("unshare")
             .args(["--net", "sh", "-c", "echo inside; exec sleep 600"])
@@ -106,7 +106,7 @@ impl NetnsProcess {
             enter(pid);
             let _ = sender.send(work());
         });
-        receiver.await.expect("the thread inside answers")
+        receiver.await.expect("the namespace thread returns a result")
     }
 
     /// Serves HTTP on `port` and datagrams on `udp`. Each response contains `name` and the client's
@@ -207,7 +207,7 @@ pub async fn on_host<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
     std::thread::spawn(move || {
         let _ = sender.send(work());
     });
-    receiver.await.expect("the thread answers")
+    receiver.await.expect("the thread returns a result")
 }
 
 /// Names of the host's interfaces.

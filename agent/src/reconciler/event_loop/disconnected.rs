@@ -35,12 +35,8 @@ pub(super) struct Connectivity {
 impl Connectivity {
     /// Starts disconnected, since a new agent has no session yet.
     pub(super) fn new() -> Self {
-        let without_ms = Some(crate::clock::uptime_ms());
-        Self {
-            disconnected_at_ms: without_ms,
-            delays: BTreeMap::new(),
-            lease: watch::Sender::new(0),
-        }
+        let disconnected_at_ms = Some(crate::clock::uptime_ms());
+        Self { disconnected_at_ms, delays: BTreeMap::new(), lease: watch::Sender::new(0) }
     }
 
     pub(super) fn forget(&mut self, id: &TaskId) {
@@ -51,10 +47,10 @@ impl Connectivity {
 impl<P: Driver> Reconciler<P> {
     /// Records that a session with a leader started or ended.
     pub(super) fn set_connected(&mut self, connected: bool) {
-        let without_ms = &mut self.connectivity.disconnected_at_ms;
+        let disconnected_at_ms = &mut self.connectivity.disconnected_at_ms;
         match connected {
-            true => *without_ms = None,
-            false => drop(without_ms.get_or_insert_with(crate::clock::uptime_ms)),
+            true => *disconnected_at_ms = None,
+            false => drop(disconnected_at_ms.get_or_insert_with(crate::clock::uptime_ms)),
         }
     }
 
@@ -81,23 +77,27 @@ impl<P: Driver> Reconciler<P> {
 
     /// Returns the time until [`Reconciler::reconcile_disconnected`] must be called again.
     pub(super) fn next_disconnected_check(&self) -> Option<Duration> {
-        let without_ms = self.connectivity.disconnected_at_ms.filter(|_| !self.shutting_down)?;
+        let disconnected_at_ms =
+            self.connectivity.disconnected_at_ms.filter(|_| !self.shutting_down)?;
         let tasks = self.task_states.snapshot();
-        let due =
-            tasks.iter().filter_map(|(id, observed)| self.due(id, *observed, without_ms)).min()?;
+        let due = tasks
+            .iter()
+            .filter_map(|(id, observed)| self.due(id, *observed, disconnected_at_ms))
+            .min()?;
         let remaining = due.saturating_sub(crate::clock::uptime_ms());
         Some(Duration::from_millis(remaining).min(POLL_INTERVAL))
     }
 
     /// Starts and stops the tasks that are due.
     pub(super) fn reconcile_disconnected(&mut self) {
-        let Some(without_ms) = self.connectivity.disconnected_at_ms.filter(|_| !self.shutting_down)
+        let Some(disconnected_at_ms) =
+            self.connectivity.disconnected_at_ms.filter(|_| !self.shutting_down)
         else {
             return;
         };
         let now = crate::clock::uptime_ms();
         for (id, observed) in self.task_states.snapshot() {
-            if self.due(&id, observed, without_ms).is_none_or(|at| at > now) {
+            if self.due(&id, observed, disconnected_at_ms).is_none_or(|at| at > now) {
                 continue;
             }
             match observed {
@@ -115,12 +115,12 @@ impl<P: Driver> Reconciler<P> {
     }
 
     /// Returns the time at which a task is due to be restarted or stopped.
-    fn due(&self, id: &TaskId, observed: ObservedState, without_ms: u64) -> Option<u64> {
+    fn due(&self, id: &TaskId, observed: ObservedState, disconnected_at_ms: u64) -> Option<u64> {
         let task = self.task_table.assignments.get(id)?;
         let policy = &task.spec.disconnect;
         match observed {
             ObservedState::Starting | ObservedState::Running => {
-                disconnected::stop_at(policy, without_ms)
+                disconnected::stop_at(policy, disconnected_at_ms)
             }
             ObservedState::Stopping => None,
             // The old container is still being removed, and the new container would have the same
@@ -129,12 +129,12 @@ impl<P: Driver> Reconciler<P> {
                 None
             }
             ObservedState::Exited => {
-                disconnected::restart_at(policy, &self.ended(id, task), without_ms)
+                disconnected::restart_at(policy, &self.exited_task(id, task), disconnected_at_ms)
             }
         }
     }
 
-    fn ended(&self, id: &TaskId, task: &Assignment) -> ExitedTask {
+    fn exited_task(&self, id: &TaskId, task: &Assignment) -> ExitedTask {
         let record = self.task_table.records.get(id);
         let reason = record.and_then(|record| record.stop_reason.as_ref());
         ExitedTask {

@@ -13,8 +13,8 @@ impl<P: Driver> Reconciler<P> {
         let now_ms = clock::uptime_ms();
         let tasks = self.task_table.assignments.iter().map(|(id, assignment)| {
             let record = self.task_table.records.get(id);
-            let since = record.filter(|f| f.boot_id == self.task_table.boot_id());
-            let since_ms = since.and_then(|f| f.running_since_ms);
+            let current_boot_record = record.filter(|f| f.boot_id == self.task_table.boot_id());
+            let since_ms = current_boot_record.and_then(|f| f.running_since_ms);
             LocalTask {
                 assignment: assignment.clone(),
                 state: record.map_or(TaskState::Staging, |f| f.state),

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_what_is_named_and_unused_is_removed() {
+    async fn only_released_and_unused_volumes_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let host = Arc::default();
         let mut agent = Agent::start(directory.path(), &host, "boot").await;

@@ -9,9 +9,10 @@ use bramble_core::model::{Assignment, TaskId};
 use std::sync::Arc;
 
 impl<P: Driver> Reconciler<P> {
-    /// Waives the lease of irreplaceable tasks. A task started with a lease keeps it even if a
-    /// leader of another version says otherwise, because its executor enforces the deadline.
-    pub(super) fn settle_leases(&self, assignments: &mut [Assignment]) {
+    /// Waives the lease of irreplaceable tasks, which only an operator can replace. A task started
+    /// with a lease keeps it even if a leader running another bramble version assigns it without
+    /// one, because the task's executor enforces the deadline.
+    pub(super) fn adjust_leases(&self, assignments: &mut [Assignment]) {
         for task in assignments {
             let current = self
                 .task_table
@@ -37,21 +38,21 @@ impl<P: Driver> Reconciler<P> {
     }
 
     /// Returns whether to keep an assignment that the leader has removed. A node that is shutting
-    /// down keeps a stopped stateful task until its successor arrives, so that it can start one at
-    /// boot.
-    pub(super) fn retains_across_reboot(&self, id: &TaskId, put: &[Arc<Assignment>]) -> bool {
+    /// down keeps a stopped stateful task until its replacement is assigned, so that the node has a
+    /// task to start at boot.
+    pub(super) fn retains_across_reboot(&self, id: &TaskId, upserts: &[Arc<Assignment>]) -> bool {
         let Some(task) = self.task_table.assignments.get(id).filter(|_| self.shutting_down) else {
             return false;
         };
         task.run
             && task.spec.disconnect.irreplaceable
-            && !put.iter().any(|new| new.spec.shares_volume_with(&task.spec))
+            && !upserts.iter().any(|new| new.spec.shares_volume_with(&task.spec))
     }
 
-    /// Returns the assignments whose volumes are taken over by tasks in `put`.
-    pub(super) fn superseded_by(&self, put: &[Arc<Assignment>]) -> Vec<TaskId> {
+    /// Returns the assignments whose volumes are taken over by tasks in `upserts`.
+    pub(super) fn superseded_by(&self, upserts: &[Arc<Assignment>]) -> Vec<TaskId> {
         let superseded = |current: &&Arc<Assignment>| {
-            put.iter().any(|new| {
+            upserts.iter().any(|new| {
                 new.task_id != current.task_id && new.spec.shares_volume_with(&current.spec)
             })
         };

@@ -26,13 +26,14 @@ impl<P: Driver> Reconciler<P> {
         for id in ids {
             let assignment = self.task_table.assignments.get(&id).cloned();
             let record = self.task_table.records.get(&id);
-            let was_found = recovered.remove(&id);
-            let traces = was_found.is_some();
-            match recovery(assignment.as_deref(), record, was_found, self.task_table.boot_id()) {
+            let recovered_task = recovered.remove(&id);
+            let has_artifacts = recovered_task.is_some();
+            match recovery(assignment.as_deref(), record, recovered_task, self.task_table.boot_id())
+            {
                 Recovery::AdoptCreated(container) => self.adopt(&id, Origin::Created(container)),
                 Recovery::AdoptRunning(container) => self.adopt_running(&id, container),
-                Recovery::Report(terminal) => self.report_unwatched(&id, terminal).await,
-                Recovery::StartFresh if traces => self.release_and_clean(&id).await,
+                Recovery::Report(terminal) => self.report_missed_exit(&id, terminal).await,
+                Recovery::StartFresh if has_artifacts => self.release_and_clean(&id).await,
                 Recovery::StartFresh => {}
                 Recovery::AlreadyReported => {
                     self.release_and_clean(&id).await;
@@ -56,12 +57,12 @@ impl<P: Driver> Reconciler<P> {
                 .and_then(|record| record.running_since_ms)
                 .unwrap_or_else(crate::clock::uptime_ms),
         };
-        let sized = record.and_then(|record| record.size.as_ref()).map(|size| size.version);
+        let size_version = record.and_then(|record| record.size.as_ref()).map(|size| size.version);
         if record.is_none_or(|record| record.state != TaskState::Running) {
             self.report(id, TaskState::Running, running_update(container.ip(), None), || {});
         }
         tracing::info!(task_id = %id, "adopted a running task");
-        self.adopt(id, Origin::Running(container, resumed, sized));
+        self.adopt(id, Origin::Running(container, resumed, size_version));
     }
 
     fn adopt(&mut self, id: &TaskId, origin: Origin<P::Container>) {
@@ -73,15 +74,15 @@ impl<P: Driver> Reconciler<P> {
         };
         let grace_ms = assignment.spec.kill_grace_ms;
         self.spawn_runner(assignment, origin, observed);
-        let stopping =
+        let stop_reason =
             self.task_table.records.get(id).and_then(|record| record.stop_reason.clone());
-        if let Some(reason) = stopping {
+        if let Some(reason) = stop_reason {
             self.stop(id, StopRequest { grace_ms, reason: Some(reason) });
         }
     }
 
     /// Reports a task that exited while no agent was running, then cleans it up.
-    async fn report_unwatched(&mut self, id: &TaskId, terminal: TerminalStatus) {
+    async fn report_missed_exit(&mut self, id: &TaskId, terminal: TerminalStatus) {
         self.driver.release(id).await;
         let (durable, persisted) = oneshot::channel();
         self.report_terminal(id, terminal, durable);
@@ -105,7 +106,7 @@ impl<P: Driver> Reconciler<P> {
     fn discard(&mut self, id: &TaskId, container: P::Container) {
         tracing::warn!(task_id = %id, "stopping unassigned container");
         let (driver, id) = (Arc::clone(&self.driver), id.clone());
-        let traces = self.task_table.artifact_ids(&id);
+        let artifact_ids = self.task_table.artifact_ids(&id);
         self.forget(&id);
         self.discarding.insert(id.clone());
         let events = self.sender.clone();
@@ -113,8 +114,8 @@ impl<P: Driver> Reconciler<P> {
             container.stop(0).await;
             container.wait().await;
             driver.release(&id).await;
-            for trace in &traces {
-                driver.clean(trace).await;
+            for artifact_id in &artifact_ids {
+                driver.clean(artifact_id).await;
             }
             // Fails only when the agent is exiting.
             let _ = events.send(Event::Task(id, TaskEvent::Cleaned)).await;

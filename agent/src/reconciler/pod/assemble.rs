@@ -23,11 +23,11 @@ pub fn assemble<C: Container>(
     let mut assembled = BTreeMap::new();
     for (id, pod) in assignments.iter().filter(|(_, task)| !task.spec.pod.is_empty()) {
         let parts = pod.spec.pod.iter().map(|task| recovered.remove(&task.task_id)).collect();
-        if let Some(recovered) = joined(pod, parts) {
+        if let Some(recovered) = assemble_pod(pod, parts) {
             assembled.insert(id.clone(), recovered);
         }
     }
-    let ones = recovered.into_iter().map(|(id, recovered)| {
+    let standalone = recovered.into_iter().map(|(id, recovered)| {
         let recovered = match recovered {
             RecoveredTask::Created(container) => {
                 RecoveredTask::Created(TaskContainers::One(container))
@@ -40,23 +40,23 @@ pub fn assemble<C: Container>(
         };
         (id, recovered)
     });
-    assembled.extend(ones);
+    assembled.extend(standalone);
     assembled
 }
 
 /// Derives a pod's state from its containers. If some have no files or no executor, the agent
 /// exited while creating the pod. However, if any container has run, all of them were created, and
 /// the missing ones count as exited.
-fn joined<C: Container>(
+fn assemble_pod<C: Container>(
     pod: &Assignment,
     parts: Vec<Option<RecoveredTask<C>>>,
 ) -> Option<RecoveredTask<TaskContainers<C>>> {
     if parts.iter().all(Option::is_none) {
         return None;
     }
-    let is_there =
+    let is_present =
         |part: &Option<RecoveredTask<C>>| !matches!(part, None | Some(RecoveredTask::Dead));
-    if !parts.iter().all(is_there) && !parts.iter().any(has_run) {
+    if !parts.iter().all(is_present) && !parts.iter().any(has_run) {
         return Some(RecoveredTask::Dead);
     }
     let created = parts.iter().any(|part| matches!(part, Some(RecoveredTask::Created(_))));
@@ -90,14 +90,14 @@ fn has_run<C>(part: &Option<RecoveredTask<C>>) -> bool {
 }
 
 fn exits_if_all_exited<C>(parts: &[PodPart<C>]) -> Option<PodExits> {
-    let endings: Option<Vec<Option<ContainerExit>>> = parts
+    let exits: Option<Vec<Option<ContainerExit>>> = parts
         .iter()
         .map(|part| match part {
             PodPart::Exited(exit) => Some(Some(exit.clone())),
             PodPart::Live(_) => None,
         })
         .collect();
-    let endings = endings?;
-    let first_failure = endings.iter().flatten().position(|exit| !is_success(exit));
-    Some(PodExits { exits: endings, first_failure })
+    let exits = exits?;
+    let first_failure = exits.iter().flatten().position(|exit| !is_success(exit));
+    Some(PodExits { exits, first_failure })
 }

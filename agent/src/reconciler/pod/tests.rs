@@ -36,14 +36,14 @@ fn exit(host: &FakeHost, id: &str, code: i32) {
     host.exit(id, ContainerExit::Exited(exited(code, false)));
 }
 
-fn seen(agent: &Agent, id: &str) -> Option<ObservedState> {
+fn observed_state(agent: &Agent, id: &str) -> Option<ObservedState> {
     agent.handle.task_states.state_of(&TaskId::new(id))
 }
 
 async fn until_container(agent: &Agent, name: &str, state: TaskState) -> TaskStatus {
-    let is = |s: &TaskStatus| s.containers.iter().any(|c| c.name == name && c.state == state);
-    let statuses = agent.until(|waiting| waiting.iter().any(is)).await;
-    statuses.into_iter().find(is).unwrap()
+    let is_match = |s: &TaskStatus| s.containers.iter().any(|c| c.name == name && c.state == state);
+    let statuses = agent.until(|waiting| waiting.iter().any(is_match)).await;
+    statuses.into_iter().find(is_match).unwrap()
 }
 
 #[tokio::test]
@@ -56,9 +56,9 @@ async fn a_pod_finishes_only_when_all_containers_have_finished() {
     let exited = "Command exited with status 0";
     assert_eq!((status.state, status.containers[0].exit_code), (Running, Some(0)));
     assert_eq!(container_states(&status), [("a", Finished, exited), ("b", Running, "")]);
-    let sights = ["p", "p-a", "p-b"].map(|id| seen(&agent, id));
+    let states = ["p", "p-a", "p-b"].map(|id| observed_state(&agent, id));
     assert_eq!(
-        sights,
+        states,
         [Some(ObservedState::Running), Some(ObservedState::Exited), Some(ObservedState::Running)]
     );
 
@@ -70,7 +70,7 @@ async fn a_pod_finishes_only_when_all_containers_have_finished() {
     let expected = ["create p-a", "create p-b", "start p-a", "start p-b", "release p"];
     assert_eq!(log[..5], expected);
     assert_eq!(log[5..], ["clean p-a", "clean p-b", "clean p"]);
-    assert_eq!(seen(&agent, "p-b"), Some(ObservedState::Exited));
+    assert_eq!(observed_state(&agent, "p-b"), Some(ObservedState::Exited));
     agent.leave().await;
 }
 
@@ -160,7 +160,7 @@ async fn a_failed_start_stops_the_other_containers() {
     let mut agent = Agent::start(directory.path(), &host, "boot").await;
     agent.assign(vec![pod("p", &["a", "b", "c"])]).await;
     let starting = agent.until(|waiting| waiting.iter().any(|s| s.state != Starting)).await;
-    assert!(starting.iter().all(|s| s.state != Running), "not all ran");
+    assert!(starting.iter().all(|s| s.state != Running), "the pod is never reported as running");
     let failed = agent.until_state("p", Failed).await;
     assert_eq!(failed.message, "container b: no such program");
     let log = host.log();
@@ -171,7 +171,7 @@ async fn a_failed_start_stops_the_other_containers() {
     agent.leave().await;
 }
 
-fn checked(commands: [Option<&str>; 2]) -> Assignment {
+fn pod_with_checks(commands: [Option<&str>; 2]) -> Assignment {
     let mut task = pod("p", &["a", "b"]);
     for (container, command) in task.spec.pod.iter_mut().zip(commands) {
         container.spec.health_checks = command
@@ -192,7 +192,7 @@ async fn pod_health_combines_the_checks_of_all_containers() {
     let directory = tempfile::tempdir().unwrap();
     let host: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &host, "boot").await;
-    agent.assign(vec![checked([Some("true"), Some("true")])]).await;
+    agent.assign(vec![pod_with_checks([Some("true"), Some("true")])]).await;
     let healthy = |s: &TaskStatus| s.healthy == Some(true);
     let waiting = agent.until(|waiting| waiting.iter().any(healthy)).await;
     let status = waiting.iter().find(|s| healthy(s)).unwrap();
@@ -212,7 +212,7 @@ async fn an_unhealthy_container_stops_its_pod() {
     let directory = tempfile::tempdir().unwrap();
     let host: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &host, "boot").await;
-    agent.assign(vec![checked([None, Some("false")])]).await;
+    agent.assign(vec![pod_with_checks([None, Some("false")])]).await;
     let killed = agent.until_state("p", Killed).await;
     let message = format!("container b: {UNHEALTHY}");
     assert_eq!((killed.message.as_str(), killed.healthy), (message.as_str(), Some(false)));
@@ -250,7 +250,7 @@ async fn a_restarted_agent_adopts_the_containers() {
     agent.settle().await;
     assert_eq!(agent.waiting(), [], "nothing new is reported");
     assert_eq!(host.log(), ["resize(1048576) p-a", "resize(1048576) p-b"]);
-    assert_eq!(seen(&agent, "p-a"), Some(ObservedState::Running));
+    assert_eq!(observed_state(&agent, "p-a"), Some(ObservedState::Running));
     exit(&host, "p-a", 7);
     let failed = agent.until_state("p", Failed).await;
     assert_eq!(failed.message, "container a: Command exited with status 7");
@@ -294,7 +294,7 @@ async fn a_restarted_agent_detects_exited_containers() {
         // The exit is reported once, no matter how often the agent restarts.
         let agent = Agent::start(directory.path(), &host, "boot").await;
         assert_eq!(agent.waiting().last(), Some(&status), "{containers:?}");
-        assert_eq!(seen(&agent, "p"), Some(ObservedState::Exited));
+        assert_eq!(observed_state(&agent, "p"), Some(ObservedState::Exited));
         agent.leave().await;
     }
 }
@@ -307,7 +307,7 @@ async fn a_partially_created_pod_is_recreated_or_resumed() {
         (&[("p-a", "created"), ("p-b", "created")], &["start p-a", "start p-b"]),
         (&[("p-a", "running"), ("p-b", "created")], &["start p-a", "start p-b"]),
     ];
-    for (containers, done) in cases {
+    for (containers, expected) in cases {
         let directory = tempfile::tempdir().unwrap();
         let host: Arc<FakeHost> = Arc::default();
         host.with(|state| state.hold_create = true);
@@ -327,7 +327,7 @@ async fn a_partially_created_pod_is_recreated_or_resumed() {
             .into_iter()
             .filter(|line| line.starts_with("create") || line.starts_with("start"))
             .collect();
-        assert_eq!(log, done, "{containers:?}");
+        assert_eq!(log, expected, "{containers:?}");
         agent.leave().await;
     }
 }

@@ -159,7 +159,7 @@ fn every_container_is_confined() {
         assert_eq!(config["process"]["noNewPrivileges"], !image, "only images may use sudo");
         assert_eq!(config["linux"]["cgroupsPath"], "/bramble/web");
         assert_eq!(config["linux"]["resources"]["devices"][0]["allow"], false);
-        assert!(config["linux"]["seccomp"].is_null(), "the executor loads the compiled one");
+        assert!(config["linux"]["seccomp"].is_null(), "the executor loads the compiled filter");
         let bounding = strings(&config["process"]["capabilities"]["bounding"]);
         assert_eq!(bounding.len(), DEFAULT_CAPABILITIES.len());
         assert!(!bounding.contains(&"CAP_MKNOD") && !bounding.contains(&"CAP_SYS_ADMIN"));
@@ -333,7 +333,7 @@ fn pod_directories_need_no_permission_and_follow_their_mode() {
         };
         launch.pod.shared =
             vec![shared("/srv", VolumeMode::ReadWrite), shared("relative", VolumeMode::ReadOnly)];
-        let configured = oci_config(&launch, &v1_host(), Path::new("/run/t"), "/c").expect("given");
+        let configured = oci_config(&launch, &v1_host(), Path::new("/run/t"), "/c").expect("valid");
         let config = serde_json::to_value(&configured.spec).expect("encodes");
         let mounts = config["mounts"].as_array().expect("mounts").clone();
         let mount_options = |path: &str| {
@@ -380,7 +380,10 @@ fn persistent_volumes_are_mounted_in_the_sandbox_and_through_host_volumes() {
             is_writable("/mnt/mesos/sandbox/data") && !is_writable("/var/lib/db"),
             "image {image}"
         );
-        assert_eq!(crate::runtime::mounts::absent_volume(&launch, &Parameters::default()), None);
+        assert_eq!(
+            crate::runtime::mounts::find_missing_volume(&launch, &Parameters::default()),
+            None
+        );
         // The task can write to its volumes, so a path inside one could be a symlink to anywhere.
         launch.assignment.spec.volumes[1] = host_volume("data/link");
         assert!(configure(&launch, &v1_host()).is_err());

@@ -54,7 +54,7 @@ impl Leader {
                 endpoint: None,
                 hardware: &hardware,
                 withheld: &Withheld::default(),
-                bare: &base_record,
+                base_agent: &base_record,
                 gateway: None,
                 reach: None,
             };
@@ -127,8 +127,8 @@ async fn the_handshake_is_hello_then_welcome() {
             }
         });
         let (mut receive, mut send) = split(leader_end);
-        let greeted = within(handshake(&record(), (7, true), &mut send, &mut receive)).await;
-        assert_eq!(greeted.err().map(|error| error.to_string()).as_deref(), expected);
+        let result = within(handshake(&record(), (7, true), &mut send, &mut receive)).await;
+        assert_eq!(result.err().map(|error| error.to_string()).as_deref(), expected);
         leader.await.unwrap();
     }
 }
@@ -170,13 +170,13 @@ async fn offers_are_sent_only_when_assignments_change() {
     // The same set changes nothing, so the next offer comes only after the set that follows.
     leader.send_frame(set(5, None, vec![assignment("a", true)])).await;
     leader.send_frame(set(6, Some(5), vec![assignment("b", true)])).await;
-    let offers = leader
+    let next_offer = leader
         .receive_until(|message| match message {
             ToMaster::Offer(offer) => Some(offer),
             _ => None,
         })
         .await;
-    assert_eq!((offers.generation, offers.free.cpus_milli), (6, 800));
+    assert_eq!((next_offer.generation, next_offer.free.cpus_milli), (6, 800));
     agent.leave().await;
 }
 

@@ -16,7 +16,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
 
 /// Lifetime of a login, in days.
-const DAYS: u32 = 90;
+const LOGIN_DAYS: u32 = 90;
 
 #[derive(Args, Debug)]
 pub struct LoginArgs {
@@ -69,11 +69,12 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         }
     };
     let host = gethostname().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '-' || c == '.' { c } else { '-' };
+    let sanitize =
+        |c: char| if c.is_ascii_alphanumeric() || c == '-' || c == '.' { c } else { '-' };
     // Add a random part, because two hosts may have the same name.
     let suffix = RandomState::new().build_hasher().finish() as u32;
     let token_name = format!("login-{suffix:08x}-{host}");
-    let token_name: String = token_name.chars().map(allowed).take(64).collect();
+    let token_name: String = token_name.chars().map(sanitize).take(64).collect();
     let mut login = Login {
         address: address.clone(),
         user: user.clone(),
@@ -82,7 +83,7 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         authority: certificate_pem(&ca),
     };
     let client = Client::with_password(login.clone(), &password);
-    let response = client.create_token(None, &token_name, &json!({ "days": DAYS })).await?;
+    let response = client.create_token(None, &token_name, &json!({ "days": LOGIN_DAYS })).await?;
     login.token = response.parse()?.token;
     let mut logins = Logins::read()?;
     if let Some(previous) = logins.at(&address) {
@@ -96,7 +97,7 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         let identity = Client::new(Target::Https(login.into())).whoami().await?.parse()?;
         let user = identity.user.unwrap_or(user);
         print(&format!(
-            "{user} is logged in to https://{address} for {DAYS} days; try `bramble status`\n"
+            "{user} is logged in to https://{address} for {LOGIN_DAYS} days; try `bramble status`\n"
         ))?;
     }
     Ok(0)

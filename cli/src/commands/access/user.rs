@@ -315,10 +315,10 @@ mod tests {
     fn parses_roles_with_optional_groups() {
         let parse =
             |specs: &[&str]| parse_roles(&specs.iter().map(|w| w.to_string()).collect::<Vec<_>>());
-        assert_eq!(parse(&["view"]).expect("right"), json!({"/": "view"}));
-        let both = parse(&["operate:/shop/", "view"]).expect("right");
+        assert_eq!(parse(&["view"]).expect("valid roles"), json!({"/": "view"}));
+        let both = parse(&["operate:/shop/", "view"]).expect("valid roles");
         assert_eq!(both, json!({"/": "view", "/shop": "operate"}));
-        let highest = parse(&["operate:/shop", "view:shop"]).expect("right");
+        let highest = parse(&["operate:/shop", "view:shop"]).expect("valid roles");
         assert_eq!(highest, json!({"/shop": "operate"}));
         for invalid in ["all", "View", "/shop", ""] {
             assert!(parse(&[invalid]).is_err(), "{invalid}");

@@ -18,7 +18,7 @@ pub async fn deploy(client: &Client, global: &GlobalArgs, jobs: &[Value]) -> Res
             client.validate_job(name_of(job), job).await.with_context(|| context(job))?;
         }
         let existing = client.jobs().await?.with_subject("job list").parse()?;
-        ordered = in_order(jobs, &existing)?;
+        ordered = sort_by_dependencies(jobs, &existing)?;
     }
     for job in ordered {
         let response = client.put_job(name_of(job), job).await.with_context(|| context(job))?;
@@ -42,7 +42,7 @@ fn name_of(job: &Value) -> &str {
 }
 
 /// Sorts jobs after their dependencies, including indirect ones through the cluster's `existing` jobs.
-fn in_order<'a>(jobs: &'a [Value], existing: &[JobSummary]) -> Result<Vec<&'a Value>> {
+fn sort_by_dependencies<'a>(jobs: &'a [Value], existing: &[JobSummary]) -> Result<Vec<&'a Value>> {
     let parents = |job: &Value| job.get("parents").and_then(string_list).unwrap_or_default();
     let existing = existing.iter().map(|job| (job.name.as_str(), job.parents.clone()));
     let mut pending: BTreeMap<&str, Vec<String>> =
@@ -54,9 +54,9 @@ fn in_order<'a>(jobs: &'a [Value], existing: &[JobSummary]) -> Result<Vec<&'a Va
     }
     let mut depths = BTreeMap::new();
     for depth in 0_usize.. {
-        let is_free =
+        let is_unblocked =
             |parents: &[String]| parents.iter().all(|p| !pending.contains_key(p.as_str()));
-        let ready = pending.iter().filter(|(_, parents)| is_free(parents));
+        let ready = pending.iter().filter(|(_, parents)| is_unblocked(parents));
         let before = depths.len();
         depths.extend(ready.map(|(name, _)| (*name, depth)));
         if depths.len() == before {
@@ -79,7 +79,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_jobs_of_the_cluster_count_for_order_and_cycles() {
+    fn existing_jobs_affect_ordering_and_cycle_detection() {
         let job = |name: &str, parents: &[&str]| json!({"name": name, "parents": parents});
         let summary = |name: &str, parents: &[&str]| JobSummary {
             name: name.into(),
@@ -88,8 +88,11 @@ mod tests {
         };
         let existing = [summary("a", &[]), summary("b", &["a"]), summary("c", &["b"])];
         let reordered = [job("a", &["c"]), job("b", &[])];
-        assert_eq!(in_order(&reordered, &existing).unwrap(), [&reordered[1], &reordered[0]]);
-        let error_for = |job| in_order(&[job], &existing).unwrap_err().to_string();
+        assert_eq!(
+            sort_by_dependencies(&reordered, &existing).unwrap(),
+            [&reordered[1], &reordered[0]]
+        );
+        let error_for = |job| sort_by_dependencies(&[job], &existing).unwrap_err().to_string();
         assert!(error_for(job("a", &["c"])).contains("blocks these jobs: a, b, c;"));
         assert!(error_for(job("d", &["x"])).ends_with("unknown job x"));
     }

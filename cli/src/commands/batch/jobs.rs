@@ -67,7 +67,8 @@ pub enum JobCommand {
     },
     /// Disable a job
     ///
-    /// The job is no longer started by its schedule or its parents. A run in progress continues.
+    /// The job is no longer started by its schedule or by the jobs that it depends on. A run in
+    /// progress continues.
     Disable {
         #[arg(value_parser = crate::commands::args::name)]
         job: String,
@@ -102,7 +103,7 @@ pub async fn list(client: &Client, global: &GlobalArgs, args: JobsArgs) -> Resul
         table.row(vec![
             job.name.clone(),
             format_trigger(job),
-            job.next.as_deref().map_or_else(|| "-".into(), until),
+            job.next.as_deref().map_or_else(|| "-".into(), format_time_until),
             format_last_run(job),
             format_active_runs(job),
             truncate_command(&format!("{} {}", job.image, job.command)),
@@ -129,7 +130,7 @@ fn format_trigger(job: &JobSummary) -> String {
 
 fn format_last_run(job: &JobSummary) -> String {
     match (&job.last, &job.last_at) {
-        (Some(state), Some(at)) => format!("{state} {} ago", since(at)),
+        (Some(state), Some(at)) => format!("{state} {} ago", format_age(at)),
         _ => "-".into(),
     }
 }
@@ -151,18 +152,18 @@ fn truncate_command(command: &str) -> String {
     }
 }
 
-fn seconds(time: &str) -> i64 {
+fn seconds_since(time: &str) -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
     let at = timestamp::parse(time).map_or(0, |time| time.0 / 1000);
     i64::try_from(now).unwrap_or(i64::MAX) - i64::try_from(at).unwrap_or(i64::MAX)
 }
 
-fn since(time: &str) -> String {
-    age(u64::try_from(seconds(time)).unwrap_or(0))
+fn format_age(time: &str) -> String {
+    age(u64::try_from(seconds_since(time)).unwrap_or(0))
 }
 
-fn until(time: &str) -> String {
-    format!("in {}", age(u64::try_from(-seconds(time)).unwrap_or(0)))
+fn format_time_until(time: &str) -> String {
+    format!("in {}", age(u64::try_from(-seconds_since(time)).unwrap_or(0)))
 }
 
 /// Runs a `bramble job` subcommand.
@@ -263,9 +264,9 @@ async fn history(
         print_json(&serde_json::to_value(&details)?)?;
         return Ok(0);
     }
-    let head =
+    let headers =
         ["RUN", "DUE", "TRIGGER", "STATE", "DURATION", "ATTEMPTS", "EXIT", "NODE", "MESSAGE"];
-    let mut table = Table::new(&head);
+    let mut table = Table::new(&headers);
     let skipped = details
         .skips
         .into_iter()
@@ -315,7 +316,7 @@ pub(crate) async fn explain(client: &Client, global: &GlobalArgs, job: &str) -> 
 /// Describes a job's next start, its active runs and the result of its last run.
 fn why(details: &JobDetails) -> String {
     let job = &details.job;
-    let next = job.next.iter().map(|at| format!(", next {}", until(at)));
+    let next = job.next.iter().map(|at| format!(", next {}", format_time_until(at)));
     let mut text =
         format!("{}: starts {}{}\n", job.name, format_trigger(job), next.collect::<String>());
     if !job.waits_for.is_empty() {
@@ -326,9 +327,10 @@ fn why(details: &JobDetails) -> String {
         text += "no scheduled runs left\n";
     }
     let first_finished = details.runs.iter().position(|run| run.ended.is_some());
-    let present = first_finished.unwrap_or(details.runs.len());
-    for run in details.runs.iter().take(present + 1) {
-        let when = run.ended.as_ref().map(|at| format!(" {} ago", since(at))).unwrap_or_default();
+    let active_count = first_finished.unwrap_or(details.runs.len());
+    for run in details.runs.iter().take(active_count + 1) {
+        let when =
+            run.ended.as_ref().map(|at| format!(" {} ago", format_age(at))).unwrap_or_default();
         let host = run.host.iter().map(|host| format!(" on {host}")).collect::<String>();
         let message = if run.message.is_empty() { "" } else { ": " };
         text += &format!("run of {}: {}{when}{host}{message}{}\n", run.due, run.state, run.message);
@@ -345,7 +347,7 @@ fn run_duration(run: &RunView) -> String {
         (Some(started), Some(finished)) => {
             format!("{:.1}s", finished.since_ms(started) as f64 / 1000.0)
         }
-        (Some(_), None) => since(run.started.as_deref().unwrap_or_default()),
+        (Some(_), None) => format_age(run.started.as_deref().unwrap_or_default()),
         _ => "-".into(),
     }
 }

@@ -77,11 +77,11 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
         // Compare without digits. Otherwise, every change in the retry countdown or in free
         // resources would print the message again.
         let reason = pending_reason(&run);
-        let fact = (run.tries, reason.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
-        if fact != last_reported && !reason.is_empty() {
+        let report_key = (run.tries, reason.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
+        if report_key != last_reported && !reason.is_empty() {
             note!("{reason}");
         }
-        last_reported = fact;
+        last_reported = report_key;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -94,7 +94,8 @@ fn pending_reason(run: &RunView) -> &str {
     }
 }
 
-// Clusters below `level::EXIT_REASONS` report no reason, so these two fall back to the message.
+// Clusters below `level::EXIT_REASONS` report no reason, so this function and `exited_by_itself`
+// fall back to the message.
 fn exceeded_time_limit(run: &RunView) -> bool {
     run.reason.map_or(run.message == TIME_LIMIT_MESSAGE, |r| r == ExitReason::TimeLimitExceeded)
 }

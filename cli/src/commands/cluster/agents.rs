@@ -120,7 +120,7 @@ fn show(global: &GlobalArgs, response: ApiResponse<Vec<AgentView>>) -> Result<u8
 }
 
 fn table(agents: &[AgentView]) -> Table {
-    let head = [
+    let headers = [
         "AGENT",
         "ID",
         "STATE",
@@ -132,7 +132,7 @@ fn table(agents: &[AgentView]) -> Table {
         "TEMP",
         "ATTRIBUTES",
     ];
-    let mut table = Table::new(&head);
+    let mut table = Table::new(&headers);
     for agent in agents {
         let attributes: Vec<String> =
             agent.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();

@@ -68,15 +68,15 @@ fn print_summary(
     sealed: bool,
     bytes: usize,
 ) -> Result<()> {
-    let made_at = timestamp::format(header.created_at);
+    let created_at = timestamp::format(header.created_at);
     if global.json {
         return print_json(&serde_json::json!({
-            "file": args.file, "cluster": header.cluster_id, "madeAt": made_at,
+            "file": args.file, "cluster": header.cluster_id, "madeAt": created_at,
             "index": header.index, "bytes": bytes, "sealed": sealed,
         }));
     }
     print(&format!(
-        "wrote {}: cluster {} as of {made_at} (index {}), {bytes} bytes\n",
+        "wrote {}: cluster {} as of {created_at} (index {}), {bytes} bytes\n",
         args.file.display(),
         header.cluster_id,
         header.index

@@ -72,18 +72,18 @@ fn show(global: &GlobalArgs, response: ApiResponse<DrainView>) -> Result<u8> {
 }
 
 fn render(view: &DrainView) -> String {
-    let head = match view.state.as_str() {
+    let summary = match view.state.as_str() {
         "open" => format!("{} is schedulable\n", view.host),
         _ => format!("{} is {}, {} left\n", view.host, view.state, tasks(view.tasks.len())),
     };
     if view.state == "open" || view.tasks.is_empty() {
-        return head;
+        return summary;
     }
     let mut table = Table::new(&["TASK", "APP", "STATUS"]);
     for task in &view.tasks {
         table.row(vec![task.id.clone(), task.app.clone(), task.message.clone()]);
     }
-    head + &table.render()
+    summary + &table.render()
 }
 
 /// Formats the drain progress, which the caller prints only when it changes.
@@ -139,9 +139,10 @@ mod tests {
     fn timeout_requires_wait() {
         use clap::Parser;
         let parse = |line: &str| Line::try_parse_from(line.split(' ')).map(|line| line.args);
-        assert_eq!(parse("drain pi-1").expect("good").timeout, 300);
-        assert_eq!(parse("drain pi-1 --wait --timeout 5").expect("good").timeout, 5);
-        let error = parse("drain pi-1 --timeout 5").expect_err("nobody waits").to_string();
+        assert_eq!(parse("drain pi-1").expect("valid arguments").timeout, 300);
+        assert_eq!(parse("drain pi-1 --wait --timeout 5").expect("valid arguments").timeout, 5);
+        let error =
+            parse("drain pi-1 --timeout 5").expect_err("--timeout requires --wait").to_string();
         assert!(error.contains("--wait"), "{error}");
         let error = parse("drain ").expect_err("no name").to_string();
         assert!(error.contains("must not be empty"), "{error}");

@@ -14,7 +14,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The same preamble as in Marathon's `haproxy-marathon-bridge`.
-const HEAD: &str = "\
+const PREAMBLE: &str = "\
 global
   daemon
   log 127.0.0.1 local0
@@ -128,7 +128,7 @@ fn configuration(list: &TaskList) -> String {
             }
         }
     }
-    let mut text = HEAD.to_string();
+    let mut text = PREAMBLE.to_string();
     for ((name, port), mut servers) in apps {
         servers.sort();
         let _ = write!(
@@ -166,7 +166,7 @@ listen prod_web-443
   server prod_web-2 pi-1:31001 check
   server prod_web-1 pi-2:31001 check
 ";
-        assert!(text.starts_with(HEAD) && text.ends_with(section), "{text}");
+        assert!(text.starts_with(PREAMBLE) && text.ends_with(section), "{text}");
         assert_eq!(text.matches("listen prod_web-80\n").count(), 1);
     }
 }

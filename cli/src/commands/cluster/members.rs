@@ -43,8 +43,8 @@ pub async fn masters(client: &Client, global: &GlobalArgs) -> Result<u8> {
 }
 
 fn masters_table(masters: &[MasterView]) -> Table {
-    let head = ["MASTER", "ID", "STATUS", "LEADER", "LAST SEEN", "LAG", "ADDRESSES"];
-    let mut table = Table::new(&head);
+    let headers = ["MASTER", "ID", "STATUS", "LEADER", "LAST SEEN", "LAG", "ADDRESSES"];
+    let mut table = Table::new(&headers);
     for master in masters {
         let last_seen = match (master.answers, master.heard_seconds_ago) {
             (true, _) => "now".into(),

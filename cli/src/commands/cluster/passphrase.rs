@@ -69,7 +69,8 @@ mod tests {
         }
         // A missing file and a directory are errors.
         for file in [dir.path().join("absent"), dir.path().to_path_buf()] {
-            let error = format!("{:#}", read(Some(&file), false).await.expect_err("none"));
+            let error =
+                format!("{:#}", read(Some(&file), false).await.expect_err("unreadable file"));
             assert!(error.contains(&format!("the passphrase file {}", file.display())), "{error}");
         }
     }

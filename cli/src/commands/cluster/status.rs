@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn apps_with_trouble_come_first() {
+    fn degraded_apps_come_first() {
         let app = |id: &str, tasks_running| App {
             id: id.into(),
             instances: 2,

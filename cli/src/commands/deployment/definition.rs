@@ -50,7 +50,7 @@ pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<
             .with_context(|| source.to_string())?,
         false => json::read(&bytes).with_context(|| format!("{source} is not JSON"))?,
     };
-    let mut definition = classify(unwrapped(value)).with_context(|| source.to_string())?;
+    let mut definition = classify(strip_envelope(value)).with_context(|| source.to_string())?;
     for key in definition.unknown_keys() {
         note!("warning: {source}: ignoring unknown key {key}");
     }
@@ -66,7 +66,7 @@ pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<
 }
 
 /// Removes the `{"app": ...}` or `{"apps": [...]}` envelope of an API response.
-fn unwrapped(mut value: Value) -> Value {
+fn strip_envelope(mut value: Value) -> Value {
     let only_key = value.as_object().filter(|all| all.len() == 1).and_then(|all| all.keys().next());
     match only_key.map(String::as_str) {
         Some("app") => value["app"].take(),
@@ -153,7 +153,7 @@ impl Definition {
     /// Returns every app in the definition, with its absolute ID.
     pub fn apps(&mut self) -> Vec<(String, &mut Value)> {
         match self {
-            Definition::One { kind: Kind::App, id, body } => vec![(resolved("", id), body)],
+            Definition::One { kind: Kind::App, id, body } => vec![(resolve_id("", id), body)],
             Definition::One { kind: Kind::Pod, .. } | Definition::Jobs(_) => Vec::new(),
             Definition::One { kind: Kind::Group, body, .. } => apps_of_group("", body),
             Definition::Apps(apps) => apps_in("", apps),
@@ -170,7 +170,7 @@ impl Definition {
             if app.get("instances").is_some_and(|count| !count.is_null()) {
                 continue;
             }
-            if let Some(count) = count_of(client, &id).await? {
+            if let Some(count) = desired_instance_count(client, &id).await? {
                 app["instances"] = count.into();
             }
         }
@@ -179,7 +179,7 @@ impl Definition {
 }
 
 /// Returns an app's desired instance count, or `None` if the app does not exist.
-async fn count_of(client: &Client, id: &str) -> Result<Option<u64>> {
+async fn desired_instance_count(client: &Client, id: &str) -> Result<Option<u64>> {
     match client.app(id).await {
         Ok(response) => Ok(response.parse()?.app.map(|app| app.instances)),
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
@@ -188,19 +188,19 @@ async fn count_of(client: &Client, id: &str) -> Result<Option<u64>> {
 }
 
 /// Resolves an ID relative to its group. `base` must not have a trailing slash.
-fn resolved(base: &str, id: &str) -> String {
+fn resolve_id(base: &str, id: &str) -> String {
     if id.starts_with('/') { id.into() } else { format!("{base}/{id}") }
 }
 
 fn apps_in<'a>(base: &str, apps: &'a mut Value) -> Vec<(String, &'a mut Value)> {
     let apps = apps.as_array_mut().into_iter().flatten();
-    let id = |app: &Value| app.get("id").and_then(Value::as_str).map(|id| resolved(base, id));
+    let id = |app: &Value| app.get("id").and_then(Value::as_str).map(|id| resolve_id(base, id));
     apps.filter_map(|app| Some((id(app)?, app))).collect()
 }
 
 fn apps_of_group<'a>(base: &str, group: &'a mut Value) -> Vec<(String, &'a mut Value)> {
     let id = group.get("id").and_then(Value::as_str).unwrap_or_default();
-    let base = resolved(base, id).trim_end_matches('/').to_string();
+    let base = resolve_id(base, id).trim_end_matches('/').to_string();
     let mut all = Vec::new();
     for (key, value) in group.as_object_mut().into_iter().flatten() {
         match key.as_str() {
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn classifies_files_by_content() {
-        let kind = |value: Value| match classify(unwrapped(value)) {
+        let kind = |value: Value| match classify(strip_envelope(value)) {
             Ok(Definition::One { kind, id, .. }) => format!("{kind:?} {id}"),
             Ok(Definition::Apps(apps)) => format!("{}", apps.as_array().unwrap().len()),
             Ok(Definition::Jobs(jobs)) => {

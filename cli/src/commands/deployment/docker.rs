@@ -107,7 +107,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
             );
         }
         return run_once(client, global, &arguments, has("rm")).await.or_else(|error| {
-            // Use `EXIT_NO_RUN`, because any other code could be mistaken for the command's own.
+            // Use `EXIT_NO_RUN`, because any other code could be mistaken for the command's exit
+            // code.
             note!("bramble: {error:#}");
             Ok(runs::EXIT_NO_RUN)
         });

@@ -133,7 +133,7 @@ impl Cluster {
         let (desired, deployed) = (services(file), self.services_in(directory));
         let unchanged =
             desired.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
-        let is_alike = !deployed.is_empty() && desired == deployed;
+        let has_same_services = !deployed.is_empty() && desired == deployed;
         let has_data = |group: &str| desired.keys().any(|service| self.has_data(group, service));
         let name = project_name.unwrap_or(directory);
         if let Some(owner) = self.owner(name).filter(|owner| *owner != name) {
@@ -150,9 +150,9 @@ impl Cluster {
         };
         if name == directory {
             let shared = desired.keys().filter(|service| deployed.contains_key(*service)).count();
-            let is_foreign = shared > 0
+            let is_other_project = shared > 0
                 && (unchanged == 0 || (shared < desired.len() && shared * 2 <= deployed.len()));
-            return if is_foreign && has_data(directory) {
+            return if is_other_project && has_data(directory) {
                 ambiguous("NAME")
             } else {
                 Ok(name.into())
@@ -162,7 +162,7 @@ impl Cluster {
         match self.owner(directory) {
             _ if self.owner(name).is_some() => Ok(name.into()),
             Some(owner) => Ok(if owner == name { directory } else { name }.into()),
-            None if is_alike => Ok(directory.into()),
+            None if has_same_services => Ok(directory.into()),
             None if overlaps || (has_data(directory) && !has_data(name)) => ambiguous(name),
             None => Ok(name.into()),
         }

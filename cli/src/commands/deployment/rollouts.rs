@@ -33,7 +33,7 @@ async fn send_decision(
     let all = client.rollouts().await?.parse()?;
     let deployment = find_deployment(&all, &args.name)?;
     if action == "promote" {
-        can_be_promoted(deployment, &args.name)?;
+        check_promotable(deployment, &args.name)?;
     }
     let response = client.decide_rollout(&deployment.id, action).await?;
     let apps: Vec<&str> = deployment.apps.iter().map(|app| app.app.as_str()).collect();
@@ -42,10 +42,10 @@ async fn send_decision(
 
 /// Finds the deployment whose ID is `name`, or else the deployment that changes the app `name`.
 pub fn find_deployment<'a>(all: &'a [DeploymentView], name: &str) -> Result<&'a DeploymentView> {
-    let touches = |deployment: &&DeploymentView| {
+    let changes_app = |deployment: &&DeploymentView| {
         deployment.apps.iter().any(|app| app.app.trim_matches('/') == name.trim_matches('/'))
     };
-    let matched = all.iter().find(|d| d.id == name).or_else(|| all.iter().find(touches));
+    let matched = all.iter().find(|d| d.id == name).or_else(|| all.iter().find(changes_app));
     match matched {
         Some(deployment) => Ok(deployment),
         None => bail!("no deployment of {name} is in progress"),
@@ -54,7 +54,7 @@ pub fn find_deployment<'a>(all: &'a [DeploymentView], name: &str) -> Result<&'a 
 
 /// Refuses to promote an app that is not awaiting promotion, even if another app in its deployment
 /// is.
-fn can_be_promoted(deployment: &DeploymentView, name: &str) -> Result<()> {
+fn check_promotable(deployment: &DeploymentView, name: &str) -> Result<()> {
     let matches_name = |app: &&RolloutView| app.app.trim_matches('/') == name.trim_matches('/');
     match deployment.apps.iter().find(matches_name) {
         Some(app) if !app.phase.ends_with("-waiting") => {
@@ -115,7 +115,7 @@ mod tests {
             ("green-waiting", "/a/", true),
         ] {
             let deployment = view("d", "/a", phase);
-            assert_eq!(can_be_promoted(&deployment, name).is_ok(), allowed, "{phase} {name}");
+            assert_eq!(check_promotable(&deployment, name).is_ok(), allowed, "{phase} {name}");
         }
     }
 

@@ -23,7 +23,7 @@ pub struct EventsArgs {
 pub async fn run(client: &Client, global: &GlobalArgs, args: EventsArgs) -> Result<u8> {
     let mut response = open(client).await?;
     loop {
-        if !copy(response, global, &args).await? {
+        if !print_events(response, global, &args).await? {
             return Ok(0);
         }
         // The leader changed or the node is restarting.
@@ -43,17 +43,17 @@ async fn open(client: &Client) -> Result<Response<Incoming>, ClientError> {
 }
 
 /// Prints events until the connection is lost. Returns `false` if standard output is closed.
-async fn copy(
+async fn print_events(
     response: Response<Incoming>,
     global: &GlobalArgs,
     args: &EventsArgs,
 ) -> Result<bool> {
-    let (mut body, mut open) = (response.into_body(), Vec::new());
+    let (mut body, mut buffer) = (response.into_body(), Vec::new());
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(data) = frame.into_data() else { continue };
-        open.extend_from_slice(&data);
-        while let Some(end) = open.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = open.drain(..=end).collect();
+        buffer.extend_from_slice(&data);
+        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = buffer.drain(..=end).collect();
             let Some(event) = event(&line, args.app.as_deref()) else { continue };
             let line = if global.json { event.to_string() } else { render(&event) };
             if !write(format!("{}\n", escape_line(&line)).as_bytes())? {
@@ -67,12 +67,12 @@ async fn copy(
 /// Parses a line of the stream and returns its event if it matches the filter.
 fn event(line: &[u8], app: Option<&str>) -> Option<Value> {
     let event: Value = serde_json::from_slice(line.strip_prefix(b"data:")?).ok()?;
-    let names = |app: &str| {
+    let mentions_app = |app: &str| {
         // This also matches the last segment of a longer ID.
         let suffix = format!("/{}\"", app.trim_matches('/'));
         event.to_string().contains(&suffix)
     };
-    app.is_none_or(names).then_some(event)
+    app.is_none_or(mentions_app).then_some(event)
 }
 
 fn render(event: &Value) -> String {

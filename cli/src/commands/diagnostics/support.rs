@@ -40,7 +40,7 @@ const COMMANDS: [(&str, &[&str]); 6] = [
     ("machine/image-log.txt", &["tail", "-n", "5000", "/run/log/bramble.log"]),
 ];
 /// Keys whose values may contain secrets. Only their length is recorded.
-const HIDDEN: [&str; 12] = [
+const REDACTED_KEYS: [&str; 12] = [
     "env",
     "environment",
     "cmd",
@@ -125,7 +125,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SupportArgs) -> Res
 }
 
 fn without_secrets(value: Value) -> Value {
-    let is_sensitive = |key: &str, value: &Value| HIDDEN.contains(&key) && !value.is_null();
+    let is_sensitive = |key: &str, value: &Value| REDACTED_KEYS.contains(&key) && !value.is_null();
     match value {
         Value::Object(fields) => {
             let fields = fields.into_iter().map(|(key, value)| match is_sensitive(&key, &value) {
@@ -138,13 +138,13 @@ fn without_secrets(value: Value) -> Value {
             Value::Object(fields.collect::<Map<_, _>>())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(without_secrets).collect()),
-        Value::String(text) => Value::String(without_queries(&text)),
+        Value::String(text) => Value::String(redact_url_credentials(&text)),
         other => other,
     }
 }
 
 /// Redacts the user info and query string of URLs, because both may contain credentials.
-fn without_queries(text: &str) -> String {
+fn redact_url_credentials(text: &str) -> String {
     let parts = text.split_inclusive([' ', '\n', '"', '\'', ',']).map(|part| {
         let (address, end) = match part.rfind([' ', '\n', '"', '\'', ',']) {
             Some(at) => part.split_at(at),
@@ -176,7 +176,9 @@ fn without_url_paths(text: &str) -> String {
             None => word.to_string(),
         }
     };
-    without_queries(&text.split_inclusive(char::is_whitespace).map(redact).collect::<String>())
+    redact_url_credentials(
+        &text.split_inclusive(char::is_whitespace).map(redact).collect::<String>(),
+    )
 }
 
 #[cfg(test)]

@@ -41,16 +41,16 @@ struct AppRow {
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: TopArgs) -> Result<u8> {
     let once = args.once || global.json || !std::io::stdout().is_terminal();
-    let (mut previous, mut at) = (client.usage().await?.parse()?, Instant::now());
+    let (mut previous, mut sampled_at) = (client.usage().await?.parse()?, Instant::now());
     loop {
         tokio::time::sleep(Duration::from_secs(args.delay)).await;
-        let now = client.usage().await?.parse()?;
-        let seconds = at.elapsed().as_secs_f64();
+        let current = client.usage().await?.parse()?;
+        let seconds = sampled_at.elapsed().as_secs_f64();
         if global.json {
-            print_json(&as_json(&previous, &now, seconds))?;
+            print_json(&as_json(&previous, &current, seconds))?;
             return Ok(0);
         }
-        let text = render(&previous, &now, seconds);
+        let text = render(&previous, &current, seconds);
         if !once {
             crate::output::write(CLEAR.as_bytes())?;
         }
@@ -58,56 +58,53 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: TopArgs) -> Result<
         if once {
             return Ok(0);
         }
-        (previous, at) = (now, Instant::now());
+        (previous, sampled_at) = (current, Instant::now());
     }
 }
 
 /// Returns the average number of busy cores between two CPU time samples (in milliseconds).
-fn busy(previous: u64, now: u64, seconds: f64) -> f64 {
-    now.saturating_sub(previous) as f64 / 1000.0 / seconds
+fn busy_cores(previous: u64, current: u64, seconds: f64) -> f64 {
+    current.saturating_sub(previous) as f64 / 1000.0 / seconds
 }
 
 fn node_cpu_usage(
     previous: &[NodeUsageView],
-    now: &[NodeUsageView],
+    current: &[NodeUsageView],
     seconds: f64,
 ) -> Vec<(String, f64)> {
     let cpus = |node: &NodeUsageView| {
         let previous_busy_ms =
             previous.iter().find(|entry| entry.id == node.id)?.measured.host.busy_ms;
-        Some(busy(previous_busy_ms, node.measured.host.busy_ms, seconds))
+        Some(busy_cores(previous_busy_ms, node.measured.host.busy_ms, seconds))
     };
-    now.iter().map(|entry| (entry.name.clone(), cpus(entry).unwrap_or_default())).collect()
+    current.iter().map(|entry| (entry.name.clone(), cpus(entry).unwrap_or_default())).collect()
 }
 
 fn apps(
     previous: &[NodeUsageView],
-    now: &[NodeUsageView],
+    current: &[NodeUsageView],
     seconds: f64,
 ) -> BTreeMap<String, AppRow> {
     let mut rows: BTreeMap<String, AppRow> = BTreeMap::new();
-    for node in now {
+    for node in current {
         let previous_sample =
             previous.iter().find(|entry| entry.id == node.id).map(|entry| &entry.measured);
         for task in &node.measured.tasks {
-            let earlier_task =
+            let earlier =
                 previous_sample.and_then(|all| all.tasks.iter().find(|entry| entry.id == task.id));
             let row = rows.entry(task.app.to_string()).or_default();
             row.tasks += 1;
             row.memory += task.memory_bytes;
             // A task that started after the previous sample used all its CPU time since then.
-            row.cpus += busy(
-                earlier_task.map_or(0, |earlier_task| earlier_task.busy_ms),
-                task.busy_ms,
-                seconds,
-            );
+            row.cpus +=
+                busy_cores(earlier.map_or(0, |earlier| earlier.busy_ms), task.busy_ms, seconds);
         }
         for (app, traffic) in &node.measured.traffic {
-            let Some(earlier_task) = previous_sample.and_then(|all| all.traffic.get(app)) else {
+            let Some(earlier) = previous_sample.and_then(|all| all.traffic.get(app)) else {
                 continue;
             };
             let rate = |count: fn(&AppTraffic) -> u64| {
-                count(traffic).saturating_sub(count(earlier_task)) as f64 / seconds
+                count(traffic).saturating_sub(count(earlier)) as f64 / seconds
             };
             let row = rows.entry(app.to_string()).or_default();
             row.requests += rate(|entry| entry.requests);
@@ -117,9 +114,10 @@ fn apps(
     rows
 }
 
-fn render(previous: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> String {
+fn render(previous: &[NodeUsageView], current: &[NodeUsageView], seconds: f64) -> String {
     let mut table = Table::new(&["NODE", "CPUS", "MEMORY", "DISK FREE", "TEMP"]);
-    for ((name, cpus), node) in node_cpu_usage(previous, now, seconds).into_iter().zip(now) {
+    for ((name, cpus), node) in node_cpu_usage(previous, current, seconds).into_iter().zip(current)
+    {
         let host = &node.measured.host;
         let memory = host.memory_bytes.saturating_sub(host.memory_available_bytes);
         let temperature = node.measured.vitals.temperature_c;
@@ -131,7 +129,7 @@ fn render(previous: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> St
             temperature.map_or_else(|| "-".into(), |degrees| format!("{degrees}C")),
         ]);
     }
-    let mut rows: Vec<(String, AppRow)> = apps(previous, now, seconds).into_iter().collect();
+    let mut rows: Vec<(String, AppRow)> = apps(previous, current, seconds).into_iter().collect();
     rows.sort_by(|(_, entry), (_, other)| other.cpus.total_cmp(&entry.cpus));
     let mut list = Table::new(&["APP", "TASKS", "CPUS", "MEMORY", "REQUESTS/S", "ERRORS/S"]);
     for (app, row) in rows.iter().take(APPS_SHOWN) {
@@ -147,15 +145,19 @@ fn render(previous: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> St
     format!("{}\n{}", table.render(), list.render())
 }
 
-fn as_json(previous: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> serde_json::Value {
+fn as_json(
+    previous: &[NodeUsageView],
+    current: &[NodeUsageView],
+    seconds: f64,
+) -> serde_json::Value {
     let node = |(name, cpus): (String, f64)| json!({"name": name, "cpus": cpus});
     let app = |(app, row): (String, AppRow)| {
         json!({"app": app, "tasks": row.tasks, "cpus": row.cpus, "memoryBytes": row.memory,
             "requestsPerSecond": row.requests, "errorsPerSecond": row.errors})
     };
     json!({
-        "machines": node_cpu_usage(previous, now, seconds).into_iter().map(node).collect::<Vec<_>>(),
-        "apps": apps(previous, now, seconds).into_iter().map(app).collect::<Vec<_>>(),
+        "machines": node_cpu_usage(previous, current, seconds).into_iter().map(node).collect::<Vec<_>>(),
+        "apps": apps(previous, current, seconds).into_iter().map(app).collect::<Vec<_>>(),
     })
 }
 

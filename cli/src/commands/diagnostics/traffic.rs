@@ -58,7 +58,7 @@ async fn query_gateway(global: &GlobalArgs) -> Result<Traffic> {
 fn summary(traffic: &Traffic) -> String {
     let mut table = Table::new(&["APP", "REQUESTS", "PER SECOND", "ERRORS", "MEDIAN", "P99"]);
     for (id, app) in &traffic.apps {
-        let within = |percent| match app.percentile_ms(percent) {
+        let format_percentile = |percent| match app.percentile_ms(percent) {
             Some(ms) => format!("<= {ms} ms"),
             None if app.requests == 0 => "-".into(),
             None => "> 16 s".into(),
@@ -68,8 +68,8 @@ fn summary(traffic: &Traffic) -> String {
             app.requests.to_string(),
             format!("{:.1}", app.requests as f64 / traffic.seconds.max(1) as f64),
             app.errors.to_string(),
-            within(50),
-            within(99),
+            format_percentile(50),
+            format_percentile(99),
         ]);
     }
     format!("HTTP requests at this node in the last {}\n{}", age(traffic.seconds), table.render())

@@ -78,7 +78,7 @@ fn render(why: &Why) -> String {
     }
     lines.extend(why.lost_ports.iter().flat_map(port_conflict_lines));
     lines.extend(why.unreached.iter().cloned());
-    lines.extend(forecast(&why.outlook));
+    lines.extend(forecast_lines(&why.outlook));
     lines.push(String::new());
     lines.join("\n")
 }
@@ -144,7 +144,7 @@ fn describe_exit(exit: &TaskExitView) -> Vec<String> {
     std::iter::once(line).chain(output).collect()
 }
 
-fn forecast(outlook: &ForecastView) -> Vec<String> {
+fn forecast_lines(outlook: &ForecastView) -> Vec<String> {
     let mut lines = Vec::new();
     for placement in &outlook.placements {
         lines.push(format!("{}: has capacity for {}", placement.host, placement.instances));
@@ -156,11 +156,11 @@ fn forecast(outlook: &ForecastView) -> Vec<String> {
     if outlook.agents.is_empty() {
         lines.push("  the cluster has no agents".into());
     }
-    lines.extend(outlook.agents.iter().flat_map(obstacle));
+    lines.extend(outlook.agents.iter().flat_map(obstacle_lines));
     lines
 }
 
-fn obstacle(agent: &ObstacleView) -> Vec<String> {
+fn obstacle_lines(agent: &ObstacleView) -> Vec<String> {
     if !agent.offers {
         return vec![format!("  {}: no resource offers; is the node running?", agent.host)];
     }

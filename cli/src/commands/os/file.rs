@@ -41,21 +41,21 @@ impl UpdateFile {
             .with_context(|| format!("failed to open {display_path}"))?;
         let bytes =
             file.metadata().await.with_context(|| format!("failed to read {display_path}"))?.len();
-        let mut head = Vec::new();
-        let result = (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut head).await;
+        let mut header = Vec::new();
+        let result = (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut header).await;
         result.with_context(|| format!("failed to read {display_path}"))?;
-        let Some(head) = parse(&head) else {
+        let Some(header) = parse(&header) else {
             bail!(
                 "{display_path} is not an update file. Use the .update file that `bramble-image \
                  build` writes next to the image"
             );
         };
-        if bytes != HEADER_BYTES as u64 + head.length {
+        if bytes != HEADER_BYTES as u64 + header.length {
             bail!(
                 "{display_path} is incomplete: its size ({bytes} bytes) does not match its header"
             );
         }
-        Ok(Self { path: path.into(), version: head.version, board: head.board, bytes })
+        Ok(Self { path: path.into(), version: header.version, board: header.board, bytes })
     }
 }
 
@@ -77,8 +77,8 @@ pub fn lock_file(path: &Path) -> Result<Option<Flock<File>>> {
     }
 }
 
-fn parse(head: &[u8]) -> Option<Header> {
-    let text = head.get(..HEADER_BYTES)?.strip_prefix(MAGIC.as_bytes())?;
+fn parse(header: &[u8]) -> Option<Header> {
+    let text = header.get(..HEADER_BYTES)?.strip_prefix(MAGIC.as_bytes())?;
     let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
     toml::from_str(std::str::from_utf8(&text[..end]).ok()?).ok()
 }
@@ -112,13 +112,13 @@ mod tests {
         )
         .into_bytes();
         content.resize(HEADER_BYTES, 0);
-        let short = open(&content).await.expect_err("not whole").to_string();
+        let short = open(&content).await.expect_err("truncated file").to_string();
         assert!(short.contains("incomplete"), "{short}");
         content.extend(b"12345");
         let file = open(&content).await.expect("an update file");
         assert_eq!((&*file.version, &*file.board, file.bytes), ("2", "pi", 4101));
         for bad in [&b""[..], MAGIC.as_bytes(), &[0; 5000]] {
-            let error = open(bad).await.expect_err("none").to_string();
+            let error = open(bad).await.expect_err("not an update file").to_string();
             assert!(error.contains("bramble-image build"), "{error}");
         }
     }

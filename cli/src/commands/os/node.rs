@@ -146,11 +146,14 @@ impl NodeUpdate<'_> {
         if will_undrain || self.master_only {
             return self.wait_for_apps(&pinned_apps, &before).await;
         }
-        let and_apps = match pinned_apps.as_slice() {
+        let stopped_apps_note = match pinned_apps.as_slice() {
             [] => String::new(),
             apps => format!("; stopped until then: {}", apps.join(", ")),
         };
-        self.report(&format!("stays drained until `bramble undrain {}`{and_apps}", self.host));
+        self.report(&format!(
+            "stays drained until `bramble undrain {}`{stopped_apps_note}",
+            self.host
+        ));
         Ok(())
     }
 
@@ -196,7 +199,7 @@ impl NodeUpdate<'_> {
         if self.slots.writing && self.was_written().await {
             return Ok(());
         }
-        let mut last = None;
+        let mut last_rejection = None;
         for attempts_left in (0..UPLOAD_ATTEMPTS).rev() {
             self.check_slot().await?;
             match self.upload_once().await? {
@@ -204,7 +207,7 @@ impl NodeUpdate<'_> {
                 Upload::Interrupted(error) => {
                     let rejection = error.downcast_ref::<UploadRejected>().cloned();
                     // The same rejection twice means that another attempt will not help.
-                    if rejection.is_some() && rejection == last {
+                    if rejection.is_some() && rejection == last_rejection {
                         return Err(error);
                     }
                     self.report(&format!("{error:#}"));
@@ -215,7 +218,7 @@ impl NodeUpdate<'_> {
                         return Err(error);
                     }
                     self.report("retrying");
-                    last = rejection;
+                    last_rejection = rejection;
                 }
             }
             tokio::time::sleep(UPLOAD_RETRY_DELAY).await;
@@ -434,7 +437,7 @@ async fn poll<T: DeserializeOwned>(request: impl Future<Output = ApiResult<T>>) 
 }
 
 /// Derives the boot state from a node's slots. The old slot indicates a fallback only if the node
-/// has `went_down` the cluster in between; otherwise, the node has not rebooted yet.
+/// was unreachable in between (`went_down`); otherwise, the node has not rebooted yet.
 fn boot_state(
     slots: Option<&OsSlots>,
     old: &str,

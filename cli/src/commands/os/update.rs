@@ -93,9 +93,10 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Resu
                 continue;
             }
         };
-        let stopped = || format!("update stopped at {host}; the remaining nodes are unchanged");
+        let stop_message =
+            || format!("update stopped at {host}; the remaining nodes are unchanged");
         let check = guard::check(client, &view.agent_id);
-        or_interrupted(check, &mut signals).await.with_context(stopped)?;
+        or_interrupted(check, &mut signals).await.with_context(stop_message)?;
         let node = NodeUpdate {
             client,
             is_local: local_id == Some(view.agent_id.as_str()),
@@ -109,7 +110,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Resu
             quiet: global.json,
             stage: Stage::default(),
         };
-        update_interruptibly(&node, &mut signals).await.with_context(stopped)?;
+        update_interruptibly(&node, &mut signals).await.with_context(stop_message)?;
         report.updated.push(host);
     }
     if global.json {
@@ -195,8 +196,8 @@ async fn update_interruptibly(node: &NodeUpdate<'_>, signals: &mut ShutdownSigna
 
 /// Returns the ID of the node on this host, if any. Rebooting that node terminates this process.
 async fn local_node_id(global: &GlobalArgs) -> Option<String> {
-    let local_id: LocalNode = with_timeout(read(global.local_client()?.local_node())).await.ok()?;
-    Some(local_id.id)
+    let node: LocalNode = with_timeout(read(global.local_client()?.local_node())).await.ok()?;
+    Some(node.id)
 }
 
 fn matches_name(view: &OsView, name: &str) -> bool {

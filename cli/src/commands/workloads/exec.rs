@@ -65,7 +65,7 @@ pub async fn run(client: &Client, args: ExecArgs) -> Result<u8> {
     result
 }
 
-const CLOSED: &str =
+const CLOSED_MESSAGE: &str =
     "the connection closed before the command exited: the node stopped, or your access was revoked";
 
 /// Prints the command's output until it exits, and returns its exit code.
@@ -75,7 +75,7 @@ async fn receive(reader: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8>
         if let Err(frame::FrameError::Read(error)) = &output
             && error.kind() == std::io::ErrorKind::UnexpectedEof
         {
-            bail!(CLOSED);
+            bail!(CLOSED_MESSAGE);
         }
         match output.context("connection lost")? {
             Some(ExecOutput::Stdout(bytes)) => {
@@ -87,7 +87,7 @@ async fn receive(reader: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8>
             Some(ExecOutput::Stderr(bytes)) => drop(std::io::stderr().write_all(&bytes)),
             Some(ExecOutput::Exited(code)) => return Ok(u8::try_from(code).unwrap_or(1)),
             Some(ExecOutput::Failed(reason)) => bail!("{reason}"),
-            None => bail!(CLOSED),
+            None => bail!(CLOSED_MESSAGE),
         }
     }
 }
@@ -98,12 +98,12 @@ async fn send_input(mut writer: impl AsyncWrite + Unpin, tty: bool) -> Result<()
     let mut resized =
         signal(SignalKind::window_change()).context("failed to install the SIGWINCH handler")?;
     let mut buffer = vec![0; INPUT_BYTES];
-    let mut open = true;
+    let mut stdin_open = true;
     loop {
         tokio::select! {
-            read = stdin.read(&mut buffer), if open => match read.context("failed to read standard input")? {
+            read = stdin.read(&mut buffer), if stdin_open => match read.context("failed to read standard input")? {
                 0 => {
-                    open = false;
+                    stdin_open = false;
                     frame::write_frame(&mut writer, &ExecInput::StdinClosed).await?;
                 }
                 count => {

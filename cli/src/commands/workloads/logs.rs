@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The value of `--tail all`.
 const TAIL_ALL: u32 = u32::MAX;
-/// A reconnect can resume at a byte offset only up to here. A longer log may have been rotated, which
+/// Largest byte offset at which a reconnect can resume. A longer log may have been rotated, which
 /// shifts its offsets.
 const RESUME_BYTES_MAX: usize = 4 << 20;
 /// Number of instance ID characters shown in a line prefix.
@@ -40,10 +40,9 @@ pub struct LogsArgs {
     /// Show only the last N lines of each stream, or `all`
     #[arg(short = 'n', long, value_name = "N", value_parser = parse_tail)]
     tail: Option<u32>,
-    /// Show only lines since a time, such as 10m, 1h30m, 2026-01-02 or 2026-01-02T15:04:05Z
-    ///
-    /// Accepts a duration before now, an RFC 3339 timestamp or Unix seconds. A date or time without
-    /// an offset is in UTC.
+    /// Show only lines since a relative duration (10m, 1h30m), a date (2026-01-02), an RFC 3339
+    /// timestamp (2026-01-02T15:04:05Z) or a Unix timestamp. A date or time without an offset is in
+    /// UTC
     #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_since(text, now()))]
     since: Option<Time>,
     /// Prefix each line with the time at which it was written, in UTC
@@ -70,7 +69,8 @@ fn parse_tail(text: &str) -> Result<u32, String> {
 }
 
 fn parse_since(text: &str, now: Time) -> Result<Time, String> {
-    // Complete a date, or a time without seconds or an offset.
+    // Try each suffix to turn a date, or a time without seconds or an offset, into a full
+    // timestamp.
     let absolute = ["", "Z", ":00Z", "T00:00:00Z"]
         .into_iter()
         .find_map(|suffix| timestamp::parse(&format!("{text}{suffix}")));
@@ -113,17 +113,18 @@ struct Source {
 
 pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
     let mut known: BTreeSet<String> = tasks(client, &args.task).await.into_iter().collect();
-    let several = known.len() > 1;
+    let multiple_tasks = known.len() > 1;
     let mut reading = JoinSet::new();
-    let mut first: Vec<Source> =
-        known.iter().flat_map(|task| sources(&args, task, several)).collect();
-    // A follower stays with the task ID, so that a reconnect cannot resume in a replacement task.
-    if known.is_empty() || !(several || args.follow) {
+    let mut initial_sources: Vec<Source> =
+        known.iter().flat_map(|task| sources(&args, task, multiple_tasks)).collect();
+    // With `--follow`, use the resolved task ID, so that a reconnect cannot resume in a replacement
+    // task's log.
+    if known.is_empty() || !(multiple_tasks || args.follow) {
         // Use the name as given, because it may refer to a task that has exited.
-        first = sources(&args, args.task.trim_start_matches('/'), false);
+        initial_sources = sources(&args, args.task.trim_start_matches('/'), false);
     }
-    for source in first {
-        reading.spawn(copy(client.clone(), args.clone(), source));
+    for source in initial_sources {
+        reading.spawn(print_log(client.clone(), args.clone(), source));
     }
     let mut polls = tokio::time::interval(POLL_INTERVAL);
     loop {
@@ -136,19 +137,19 @@ pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
                 }
             }
             _ = polls.tick(), if args.follow && !known.is_empty() => {
-                let now = tasks(client, &args.task).await;
-                let new: Vec<String> = now.into_iter().filter(|id| known.insert(id.clone())).collect();
-                for source in new.iter().flat_map(|task| sources(&args, task, several)) {
-                    reading.spawn(copy(client.clone(), args.clone(), source));
+                let current_tasks = tasks(client, &args.task).await;
+                let new: Vec<String> = current_tasks.into_iter().filter(|id| known.insert(id.clone())).collect();
+                for source in new.iter().flat_map(|task| sources(&args, task, multiple_tasks)) {
+                    reading.spawn(print_log(client.clone(), args.clone(), source));
                 }
             }
         }
     }
 }
 
-/// Returns the log streams to print for a task. With `several` tasks, each line gets a prefix.
-fn sources(args: &LogsArgs, task: &str, several: bool) -> Vec<Source> {
-    let prefix = if several { prefix(task) } else { String::new() };
+/// Returns the log streams to print for a task. With `multiple_tasks`, each line gets a prefix.
+fn sources(args: &LogsArgs, task: &str, multiple_tasks: bool) -> Vec<Source> {
+    let prefix = if multiple_tasks { prefix(task) } else { String::new() };
     let source = |stderr, to| Source { task: task.into(), stderr, to, prefix: prefix.clone() };
     match (args.stdout, args.stderr) {
         (false, false) => vec![source(false, Stream::Out), source(true, Stream::Err)],
@@ -184,7 +185,7 @@ fn prefix(task: &str) -> String {
 }
 
 /// Prints a log stream to its end. Returns `false` if the local output stream is closed.
-async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
+async fn print_log(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
     let path = format!(
         "/v1/bramble/tasks/{}/logs?stderr={}&follow={}",
         encode(&source.task),
@@ -194,8 +195,8 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
     let since = args.since.map(|time| format!("&since={}", timestamp::format(time)));
     let path = format!("{path}&timestamps={}{}", args.timestamps, since.unwrap_or_default());
     let tail = args.tail.filter(|lines| *lines != TAIL_ALL);
-    let first = tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
-    let mut body = open(&client, &first).await?;
+    let initial_path = tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
+    let mut body = open(&client, &initial_path).await?;
     let mut lines = LinePrefixer::new(source.prefix);
     // Bytes printed so far, and bytes to skip after a reconnect.
     let (mut printed, mut skip_bytes) = (0, 0);

@@ -57,7 +57,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         let warning = "110 - \"no master answers: these are the tasks of this node alone\"";
         headers.insert(WARNING, HeaderValue::from_static(warning));
-        assert_eq!(reason(&headers), None, "the cluster's, whatever else it says");
+        assert_eq!(reason(&headers), None, "a warning alone does not mark a response stale");
         headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
         let message = reason(&headers).expect("stale");
         assert!(

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 /// Marker in the data directory: the bootstrap file was used but could not be deleted.
-const USED_MARK: &str = "founding-used";
+const USED_MARKER: &str = "founding-used";
 
 /// Reads the bootstrap file for a node that is not a member yet. Returns `None` if no file is
 /// configured, or if it is missing and a join token is set.
@@ -80,7 +80,7 @@ pub fn consume(config: &NodeConfig, cluster_id: &str) {
             "bootstrap file belongs to another cluster, not deleting it");
         return;
     }
-    let marker = config.data_dir.join(USED_MARK);
+    let marker = config.data_dir.join(USED_MARKER);
     match remove(path) {
         Ok(()) => {
             let _ = std::fs::remove_file(&marker);

@@ -8,15 +8,16 @@ use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{AddressFamily, SockaddrLike};
 use std::time::{Duration, Instant};
 
-/// How long no other node must be seen before bootstrapping. A bootstrapping node is discovered
-/// within two or three seconds, and mDNS sends four queries in this period.
+/// Time that must pass without discovering another node before this node bootstraps. A
+/// bootstrapping node is discovered within two or three seconds, and mDNS sends four queries in
+/// this period.
 pub const QUIET_PERIOD: Duration = Duration::from_secs(10);
 /// Interval between checks.
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between checks that a higher-priority candidate still exists.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Number of probe rounds in which no known address may respond. One is not enough, because it may
-/// have started before the quiet period.
+/// Number of probe rounds that must complete without a response from any known address. One round
+/// is not enough, because it may have started before the quiet period.
 const ROUNDS: u64 = 2;
 /// Interval at which the reason for waiting is logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -49,8 +50,8 @@ impl QuietPeriod {
             self.since = None;
             return false;
         }
-        let (since, first) = *self.since.get_or_insert((now, rounds));
-        now.duration_since(since) >= QUIET_PERIOD && rounds >= first + ROUNDS
+        let (since, start_round) = *self.since.get_or_insert((now, rounds));
+        now.duration_since(since) >= QUIET_PERIOD && rounds >= start_round + ROUNDS
     }
 }
 
@@ -61,26 +62,28 @@ pub async fn wait_until_quiet(
     port: u16,
 ) -> Option<AnnouncementGuard> {
     let (mut candidacy, mut candidates) = announce_candidacy(finder, candidate, port).await;
-    let (mut silence, mut report) = (QuietPeriod::default(), WaitLogger::default());
-    let mut doubted = Instant::now();
+    let (mut quiet_period, mut logger) = (QuietPeriod::default(), WaitLogger::default());
+    let mut last_verified = Instant::now();
     loop {
         let now = Instant::now();
         let observation = observe(finder, candidate, candidacy.is_some(), candidates.as_ref());
-        report.log(observation, now, finder);
+        logger.log(observation, now, finder);
         if observation == Observation::Cluster {
             // The other node may have abandoned its bootstrap and be a candidate again. Withdraw,
             // or each node would wait for the other.
             candidacy = None;
         }
-        if silence.has_elapsed(observation, now, finder.probe_results().rounds) {
+        if quiet_period.has_elapsed(observation, now, finder.probe_results().rounds) {
             return candidacy;
         }
         let Some(candidates) = &mut candidates else {
             tokio::time::sleep(TICK).await;
             continue;
         };
-        if observation == Observation::Rival && now.duration_since(doubted) >= RECHECK_INTERVAL {
-            doubted = now;
+        if observation == Observation::Rival
+            && now.duration_since(last_verified) >= RECHECK_INTERVAL
+        {
+            last_verified = now;
             candidates.verify().await;
         }
         let _ = tokio::time::timeout(TICK, candidates.changed()).await;
@@ -114,7 +117,7 @@ async fn announce_candidacy(
 fn observe(
     finder: &PeerFinder,
     local: &BootstrapCandidate,
-    stands: bool,
+    is_candidate: bool,
     candidates: Option<&BootstrapCandidates>,
 ) -> Observation {
     let is_other = |id| id != local.node_id;
@@ -129,7 +132,7 @@ fn observe(
         Observation::Rival
     } else if !network.connected {
         Observation::NoNetwork
-    } else if stands && network.multicast && !announced {
+    } else if is_candidate && network.multicast && !announced {
         Observation::NotAnnounced
     } else {
         Observation::Nobody
@@ -154,10 +157,10 @@ impl Network {
             let up = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING;
             let family = interface.address.as_ref().and_then(SockaddrLike::family);
             let is_ip = matches!(family, Some(AddressFamily::Inet | AddressFamily::Inet6));
-            let leads_out = interface.flags.contains(up)
+            let is_external = interface.flags.contains(up)
                 && !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK)
                 && !is_container_link(&interface.interface_name);
-            if is_ip && leads_out {
+            if is_ip && is_external {
                 network.connected = true;
                 network.multicast |= interface.flags.contains(InterfaceFlags::IFF_MULTICAST);
             }
@@ -243,12 +246,12 @@ mod tests {
             (103, Nobody, 94, false),
             (104, Nobody, 95, true),
         ];
-        let (mut silence, start) = (QuietPeriod::default(), Instant::now());
-        for (at, observation, rounds, founds) in all {
+        let (mut quiet_period, start) = (QuietPeriod::default(), Instant::now());
+        for (at, observation, rounds, may_bootstrap) in all {
             let now = start + Duration::from_secs(*at);
             assert_eq!(
-                silence.has_elapsed(*observation, now, *rounds),
-                *founds,
+                quiet_period.has_elapsed(*observation, now, *rounds),
+                *may_bootstrap,
                 "at {at}: {observation:?}"
             );
         }

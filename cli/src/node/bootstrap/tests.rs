@@ -16,7 +16,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Fixture {
         let directory = tempfile::tempdir().expect("a directory");
-        let bootstrap = BootstrapFile::generate("home").expect("mints");
+        let bootstrap = BootstrapFile::generate("home").expect("generates");
         let path = directory.path().join("f");
         std::fs::write(path, bootstrap.render().expose()).expect("writes");
         Fixture { directory, bootstrap_file: bootstrap }
@@ -80,7 +80,7 @@ fn an_interrupted_bootstrap_resumes() {
     fixture.begin();
     fixture.remove("master/ca.key");
     assert_eq!(bootstrap_state(fixture.prepared(true), &fixture), Some((true, false)));
-    let bootstrapper = fixture.prepared(false).expect("it knows the token");
+    let bootstrapper = fixture.prepared(false).expect("the token is stored");
     assert!(!bootstrapper.can_bootstrap && bootstrapper.token == fixture.bootstrap_file.token);
     // Interrupted before the certificate was written. The bootstrap file is no longer needed,
     // because its content is in the data directory.
@@ -90,14 +90,14 @@ fn an_interrupted_bootstrap_resumes() {
         assert_eq!(bootstrap_state(fixture.prepared(with_file), &fixture), Some((true, false)));
     }
     // The cluster is bootstrapped, but perhaps no other node has noticed.
-    Keys::load_or_create(&fixture.data(), NodeRole::Full).expect("founds");
+    Keys::load_or_create(&fixture.data(), NodeRole::Full).expect("bootstraps");
     for with_file in [true, false] {
         assert_eq!(bootstrap_state(fixture.prepared(with_file), &fixture), Some((true, true)));
     }
     let error = prepare(&fixture.config(false), NodeRole::Agent).err().expect("refused");
     assert!(error.to_string().contains("bramble up"), "{error}");
     // Another node has joined.
-    Provisional::of(&fixture.data()).finalize().expect("settles");
+    Provisional::of(&fixture.data()).finalize().expect("finalizes");
     for with_file in [true, false] {
         assert!(fixture.prepared(with_file).is_none());
     }
@@ -107,7 +107,7 @@ fn an_interrupted_bootstrap_resumes() {
 fn abandoning_a_bootstrap_resumes_after_an_interruption() {
     let fixture = Fixture::new();
     fixture.begin();
-    Keys::load_or_create(&fixture.data(), NodeRole::Full).expect("founds");
+    Keys::load_or_create(&fixture.data(), NodeRole::Full).expect("bootstraps");
     // Interrupted before the new certificate was written: the node must join instead of using its
     // own CA.
     fixture.remove("master/ca.key");
@@ -121,7 +121,7 @@ fn abandoning_a_bootstrap_resumes_after_an_interruption() {
 #[test]
 fn keys_of_another_bootstrap_are_not_overwritten() {
     let fixture = Fixture::new();
-    Keys::load_or_create(&fixture.data(), NodeRole::Full).expect("founds without a file");
+    Keys::load_or_create(&fixture.data(), NodeRole::Full).expect("bootstraps without a file");
     fixture.remove("identity/node.crt");
     let error = prepare(&fixture.config(true), NodeRole::Full).err().expect("refused");
     assert!(error.to_string().contains("Omit --founding"), "{error}");

@@ -21,6 +21,7 @@ pub struct Agent {
     /// overrides.
     pub attributes: BTreeMap<String, String>,
     pub reachable: bool,
+    /// The address at which other nodes reach this agent.
     #[serde(default)]
     pub reach: AdvertisedAddress,
 }
@@ -34,7 +35,7 @@ pub struct AdvertisedAddress {
     pub ip: String,
 }
 
-/// The attribute under which [`State::place_attributes`](super::State::place_attributes) returns
+/// The attribute under which [`State::placement_attributes`](super::State::placement_attributes) returns
 /// [`AdvertisedAddress::host`], so that `hostname` constraints match both of an agent's names.
 pub const ADVERTISED_HOST_ATTRIBUTE: &str = "@host";
 

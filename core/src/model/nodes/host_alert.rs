@@ -21,7 +21,8 @@ pub enum HostAlertKind {
     ForwardBlocked,
     /// A firewall drops the packets that containers send to the node itself.
     InputBlocked,
-    /// Tasks on other nodes cannot be reached. The detail lists their addresses, separated by spaces.
+    /// Tasks on other nodes cannot be reached. The detail lists their addresses, separated by
+    /// spaces.
     PeerUnreachable,
     WifiPowerSave,
     /// The directory of a persistent volume has disappeared.

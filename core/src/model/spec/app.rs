@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Label that makes an app a singleton (Marathon).
 pub const LABEL_SINGLE_INSTANCE: &str = "MARATHON_SINGLE_INSTANCE_APP";
 
-/// An app's desired state (Marathon v2 `AppDefinition`, section 3 of its contract).
+/// An app's desired state (the v2 `AppDefinition` in Marathon's contract, section 3).
 ///
 /// Every field is stored, even those without an effect yet, so that responses contain everything
 /// from the request.

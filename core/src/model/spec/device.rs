@@ -120,11 +120,11 @@ fn device_request(text: &str) -> Result<DeviceRequest, String> {
              usb:10c4:ea60"
         ));
     }
-    let good_path = |path: &str| {
+    let is_valid_path = |path: &str| {
         let rest = path.strip_prefix("/dev/").unwrap_or_default();
         is_token(rest) && rest.split('/').all(|part| !["", ".", ".."].contains(&part))
     };
-    if let Some(path) = path.filter(|path| !good_path(path)) {
+    if let Some(path) = path.filter(|path| !is_valid_path(path)) {
         return Err(format!("'{path}': the device path in the task must be under /dev/"));
     }
     Ok(DeviceRequest { id: device_id(id), path: path.map(str::to_string) })

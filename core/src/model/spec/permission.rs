@@ -40,15 +40,16 @@ impl App {
     /// Returns the permissions that the app needs from a node.
     pub fn permissions(&self) -> BTreeSet<Permission> {
         let mut required = BTreeSet::new();
-        let mut files = self.fetch.iter().any(is_host_file);
+        let mut uses_host_files = self.fetch.iter().any(is_host_file);
         if let Some(pod) = &self.pod {
             let mounts = || pod.containers.iter().flat_map(|container| &container.volume_mounts);
             let host = |v: &&PodVolume| matches!(v.source, VolumeSource::Host(_));
-            files |= pod.volumes.iter().filter(host).any(|v| mounts().any(|m| m.name == v.name));
-            files |= pod.containers.iter().flat_map(|c| &c.artifacts).any(is_host_file);
+            uses_host_files |=
+                pod.volumes.iter().filter(host).any(|v| mounts().any(|m| m.name == v.name));
+            uses_host_files |= pod.containers.iter().flat_map(|c| &c.artifacts).any(is_host_file);
         }
         if let Some(container) = &self.container {
-            files |= container.volumes.iter().any(|volume| match volume {
+            uses_host_files |= container.volumes.iter().any(|volume| match volume {
                 // A relative path mounts another volume of the app a second time.
                 Volume::Host { host_path, .. } => host_path.starts_with('/'),
                 _ => false,
@@ -57,7 +58,7 @@ impl App {
             // Invalid parameters are rejected elsewhere.
             let parameters = docker.and_then(|docker| Parameters::parse(&docker.parameters).ok());
             let parameters = parameters.unwrap_or_default();
-            files |= !parameters.volumes.is_empty() || !parameters.devices.is_empty();
+            uses_host_files |= !parameters.volumes.is_empty() || !parameters.devices.is_empty();
             let is_extra_capability =
                 |name: &String| !DEFAULT_CAPABILITIES.contains(&name.as_str());
             let privileged = docker.is_some_and(|docker| docker.privileged)
@@ -68,7 +69,7 @@ impl App {
                 required.insert(Permission::Privileged);
             }
         }
-        if files {
+        if uses_host_files {
             required.insert(Permission::HostVolumes);
         }
         required
@@ -105,17 +106,17 @@ mod tests {
             let (container_path, mode) = ("/data".into(), VolumeMode::ReadWrite);
             vec![Volume::Host { container_path, host_path: host_path.into(), mode }]
         };
-        let (privileged, files) = (Permission::Privileged, Permission::HostVolumes);
+        let (privileged, host_volumes) = (Permission::Privileged, Permission::HostVolumes);
         for (app, expected) in [
             (app(&[], vec![]), vec![]),
-            (app(&[], host("/srv")), vec![files]),
+            (app(&[], host("/srv")), vec![host_volumes]),
             (app(&[], host("kept")), vec![]),
-            (app(&[("volume", "/a:/b")], vec![]), vec![files]),
-            (app(&[("device", "/dev/ttyUSB0")], vec![]), vec![files]),
+            (app(&[("volume", "/a:/b")], vec![]), vec![host_volumes]),
+            (app(&[("device", "/dev/ttyUSB0")], vec![]), vec![host_volumes]),
             (app(&[("cap-add", "CHOWN")], vec![]), vec![]),
             (app(&[("cap-add", "SYS_TIME")], vec![]), vec![privileged]),
             (app(&[("security-opt", "seccomp=unconfined")], vec![]), vec![privileged]),
-            (app(&[("privileged", "true")], host("/srv")), vec![privileged, files]),
+            (app(&[("privileged", "true")], host("/srv")), vec![privileged, host_volumes]),
         ] {
             assert_eq!(app.permissions(), BTreeSet::from_iter(expected), "{:?}", app.container);
         }

@@ -69,8 +69,8 @@ pub struct TaskSpec {
     /// Older masters leave this empty, in which case checks use `host_ports`.
     #[serde(default)]
     pub check_ports: Vec<u16>,
-    /// Clients are waiting for the task, so its checks also run between their intervals until they
-    /// succeed.
+    /// Whether checks run more often than their interval until they first pass, because clients are
+    /// waiting for the task.
     #[serde(default)]
     pub probe_early: bool,
     /// The address range of the containers on the agent.
@@ -126,8 +126,8 @@ impl DisconnectPolicy {
 
     /// Returns the task's deadline when its agent's lease expires at `until_ms`; 0 means no lease.
     pub fn deadline(&self, until_ms: u64) -> u64 {
-        let longer = self.stop_after_ms.filter(|_| !self.leased && until_ms != 0);
-        until_ms.saturating_add(longer.unwrap_or_default())
+        let extension_ms = self.stop_after_ms.filter(|_| !self.leased && until_ms != 0);
+        until_ms.saturating_add(extension_ms.unwrap_or_default())
     }
 }
 

@@ -78,9 +78,9 @@ impl AppRecord {
     pub(crate) fn record_exit(&mut self, exit: TaskExit) {
         if exit.state != TaskState::Finished {
             let failures = self.failures.entry(exit.agent_id.clone()).or_default();
-            let ran_well =
+            let was_stable =
                 exit.started_at.is_some_and(|at| exit.at.since_ms(at) >= STABLE_RUNTIME_MS);
-            let before = if ran_well { 0 } else { failures.count };
+            let before = if was_stable { 0 } else { failures.count };
             *failures = Failures { count: before.saturating_add(1), last: exit.at };
         }
         self.exits.push(exit);
@@ -107,7 +107,8 @@ impl AppRecord {
             let earlier = self.versions.iter().map(Arc::as_ref).rev();
             earlier.filter(|v| v.last_config_change != config && !v.has_config_of(&self.app))
         };
-        let worked = others().find(|version| self.known_good.contains(&version.last_config_change));
-        worked.or_else(|| others().next().filter(|_| self.known_good.is_empty()))
+        let known_good =
+            others().find(|version| self.known_good.contains(&version.last_config_change));
+        known_good.or_else(|| others().next().filter(|_| self.known_good.is_empty()))
     }
 }

@@ -25,7 +25,7 @@ pub struct Instance {
     /// only on that agent.
     #[serde(default)]
     pub reservation: Option<Reservation>,
-    /// Whether its data is removed with the instance.
+    /// Whether the instance's data is deleted when the instance is removed.
     #[serde(default)]
     pub wiped: bool,
     #[serde(default, skip_serializing_if = "Owner::is_app")]

@@ -50,10 +50,11 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_task_begins_only_with_time_to_run() {
-        for (until, now, may) in [(0, 0, false), (0, 5, false), (2_000, 0, false), (2_001, 0, true)]
+    fn a_task_starts_only_with_enough_lease_left() {
+        for (until, now, allowed) in
+            [(0, 0, false), (0, 5, false), (2_000, 0, false), (2_001, 0, true)]
         {
-            assert_eq!(may_start(until, now), may, "{until} {now}");
+            assert_eq!(may_start(until, now), allowed, "{until} {now}");
         }
         assert_eq!(stop_and_kill_times(10_000), (8_000, 10_000));
         assert_eq!(stop_and_kill_times(1_000), (0, 1_000));
@@ -66,16 +67,16 @@ mod tests {
         /// its leadership. A later leader records the agent as unreachable after its timeout. Clock
         /// rates differ by up to 5 %. The old task must be dead before its replacement may start.
         #[test]
-        fn a_lease_ends_before_its_replacement_begins(
+        fn a_lease_expires_before_the_replacement_starts(
             requested_at in 0u64..1_000_000,
-            proven_after in 0u64..10_000_000,
+            confirmed_after in 0u64..10_000_000,
             elected_after in 0u64..10_000,
             timeout in 0u64..100_000,
             // Rates of the agent's and of the new leader's clock, in thousandths.
             agent_rate in 950u64..=1050,
             leader_rate in 950u64..=1050,
         ) {
-            let elected = requested_at + proven_after + elected_after;
+            let elected = requested_at + confirmed_after + elected_after;
             let killed = requested_at + LEASE_MS * 1000 / agent_rate;
             let unreachable_at = elected + timeout;
             let waited = certainly_expired_at(Time(0)).0;

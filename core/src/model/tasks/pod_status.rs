@@ -1,4 +1,4 @@
-//! The status of a pod and its instances, with Marathon's names (its contract, section 9).
+//! The status of a pod and its instances, with Marathon's names (Marathon's contract, section 9).
 
 use crate::model::{App, Goal, Instance, State, Task, TaskState, Time};
 

@@ -52,8 +52,8 @@ impl State {
     pub fn toleration(&self, instance: &Instance) -> Option<Toleration> {
         let task = instance.task.as_ref()?;
         let since = *self.unreachable_since.get(&task.agent_id)?;
-        let now = Toleration { inactive: Some(since), expunge: Some(since) };
-        let Some(app) = self.app_of(instance) else { return Some(now) };
+        let immediate = Toleration { inactive: Some(since), expunge: Some(since) };
+        let Some(app) = self.app_of(instance) else { return Some(immediate) };
         if instance.reservation.is_some() || app.is_resident() {
             return Some(FOREVER);
         }

@@ -87,7 +87,7 @@ fn a_new_app_is_placed_where_there_is_capacity() {
     let reasons: Vec<String> = found
         .blockers
         .iter()
-        .map(|(agent, reasons)| format!("{agent}: {}", reasons[0].smallest_change()))
+        .map(|(agent, reasons)| format!("{agent}: {}", reasons[0].suggested_fix()))
         .collect();
     assert_eq!(reasons, ["a: free 1 cpus", "b: set cpus to 0.5 or less, or free 0.5"]);
 }
@@ -131,10 +131,7 @@ fn constraints_count_running_tasks() {
     let found = forecast(&state, vec![offer("a", 4000), offer("b", 4000)], &constrained);
     assert_eq!((placement_counts(&found), found.unplaced), (vec![("b", 1)], 1));
     for (_, reasons) in &found.blockers {
-        assert_eq!(
-            reasons[0].smallest_change(),
-            "change or remove the constraint [hostname UNIQUE]"
-        );
+        assert_eq!(reasons[0].suggested_fix(), "change or remove the constraint [hostname UNIQUE]");
     }
 }
 
@@ -151,21 +148,21 @@ fn a_replaced_task_holds_its_resources_until_it_is_stopping() {
     running(&mut state, &old, &["a"]);
     let new =
         App { cmd: Some("new".into()), version: Time(2), last_config_change: Time(2), ..app(1) };
-    let record = state.apps.get_mut(&new.id).expect("it is there");
+    let record = state.apps.get_mut(&new.id).expect("the app exists");
     record.app = new.clone().into();
     record.versions = vec![old.into()];
     let offers = vec![offer("a", 500)];
     // First the forecast of the definition, then the present state.
     assert_eq!(placement_counts(&forecast(&state, offers.clone(), &new)), [("a", 1)]);
-    let mut waiting = state.instances.values().next().expect("it runs").clone();
+    let mut waiting = state.instances.values().next().expect("a running instance").clone();
     waiting.id = InstanceId::compose(&new.id, "new");
     (waiting.version, waiting.task) = (Time(2), None);
     state.instances.insert(waiting.id.clone(), waiting);
     let found = forecast_pending(&state, offers.clone(), &new);
     assert_eq!((found.desired, found.unplaced), (1, 1));
-    assert_eq!(found.blockers[0].1[0].smallest_change(), "set cpus to 0.5 or less, or free 0.5");
+    assert_eq!(found.blockers[0].1[0].suggested_fix(), "set cpus to 0.5 or less, or free 0.5");
     // A task that is being stopped counts as gone.
-    let old = state.instances.values_mut().find(|i| i.task.is_some()).expect("it runs");
+    let old = state.instances.values_mut().find(|i| i.task.is_some()).expect("a running instance");
     old.goal = Goal::Decommissioned;
     assert_eq!(placement_counts(&forecast_pending(&state, offers, &new)), [("a", 1)]);
 }

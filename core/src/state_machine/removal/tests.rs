@@ -59,7 +59,7 @@ fn removing_a_node_ends_its_membership_and_rotates_the_token() {
         assert!(!state.nodes.contains_key(&NodeId::new(id)));
         let tombstone = NodeTombstone { name: format!("pi-{id}"), master: due, at: Time(5) };
         assert_eq!(state.removed, [(NodeId::new(id), tombstone)].into());
-        let cluster = state.cluster.as_ref().expect("founded");
+        let cluster = state.cluster.as_ref().expect("the cluster is bootstrapped");
         assert_eq!(cluster.rotation_due, due, "{id}");
         assert_eq!(cluster.join_secret_sha256, "new");
         assert_eq!(cluster.join_token, Some(sealed(9)));
@@ -160,7 +160,7 @@ fn keys_are_replaced_all_at_once_or_not_at_all() {
     assert_eq!(state, before);
 
     replace_keys(&mut state, &keys("k", 7)).expect("replaced");
-    let cluster = state.cluster.as_ref().expect("founded");
+    let cluster = state.cluster.as_ref().expect("the cluster is bootstrapped");
     assert_eq!((cluster.ca_certificate.as_slice(), &cluster.previous), (&[2][..], &vec![vec![1]]));
     assert_eq!(cluster.ca_key, Some(sealed(7)));
     assert!(!cluster.rotation_due);
@@ -179,6 +179,6 @@ fn previous_cas_are_bounded() {
         keys.data_key.id = rotation.to_string();
         replace_keys(&mut state, &keys).expect("replaced");
     }
-    let previous = state.cluster.expect("founded").previous;
+    let previous = state.cluster.expect("the cluster is bootstrapped").previous;
     assert_eq!(previous.len(), PREVIOUS_CAS_MAX as usize);
 }

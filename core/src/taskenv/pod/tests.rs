@@ -144,7 +144,7 @@ fn a_containers_own_values_win() {
     app.env = literal_env(&[("A", "pod"), ("B", "pod"), ("C", "pod")]);
     app.user = Some("nobody".into());
     let spec = pod_assignment(&app, &[]).spec;
-    assert_eq!(spec.kill_grace_ms, 9000, "the longest");
+    assert_eq!(spec.kill_grace_ms, 9000, "the pod uses the longest grace period");
     let [a, b] = spec.pod.as_slice() else { panic!("{:?}", spec.pod) };
     let container: Vec<String> =
         env(a).into_iter().filter(|l| "ABCH".contains(&l[..1]) && l.len() < 10).collect();
@@ -155,7 +155,7 @@ fn a_containers_own_values_win() {
     assert_eq!((a.spec.user.as_deref(), b.spec.user.as_deref()), (Some("web"), Some("nobody")));
     assert_eq!(a.spec.command, TaskCommand::ImageDefault);
     assert_eq!(b.spec.command, TaskCommand::Shell("run b".into()));
-    let image = a.spec.image.as_ref().expect("it has one");
+    let image = a.spec.image.as_ref().expect("the container has an image");
     assert_eq!((image.reference.as_str(), image.force_pull), ("nginx", true));
     assert_eq!((a.spec.kill_grace_ms, b.spec.kill_grace_ms), (9000, KILL_GRACE_DEFAULT_MS));
 }
@@ -170,7 +170,7 @@ fn image_without_name() -> PodImage {
 }
 
 #[test]
-fn mounts_go_where_their_volumes_are() {
+fn mounts_are_translated_by_volume_source() {
     let mount = |name: &str, path: &str, read_only| VolumeMount {
         name: name.into(),
         mount_path: path.into(),

@@ -16,7 +16,7 @@ fn ids_commands_and_environment_are_checked() {
         with(app(), |a| a.fetch = vec![fetch])
     };
     let secret = || EnvValue::Secret("s".into());
-    assert_breaks(vec![
+    assert_single_violation(vec![
         (with(app(), |a| a.id = AppId::new("/A_b")), "/id", "must fully match"),
         (with(app(), |a| a.id = AppId::new("/")), "/id", "must not be root"),
         (with(app(), |a| a.id = AppId::new("/a/tasks")), "/id", "must not end with"),
@@ -94,7 +94,7 @@ fn the_longest_task_id_fits_in_a_file_name() {
 #[test]
 fn containers_and_volumes_are_checked() {
     let volume = |volume: Volume| with(bridged(vec![]), |a| container(a).volumes = vec![volume]);
-    let durable =
+    let persistent_volume =
         |change: fn(&mut Volume)| with(resident(), |a| change(&mut container(a).volumes[0]));
     let host = |mount_path: &str, host_path: &str| Volume::Host {
         container_path: mount_path.into(),
@@ -110,7 +110,7 @@ fn containers_and_volumes_are_checked() {
         size_mib: None,
         shared: false,
     };
-    assert_breaks(vec![
+    assert_single_violation(vec![
         (
             with(bridged(vec![]), |a| container(a).docker = None),
             "/container/docker",
@@ -160,7 +160,7 @@ fn containers_and_volumes_are_checked() {
             "persistent volumes must have different container paths",
         ),
         (
-            durable(|v| {
+            persistent_volume(|v| {
                 let Volume::Persistent { container_path, .. } = v else { return };
                 *container_path = "a\nb".into();
             }),
@@ -168,7 +168,7 @@ fn containers_and_volumes_are_checked() {
             "must not contain control characters",
         ),
         (
-            durable(|v| {
+            persistent_volume(|v| {
                 let Volume::Persistent { container_path, .. } = v else { return };
                 *container_path = "x".repeat(217);
             }),
@@ -176,7 +176,7 @@ fn containers_and_volumes_are_checked() {
             "must be at most 216 bytes long",
         ),
         (
-            durable(|v| {
+            persistent_volume(|v| {
                 let Volume::Persistent { kind, .. } = v else { return };
                 *kind = "path".into();
             }),
@@ -184,7 +184,7 @@ fn containers_and_volumes_are_checked() {
             "must be root",
         ),
         (
-            durable(|v| {
+            persistent_volume(|v| {
                 let Volume::Persistent { profile_name, .. } = v else { return };
                 *profile_name = Some("ssd".into());
             }),
@@ -192,7 +192,7 @@ fn containers_and_volumes_are_checked() {
             "disk profiles are not supported",
         ),
         (
-            durable(|v| {
+            persistent_volume(|v| {
                 let Volume::Persistent { constraints, .. } = v else { return };
                 *constraints = constrained(Operator::Like, Some("x")).constraints;
                 constraints[0].field = "path".into();
@@ -201,7 +201,7 @@ fn containers_and_volumes_are_checked() {
             "Constraints on root volumes are not supported",
         ),
         (
-            durable(|v| {
+            persistent_volume(|v| {
                 let Volume::Persistent { container_path, .. } = v else { return };
                 *container_path = "a/b".into();
             }),
@@ -209,7 +209,7 @@ fn containers_and_volumes_are_checked() {
             "value must not contain",
         ),
         (
-            durable(|v| {
+            persistent_volume(|v| {
                 let Volume::Persistent { mode, .. } = v else { return };
                 *mode = VolumeMode::ReadOnly;
             }),
@@ -217,7 +217,7 @@ fn containers_and_volumes_are_checked() {
             "must be equal to RW",
         ),
         (
-            durable(|v| {
+            persistent_volume(|v| {
                 let Volume::Persistent { size_mib, .. } = v else { return };
                 *size_mib = 0;
             }),
@@ -225,7 +225,7 @@ fn containers_and_volumes_are_checked() {
             "must be greater than 0",
         ),
         (
-            durable(|v| {
+            persistent_volume(|v| {
                 let Volume::Persistent { max_size_mib, .. } = v else { return };
                 *max_size_mib = Some(20);
             }),

@@ -12,7 +12,7 @@ fn networks_and_ports_are_checked() {
     };
     let ports = |ports: Vec<PortDefinition>| with(app(), |a| a.port_definitions = ports);
     let single_host_error = "Must specify either a single host network";
-    assert_breaks(vec![
+    assert_single_violation(vec![
         (networks(vec![Network::Host, Network::Host]), "/networks", single_host_error),
         (networks(vec![Network::Host, Network::Bridge]), "/networks", single_host_error),
         (networks(vec![Network::Bridge, named("x")]), "/networks", single_host_error),
@@ -76,7 +76,7 @@ fn networks_and_ports_are_checked() {
 fn checks_are_checked() {
     let checks = |checks: Vec<HealthCheck>| with(app(), |a| a.health_checks = checks);
     let index = "Health check port indices must address an element of the ports array or container";
-    assert_breaks(vec![
+    assert_single_violation(vec![
         (checks(vec![health(HealthCheckKind::Http, Some(1))]), "/healthChecks(0)/portIndex", index),
         (
             checks(vec![

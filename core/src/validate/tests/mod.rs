@@ -184,7 +184,7 @@ fn image(app: &mut App) -> &mut DockerImage {
 
 #[test]
 fn valid_apps_pass_validation() {
-    let sound = [
+    let valid_apps = [
         ("cmd", app()),
         (
             "args",
@@ -247,13 +247,13 @@ fn valid_apps_pass_validation() {
         ("executor", with(app(), |a| a.executor = "//cmd".into())),
         ("executor path", with(app(), |a| a.executor = "/opt/run".into())),
     ];
-    for (name, app) in sound {
+    for (name, app) in valid_apps {
         assert_eq!(validate(&app), [], "{name}");
     }
 }
 
 /// Asserts that every app in `cases` violates exactly one rule, at the given path.
-fn assert_breaks(cases: Vec<(App, &str, &str)>) {
+fn assert_single_violation(cases: Vec<(App, &str, &str)>) {
     for (app, path, message) in cases {
         let found = validate(&app);
         assert_eq!(found.len(), 1, "{path} {message}: {found:?}");

@@ -75,7 +75,7 @@ fn valid_pods_pass_validation() {
         }),
         |app| app.networks = vec![Network::Host],
     );
-    let by_image = first(|c| {
+    let image_only = first(|c| {
         c.exec = None;
         c.image = Some(image("nginx"));
     });
@@ -84,7 +84,7 @@ fn valid_pods_pass_validation() {
         pod.containers[0].endpoints.push(udp);
         pod.containers[1].endpoints.push(endpoint("dns-tcp", Some(53), Some(53)));
     });
-    for app in [valid_pod(), host, by_image, both_transports] {
+    for app in [valid_pod(), host, image_only, both_transports] {
         assert_eq!(validate(&app), vec![], "{app:?}");
     }
 }
@@ -140,7 +140,7 @@ fn pod_containers_and_volumes_are_checked() {
                 c.image = Some(PodImage { pull_config_secret: Some("s".into()), ..image("a") })
             }),
             c("/image/pullConfig"),
-            EXISTING,
+            SECRET_MUST_EXIST,
         ),
         (
             first(|c| c.environment = [("A".into(), EnvValue::Secret("s".into()))].into()),
@@ -174,13 +174,15 @@ fn pod_containers_and_volumes_are_checked() {
         (
             changed(|p| p.volumes[0].source = VolumeSource::Secret("s".into())),
             "/volumes(0)/secret".into(),
-            EXISTING,
+            SECRET_MUST_EXIST,
         ),
     ];
-    assert_breaks(rows.iter().map(|(app, at, m)| (app.clone(), at.as_str(), *m)).collect());
+    assert_single_violation(
+        rows.iter().map(|(app, at, m)| (app.clone(), at.as_str(), *m)).collect(),
+    );
 }
 
-const EXISTING: &str = "must refer to an existing secret";
+const SECRET_MUST_EXIST: &str = "must refer to an existing secret";
 
 #[test]
 fn endpoints_and_checks_are_checked() {
@@ -228,7 +230,9 @@ fn endpoints_and_checks_are_checked() {
             "must not be empty",
         ),
     ];
-    assert_breaks(rows.iter().map(|(app, at, m)| (app.clone(), at.as_str(), *m)).collect());
+    assert_single_violation(
+        rows.iter().map(|(app, at, m)| (app.clone(), at.as_str(), *m)).collect(),
+    );
 }
 
 #[test]
@@ -238,7 +242,7 @@ fn shared_rules_report_pod_field_paths() {
         operator: Operator::Unique,
         value: Some("x".into()),
     };
-    assert_breaks(vec![
+    assert_single_violation(vec![
         (
             with(valid_pod(), |a| a.constraints = vec![unique]),
             "/scheduling/placement/constraints(0)",

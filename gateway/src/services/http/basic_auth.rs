@@ -28,26 +28,26 @@ impl BasicAuth {
     /// Returns whether a request carries this user's name and password.
     pub async fn authenticate(&self, headers: &HeaderMap, user: &HttpUser) -> bool {
         let Some(password) = password(headers, &user.name) else { return false };
-        let login = (user.clone(), password);
-        if self.cache().contains(&login) {
+        let credentials = (user.clone(), password);
+        if self.cache().contains(&credentials) {
             return true;
         }
         let _guard = self.checking.lock().await;
         // Another request may have verified the same credentials while this request waited for the
         // lock.
-        if self.cache().contains(&login) {
+        if self.cache().contains(&credentials) {
             return true;
         }
         let verification = spawn_blocking(move || {
-            let (user, password) = &login;
-            matches_hash(&user.password, password).then_some(login)
+            let (user, password) = &credentials;
+            matches_hash(&user.password, password).then_some(credentials)
         });
-        let Ok(Some(login)) = verification.await else { return false };
+        let Ok(Some(credentials)) = verification.await else { return false };
         let mut cache = self.cache();
         if cache.len() >= CACHE_MAX {
             cache.clear();
         }
-        cache.insert(login);
+        cache.insert(credentials);
         true
     }
 

@@ -43,7 +43,7 @@ impl HttpProxy {
     ) -> Response<ResponseBody> {
         let (mut parts, body) = request.into_parts();
         let accept = parts.headers.get(ACCEPT).cloned();
-        let had = headers::take_cookie(&mut parts.headers).filter(|_| route.sticky);
+        let sticky_task = headers::take_cookie(&mut parts.headers).filter(|_| route.sticky);
         let http2 = is_grpc(&parts);
         let upgrade = parts.extensions.remove::<OnUpgrade>();
         if headers::rewrite_request(&mut parts, route, client_info, http2).is_none() {
@@ -51,7 +51,7 @@ impl HttpProxy {
             return pages::page(StatusCode::BAD_REQUEST, accept.as_ref(), text);
         }
         let mut servers = self.connections.ranked(&target, client_info.client.ip());
-        if let Some(at) = servers.iter().position(|server| Some(server.task) == had) {
+        if let Some(at) = servers.iter().position(|server| Some(server.task) == sticky_task) {
             servers.swap(0, at);
         }
         let app = target.app.as_ref().map(|app| app.0.clone()).unwrap_or_default();
@@ -59,7 +59,7 @@ impl HttpProxy {
             let text = format!("{app} has no running instances");
             return pages::page(StatusCode::SERVICE_UNAVAILABLE, accept.as_ref(), &text);
         };
-        let repeatable = body.is_end_stream() && is_idempotent(&parts.method);
+        let retryable = body.is_end_stream() && is_idempotent(&parts.method);
         let mut content = Some(match body.is_end_stream() {
             true => Either::Right(Empty::new()),
             false => Either::Left(body),
@@ -75,21 +75,23 @@ impl HttpProxy {
                 }
                 sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(present) = self.wake_target((host, path), client_info).await else {
+                let Some(current_target) = self.wake_target((host, path), client_info).await else {
                     break;
                 };
-                target = present;
+                target = current_target;
                 servers = self.connections.ranked(&target, client_info.client.ip());
             }
             let Some(server) = servers.get(attempt % servers.len().max(1)).copied() else { break };
-            let Some(sent) = content.take() else { break };
+            let Some(request_body) = content.take() else { break };
             // A pooled connection may close while a request is in flight, so retries use a new
             // connection.
-            let response =
-                self.send_request((&target, server), &parts, sent, (http2, attempt > 0)).await;
+            let response = self
+                .send_request((&target, server), &parts, request_body, (http2, attempt > 0))
+                .await;
             failure = match response {
                 Ok(response) => {
-                    let id = (route.sticky && had != Some(server.task)).then_some(server.task);
+                    let id =
+                        (route.sticky && sticky_task != Some(server.task)).then_some(server.task);
                     let upgrade = upgrade
                         .filter(|_| is_upgrade(&response))
                         .map(|client| (client, self.connections.count(&target, server.address)));
@@ -101,7 +103,7 @@ impl HttpProxy {
                 }
                 Err(failure) => failure,
             };
-            if content.is_none() && repeatable && !matches!(failure, Failure::TimedOut) {
+            if content.is_none() && retryable && !matches!(failure, Failure::TimedOut) {
                 content = Some(Either::Right(Empty::new()));
             }
         }

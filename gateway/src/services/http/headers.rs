@@ -39,7 +39,7 @@ pub(super) fn host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
 pub(super) fn rewrite_request(
     parts: &mut Parts,
     route: &HttpRoute,
-    visit: ClientInfo,
+    client_info: ClientInfo,
     http2: bool,
 ) -> Option<()> {
     let authority = parts.uri.authority().cloned();
@@ -63,10 +63,10 @@ pub(super) fn rewrite_request(
         join_cookies(&mut parts.headers);
     }
     let text = |text: String| HeaderValue::from_str(&text).ok();
-    let client = text(visit.client.ip().to_canonical().to_string())?;
+    let client = text(client_info.client.ip().to_canonical().to_string())?;
     parts.headers.append(FORWARDED_FOR, client);
-    parts.headers.insert(FORWARDED_PORT, text(visit.port.to_string())?);
-    let protocol = if visit.tls { "https" } else { "http" };
+    parts.headers.insert(FORWARDED_PORT, text(client_info.port.to_string())?);
+    let protocol = if client_info.tls { "https" } else { "http" };
     parts.headers.insert(FORWARDED_PROTO, HeaderValue::from_static(protocol));
     let mut uri = http::uri::Parts::default();
     uri.path_and_query = Some(path);
@@ -184,7 +184,7 @@ mod tests {
         request.body(()).expect("a request").into_parts().0
     }
 
-    fn visit() -> ClientInfo {
+    fn sample_client() -> ClientInfo {
         ClientInfo { client: "192.0.2.1:5000".parse().expect("an address"), port: 80, tls: false }
     }
 
@@ -218,7 +218,7 @@ mod tests {
             ],
         );
         let route = HttpRoute { strip: Some("/shop".into()), ..HttpRoute::default() };
-        rewrite_request(&mut head, &route, visit(), false).expect("a plain address");
+        rewrite_request(&mut head, &route, sample_client(), false).expect("a plain address");
         assert_eq!(head.uri, "/cart?a=1");
         let mut lines: Vec<String> = head
             .headers

@@ -22,20 +22,20 @@ const IDLE_AFTER: Duration = Duration::from_millis(500);
 /// How long a connection may be idle before it is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Serves requests until the connection closes. The `talk` callback serves each period of activity
-/// and returns when the connection becomes idle.
+/// Serves requests until the connection closes. The `serve_active` callback serves each period of
+/// activity and returns when the connection becomes idle.
 ///
 /// All per-request state is in a separate allocation, which is freed while the connection is idle.
-pub(super) async fn serve<S, F>(mut stream: S, talk: impl Fn(S, Bytes) -> F)
+pub(super) async fn serve<S, F>(mut stream: S, serve_active: impl Fn(S, Bytes) -> F)
 where
     S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Option<(S, Bytes)>>,
 {
-    let mut first = Bytes::new();
+    let mut prefix = Bytes::new();
     loop {
-        let Some(rests) = Box::pin(talk(stream, first)).await else { return };
-        (stream, first) = rests;
-        if !first.is_empty() {
+        let Some(idle_connection) = Box::pin(serve_active(stream, prefix)).await else { return };
+        (stream, prefix) = idle_connection;
+        if !prefix.is_empty() {
             // The next request has started, so the header timeout applies from now on.
             continue;
         }
@@ -45,15 +45,15 @@ where
             let _ = stream.shutdown().await;
             return;
         };
-        first = Bytes::copy_from_slice(&byte);
+        prefix = Bytes::copy_from_slice(&byte);
     }
 }
 
-/// Serves the requests of a connection until it is idle. `first` holds bytes that were already
+/// Serves the requests of a connection until it is idle. `prefix` holds bytes that were already
 /// read. Returns the stream and any partial request, or `None` if the connection closed.
 pub(super) async fn serve_until_idle<S, F>(
     stream: S,
-    first: Bytes,
+    prefix: Bytes,
     builder: &Builder,
     respond: impl Fn(Request<Incoming>) -> F,
 ) -> Option<(S, Bytes)>
@@ -71,7 +71,7 @@ where
             )
         }
     });
-    let stream = PrefixedStream { stream, first, activity: activity.clone() };
+    let stream = PrefixedStream { stream, prefix, activity: activity.clone() };
     let mut connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
     loop {
         let before = activity.started.load(Relaxed);
@@ -156,7 +156,7 @@ impl Body for GuardedBody {
 /// A stream that first replays bytes that were already read.
 struct PrefixedStream<S> {
     stream: S,
-    first: Bytes,
+    prefix: Bytes,
     activity: Arc<Activity>,
 }
 
@@ -166,12 +166,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for PrefixedStream<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.first.is_empty() {
+        if self.prefix.is_empty() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
         }
-        let count = self.first.len().min(buffer.remaining());
-        buffer.put_slice(&self.first[..count]);
-        self.first.advance(count);
+        let count = self.prefix.len().min(buffer.remaining());
+        buffer.put_slice(&self.prefix[..count]);
+        self.prefix.advance(count);
         Poll::Ready(Ok(()))
     }
 }

@@ -48,7 +48,7 @@ use traffic::{CompletedRequest, Counters};
 /// How long a client may take to send the request headers.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum size of the request headers in bytes. Larger requests get 431.
-const HEAD_BYTES_MAX: usize = 64 * 1024;
+const HEADER_BYTES_MAX: usize = 64 * 1024;
 /// How many bytes of the TLS ClientHello are searched for the server name.
 const CLIENT_HELLO_BYTES_MAX: usize = 4096;
 /// Maximum number of concurrent requests on one HTTP/2 connection.
@@ -130,9 +130,9 @@ impl HttpProxy {
 
     pub fn traffic(&self, with_log: bool) -> Traffic {
         let mut traffic = self.counters.report(with_log);
-        for (app, used) in self.connections.usage() {
+        for (app, usage) in self.connections.usage() {
             let app_traffic = traffic.apps.entry(app).or_default();
-            (app_traffic.open, app_traffic.begun) = (used.open, used.total);
+            (app_traffic.open, app_traffic.begun) = (usage.open, usage.total);
         }
         traffic
     }
@@ -147,10 +147,10 @@ impl HttpProxy {
         let (method, path) = (request.method().clone(), request.uri().path().to_string());
         let host = headers::host(request.uri(), request.headers()).unwrap_or_default();
         let mut response = self.handle_request(request, &host, client_info).await;
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let app = response.extensions_mut().remove::<AppId>();
         self.counters.record(&CompletedRequest {
-            unix_ms: since.as_millis() as u64,
+            unix_ms: since_epoch.as_millis() as u64,
             client: client_info.client.ip().to_canonical(),
             method: method.as_str(),
             host: &host,
@@ -175,11 +175,12 @@ impl HttpProxy {
 
     /// Returns whether the client starts a TLS handshake for a host that has a route.
     pub async fn has_route(&self, stream: &TcpStream) -> bool {
-        let mut greeting = vec![0; CLIENT_HELLO_BYTES_MAX];
-        let Ok(Ok(count)) = timeout(HEADER_READ_TIMEOUT, stream.peek(&mut greeting)).await else {
+        let mut client_hello = vec![0; CLIENT_HELLO_BYTES_MAX];
+        let Ok(Ok(count)) = timeout(HEADER_READ_TIMEOUT, stream.peek(&mut client_hello)).await
+        else {
             return false;
         };
-        let host = tls::sni_host(&greeting[..count]);
+        let host = tls::sni_host(&client_hello[..count]);
         host.is_some_and(|host| self.state().plan.http_routes.has_host(&host))
     }
 
@@ -240,7 +241,7 @@ impl HttpProxy {
         builder
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_READ_TIMEOUT)
-            .max_buf_size(HEAD_BYTES_MAX);
+            .max_buf_size(HEADER_BYTES_MAX);
         keep_alive::serve_until_idle(stream, first, &builder, response).await
     }
 
@@ -249,13 +250,13 @@ impl HttpProxy {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let service = service_fn(|request| {
-            let web = self.clone();
-            async move { Ok::<_, Infallible>(web.handle_and_record(request, client_info).await) }
+            let proxy = self.clone();
+            async move { Ok::<_, Infallible>(proxy.handle_and_record(request, client_info).await) }
         });
         let connection = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
-            .max_header_list_size(HEAD_BYTES_MAX as u32)
+            .max_header_list_size(HEADER_BYTES_MAX as u32)
             .serve_connection(TokioIo::new(stream), service);
         let (mut connection, mut draining) = (pin!(connection), self.draining.subscribe());
         // Connection errors are ignored because both peers detect them.

@@ -110,13 +110,13 @@ impl Pool {
     /// whether this closed the last idle connection.
     pub fn prune(&self, keep: impl Fn(&SocketAddr) -> bool) -> bool {
         let mut state = self.state();
-        let waited = !state.idle.is_empty();
+        let had_idle = !state.idle.is_empty();
         state.idle.retain(|server, idle| {
             idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIMEOUT);
             keep(server) && !idle.is_empty()
         });
         state.shared.retain(|server, sender| keep(server) && !sender.is_closed());
-        waited && state.idle.is_empty()
+        had_idle && state.idle.is_empty()
     }
 }
 

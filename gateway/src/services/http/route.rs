@@ -24,9 +24,11 @@ impl HttpProxy {
     ) -> Response<ResponseBody> {
         let (parts, body) = request.into_parts();
         let routing = self.state();
-        let proof = routing.plan.acme_challenge.as_ref();
-        if let Some(proof) = proof.and_then(|proof| proof.respond(host, parts.uri.path())) {
-            return pages::text(proof);
+        let challenge = routing.plan.acme_challenge.as_ref();
+        if let Some(token) =
+            challenge.and_then(|challenge| challenge.respond(host, parts.uri.path()))
+        {
+            return pages::text(token);
         }
         let Some((route, target)) = find(&routing, host, parts.uri.path(), client_info) else {
             let text = match host.is_empty() {
@@ -56,9 +58,9 @@ impl HttpProxy {
         let path = parts.uri.path().to_string();
         if target.options.wakes
             && target.servers.is_empty()
-            && let Some(awake) = self.wake_target((host, &path), client_info).await
+            && let Some(woken_target) = self.wake_target((host, &path), client_info).await
         {
-            target = awake;
+            target = woken_target;
         }
         let request = Request::from_parts(parts, body);
         let mut response = self.forward(&route, target, request, (host, &path), client_info).await;

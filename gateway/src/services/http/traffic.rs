@@ -186,10 +186,10 @@ impl Counters {
     }
 
     /// Drops the counters of deleted apps.
-    pub fn retain_apps(&self, is_there: impl Fn(&AppId) -> bool) {
+    pub fn retain_apps(&self, exists: impl Fn(&AppId) -> bool) {
         let mut state = self.state();
-        state.apps.retain(|app, _| is_there(app));
-        state.in_flight.retain(|app, in_flight| in_flight.requests > 0 || is_there(app));
+        state.apps.retain(|app, _| exists(app));
+        state.in_flight.retain(|app, in_flight| in_flight.requests > 0 || exists(app));
     }
 
     /// Returns the metrics, including the access log only if `with_log` is set.
@@ -217,7 +217,7 @@ mod tests {
         let counters = Counters::new();
         let web = AppId::new("/web");
         let path = "/\u{e4}".repeat(200);
-        let note = |status, took_ms, app| {
+        let record = |status, took_ms, app| {
             counters.record(&CompletedRequest {
                 unix_ms: 0,
                 client: [192, 0, 2, 1].into(),
@@ -230,16 +230,16 @@ mod tests {
             });
         };
         for (status, took_ms) in [(200, 0), (200, 1), (503, 3), (200, 5), (200, 60_000)] {
-            note(status, took_ms, Some(&web));
+            record(status, took_ms, Some(&web));
         }
         for _ in 0..LOG_MAX - 1 {
-            note(404, 0, None);
+            record(404, 0, None);
         }
         let report = counters.report(true);
         let traffic = &report.apps[&web];
         assert_eq!((traffic.requests, traffic.errors), (5, 1));
-        let within = [20, 60, 80, 100].map(|percent| traffic.percentile_ms(percent));
-        assert_eq!(within, [Some(1), Some(4), Some(8), None]);
+        let percentiles = [20, 60, 80, 100].map(|percent| traffic.percentile_ms(percent));
+        assert_eq!(percentiles, [Some(1), Some(4), Some(8), None]);
         assert_eq!(report.log.len(), LOG_MAX);
         assert!(report.log[0].app == Some(web) && report.log[0].took_ms == 60_000);
         let last = report.log.last().expect("one");

@@ -3,13 +3,13 @@ use bramble_core::model::TaskId;
 use bramble_core::services::{Readiness, ServicePort, Vip};
 use bramble_protocol::gateway::PortForward;
 
-const HERE: [u8; 4] = [10, 0, 0, 1];
+const LOCAL_IP: [u8; 4] = [10, 0, 0, 1];
 
 fn local_node() -> NodeNetwork {
     let to = "10.228.0.2:80".parse().expect("an address");
     NodeNetwork {
         services: Some("inet test".into()),
-        reach: Some(HERE.into()),
+        reach: Some(LOCAL_IP.into()),
         published: vec![PortForward { udp: false, port: 31_001, to }],
         task_ports: vec![31_001, 31_002, 8000],
         ..NodeNetwork::default()
@@ -48,9 +48,9 @@ fn tcp(number: u16) -> ServicePort {
 fn a_port_routes_only_to_task_ports_on_this_node() {
     let tasks = [
         ([10, 0, 0, 2], 31_005),
-        (HERE, 31_001),
-        (HERE, 31_002),
-        (HERE, 8080),
+        (LOCAL_IP, 31_001),
+        (LOCAL_IP, 31_002),
+        (LOCAL_IP, 8080),
         ([127, 0, 0, 1], 31_002),
     ];
     let found = plan(vec![service(tcp(80), &tasks)], &local_node(), &HostObservation::default());
@@ -79,7 +79,7 @@ fn host_ports_in_use_are_not_taken_over() {
         assert_eq!(plan.occupied.contains(&port), !is_served, "{port}");
     }
     // The app's own task holds the port on this node, so there is no conflict.
-    let local = plan_for(8000, &[(HERE, 8000)]);
+    let local = plan_for(8000, &[(LOCAL_IP, 8000)]);
     assert!(servers(&local, 8000).is_none() && local.occupied.is_empty());
     let disabled = NodeNetwork { services: None, ..local_node() };
     let plan = plan(vec![service(tcp(80), &remote)], &disabled, &in_use);

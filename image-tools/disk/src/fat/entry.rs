@@ -177,11 +177,11 @@ pub fn read(directory: &[u8]) -> Vec<DirEntry> {
 
 fn parse_entry(entry: &[u8], entry_index: usize, long_entries: &[&[u8]]) -> DirEntry {
     let read_u16 = |at: usize| u32::from(u16::from_le_bytes([entry[at], entry[at + 1]]));
-    let short_name: [u8; 11] = entry[..11].try_into().expect("eleven bytes were taken");
-    let belongs = !long_entries.is_empty()
+    let short_name: [u8; 11] = entry[..11].try_into().expect("the slice has 11 bytes");
+    let has_long_name = !long_entries.is_empty()
         && long_entries.iter().all(|part| part[13] == checksum(&short_name));
     let mut units: Vec<u16> = Vec::new();
-    for part in long_entries.iter().rev().filter(|_| belongs) {
+    for part in long_entries.iter().rev().filter(|_| has_long_name) {
         for (at, count) in LONG_NAME_OFFSETS {
             let unit =
                 |index: usize| u16::from_le_bytes([part[at + index * 2], part[at + index * 2 + 1]]);
@@ -189,8 +189,11 @@ fn parse_entry(entry: &[u8], entry_index: usize, long_entries: &[&[u8]]) -> DirE
         }
     }
     let end = units.iter().position(|unit| *unit == 0 || *unit == 0xffff).unwrap_or(units.len());
-    let name =
-        if belongs { String::from_utf16_lossy(&units[..end]) } else { display_name(&short_name) };
+    let name = if has_long_name {
+        String::from_utf16_lossy(&units[..end])
+    } else {
+        display_name(&short_name)
+    };
     DirEntry {
         name,
         short: short_name,

@@ -100,12 +100,12 @@ impl Geometry {
             tables: u32::from(sector[16]),
             cluster: u32::from(sector[13]),
         };
-        let sound = geometry.cluster.is_power_of_two()
+        let is_valid = geometry.cluster.is_power_of_two()
             && geometry.reserved > 0
             && geometry.tables > 0
             && u64::from(geometry.data()) < u64::from(geometry.sectors)
             && u64::from(geometry.table) * SECTOR as u64 / 4 >= u64::from(geometry.clusters());
-        if fat32 && sound && read_u32(44) == FIRST_CLUSTER {
+        if fat32 && is_valid && read_u32(44) == FIRST_CLUSTER {
             Ok(geometry)
         } else {
             Err(FatError::NotFat)

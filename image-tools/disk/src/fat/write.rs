@@ -142,10 +142,10 @@ fn allocate(next: &mut u32, bytes: u64, geometry: &Geometry) -> u32 {
 /// Maps each child of a directory to the files at or below that child.
 type Children<'a> = BTreeMap<&'a str, Vec<(&'a str, &'a Content)>>;
 
-fn children<'a>(within: &str, files: &[(&'a str, &'a Content)]) -> Children<'a> {
+fn children<'a>(parent_path: &str, files: &[(&'a str, &'a Content)]) -> Children<'a> {
     let mut children = Children::new();
     for (path, content) in files {
-        let rest = &path[within.len()..];
+        let rest = &path[parent_path.len()..];
         let name = rest.split_once('/').map_or(rest, |(name, _)| name);
         children.entry(name).or_default().push((path, content));
     }
@@ -157,22 +157,22 @@ fn names<'a>(children: &Children<'a>) -> Result<Vec<Name>, FatError> {
     children.keys().map(|name| Name::new(name, &mut used)).collect()
 }
 
-fn directory_bytes(within: &str, files: &[(&str, &Content)]) -> Result<u64, FatError> {
-    let names = names(&children(within, files))?;
+fn directory_bytes(parent_path: &str, files: &[(&str, &Content)]) -> Result<u64, FatError> {
+    let names = names(&children(parent_path, files))?;
     Ok(names.iter().map(|name| name.entries(false, 0, 0).len() as u64).sum())
 }
 
 fn place<'a>(
-    within: &str,
+    parent_path: &str,
     files: &[(&'a str, &'a Content)],
     next: &mut u32,
     geometry: &Geometry,
 ) -> Result<Vec<AllocatedEntry<'a>>, FatError> {
-    let children = children(within, files);
+    let children = children(parent_path, files);
     let names = names(&children)?;
     let mut placed = Vec::new();
     for ((child, descendants), name) in children.into_iter().zip(names) {
-        let path = format!("{within}{child}");
+        let path = format!("{parent_path}{child}");
         let entry = match descendants.as_slice() {
             [(file, content)] if *file == path => {
                 let bytes = content.len()?;

@@ -8,7 +8,7 @@ use crate::mbr::{self, Partition};
 use crate::settings::Settings;
 use bramble_image_format::{config, layout};
 
-/// Little more than FAT32 needs, because every byte is hashed, compressed and compared.
+/// Close to FAT32's minimum size, because every byte is hashed, compressed and compared.
 const CONFIG_BYTES: u64 = 34 << 20;
 
 /// Creates a small node image.
@@ -88,9 +88,8 @@ fn compressed_images_are_flashed_and_invalid_ones_rejected() {
         ("broken.gz", "corrupt or truncated"),
     ] {
         let mut other = Target::open(&path("other-card")).unwrap();
-        let truncated_len = Image::open(&path(name)).unwrap();
-        let error =
-            flash(&truncated_len, &mut other, &Changes::default(), true).unwrap_err().to_string();
+        let damaged = Image::open(&path(name)).unwrap();
+        let error = flash(&damaged, &mut other, &Changes::default(), true).unwrap_err().to_string();
         assert!(error.contains(expected), "{name}: {error}");
         let written = fs::read(path("other-card")).unwrap();
         assert!(written.iter().take(512).all(|byte| *byte == UNFINISHED), "{name}");

@@ -8,27 +8,27 @@ use std::net::{IpAddr, Ipv4Addr};
 type FormatHint = &'static str;
 
 pub fn hostname(text: &str) -> Result<String, FormatHint> {
-    const FORM: FormatHint =
+    const HINT: FormatHint =
         "use at most 63 letters, digits and '-', with no '-' at the start or end";
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
-    let edges = !text.starts_with('-') && !text.ends_with('-');
-    let valid = (1..=63).contains(&text.len()) && edges && text.chars().all(is_allowed);
-    valid.then(|| text.to_string()).ok_or(FORM)
+    let valid_ends = !text.starts_with('-') && !text.ends_with('-');
+    let valid = (1..=63).contains(&text.len()) && valid_ends && text.chars().all(is_allowed);
+    valid.then(|| text.to_string()).ok_or(HINT)
 }
 
 pub fn cluster(text: &str) -> Result<String, FormatHint> {
-    const FORM: FormatHint = "use at most 63 letters, digits, '-', '_' and '.'";
+    const HINT: FormatHint = "use at most 63 letters, digits, '-', '_' and '.'";
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let valid = (1..=63).contains(&text.len()) && text.chars().all(is_allowed);
-    valid.then(|| text.to_string()).ok_or(FORM)
+    valid.then(|| text.to_string()).ok_or(HINT)
 }
 
 /// Checks only the format; bramble detects typos with the token's checksum.
 pub fn token(text: &str) -> Result<String, FormatHint> {
-    const FORM: FormatHint = "use the output of `bramble token`, BRAMBLE-1-...";
+    const HINT: FormatHint = "use the output of `bramble token`, BRAMBLE-1-...";
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let valid = text.starts_with("BRAMBLE-") && text.len() <= 512 && text.chars().all(is_allowed);
-    valid.then(|| text.to_string()).ok_or(FORM)
+    valid.then(|| text.to_string()).ok_or(HINT)
 }
 
 pub fn role(text: &str) -> Result<Role, FormatHint> {
@@ -42,23 +42,23 @@ pub fn role(text: &str) -> Result<Role, FormatHint> {
 
 /// Attributes are passed to bramble as `name:value;name:value`.
 pub fn attribute(text: &str) -> Result<String, FormatHint> {
-    const FORM: FormatHint = "use a non-empty string without ':', ';' or line breaks";
+    const HINT: FormatHint = "use a non-empty string without ':', ';' or line breaks";
     let is_allowed = |c: char| !c.is_control() && c != ';' && c != ':';
     let valid = !text.trim().is_empty() && text.chars().all(is_allowed);
-    valid.then(|| text.trim().to_string()).ok_or(FORM)
+    valid.then(|| text.trim().to_string()).ok_or(HINT)
 }
 
 pub fn ssid(text: &str) -> Result<String, FormatHint> {
-    const FORM: FormatHint = "use a network name of 1 to 32 bytes";
+    const HINT: FormatHint = "use a network name of 1 to 32 bytes";
     let valid = (1..=32).contains(&text.len()) && !text.chars().any(char::is_control);
-    valid.then(|| text.to_string()).ok_or(FORM)
+    valid.then(|| text.to_string()).ok_or(HINT)
 }
 
 pub fn wifi_password(text: &str) -> Result<String, FormatHint> {
-    const FORM: FormatHint = "use 8 to 63 ASCII characters, or a key of 64 hexadecimal digits";
+    const HINT: FormatHint = "use 8 to 63 ASCII characters, or a key of 64 hexadecimal digits";
     let phrase = (8..=63).contains(&text.len()) && text.bytes().all(|b| (32..=126).contains(&b));
     let key = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    (phrase || key).then(|| text.to_string()).ok_or(FORM)
+    (phrase || key).then(|| text.to_string()).ok_or(HINT)
 }
 
 pub fn country(text: &str) -> Result<String, FormatHint> {
@@ -83,19 +83,19 @@ const COUNTRIES: &str = "\
     VN VU WF WS YE YT ZA ZM ZW";
 
 pub fn interface(text: &str) -> Result<String, FormatHint> {
-    const FORM: FormatHint = "use a network interface name, for example \"eth1\"";
+    const HINT: FormatHint = "use a network interface name, for example \"eth1\"";
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let valid = (1..=15).contains(&text.len()) && text.chars().all(is_allowed);
-    valid.then(|| text.to_string()).ok_or(FORM)
+    valid.then(|| text.to_string()).ok_or(HINT)
 }
 
 pub fn address(text: &str) -> Result<(Ipv4Addr, u8), FormatHint> {
-    const FORM: FormatHint =
+    const HINT: FormatHint =
         "use an IPv4 address with a prefix length, for example \"192.168.1.5/24\"";
-    let (address, prefix) = text.split_once('/').ok_or(FORM)?;
-    let address = host(address).ok_or(FORM)?;
-    let prefix: u8 = prefix.parse().ok().filter(|prefix| *prefix > 0).ok_or(FORM)?;
-    let subnet = Ipv4Net::new(address, prefix).map_err(|_| FORM)?;
+    let (address, prefix) = text.split_once('/').ok_or(HINT)?;
+    let address = host(address).ok_or(HINT)?;
+    let prefix: u8 = prefix.parse().ok().filter(|prefix| *prefix > 0).ok_or(HINT)?;
+    let subnet = Ipv4Net::new(address, prefix).map_err(|_| HINT)?;
     // In /31 and /32 networks, every address is a host address (RFC 3021).
     if prefix < 31 && [subnet.network(), subnet.broadcast()].contains(&address) {
         return Err("use a host address, not the network or broadcast address");
@@ -128,7 +128,7 @@ pub fn resolver(text: &str) -> Result<IpAddr, FormatHint> {
 
 /// Validates one `authorized_keys` line without options.
 pub fn ssh_key(text: &str) -> Result<String, FormatHint> {
-    const FORM: FormatHint =
+    const HINT: FormatHint =
         "use public keys as in id_ed25519.pub, for example \"ssh-ed25519 AAAA... me\"";
     const KINDS: [&str; 5] = [
         "ssh-ed25519",
@@ -142,7 +142,7 @@ pub fn ssh_key(text: &str) -> Result<String, FormatHint> {
     let base64 = |c: char| c.is_ascii_alphanumeric() || "+/=".contains(c);
     let key = parts.next().is_some_and(|key| key.starts_with("AAAA") && key.chars().all(base64));
     let valid = kind && key && !text.trim().chars().any(char::is_control);
-    valid.then(|| text.trim().to_string()).ok_or(FORM)
+    valid.then(|| text.trim().to_string()).ok_or(HINT)
 }
 
 /// Extracts the certificates from PEM text and drops everything else, such as a private key.
@@ -150,19 +150,19 @@ pub fn ssh_key(text: &str) -> Result<String, FormatHint> {
 /// # Errors
 /// The text has no certificate, or a certificate is corrupt.
 pub fn ca_certificates(text: &str) -> Result<String, FormatHint> {
-    const FORM: FormatHint = "use a complete certificate in PEM format, from -----BEGIN CERTIFICATE----- to its \
+    const HINT: FormatHint = "use a complete certificate in PEM format, from -----BEGIN CERTIFICATE----- to its \
          END line; `openssl x509 -inform der` converts a binary one";
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
     let mut pem = String::new();
     for block in text.split(BEGIN).skip(1) {
-        let lines: Vec<&str> = block.split_once(END).ok_or(FORM)?.0.split_whitespace().collect();
+        let lines: Vec<&str> = block.split_once(END).ok_or(HINT)?.0.split_whitespace().collect();
         if !is_complete_der(&lines.concat()) {
-            return Err(FORM);
+            return Err(HINT);
         }
         pem += &format!("{BEGIN}\n{}\n{END}\n", lines.join("\n"));
     }
-    if pem.is_empty() { Err(FORM) } else { Ok(pem) }
+    if pem.is_empty() { Err(HINT) } else { Ok(pem) }
 }
 
 /// Returns whether base64 text decodes to one DER sequence whose length matches its header. This

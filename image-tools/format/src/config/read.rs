@@ -9,7 +9,7 @@ const WARNINGS_MAX: usize = 20;
 /// Maximum file size, in bytes. A larger file is ignored.
 const TEXT_MAX: usize = 64 << 10;
 /// Maximum number of characters to show from an invalid line.
-const SHOWN_MAX: usize = 60;
+const EXCERPT_CHARS_MAX: usize = 60;
 /// Maximum edit distance for suggesting a known key in place of an unknown one.
 const TYPO_DISTANCE_MAX: usize = 2;
 
@@ -38,13 +38,13 @@ pub struct Reader<'a> {
 pub fn repair(text: &str) -> (String, Vec<ConfigWarning>) {
     // Some editors add a byte order mark.
     let mut text = text.strip_prefix('\u{feff}').unwrap_or(text).to_string();
-    let mut complaints = Vec::new();
+    let mut warnings = Vec::new();
     if text.len() > TEXT_MAX {
         let message = "the file is larger than 64 KiB and is ignored".into();
         return (String::new(), vec![ConfigWarning { line: 1, text: message }]);
     }
     for _ in 0..WARNINGS_MAX {
-        let Err(error) = DeTable::parse(&text) else { return (text, complaints) };
+        let Err(error) = DeTable::parse(&text) else { return (text, warnings) };
         let at = error.span().map_or(0, |span| span.start).min(text.len());
         let at = if text.is_char_boundary(at) { at } else { 0 };
         let start = text[..at].rfind('\n').map_or(0, |before| before + 1);
@@ -56,11 +56,11 @@ pub fn repair(text: &str) -> (String, Vec<ConfigWarning>) {
             end = text[end..].find("\n[").map_or(text.len(), |next| end + next);
             action = "section ignored";
         }
-        let excerpt: String = invalid_line.chars().take(SHOWN_MAX).collect();
+        let excerpt: String = invalid_line.chars().take(EXCERPT_CHARS_MAX).collect();
         let excerpt =
             if is_secret(&invalid_line) { "(redacted)".into() } else { format!("{excerpt:?}") };
         let message = format!("{}: {excerpt}; {action}", error.message().replace('\n', " "));
-        complaints.push(ConfigWarning { line, text: message });
+        warnings.push(ConfigWarning { line, text: message });
         let blank: String =
             text[start..end].chars().map(|c| if c == '\n' { '\n' } else { ' ' }).collect();
         if invalid_line.is_empty() {
@@ -69,9 +69,9 @@ pub fn repair(text: &str) -> (String, Vec<ConfigWarning>) {
         text.replace_range(start..end, &blank);
     }
     let message = "the rest of the file is not valid TOML and is ignored".into();
-    let line = complaints.last().map_or(1, |last: &ConfigWarning| last.line);
-    complaints.push(ConfigWarning { line, text: message });
-    (String::new(), complaints)
+    let line = warnings.last().map_or(1, |last: &ConfigWarning| last.line);
+    warnings.push(ConfigWarning { line, text: message });
+    (String::new(), warnings)
 }
 
 /// Returns whether an invalid line may contain a secret, which must not be shown.
@@ -93,14 +93,14 @@ fn line_of(text: &str, at: usize) -> usize {
 }
 
 impl<'a> Reader<'a> {
-    /// Creates a reader for valid TOML. `complaints` holds the warnings from [`repair`].
-    pub fn new(text: &'a str, complaints: Vec<ConfigWarning>) -> Self {
-        Self { text, warnings: complaints }
+    /// Creates a reader for valid TOML. `warnings` holds the warnings from [`repair`].
+    pub fn new(text: &'a str, warnings: Vec<ConfigWarning>) -> Self {
+        Self { text, warnings }
     }
 
     /// Returns all warnings, sorted by line.
     pub fn finish(mut self) -> Vec<ConfigWarning> {
-        self.warnings.sort_by_key(|complaint| complaint.line);
+        self.warnings.sort_by_key(|warning| warning.line);
         let omitted = self.warnings.len().saturating_sub(WARNINGS_MAX);
         self.warnings.truncate(WARNINGS_MAX);
         if let (Some(last), true) = (self.warnings.last_mut(), omitted > 0) {

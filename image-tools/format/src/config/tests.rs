@@ -3,13 +3,13 @@
 use super::*;
 
 fn parse(text: &str) -> (NodeConfig, Vec<String>) {
-    let (config, complaints) = NodeConfig::parse(text);
-    (config, complaints.iter().map(ConfigWarning::to_string).collect())
+    let (config, warnings) = NodeConfig::parse(text);
+    (config, warnings.iter().map(ConfigWarning::to_string).collect())
 }
 
 #[test]
 fn everything_can_be_set() {
-    let (config, complaints) = parse(
+    let (config, warnings) = parse(
         r#"
 hostname = "pi-kitchen"
 cluster = "home"
@@ -32,7 +32,7 @@ open-api = true
 agent-timeout = "75s"
 "#,
     );
-    assert_eq!(complaints, [""; 0]);
+    assert_eq!(warnings, [""; 0]);
     assert_eq!(config.hostname.as_deref(), Some("pi-kitchen"));
     assert_eq!(config.token, Token::Given("BRAMBLE-1-ab-cd".into()));
     assert_eq!((config.role, config.role.subcommand()), (Role::Agent, "agent"));
@@ -58,8 +58,8 @@ fn the_template_sets_nothing_and_every_example_is_valid() {
     });
     let set: String = set.map(|line| format!("{line}\r\n")).collect();
     let set = set.replace("AAAA...", "AAAA").replace("1-...", "1-ab");
-    let (config, complaints) = parse(&set);
-    assert_eq!(complaints, [""; 0]);
+    let (config, warnings) = parse(&set);
+    assert_eq!(warnings, [""; 0]);
     assert!(config.wifi.is_some() && config.network.address.is_some());
     assert_eq!(config.bramble.len(), 1);
 }
@@ -141,15 +141,18 @@ fn every_mistake_is_reported_and_the_rest_applies() {
              \"ssh-ed25519 AAAA... me\"",
         ),
         ("[bramble]\ndata-dir = \"/x\"", "bramble.data-dir cannot be changed on a node image"),
-        ("[bramble]\nhttp = [1]", "bramble.http is a array; use a string, a number, true or false"),
+        (
+            "[bramble]\nhttp = [1]",
+            "bramble.http is an array; use a string, a number, true or false",
+        ),
     ];
-    for (text, complaint) in cases {
+    for (text, expected) in cases {
         let (_, warnings) = parse(text);
         let line = text.lines().count();
-        assert_eq!(warnings, [format!("bramble.toml line {line}: {complaint}")], "{text}");
+        assert_eq!(warnings, [format!("bramble.toml line {line}: {expected}")], "{text}");
         let (config, warnings) = parse(&format!("cluster = \"home\"\n{text}"));
         assert_eq!(config.cluster.as_deref(), Some("home"), "{text}");
-        assert_eq!(warnings, [format!("bramble.toml line {}: {complaint}", line + 1)], "{text}");
+        assert_eq!(warnings, [format!("bramble.toml line {}: {expected}", line + 1)], "{text}");
     }
 }
 
@@ -172,7 +175,7 @@ fn an_invalid_token_does_not_create_a_new_cluster() {
     for text in ["token = 1", "token = \"bramble-1\"", "token = \"BRAMBLE-1-\\\"x\""] {
         assert_eq!(parse(text).0.token, Token::Invalid, "{text}");
     }
-    for slip in [
+    for mistake in [
         "token = BRAMBLE-1-ab-cd",
         "token = \u{201c}BRAMBLE-1-ab-cd\u{201d}",
         "tokn = \"BRAMBLE-1-ab-cd\"",
@@ -180,9 +183,9 @@ fn an_invalid_token_does_not_create_a_new_cluster() {
         "[bramble]\ntoken = \"BRAMBLE-1-ab-cd\"",
         "  BRAMBLE-1-ab-cd",
     ] {
-        let (config, warnings) = parse(slip);
-        assert_eq!(config.token, Token::Invalid, "{slip}");
-        assert!(warnings.len() == 1 && !warnings[0].contains("cd"), "{slip}: {warnings:?}");
+        let (config, warnings) = parse(mistake);
+        assert_eq!(config.token, Token::Invalid, "{mistake}");
+        assert!(warnings.len() == 1 && !warnings[0].contains("cd"), "{mistake}: {warnings:?}");
     }
     assert_eq!(parse("#token = \"BRAMBLE-1-...\"\nhostname = \"a\"").0.token, Token::None);
 }
@@ -204,8 +207,8 @@ fn an_invalid_toml_line_is_skipped() {
 #[test]
 fn unrelated_files_produce_few_warnings() {
     let noise: String = (0..200).map(|n| format!("<p>{n}</p>\n")).collect();
-    let (config, complaints) = parse(&noise);
-    assert!(config == NodeConfig::default() && complaints.len() <= 21, "{complaints:?}");
+    let (config, warnings) = parse(&noise);
+    assert!(config == NodeConfig::default() && warnings.len() <= 21, "{warnings:?}");
     assert_eq!(parse("ünd\n€\nhostname = \"a\"").0.hostname.as_deref(), Some("a"));
     assert_eq!(parse(&"x".repeat(100_000)).1.len(), 1);
     assert_eq!(parse("\u{feff}hostname = \"a\"").1, [""; 0]);
@@ -213,11 +216,11 @@ fn unrelated_files_produce_few_warnings() {
 
 #[test]
 fn the_bramble_config_is_derived_from_the_node_config() {
-    let (config, complaints) = parse(
+    let (config, warnings) = parse(
         "token = \"BRAMBLE-1-a-b\"\nattributes = { rack = 1, zone = \"a\" }\n[bramble]\n\
          open-api = true\nresources = \"cpus:1\"\n",
     );
-    assert_eq!(complaints, [""; 0]);
+    assert_eq!(warnings, [""; 0]);
     assert_eq!(
         config.for_bramble(),
         "token = \"BRAMBLE-1-a-b\"\nattributes = \"rack:1;zone:a\"\nopen-api = true\n\
@@ -239,8 +242,8 @@ fn files_are_read_as_editors_save_them() {
         utf16([0xfe, 0xff], u16::to_be_bytes),
     ];
     for bytes in forms {
-        let (config, complaints) = NodeConfig::read(&bytes);
-        assert_eq!((config.hostname.as_deref(), complaints), (Some("a"), vec![]), "{bytes:?}");
+        let (config, warnings) = NodeConfig::read(&bytes);
+        assert_eq!((config.hostname.as_deref(), warnings), (Some("a"), vec![]), "{bytes:?}");
     }
 }
 
@@ -250,8 +253,8 @@ fn only_the_certificates_of_a_pem_text_are_kept() {
         "-----BEGIN CERTIFICATE-----\nMIIABwAA\nAAAA\nAAA=\n-----END CERTIFICATE-----\n";
     let key = "-----BEGIN PRIVATE KEY-----\nMIGH\n-----END PRIVATE KEY-----\n";
     let pasted = format!("[tls]\nca = \"\"\"{key}{certificate}\"\"\"\n").replace('\n', "\r\n");
-    let (config, complaints) = NodeConfig::parse(&pasted);
-    assert_eq!((config.ca_certificates, complaints), (vec![certificate.to_string()], vec![]));
+    let (config, warnings) = NodeConfig::parse(&pasted);
+    assert_eq!((config.ca_certificates, warnings), (vec![certificate.to_string()], vec![]));
     let lost_line = certificate.replace("\nAAAA\n", "\n");
     for invalid in [key, "", &certificate[..40], &certificate.replace("AAA=", "A?"), &lost_line] {
         assert!(ca_certificates(invalid).is_err(), "{invalid}");

@@ -55,9 +55,9 @@ fn is_taken(index: u32, mac: [u8; 6], address: Ipv4Addr) -> io::Result<bool> {
     let probe = probe(mac, address);
     for _ in 0..PROBES {
         send(socket.as_raw_fd(), &probe, MsgFlags::empty())?;
-        let until = Instant::now() + PROBE_WAIT;
+        let deadline = Instant::now() + PROBE_WAIT;
         let mut frame = [0; 128];
-        while Instant::now() < until {
+        while Instant::now() < deadline {
             let Ok(count) = recv(socket.as_raw_fd(), &mut frame, MsgFlags::empty()) else { break };
             if claims(&frame[..count], mac, address) {
                 return Ok(true);
@@ -83,10 +83,10 @@ fn claims(frame: &[u8], mac: [u8; 6], address: Ipv4Addr) -> bool {
     let Some(arp) = frame.get(..ARP_BYTES).filter(|arp| arp[12..14] == [0x08, 0x06]) else {
         return false;
     };
-    let (sender, senders, target) = (&arp[22..28], &arp[28..32], &arp[38..42]);
+    let (sender, sender_ip, target) = (&arp[22..28], &arp[28..32], &arp[38..42]);
     let from_other_host = sender != mac;
     let address = address.octets();
-    from_other_host && (senders == address || (senders == [0; 4] && target == address))
+    from_other_host && (sender_ip == address || (sender_ip == [0; 4] && target == address))
 }
 
 #[cfg(test)]
@@ -95,9 +95,9 @@ mod tests {
 
     #[test]
     fn candidates_are_in_the_range_and_differ() {
-        let cards: Vec<[u8; 6]> = (0..50).map(|n| [0x52, 0x54, 0, 0, 0, n]).collect();
+        let macs: Vec<[u8; 6]> = (0..50).map(|n| [0x52, 0x54, 0, 0, 0, n]).collect();
         let mut seen = std::collections::BTreeSet::new();
-        for mac in cards {
+        for mac in macs {
             let address = candidate(mac, 0);
             assert!(address.is_link_local());
             assert!((1..=254).contains(&address.octets()[2]), "{address}");
@@ -105,15 +105,15 @@ mod tests {
             assert_ne!(address, candidate(mac, 1));
             seen.insert(address);
         }
-        assert!(seen.len() > 45, "cards next to each other get other addresses");
+        assert!(seen.len() > 45, "consecutive MAC addresses get different addresses");
     }
 
     #[test]
-    fn only_others_claim_an_address() {
+    fn only_other_hosts_claim_an_address() {
         let (own_mac, other) = ([2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 2]);
         let address = Ipv4Addr::new(169, 254, 7, 8);
-        assert!(!claims(&probe(own_mac, address), own_mac, address), "our own echo");
-        assert!(claims(&probe(other, address), own_mac, address), "both want it");
+        assert!(!claims(&probe(own_mac, address), own_mac, address), "this host's own probe");
+        assert!(claims(&probe(other, address), own_mac, address), "both hosts probe the address");
         assert!(!claims(&probe(other, Ipv4Addr::new(169, 254, 7, 9)), own_mac, address));
         let mut reply = probe(other, Ipv4Addr::UNSPECIFIED);
         reply[28..32].copy_from_slice(&address.octets());

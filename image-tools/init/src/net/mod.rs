@@ -158,12 +158,12 @@ impl Network {
 /// Returns the physical interfaces. Bridges and container interfaces have no device.
 fn physical_interfaces() -> BTreeSet<String> {
     let Ok(entries) = fs::read_dir("/sys/class/net") else { return BTreeSet::new() };
-    let is_card = |path: &Path| {
+    let is_physical = |path: &Path| {
         let kind = fs::read_to_string(path.join("type")).unwrap_or_default();
         kind.trim() == ETHERNET && path.join("device").exists()
     };
-    let cards = entries.flatten().filter(|entry| is_card(&entry.path()));
-    cards.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+    let interfaces = entries.flatten().filter(|entry| is_physical(&entry.path()));
+    interfaces.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }
 
 fn is_wifi(interface: &str) -> bool {

@@ -33,9 +33,9 @@ const SIGNALS: [Signal; 6] = [
 ];
 /// Kernel argument that sends bramble's full log to the console.
 const LOG_ARGUMENT: &str = "bramble.log";
-const MOVED: &str = "this card was last used in another machine. If it is a clone, reflash it: the cluster \
+const MOVED_CARD_WARNING: &str = "this card was last used in another machine. If it is a clone, reflash it: the cluster \
      treats two nodes with the same key as one";
-const TOKEN_REFUSED: &str = "bramble was not started: the token in bramble.toml is invalid, and without it this \
+const INVALID_TOKEN_WARNING: &str = "bramble was not started: the token in bramble.toml is invalid, and without it this \
      node would create a new cluster. Correct the token and reboot";
 
 impl Node {
@@ -45,11 +45,11 @@ impl Node {
         tree::mount_all();
         bramble::read_ahead();
         let slots = Slots::open(disk, slot);
-        let mut complaints = Vec::new();
+        let mut warnings = Vec::new();
         let has_data = match data::attach(slots.disk()) {
             Ok(()) => true,
             Err(error) => {
-                complaints.push(error.to_string());
+                warnings.push(error.to_string());
                 false
             }
         };
@@ -61,36 +61,36 @@ impl Node {
         let mut modules = Modules::open();
         modules.coldplug();
         let mut settings = Settings::read();
-        let hostname = name(&settings, &mut complaints);
+        let hostname = name(&settings, &mut warnings);
         tree::trust(&settings.config.ca_certificates);
         let watchdog = Watchdog::start(&mut modules);
         let mut network = Network::start();
         let mut services = Services::default();
         if has_data {
-            complaints.extend(bramble::check(&mut settings.config));
+            warnings.extend(bramble::check(&mut settings.config));
         }
-        let token_refused = settings.config.token == Token::Invalid;
-        if token_refused {
-            complaints.push(TOKEN_REFUSED.into());
+        let token_invalid = settings.config.token == Token::Invalid;
+        if token_invalid {
+            warnings.push(INVALID_TOKEN_WARNING.into());
         }
         // From here on, only the main loop may reap children.
         let signals = take_signals()?;
         network.reconcile(&settings.config, &hostname, &mut services);
-        let bramble_enabled = has_data && !token_refused;
+        let bramble_enabled = has_data && !token_invalid;
         if bramble_enabled {
-            services.add(bramble::prepare(&settings, log_is_shown()));
+            services.add(bramble::prepare(&settings, logs_to_console()));
         }
         match ssh::server(&settings.config.ssh_keys) {
             Ok(server) => server.into_iter().for_each(|spec| services.add(spec)),
-            Err(reason) => complaints.push(reason),
+            Err(reason) => warnings.push(reason),
         }
-        let (wake, wakes) = io::pipe()?;
-        let requests = control::listen(wakes)?;
+        let (wake, wake_writer) = io::pipe()?;
+        let requests = control::listen(wake_writer)?;
         clock::start_sync();
         Ok(Node {
             config: settings.config,
             ignored_settings: settings.ignored_settings,
-            warnings: complaints,
+            warnings,
             hostname,
             slots,
             services,
@@ -114,10 +114,10 @@ impl Node {
 }
 
 /// Sets and returns the node's hostname.
-fn name(settings: &Settings, complaints: &mut Vec<String>) -> String {
+fn name(settings: &Settings, warnings: &mut Vec<String>) -> String {
     let machine_id = MachineId::load_or_create();
     if machine_id.moved {
-        complaints.push(MOVED.into());
+        warnings.push(MOVED_CARD_WARNING.into());
     }
     let configured = settings.config.hostname.clone();
     let hostname = configured.unwrap_or_else(|| identity::hostname(&machine_id));
@@ -125,7 +125,7 @@ fn name(settings: &Settings, complaints: &mut Vec<String>) -> String {
     hostname
 }
 
-fn log_is_shown() -> bool {
+fn logs_to_console() -> bool {
     let arguments = fs::read_to_string("/proc/cmdline").unwrap_or_default();
     argument(&arguments, LOG_ARGUMENT) == Some("console")
 }

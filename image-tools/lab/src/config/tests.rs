@@ -7,7 +7,7 @@ fn read(text: &str) -> Vec<Machine> {
 }
 
 #[test]
-fn a_missing_key_defaults_in_every_form_of_a_machine() {
+fn missing_keys_use_defaults() {
     let text = "m1:\na1: {type: agent-private, ip: 10.1.2.200}\nb0: {type: boot}\nm4: {}\n\
                 7: {aliases: [1.test]}\n";
     let machines = read(text);
@@ -34,8 +34,8 @@ fn a_missing_key_defaults_in_every_form_of_a_machine() {
 fn the_example_is_valid() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/lab/VagrantConfig.yaml");
     let machines = super::read(Path::new(path)).unwrap();
-    let votes = machines.iter().filter(|machine| machine.kind.is_voter()).count();
-    assert_eq!((machines.len(), votes), (6, 3));
+    let voters = machines.iter().filter(|machine| machine.kind.is_voter()).count();
+    assert_eq!((machines.len(), voters), (6, 3));
     let p1 = machines.last().unwrap();
     assert_eq!((p1.name.as_str(), p1.kind, p1.memory_mib), ("p1", Kind::AgentPublic, 384));
     assert_eq!(p1.aliases, ["oinker.acme.test", "spring.acme.test"]);
@@ -71,7 +71,7 @@ fn every_mistake_is_reported_with_its_location_and_a_fix() {
         let message = parse(text, "f.yaml").unwrap_err().to_string();
         assert!(
             message.contains(expected) && message.starts_with("f.yaml: "),
-            "{text:?} says {message:?}"
+            "{text:?} failed with {message:?}"
         );
     }
     let too_many: String = (0..56).map(|n| format!("m{n}: {{}}\n")).collect();

@@ -45,8 +45,8 @@ fn check_sample(store: &Store, image: &Image) {
 }
 
 #[test]
-fn loads_every_form_and_packing() {
-    if !is_root("loads_every_form_and_packing") {
+fn loads_every_format_and_compression() {
+    if !is_root("loads_every_format_and_compression") {
         return;
     }
     let image = TestImage::sample();
@@ -75,7 +75,7 @@ fn loads_every_form_and_packing() {
                 !remaining.iter().any(|line| line.contains("pending")),
                 "{format_name}: {remaining:?}"
             );
-            // The same after the store was opened again from its files.
+            // The image is unchanged after the store is reopened.
             drop(store);
             check_sample(&Store::open(dir.path()).unwrap(), &images[0]);
         }
@@ -83,8 +83,8 @@ fn loads_every_form_and_packing() {
 }
 
 #[test]
-fn names_come_from_where_tools_put_them() {
-    if !is_root("names_come_from_where_tools_put_them") {
+fn names_are_read_from_tags_and_annotations() {
+    if !is_root("names_are_read_from_tags_and_annotations") {
         return;
     }
     let image = TestImage::sample();
@@ -163,8 +163,8 @@ fn chooses_the_platform_in_nested_indexes() {
 }
 
 #[test]
-fn a_single_image_for_another_machine_is_taken_with_a_warning() {
-    if !is_root("a_single_image_for_another_machine_is_taken_with_a_warning") {
+fn a_single_image_for_another_platform_loads_with_a_warning() {
+    if !is_root("a_single_image_for_another_platform_loads_with_a_warning") {
         return;
     }
     let image = TestImage { ..TestImage::new("s390x", TestImage::sample().layers) };
@@ -207,8 +207,8 @@ fn layers_are_shared_and_stacked_once() {
 }
 
 #[test]
-fn hard_links_reach_the_layers_below_as_a_container_sees_them() {
-    if !is_root("hard_links_reach_the_layers_below_as_a_container_sees_them") {
+fn hard_links_resolve_against_the_merged_lower_layers() {
+    if !is_root("hard_links_resolve_against_the_merged_lower_layers") {
         return;
     }
     let architecture = Platform::host().architecture;
@@ -224,7 +224,7 @@ fn hard_links_reach_the_layers_below_as_a_container_sees_them() {
     for name in ["usr/tool", "usr/again"] {
         assert_eq!(std::fs::read(dirs[0].join(name)).unwrap(), b"one", "{name}");
     }
-    // The same layer again, and then over another file.
+    // The layer can be reused over the same target file, but not over a different one.
     load(&store, pack(&docker_save_old(&image("one", link()), &["b"]))).unwrap();
     let message = refused(&store, pack(&docker_save_old(&image("two", link()), &["c"])));
     assert!(message.contains("resolves to a different file"), "{message}");
@@ -293,11 +293,11 @@ fn without(members: &Members, path: &str) -> Vec<u8> {
     pack(&members)
 }
 
-fn check_rejected(lies: Vec<InvalidArchive>) {
+fn check_rejected(cases: Vec<InvalidArchive>) {
     let (_dir, store) = open();
     let present = TestImage::new("amd64", vec![Tar::new().dir("p").done()]);
     load(&store, pack(&docker_save_old(&present, &["present"]))).unwrap();
-    for (name, archive, part) in lies {
+    for (name, archive, part) in cases {
         let error = refused(&store, archive);
         assert!(error.contains(&part), "{name}: {error:?} lacks {part:?}");
     }
@@ -305,8 +305,8 @@ fn check_rejected(lies: Vec<InvalidArchive>) {
 }
 
 #[test]
-fn lies_of_docker_save_archives_are_named() {
-    if !is_root("lies_of_docker_save_archives_are_named") {
+fn invalid_docker_save_archives_are_rejected() {
+    if !is_root("invalid_docker_save_archives_are_rejected") {
         return;
     }
     let image = TestImage::sample();
@@ -316,7 +316,7 @@ fn lies_of_docker_save_archives_are_named() {
     let config = format!("{}.json", name(&image.config));
     let layer = format!("{}/layer.tar", name(&image.layers[0]));
     let second = format!(",\"{}/layer.tar\"", name(&image.layers[1]));
-    // The layers in another order than in the configuration.
+    // The layer order differs from the order in the configuration.
     let swapped = {
         let mut swapped = image.clone();
         swapped.layers.swap(0, 1);
@@ -349,8 +349,8 @@ fn lies_of_docker_save_archives_are_named() {
 }
 
 #[test]
-fn lies_of_layouts_are_named() {
-    if !is_root("lies_of_layouts_are_named") {
+fn invalid_oci_layouts_are_rejected() {
+    if !is_root("invalid_oci_layouts_are_rejected") {
         return;
     }
     let image = TestImage::sample();
@@ -376,8 +376,8 @@ fn lies_of_layouts_are_named() {
 }
 
 #[test]
-fn layers_that_lie_about_their_content() {
-    if !is_root("layers_that_lie_about_their_content") {
+fn malicious_and_mismatched_layers_are_rejected() {
+    if !is_root("malicious_and_mismatched_layers_are_rejected") {
         return;
     }
     let architecture = Platform::host().architecture;
@@ -400,15 +400,15 @@ fn layers_that_lie_about_their_content() {
 }
 
 #[test]
-fn bombs_are_refused_before_the_disk_is_full() {
-    if !is_root("bombs_are_refused_before_the_disk_is_full") {
+fn decompression_bombs_are_rejected_before_the_disk_is_full() {
+    if !is_root("decompression_bombs_are_rejected_before_the_disk_is_full") {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open_limited(dir.path(), Some(4 << 20)).unwrap();
     let architecture = Platform::host().architecture;
     let image = TestImage::new(&architecture, vec![Tar::new().file("0", vec![0; 8 << 20]).done()]);
-    // Small when it arrives, but large after decompression.
+    // The archive is small when compressed, but large after decompression.
     let inner = pack(&layout(&[("bomb", &image)], gzip));
     assert!(inner.len() < 1 << 20);
     let outer = gzip(&pack(&docker_save_old(&image, &["bomb"])));

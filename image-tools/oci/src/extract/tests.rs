@@ -118,23 +118,23 @@ fn every_format_extracts_the_same_file() {
         ("zip", zipped(), ArchiveFormat::Zip),
     ];
     for (name, bytes, format) in cases {
-        let lab = Fixture::new();
-        lab.extract(&bytes, format).unwrap_or_else(|error| panic!("{name}: {error:?}"));
-        assert_eq!(lab.read("d/f"), "hello\n", "{name}");
-        let metadata = fs::metadata(lab.sandbox().join("d/f")).unwrap();
+        let fixture = Fixture::new();
+        fixture.extract(&bytes, format).unwrap_or_else(|error| panic!("{name}: {error:?}"));
+        assert_eq!(fixture.read("d/f"), "hello\n", "{name}");
+        let metadata = fs::metadata(fixture.sandbox().join("d/f")).unwrap();
         assert_eq!(metadata.permissions().mode() & 0o7000, 0, "{name}");
         assert_eq!((metadata.uid(), metadata.gid()), (0, 0), "{name}");
     }
 }
 
 #[test]
-fn whiteouts_are_plain_names_here_and_links_stay_links() {
-    let lab = Fixture::new();
-    lab.extract(&tarball(), ArchiveFormat::Tar).unwrap();
-    assert_eq!(lab.read(".wh.plain"), "kept");
-    lab.extract(&zipped(), ArchiveFormat::Zip).unwrap();
-    assert_eq!(fs::read_link(lab.sandbox().join("l")).unwrap(), Path::new("d/f"));
-    assert_eq!(lab.read("l"), "hello\n");
+fn whiteouts_extract_as_regular_files_and_symlinks_are_preserved() {
+    let fixture = Fixture::new();
+    fixture.extract(&tarball(), ArchiveFormat::Tar).unwrap();
+    assert_eq!(fixture.read(".wh.plain"), "kept");
+    fixture.extract(&zipped(), ArchiveFormat::Zip).unwrap();
+    assert_eq!(fs::read_link(fixture.sandbox().join("l")).unwrap(), Path::new("d/f"));
+    assert_eq!(fixture.read("l"), "hello\n");
 }
 
 #[test]
@@ -152,43 +152,43 @@ fn entries_cannot_escape_the_directory() {
         (zip.finish().unwrap().into_inner(), ArchiveFormat::Zip),
     ];
     for (bytes, format) in cases {
-        let lab = Fixture::new();
-        let error = lab.extract(&bytes, format).unwrap_err();
+        let fixture = Fixture::new();
+        let error = fixture.extract(&bytes, format).unwrap_err();
         assert!(matches!(error, ExtractError::Unpack(UnpackError::Escape { .. })), "{error:?}");
-        assert_eq!(fs::read_to_string(lab.root.path().join("secret")).unwrap(), "s");
+        assert_eq!(fs::read_to_string(fixture.root.path().join("secret")).unwrap(), "s");
     }
 }
 
 #[test]
 fn an_existing_symlink_cannot_escape_the_sandbox() {
-    let lab = Fixture::new();
-    symlink(lab.root.path(), lab.sandbox().join("out")).unwrap();
-    let file = lab.root.path().join("file");
+    let fixture = Fixture::new();
+    symlink(fixture.root.path(), fixture.sandbox().join("out")).unwrap();
+    let file = fixture.root.path().join("file");
     fs::write(&file, "mine").unwrap();
     // The link's target is resolved inside the sandbox, where it does not exist.
-    assert!(place(&file, Source::Kept, &lab.sandbox(), "out/secret", 0o644).is_err());
-    assert_eq!(fs::read_to_string(lab.root.path().join("secret")).unwrap(), "s");
+    assert!(place(&file, Source::Kept, &fixture.sandbox(), "out/secret", 0o644).is_err());
+    assert_eq!(fs::read_to_string(fixture.root.path().join("secret")).unwrap(), "s");
     // If the link is the last part of the path, it is replaced, not followed.
-    place(&file, Source::Kept, &lab.sandbox(), "out", 0o644).unwrap();
-    assert_eq!(lab.read("out"), "mine");
+    place(&file, Source::Kept, &fixture.sandbox(), "out", 0o644).unwrap();
+    assert_eq!(fixture.read("out"), "mine");
 }
 
 #[test]
 fn files_are_placed_under_their_names() {
-    let lab = Fixture::new();
-    let file = lab.root.path().join("file");
+    let fixture = Fixture::new();
+    let file = fixture.root.path().join("file");
     fs::write(&file, "1").unwrap();
-    place(&file, Source::Kept, &lab.sandbox(), "a/b", 0o755).unwrap();
+    place(&file, Source::Kept, &fixture.sandbox(), "a/b", 0o755).unwrap();
     assert!(file.exists());
     fs::write(&file, "2").unwrap();
-    place(&file, Source::Moved, &lab.sandbox(), "a/b", 0o644).unwrap();
+    place(&file, Source::Moved, &fixture.sandbox(), "a/b", 0o644).unwrap();
     assert!(!file.exists());
-    assert_eq!(lab.read("a/b"), "2");
-    let mode = fs::metadata(lab.sandbox().join("a/b")).unwrap().permissions().mode();
+    assert_eq!(fixture.read("a/b"), "2");
+    let mode = fs::metadata(fixture.sandbox().join("a/b")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o644);
     fs::write(&file, "3").unwrap();
     for invalid in ["", ".", "/etc/x", "../x", "a/../../x"] {
-        let error = place(&file, Source::Moved, &lab.sandbox(), invalid, 0o644).unwrap_err();
+        let error = place(&file, Source::Moved, &fixture.sandbox(), invalid, 0o644).unwrap_err();
         assert!(matches!(error, ExtractError::Destination(_)), "{invalid}: {error:?}");
     }
 }
@@ -197,12 +197,12 @@ fn files_are_placed_under_their_names() {
 fn corrupt_archives_and_cancellation_are_errors() {
     let xz = hex::decode(TAR_XZ.concat()).unwrap();
     for bytes in [gzip(&tarball()), bzip2(&tarball()), xz, tarball()] {
-        let lab = Fixture::new();
-        assert!(lab.extract(&bytes[..bytes.len() / 2], ArchiveFormat::Tar).is_err());
+        let fixture = Fixture::new();
+        assert!(fixture.extract(&bytes[..bytes.len() / 2], ArchiveFormat::Tar).is_err());
     }
-    let lab = Fixture::new();
-    assert!(lab.extract(b"no archive", ArchiveFormat::Zip).is_err());
-    lab.stop.store(true, Ordering::Relaxed);
-    assert!(lab.extract(&tarball(), ArchiveFormat::Tar).is_err());
-    assert!(lab.extract(&zipped(), ArchiveFormat::Zip).is_err());
+    let fixture = Fixture::new();
+    assert!(fixture.extract(b"no archive", ArchiveFormat::Zip).is_err());
+    fixture.stop.store(true, Ordering::Relaxed);
+    assert!(fixture.extract(&tarball(), ArchiveFormat::Tar).is_err());
+    assert!(fixture.extract(&zipped(), ArchiveFormat::Zip).is_err());
 }

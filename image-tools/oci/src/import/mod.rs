@@ -121,11 +121,11 @@ impl Import {
     /// # Errors
     /// The store cannot be written.
     pub async fn begin(store: &Arc<Store>, name: &ImageReference) -> Result<Import, ImportError> {
-        let bench = AsyncSession::begin::<ImportError>(store).await?;
-        bench
+        let async_session = AsyncSession::begin::<ImportError>(store).await?;
+        async_session
             .run_blocking(|session| session.store().sweep_partials().map_err(ImportError::from))
             .await?;
-        Ok(Import { session: bench, name: name.clone(), received: Mutex::default() })
+        Ok(Import { session: async_session, name: name.clone(), received: Mutex::default() })
     }
 
     /// Fetches all missing content from one peer and adds the image to the index.
@@ -261,9 +261,9 @@ impl Import {
         });
         if let Some((bytes, existing_blob)) = existing.await? {
             meter.skip(part.blob.size);
-            let came = self.received().contains_key(&part.blob.digest);
+            let was_received = self.received().contains_key(&part.blob.digest);
             return Ok(layer(
-                existing_blob.as_ref().filter(|_| !came).unwrap_or(&part.blob.digest),
+                existing_blob.as_ref().filter(|_| !was_received).unwrap_or(&part.blob.digest),
                 bytes,
             ));
         }
@@ -325,12 +325,13 @@ impl Import {
     }
 
     async fn commit(&self, image: Image, documents: Vec<Vec<u8>>) -> Result<Image, ImportError> {
-        let came: Vec<Staged> = std::mem::take(&mut *self.received()).into_values().collect();
+        let received_blobs: Vec<Staged> =
+            std::mem::take(&mut *self.received()).into_values().collect();
         let work = move |session: &Session| {
             for bytes in &documents {
                 session.publish_blob(&session.stage_bytes(bytes)?)?;
             }
-            for staged in &came {
+            for staged in &received_blobs {
                 publish(session, staged)?;
             }
             session.commit(std::slice::from_ref(&image))?;

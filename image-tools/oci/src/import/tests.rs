@@ -37,7 +37,7 @@ impl Node {
     }
 
     fn parts(&self, name: &str) -> Parts {
-        self.store.parts(&name.parse().unwrap()).expect("it is whole here")
+        self.store.parts(&name.parse().unwrap()).expect("the image is complete")
     }
 
     /// Offsets from which large blobs were requested, in order.
@@ -88,8 +88,8 @@ fn large() -> TestImage {
 }
 
 #[tokio::test]
-async fn images_of_every_origin_come_over_whole_and_can_be_passed_on() {
-    if !is_root("images_of_every_origin_come_over_whole_and_can_be_passed_on") {
+async fn images_of_every_format_are_imported_and_can_be_served() {
+    if !is_root("images_of_every_format_are_imported_and_can_be_served") {
         return;
     }
     let cases = [
@@ -99,10 +99,14 @@ async fn images_of_every_origin_come_over_whole_and_can_be_passed_on() {
     for (origin, members) in cases {
         let (from, to, third) = (node(), node(), node());
         let image = from.load(&members);
-        let came = import_from(&to, &from, "x:1").await.unwrap();
-        assert_eq!(came, Image { created_unix_s: came.created_unix_s, ..image }, "{origin}");
+        let imported = import_from(&to, &from, "x:1").await.unwrap();
+        assert_eq!(
+            imported,
+            Image { created_unix_s: imported.created_unix_s, ..image },
+            "{origin}"
+        );
         assert_eq!(to.parts("x:1").layers, from.parts("x:1").layers);
-        let dirs = to.store.layer_dirs(&came);
+        let dirs = to.store.layer_dirs(&imported);
         assert_eq!(std::fs::read(dirs[0].join("upper")).unwrap().len(), 40_000);
         assert_eq!(children(&to, "partial"), 0);
         assert_eq!(children(&to, "tmp"), 0);
@@ -116,13 +120,13 @@ fn children(node: &Node, dir: &str) -> usize {
 }
 
 #[tokio::test]
-async fn a_transfer_goes_on_where_it_broke_off_also_from_another_node() {
-    if !is_root("a_transfer_goes_on_where_it_broke_off_also_from_another_node") {
+async fn an_interrupted_transfer_resumes_from_another_node() {
+    if !is_root("an_interrupted_transfer_resumes_from_another_node") {
         return;
     }
     let (from, other, to) = (node(), node(), node());
-    for holder in [&from, &other] {
-        holder.load(&docker_save_old(&large(), &["x"]));
+    for peer in [&from, &other] {
+        peer.load(&docker_save_old(&large(), &["x"]));
     }
     from.truncate_at.store(30_000, Ordering::SeqCst);
     let error = import_from(&to, &from, "x").await.unwrap_err();
@@ -141,8 +145,8 @@ async fn a_transfer_goes_on_where_it_broke_off_also_from_another_node() {
 }
 
 #[tokio::test]
-async fn blobs_that_came_whole_do_not_come_again() {
-    if !is_root("blobs_that_came_whole_do_not_come_again") {
+async fn complete_blobs_are_not_fetched_again() {
+    if !is_root("complete_blobs_are_not_fetched_again") {
         return;
     }
     let (from, to) = (node(), node());
@@ -158,19 +162,19 @@ async fn blobs_that_came_whole_do_not_come_again() {
 }
 
 #[tokio::test]
-async fn a_corrupt_node_is_found_out_and_what_it_gave_is_thrown_away() {
-    if !is_root("a_corrupt_node_is_found_out_and_what_it_gave_is_thrown_away") {
+async fn corrupt_data_from_a_peer_is_detected_and_discarded() {
+    if !is_root("corrupt_data_from_a_peer_is_detected_and_discarded") {
         return;
     }
     let (corrupt, healthy, to) = (node(), node(), node());
     let image = TestImage::new("", vec![large().layers.remove(0)]);
-    for holder in [&corrupt, &healthy] {
-        holder.load(&docker_save_old(&image, &["x"]));
+    for peer in [&corrupt, &healthy] {
+        peer.load(&docker_save_old(&image, &["x"]));
     }
     corrupt.corrupt.store(true, Ordering::SeqCst);
     let error = import_from(&to, &corrupt, "x").await.unwrap_err();
     assert!(error.is_corrupt(), "{error:?}");
-    assert_eq!(corrupt.offsets(), [0], "asked once");
+    assert_eq!(corrupt.offsets(), [0], "the blob is requested only once");
 
     // The bad node leaves a corrupt partial file, which must not be blamed on the good node.
     corrupt.truncate_at.store(10_000, Ordering::SeqCst);
@@ -180,8 +184,8 @@ async fn a_corrupt_node_is_found_out_and_what_it_gave_is_thrown_away() {
 }
 
 #[tokio::test]
-async fn nothing_is_believed_that_digests_do_not_prove() {
-    if !is_root("nothing_is_believed_that_digests_do_not_prove") {
+async fn parts_that_do_not_match_their_digests_are_rejected() {
+    if !is_root("parts_that_do_not_match_their_digests_are_rejected") {
         return;
     }
     let (from, to) = (node(), node());
@@ -191,13 +195,13 @@ async fn nothing_is_believed_that_digests_do_not_prove() {
     let wrong_config = Parts { config: y.config.clone(), layers: y.layers.clone(), ..x.clone() };
     let mut swapped = x.clone();
     swapped.layers[0].blob = x.layers[1].blob.clone();
-    let mut endless = x.clone();
-    endless.config.size = u64::MAX;
+    let mut oversized = x.clone();
+    oversized.config.size = u64::MAX;
     for (case, parts) in [
         ("layers", wrong_layers),
         ("configuration", wrong_config),
         ("blob", swapped),
-        ("size", endless),
+        ("size", oversized),
     ] {
         let import = Import::begin(&to.store, &"x:1".parse().unwrap()).await.unwrap();
         let error = import.from(&parts, &from, &|_| {}).await.unwrap_err();
@@ -215,8 +219,8 @@ async fn nothing_is_believed_that_digests_do_not_prove() {
 }
 
 #[tokio::test]
-async fn an_image_for_other_machines_stays_there_unless_it_is_labelled_wrongly() {
-    if !is_root("an_image_for_other_machines_stays_there") {
+async fn an_image_for_another_platform_is_rejected_unless_mislabelled() {
+    if !is_root("an_image_for_another_platform_is_rejected_unless_mislabelled") {
         return;
     }
     let (from, to) = (node(), node());

@@ -89,20 +89,20 @@ fn amount(done: u64, total: u64) -> String {
 /// A blob with the wrong digest is removed. If the transfer was resumed, the corruption may have
 /// come from an earlier peer, so the whole blob is requested once more.
 pub(super) async fn fetch<S: BlobSource>(
-    bench: &AsyncSession,
+    async_session: &AsyncSession,
     blob: &Blob,
     source: &S,
     meter: &ProgressMeter<'_>,
 ) -> Result<Staged, ImportError> {
     let digest = blob.digest.clone();
-    let opening = bench.run_blocking(move |session| {
+    let opening = async_session.run_blocking(move |session| {
         Ok::<_, ImportError>(Partial::open(session.store(), &digest)?)
     });
     let mut partial = opening.await?;
     loop {
         meter.skip(partial.size());
         if partial.size() < blob.size {
-            partial = continue_from(bench, partial, blob, source, meter).await?;
+            partial = continue_from(async_session, partial, blob, source, meter).await?;
         }
         let digest = partial.digest();
         if digest == blob.digest {
@@ -111,7 +111,7 @@ pub(super) async fn fetch<S: BlobSource>(
         let resumed = partial.is_resumed();
         meter.subtract(partial.size());
         let restart = move |_: &Session| Ok::<_, ImportError>(partial.restart()?);
-        partial = bench.run_blocking(restart).await?;
+        partial = async_session.run_blocking(restart).await?;
         if !resumed {
             let (description, expected) = (format!("layer {}", blob.digest), blob.digest.clone());
             return Err(
@@ -125,18 +125,18 @@ pub(super) async fn fetch<S: BlobSource>(
 /// Resumes the download at the end of the partial file. On error, the file is retained for the next
 /// attempt.
 async fn continue_from<S: BlobSource>(
-    bench: &AsyncSession,
+    async_session: &AsyncSession,
     mut partial: Partial,
     blob: &Blob,
     source: &S,
     meter: &ProgressMeter<'_>,
 ) -> Result<Partial, ImportError> {
     let description = || format!("layer {}", blob.digest);
-    let broke = |source| ImportError::Transfer { what: description(), source };
+    let transfer_error = |source| ImportError::Transfer { what: description(), source };
     let remaining = blob.size - partial.size();
-    let mut reader = source.open(&blob.digest, partial.size()).await.map_err(broke)?;
+    let mut reader = source.open(&blob.digest, partial.size()).await.map_err(transfer_error)?;
     let (chunks, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
-    let writing = bench.run_blocking(move |session| {
+    let writing = async_session.run_blocking(move |session| {
         while let Some(chunk) = received.blocking_recv() {
             partial.writer().write(&chunk, session.budget())?;
         }
@@ -160,7 +160,7 @@ async fn continue_from<S: BlobSource>(
     // The reader owns the sender, so the writer stops when the reader does.
     let (write_result, read) = tokio::join!(writing, reading);
     let partial = write_result?;
-    read.map_err(broke)?;
+    read.map_err(transfer_error)?;
     Ok(partial)
 }
 
@@ -170,15 +170,15 @@ pub(super) async fn read<S: BlobSource>(
     description: &str,
     source: &S,
 ) -> Result<Vec<u8>, ImportError> {
-    let broke = |source| ImportError::Transfer { what: description.to_owned(), source };
-    let reader = source.open(&blob.digest, 0).await.map_err(broke)?;
+    let transfer_error = |source| ImportError::Transfer { what: description.to_owned(), source };
+    let reader = source.open(&blob.digest, 0).await.map_err(transfer_error)?;
     let mut reader = reader.take(blob.size);
     let mut bytes = Vec::new();
-    while let Some(chunk) = next(&mut reader).await.map_err(broke)? {
+    while let Some(chunk) = next(&mut reader).await.map_err(transfer_error)? {
         bytes.extend_from_slice(&chunk);
     }
     if (bytes.len() as u64) < blob.size {
-        return Err(broke(io::ErrorKind::UnexpectedEof.into()));
+        return Err(transfer_error(io::ErrorKind::UnexpectedEof.into()));
     }
     Ok(bytes)
 }

@@ -91,21 +91,21 @@ impl Registry {
         // After one layer fails, others may still be writing. Wait so that their files are cleaned
         // up too.
         pull.session.idle().await;
-        let broke_off = result.as_ref().is_err_and(PullError::is_transient);
+        let interrupted = result.as_ref().is_err_and(PullError::is_transient);
         let expired: Vec<AsyncSession> = {
             let mut unfinished = self.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
-            let old =
+            let is_expired =
                 |(since, _): &mut (Instant, AsyncSession)| since.elapsed() >= UNFINISHED_RETENTION;
             let mut expired: Vec<AsyncSession> =
-                unfinished.extract_if(.., old).map(|(_, bench)| bench).collect();
-            match broke_off {
+                unfinished.extract_if(.., is_expired).map(|(_, session)| session).collect();
+            match interrupted {
                 true => unfinished.push((Instant::now(), pull.session)),
                 false => expired.push(pull.session),
             }
             expired
         };
-        for bench in expired {
-            bench.close().await?;
+        for session in expired {
+            session.close().await?;
         }
         result
     }
@@ -137,8 +137,8 @@ impl Registry {
                 || http.get(format!("https://{host}/v2/")).send().await.is_err());
         let origin = format!("{}://{host}", if use_http { "http" } else { "https" });
         let client = Client::new(http, origin, reference, credentials);
-        let bench = AsyncSession::begin::<PullError>(store).await?;
-        Ok(Pull { client, session: bench, name: reference.clone() })
+        let session = AsyncSession::begin::<PullError>(store).await?;
+        Ok(Pull { client, session, name: reference.clone() })
     }
 
     /// Whether the registry is configured as insecure or is on loopback, where traffic cannot be
@@ -252,13 +252,13 @@ impl Pull {
     async fn resolve(&self, host: &Platform) -> Result<Resolved, PullError> {
         let in_document = |source| PullError::Document { reference: self.name.to_string(), source };
         let mut version = self.version();
-        let mut promised: Option<Descriptor> = None;
+        let mut expected_descriptor: Option<Descriptor> = None;
         let mut documents = Vec::new();
         let mut index_digest = None;
         for _ in 0..=INDEX_DEPTH_MAX {
             let bytes = fetch_document(self, &version).await?;
             let digest = Digest::of(&bytes);
-            let expected = promised.as_ref().map(|d| &d.digest).or(self.name.digest());
+            let expected = expected_descriptor.as_ref().map(|d| &d.digest).or(self.name.digest());
             if let Some(expected) = expected
                 && *expected != digest
             {
@@ -278,7 +278,7 @@ impl Pull {
                     let selected = model::choose(&entries, host).map_err(in_document)?.clone();
                     index_digest.get_or_insert(digest);
                     version = selected.digest.to_string();
-                    promised = Some(selected);
+                    expected_descriptor = Some(selected);
                 }
             }
         }

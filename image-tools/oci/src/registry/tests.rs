@@ -149,7 +149,7 @@ impl FakeRegistry {
             Some(Failure::Half) => {
                 let half = Bytes::from(data[..data.len() / 2].to_vec());
                 let rest = async {
-                    // Pending once: the server then sends what it has, before the error.
+                    // Yield once, so that the server flushes the first half before the error.
                     tokio::task::yield_now().await;
                     Err(std::io::ErrorKind::ConnectionReset.into())
                 };
@@ -274,8 +274,8 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn pulls_with_every_access_and_packing() {
-    if !is_root("pulls_with_every_access_and_packing") {
+async fn pulls_with_every_auth_scheme_and_compression() {
+    if !is_root("pulls_with_every_auth_scheme_and_compression") {
         return;
     }
     let cases = [
@@ -304,7 +304,7 @@ async fn pulls_with_every_access_and_packing() {
         assert_eq!(fixture.pull(&fake, login, "").await.unwrap(), image);
         assert_eq!(fake.count("GET /v2/"), downloads, "{:?}", fake.requests);
         assert!(fake.count("HEAD /v2/") > 0);
-        // By digest, too.
+        // The image can also be pulled by digest.
         let by_digest = fixture.pull(&fake, login, &format!("@{digest}")).await.unwrap();
         assert_eq!(by_digest.digest.to_string(), digest);
     }
@@ -344,7 +344,7 @@ async fn missing_images_and_layers_are_reported() {
 }
 
 #[tokio::test]
-async fn an_unreachable_registry_is_named() {
+async fn an_unreachable_registry_is_reported() {
     let fixture = Fixture::new();
     // No concurrent test is assigned this port.
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
@@ -454,8 +454,8 @@ async fn broken_transfers_are_resumed_and_bounded() {
 }
 
 #[tokio::test]
-async fn rate_limits_and_token_servers_are_judged_by_status_and_header() {
-    if !is_root("rate_limits_and_token_servers_are_judged_by_status_and_header") {
+async fn rate_limits_and_token_errors_are_retried_by_status_and_header() {
+    if !is_root("rate_limits_and_token_errors_are_retried_by_status_and_header") {
         return;
     }
     let (members, _, _) = sample(gzip);
@@ -502,7 +502,7 @@ async fn a_dropped_pull_leaves_nothing() {
         tokio::task::yield_now().await;
     }
     assert_eq!(listing(fixture.store.root()), before);
-    // And nothing is still locked.
+    // The dropped pull has released its locks.
     fixture.pull(&fake, false, "").await.unwrap();
 }
 

@@ -38,8 +38,8 @@ struct Retries {
 }
 
 impl Retries {
-    fn new(pauses_ms: &'static [u64]) -> Self {
-        Self { delays: pauses_ms.iter(), retry_after_max: RETRY_AFTER_MAX }
+    fn new(delays_ms: &'static [u64]) -> Self {
+        Self { delays: delays_ms.iter(), retry_after_max: RETRY_AFTER_MAX }
     }
 
     /// Waits before the next attempt. Returns the error if it is permanent or the retries are
@@ -49,8 +49,8 @@ impl Retries {
         if !error.is_transient() || requested > self.retry_after_max {
             return Err(error);
         }
-        let Some(pause_ms) = self.delays.next() else { return Err(error) };
-        let pause = Duration::from_millis(pause_ms / RETRY_DELAY_DIVISOR).max(requested);
+        let Some(delay_ms) = self.delays.next() else { return Err(error) };
+        let pause = Duration::from_millis(delay_ms / RETRY_DELAY_DIVISOR).max(requested);
         tracing::debug!(%error, ?pause, "retrying a registry request");
         tokio::time::sleep(pause).await;
         Ok(())

@@ -45,7 +45,7 @@ impl Store {
                     continue;
                 }
                 let object = object(digest);
-                let grave = {
+                let trash_path = {
                     let state = self.state();
                     if state.index.references(&object) || state.claims.contains_key(&object) {
                         continue;
@@ -53,14 +53,14 @@ impl Store {
                     // Only the rename must happen under the lock; removing a directory tree takes
                     // longer.
                     let number = self.next_session.fetch_add(1, Ordering::Relaxed);
-                    let grave = self.root.join("tmp").join(format!("{number}-removed"));
-                    std::fs::rename(&path, &grave)
+                    let trash_path = self.root.join("tmp").join(format!("{number}-removed"));
+                    std::fs::rename(&path, &trash_path)
                         .map_err(super::failed("failed to remove", &path))?;
                     let _ = std::fs::remove_file(self.marker(&object));
                     self.remove_layer_metadata(&object);
-                    grave
+                    trash_path
                 };
-                remove_any(&grave)?;
+                remove_any(&trash_path)?;
                 removed += 1;
             }
         }

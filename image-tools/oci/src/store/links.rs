@@ -51,7 +51,7 @@ impl Store {
 
     /// Creates the hard links from each layer of an image to files in its lower layers.
     pub(super) fn link_lower_layers(&self, image: &Image) -> Result<(), StoreError> {
-        for (above, layer) in image.layers.iter().enumerate() {
+        for (position, layer) in image.layers.iter().enumerate() {
             let path = self.links_file(&layer.diff_id);
             let bytes = match std::fs::read(&path) {
                 Ok(bytes) => bytes,
@@ -59,7 +59,7 @@ impl Store {
                 Err(error) => return Err(failed("failed to read", &path)(error)),
             };
             let dir = self.path(&Object::Layer(layer.diff_id.clone()));
-            let lower_layers: Vec<PathBuf> = image.layers[..above]
+            let lower_layers: Vec<PathBuf> = image.layers[..position]
                 .iter()
                 .rev()
                 .map(|layer| self.path(&Object::Layer(layer.diff_id.clone())))
@@ -81,34 +81,34 @@ fn create_link(
     target: &[u8],
 ) -> Result<(), StoreError> {
     let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
-    let linking = || failed("failed to create a hard link in", layer);
+    let link_error = || failed("failed to create a hard link in", layer);
     let names = rootdir::clean(path).unwrap_or_default();
     let target_path = rootdir::clean(target).unwrap_or_default();
     // The target may be in the layer itself, if another link has created it there.
     let in_layer = RootDir::open(layer)
         .and_then(|mut root| lookup(&mut root, &target_path))
-        .map_err(linking())?;
+        .map_err(link_error())?;
     let found = match in_layer {
         Lookup::File(parent, name) => Some((parent, name)),
         Lookup::Hidden | Lookup::Transparent => {
-            find(lower_layers, &target_path).map_err(linking())?
+            find(lower_layers, &target_path).map_err(link_error())?
         }
     };
     let (from, file) =
         found.ok_or_else(|| StoreError::LinkTarget { path: text(path), target: text(target) })?;
-    let Some((name, above)) = names.split_last() else { return Ok(()) };
-    let parent = RootDir::open(layer).and_then(|mut root| root.directory(above));
-    let parent = parent.map_err(linking())?;
+    let Some((name, parent_names)) = names.split_last() else { return Ok(()) };
+    let parent = RootDir::open(layer).and_then(|mut root| root.directory(parent_names));
+    let parent = parent.map_err(link_error())?;
     match rustix::fs::linkat(&*from, &file, &*parent, name, AtFlags::empty()) {
         Ok(()) => Ok(()),
         // Another image already created this link, possibly over different lower layers.
         Err(rustix::io::Errno::EXIST) => {
-            match same_content(parent.as_fd(), name, from.as_fd(), &file).map_err(linking())? {
+            match same_content(parent.as_fd(), name, from.as_fd(), &file).map_err(link_error())? {
                 true => Ok(()),
                 false => Err(StoreError::LinkDiffers { path: text(path), target: text(target) }),
             }
         }
-        Err(error) => Err(linking()(error.into())),
+        Err(error) => Err(link_error()(error.into())),
     }
 }
 
@@ -126,13 +126,13 @@ fn find(layers: &[PathBuf], names: &[OsString]) -> io::Result<Option<(Arc<OwnedF
 }
 
 fn lookup(root: &mut RootDir, names: &[OsString]) -> io::Result<Lookup> {
-    for (above, name) in names.iter().enumerate() {
-        let parent = root.directory(&names[..above])?;
+    for (depth, name) in names.iter().enumerate() {
+        let parent = root.directory(&names[..depth])?;
         let Some(stat) = rootdir::lstat(parent.as_fd(), name)? else {
             let opaque = rootdir::is_opaque(parent.as_fd())?;
             return Ok(if opaque { Lookup::Hidden } else { Lookup::Transparent });
         };
-        let last = above + 1 == names.len();
+        let last = depth + 1 == names.len();
         match rootdir::file_type(&stat) {
             FileType::Directory if !last => {}
             FileType::RegularFile | FileType::Symlink if last => {

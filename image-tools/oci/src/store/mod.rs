@@ -284,14 +284,14 @@ impl Store {
         }
         // Only the rename must happen under the lock; removing a directory tree takes longer.
         let session = self.next_session.fetch_add(1, Ordering::Relaxed);
-        let grave = self.root.join("tmp").join(format!("{session}-removed"));
-        let renamed = std::fs::rename(self.path(object), &grave);
+        let trash_path = self.root.join("tmp").join(format!("{session}-removed"));
+        let renamed = std::fs::rename(self.path(object), &trash_path);
         let unmarked = std::fs::remove_file(&marker);
         self.remove_layer_metadata(object);
         drop(state);
         let removed = match object {
-            Object::Blob(_) => std::fs::remove_file(&grave),
-            Object::Layer(_) => std::fs::remove_dir_all(&grave),
+            Object::Blob(_) => std::fs::remove_file(&trash_path),
+            Object::Layer(_) => std::fs::remove_dir_all(&trash_path),
         };
         if let Err(error) = renamed.and(unmarked).and(removed) {
             let path = self.path(object);
@@ -324,11 +324,11 @@ impl Store {
         rustix::fs::syncfs(&root)
             .map_err(|error| failed("failed to sync", &self.root)(error.into()))?;
         let mut state = self.state();
-        let mut images_now: BTreeMap<String, Image> = state.index.images.clone();
+        let mut updated_images: BTreeMap<String, Image> = state.index.images.clone();
         for image in images {
-            images_now.insert(image.reference.clone(), image.clone());
+            updated_images.insert(image.reference.clone(), image.clone());
         }
-        let next = Index { images: images_now };
+        let next = Index { images: updated_images };
         next.write(&self.root.join(INDEX_FILE), &self.root.join("tmp/images.json"))?;
         state.index = next;
         for object in objects {

@@ -75,14 +75,14 @@ impl Partial {
 
 /// Opens and locks the file. A cancelled transfer may still be writing its last chunk.
 fn lock(path: &Path) -> Result<File, StoreError> {
-    let until = Instant::now() + LOCK_TIMEOUT;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         let mut options = File::options();
         let file = options.create(true).truncate(false).read(true).write(true).open(path);
         let file = file.map_err(failed("failed to open", path))?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => return Ok(file),
-            Err(Errno::WOULDBLOCK) if Instant::now() < until => {
+            Err(Errno::WOULDBLOCK) if Instant::now() < deadline => {
                 std::thread::sleep(LOCK_RETRY_DELAY)
             }
             Err(error) => return Err(failed("failed to lock", path)(error.into())),
@@ -160,7 +160,7 @@ mod tests {
         let store = Store::open(dir.path()).unwrap();
         let mut partial = Partial::open(&store, &blob).unwrap();
         assert_eq!((partial.size(), partial.is_resumed()), (6, true));
-        assert_ne!(partial.digest(), blob, "not yet whole");
+        assert_ne!(partial.digest(), blob, "the blob is incomplete");
         write(&mut partial, b"world");
         assert_eq!(partial.digest(), blob);
         let staged = partial.finish();

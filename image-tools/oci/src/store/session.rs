@@ -128,7 +128,7 @@ impl Session {
             });
         }
         self.store.save_implied(diff_id, &unpacked.implied)?;
-        self.store.save_links(diff_id, &unpacked.links_below)?;
+        self.store.save_links(diff_id, &unpacked.lower_layer_links)?;
         self.store.publish(&dir, &Object::Layer(diff_id.clone()))?;
         Ok(unpacked)
     }

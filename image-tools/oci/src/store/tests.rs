@@ -8,7 +8,7 @@ fn sample(name: &str) -> Cursor<Vec<u8>> {
 }
 
 #[test]
-fn only_one_process_opens_it() {
+fn only_one_process_can_open_the_store() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     assert!(matches!(Store::open(dir.path()), Err(StoreError::InUse(_))));
@@ -43,8 +43,8 @@ fn the_index_format_is_stable() {
 }
 
 #[test]
-fn opening_removes_what_a_crash_left() {
-    if !is_root("opening_removes_what_a_crash_left") {
+fn opening_cleans_up_after_a_crash() {
+    if !is_root("opening_cleans_up_after_a_crash") {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
@@ -77,8 +77,8 @@ fn opening_removes_what_a_crash_left() {
 }
 
 #[test]
-fn an_image_with_a_missing_layer_is_not_here() {
-    if !is_root("an_image_with_a_missing_layer_is_not_here") {
+fn an_image_with_a_missing_layer_is_not_found() {
+    if !is_root("an_image_with_a_missing_layer_is_not_found") {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
@@ -104,7 +104,7 @@ fn a_replaced_name_keeps_the_old_layers() {
     let archive = Cursor::new(pack(&docker_save_old(&new, &["x"])));
     let new = load_archive(&store, archive, &Naming::default(), &mut |_| {}).unwrap().remove(0);
     assert_eq!(store.find(&"x".parse().unwrap()), Some(new));
-    // A container may use them, now and after a restart.
+    // The old layers remain, even after a restart, because a container may use them.
     assert!(store.layer_dirs(&old).iter().all(|dir| dir.is_dir()));
     drop(store);
     let store = Store::open(dir.path()).unwrap();

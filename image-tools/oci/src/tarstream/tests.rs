@@ -109,7 +109,7 @@ fn a_verified_archive_needs_no_end_marker() {
         }
         Ok::<_, TarError>(names)
     };
-    // Two headers and one block of content, of which 100 bytes count.
+    // Two headers and one block of content, of which 100 bytes are data.
     let archive = Tar::new().dir("a").file("b", vec![1; 100]).done();
     let cases = [
         (0, Some(0)),

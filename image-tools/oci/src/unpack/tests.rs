@@ -57,7 +57,7 @@ fn keeps_owners_modes_times_links_and_attributes() {
     let mut value = [0; 64];
     let count = rustix::fs::getxattr(at("d/suid"), "security.capability", &mut value).unwrap();
     assert_eq!(value[..count], capability);
-    assert!(!opaque(&at("d/suid")), "attributes of overlayfs never come out of an archive");
+    assert!(!opaque(&at("d/suid")), "overlayfs attributes in an archive are ignored");
     assert_eq!(at("hard").metadata().unwrap().ino(), suid.ino());
     assert_eq!(std::fs::read_link(at("soft")).unwrap(), Path::new("/absolute/../elsewhere"));
     assert!(at("hardsoft").symlink_metadata().unwrap().is_symlink());
@@ -93,13 +93,13 @@ fn later_entries_replace_earlier_ones() {
 }
 
 #[test]
-fn nothing_leaves_the_root() {
-    if !is_root("nothing_leaves_the_root") {
+fn entries_cannot_escape_the_root() {
+    if !is_root("entries_cannot_escape_the_root") {
         return;
     }
     let long_up = "../".repeat(30);
     let outside_path = |path: &str| format!("{long_up}{path}");
-    // Each is refused, or is written below the root.
+    // Each entry is either rejected or written below the root.
     let cases: Vec<(&str, Tar, Option<&str>)> = vec![
         ("dot-dot", Tar::new().file("../x", "evil"), Some("escapes the root")),
         ("dot-dot inside", Tar::new().file("a/../../x", "evil"), Some("escapes the root")),
@@ -156,8 +156,8 @@ fn nothing_leaves_the_root() {
 }
 
 #[test]
-fn hard_links_to_what_a_layer_lacks_are_told_and_reach_nothing_outside() {
-    if !is_root("hard_links_to_what_a_layer_lacks_are_told_and_reach_nothing_outside") {
+fn unresolved_hard_links_are_reported_and_cannot_escape() {
+    if !is_root("unresolved_hard_links_are_reported_and_cannot_escape") {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
@@ -168,7 +168,7 @@ fn hard_links_to_what_a_layer_lacks_are_told_and_reach_nothing_outside() {
         .hardlink("replaced", "lower")
         .file("replaced", "by this")
         .done();
-    let lower_links = unpack(&archive, dir.path()).unwrap().links_below;
+    let lower_links = unpack(&archive, dir.path()).unwrap().lower_layer_links;
     let lower_links: Vec<_> =
         lower_links.iter().map(|l| (l.path.to_str(), l.target.to_str())).collect();
     assert_eq!(
@@ -179,8 +179,8 @@ fn hard_links_to_what_a_layer_lacks_are_told_and_reach_nothing_outside() {
 }
 
 #[test]
-fn devices_are_left_out_and_counted() {
-    if !is_root("devices_are_left_out_and_counted") {
+fn devices_are_skipped_and_counted() {
+    if !is_root("devices_are_skipped_and_counted") {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
@@ -195,8 +195,8 @@ fn devices_are_left_out_and_counted() {
 }
 
 #[test]
-fn whiteouts_speak_of_lower_layers_only() {
-    if !is_root("whiteouts_speak_of_lower_layers_only") {
+fn whiteouts_apply_only_to_lower_layers() {
+    if !is_root("whiteouts_apply_only_to_lower_layers") {
         return;
     }
     let dir = unpacked(
@@ -226,8 +226,8 @@ fn whiteouts_speak_of_lower_layers_only() {
 }
 
 #[test]
-fn overlayfs_shows_what_the_layers_mean() {
-    if !is_root("overlayfs_shows_what_the_layers_mean") {
+fn overlayfs_merges_the_unpacked_layers() {
+    if !is_root("overlayfs_merges_the_unpacked_layers") {
         return;
     }
     let lower = unpacked(
@@ -252,7 +252,7 @@ fn overlayfs_shows_what_the_layers_mean() {
     let target = tempfile::tempdir().unwrap();
     let options = format!("lowerdir={}:{}", upper.path().display(), lower.path().display());
     let mountpoint = target.path().to_owned();
-    // In a thread of its own: no other thread sees the mount, and it ends with the thread.
+    // The mount is in a separate thread's namespace, so it is private and ends with that thread.
     let entries = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
@@ -295,7 +295,7 @@ fn bombs_and_full_disks_are_named() {
     assert!(matches!(result, Err(UnpackError::Budget(_))), "{result:?}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 
-    // A disk of 64 KiB that only this thread sees.
+    // Mount a 64 KiB tmpfs in a private mount namespace.
     let mountpoint = dir.path().to_owned();
     let result = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();

@@ -38,7 +38,7 @@ fn as_chronos(result: Result<Reply, ApiError>) -> Result<Reply, ApiError> {
         Err(error) => error,
         result => return result,
     };
-    let is_own = matches!(
+    let is_bad_request = matches!(
         error.status(),
         StatusCode::BAD_REQUEST
             | StatusCode::NOT_FOUND
@@ -46,7 +46,7 @@ fn as_chronos(result: Result<Reply, ApiError>) -> Result<Reply, ApiError> {
             | StatusCode::UNPROCESSABLE_ENTITY
     );
     // Other errors, such as missing permissions or an oversized body, keep their status.
-    if !is_own {
+    if !is_bad_request {
         return Err(error);
     }
     let message = match &error {
@@ -59,14 +59,14 @@ fn as_chronos(result: Result<Reply, ApiError>) -> Result<Reply, ApiError> {
 
 /// Joins the field errors of a definition into one message.
 fn join_errors(details: &[FieldError]) -> String {
-    let one = |field: &FieldError| {
+    let format_error = |field: &FieldError| {
         let message = field.errors.last().map(String::as_str).unwrap_or_default();
         match field.path.trim_start_matches('/') {
             "" => message.to_string(),
             name => format!("{name}: {message}"),
         }
     };
-    details.iter().map(one).collect::<Vec<_>>().join("; ")
+    details.iter().map(format_error).collect::<Vec<_>>().join("; ")
 }
 
 /// Looks up a job by name.
@@ -91,7 +91,7 @@ fn count_runs(state: &State, name: &JobName) -> (u32, u32) {
 
 /// Returns the job's state in Chronos' terms.
 fn activity(state: &State, name: &JobName) -> String {
-    let is_queued = |one: &&Instance| one.task.is_none() && one.incarnation == 1;
+    let is_queued = |run: &&Instance| run.task.is_none() && run.incarnation == 1;
     match count_runs(state, name) {
         (0, _) if state.runs_of(name).iter().any(is_queued) => "queued".into(),
         (0, _) => "idle".into(),

@@ -55,8 +55,8 @@ pub(crate) fn details(
 ) -> Option<JobDetails> {
     let record = state.jobs.get(name)?;
     let view = |run| active(run, || run_pending_reason(state, offers.to_vec(), run, now));
-    let mut present: Vec<RunView> = state.runs_of(name).into_iter().filter_map(view).collect();
-    present.sort_by(|one, other| other.due.cmp(&one.due));
+    let mut active_runs: Vec<RunView> = state.runs_of(name).into_iter().filter_map(view).collect();
+    active_runs.sort_by(|first, other| other.due.cmp(&first.due));
     let past = record.runs.iter().rev().map(past);
     Some(JobDetails {
         job: summary(state, record),
@@ -64,7 +64,7 @@ pub(crate) fn details(
         errors: record.counts.errors,
         skipped: record.counts.skipped,
         skips: record.skips.iter().rev().copied().map(timestamp::format).collect(),
-        runs: present.into_iter().chain(past).collect(),
+        runs: active_runs.into_iter().chain(past).collect(),
     })
 }
 
@@ -123,8 +123,11 @@ fn active(instance: &Instance, pending_reason: impl Fn() -> String) -> Option<Ru
         exit_code: None,
         reason: None,
         message: task.map_or_else(pending_reason, |task| task.message.clone()),
-        task: task.map(|task| &task.id).or(failed.map(|one| &one.task_id)).map(|id| id.0.clone()),
-        host: task.map(|task| &task.host).or(failed.map(|one| &one.host)).cloned(),
+        task: task
+            .map(|task| &task.id)
+            .or(failed.map(|attempt| &attempt.task_id))
+            .map(|id| id.0.clone()),
+        host: task.map(|task| &task.host).or(failed.map(|attempt| &attempt.host)).cloned(),
     })
 }
 
@@ -162,8 +165,8 @@ pub(in crate::api) async fn put(
         }
     }
     let mut details = unknown(&body);
-    let is_there = || call.api().store.read(|state| state.jobs.contains_key(&JobName::new(name)));
-    if call.query.flag("create", false) && is_there() {
+    let exists = || call.api().store.read(|state| state.jobs.contains_key(&JobName::new(name)));
+    if call.query.flag("create", false) && exists() {
         details.push(FieldError::new("/name", "a job with this name already exists"));
     }
     if !details.is_empty() {

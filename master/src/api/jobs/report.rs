@@ -33,8 +33,8 @@ pub(in crate::api) async fn end(
     body: Body,
 ) -> Result<Reply, ApiError> {
     let code = number(call, body, "statusCode", "must be an integer (0 for success)").await;
-    let has_it = |name: &&JobName| task.starts_with(&InstanceId::prefix(&name.path()));
-    let name = call.api().store.read(|state| state.jobs.keys().rfind(has_it).cloned());
+    let owns_task = |name: &&JobName| task.starts_with(&InstanceId::prefix(&name.path()));
+    let name = call.api().store.read(|state| state.jobs.keys().rfind(owns_task).cloned());
     // If no job matches, the command is rejected like any other for an unknown task.
     let name = name.unwrap_or_else(|| JobName::new(""));
     as_chronos(commit(call, name, task, code.map(RunReport::End)).await)

@@ -19,10 +19,10 @@ fn durations(record: &JobRecord) -> Vec<u64> {
     all
 }
 
-/// Returns the nearest-rank quantile `part` (0 to 1) of `sorted`.
-fn quantile(sorted: &[u64], part: f64) -> f64 {
-    let at = (part * sorted.len() as f64).ceil() as usize;
-    sorted.get(at.max(1) - 1).map_or(0.0, |ms| *ms as f64)
+/// Returns the nearest-rank quantile `fraction` (0 to 1) of `sorted`.
+fn quantile(sorted: &[u64], fraction: f64) -> f64 {
+    let rank = (fraction * sorted.len() as f64).ceil() as usize;
+    sorted.get(rank.max(1) - 1).map_or(0.0, |ms| *ms as f64)
 }
 
 fn mean(sorted: &[u64]) -> f64 {
@@ -94,19 +94,20 @@ fn us_date_time(time: Time) -> String {
 }
 
 /// `GET stats/{percentile}`: each job's run duration in seconds, longest first.
-pub(in crate::api) fn percentile(call: &RequestContext, which: &str) -> Reply {
-    let number = which.strip_suffix("thPercentile").and_then(|number| number.parse::<f64>().ok());
-    let part = match which {
+pub(in crate::api) fn percentile(call: &RequestContext, statistic: &str) -> Reply {
+    let number =
+        statistic.strip_suffix("thPercentile").and_then(|number| number.parse::<f64>().ok());
+    let fraction = match statistic {
         "median" => Some(0.5),
         "mean" => Some(0.0),
-        _ => number.map(|number| number / 100.0).filter(|part| (0.0..=1.0).contains(part)),
+        _ => number.map(|number| number / 100.0).filter(|fraction| (0.0..=1.0).contains(fraction)),
     };
-    let Some(part) = part else { return reply::json(StatusCode::OK, &json!([])) };
+    let Some(fraction) = fraction else { return reply::json(StatusCode::OK, &json!([])) };
     let mut all: Vec<(f64, String)> = call.api().store.read(|state| {
         let listed = state.jobs.iter().filter(|(_, record)| is_listed(record));
-        let time = |record: &JobRecord| match which {
+        let time = |record: &JobRecord| match statistic {
             "mean" => mean(&durations(record)),
-            _ => quantile(&durations(record), part),
+            _ => quantile(&durations(record), fraction),
         };
         listed.map(|(name, record)| (time(record) / 1000.0, name.0.clone())).collect()
     });

@@ -209,11 +209,13 @@ impl Logins {
     ) -> Result<Option<String>, ApiError> {
         let Logins { passwords, throttle, .. } = self;
         // Tokens cannot be guessed, so only passwords are rate-limited.
-        let guesser = address.filter(|_| matches!(credentials, Credentials::Password { .. }));
-        let check_throttle = || match guesser.and_then(|address| throttle.retry_after(address)) {
-            Some(seconds) => Err(ApiError::TooManyLogins { seconds }),
-            None => Ok(()),
-        };
+        let throttle_address =
+            address.filter(|_| matches!(credentials, Credentials::Password { .. }));
+        let check_throttle =
+            || match throttle_address.and_then(|address| throttle.retry_after(address)) {
+                Some(seconds) => Err(ApiError::TooManyLogins { seconds }),
+                None => Ok(()),
+            };
         check_throttle()?;
         let _permit = match credentials {
             Credentials::Token(_) => None,
@@ -230,7 +232,7 @@ impl Logins {
             }
         };
         let name = passwords.check(store, credentials).await;
-        guesser.into_iter().for_each(|address| throttle.record(address, name.is_some()));
+        throttle_address.into_iter().for_each(|address| throttle.record(address, name.is_some()));
         Ok(name)
     }
 }

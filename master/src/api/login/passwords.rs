@@ -65,8 +65,8 @@ impl Default for Passwords {
 impl Passwords {
     /// Waits for a permit. Returns `None` if the queue is full.
     pub async fn acquire(&self) -> Option<CheckPermit<'_>> {
-        let _place = self.queue.clone().try_acquire_owned().ok()?;
-        Some(CheckPermit { _checking: self.checking.lock().await, _permit: _place })
+        let queue_slot = self.queue.clone().try_acquire_owned().ok()?;
+        Some(CheckPermit { _checking: self.checking.lock().await, _permit: queue_slot })
     }
 
     /// Returns the user of cached credentials.
@@ -74,7 +74,7 @@ impl Passwords {
         let key = self.key(credentials);
         let cache = self.lock_cache();
         let CacheEntry { user, version, .. } =
-            cache.get(&key).filter(|cache| cache.until > Instant::now())?;
+            cache.get(&key).filter(|entry| entry.until > Instant::now())?;
         let is_same =
             |state: &State| state.users.get(user).is_some_and(|u| u.revision() == *version);
         store.read(is_same).then(|| user.clone())
@@ -87,9 +87,9 @@ impl Passwords {
         if cache.len() >= CACHE_ENTRIES_MAX {
             cache.clear();
         }
-        let remember = remaining_ms
+        let ttl = remaining_ms
             .map_or(CACHE_TTL, |remaining_ms| CACHE_TTL.min(Duration::from_millis(remaining_ms)));
-        let until = Instant::now() + remember;
+        let until = Instant::now() + ttl;
         cache.insert(self.key(credentials), CacheEntry { user: user.clone(), version, until });
         Some(user)
     }

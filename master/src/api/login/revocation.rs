@@ -56,11 +56,11 @@ pub(crate) fn watch(call: &RequestContext) {
         principal: Principal::Unverified,
         ..call.clone()
     };
-    let proof = call.shared.api.store.read(|state| CredentialHash::of(state, &login, &call));
+    let credential = call.shared.api.store.read(|state| CredentialHash::of(state, &login, &call));
     let watcher = async move {
         loop {
             sleep(CHECK_INTERVAL).await;
-            if !is_granted(&call, &login, &proof).await {
+            if !is_granted(&call, &login, &credential).await {
                 break;
             }
         }
@@ -76,15 +76,15 @@ pub(crate) fn watch(call: &RequestContext) {
     access.watcher.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(watcher)));
 }
 
-async fn is_granted(call: &RequestContext, login: &Login, proof: &CredentialHash) -> bool {
+async fn is_granted(call: &RequestContext, login: &Login, credential: &CredentialHash) -> bool {
     let api = &call.shared.api;
     if api.has_state {
         let now = api.store.now();
-        return api.store.read(|state| proof.holds(state, login, now));
+        return api.store.read(|state| credential.holds(state, login, now));
     }
     match verify_on_master(call).await {
         Ok(principal) => {
-            principal.user().is_some_and(|now| covers(&now.permissions, &login.permissions))
+            principal.user().is_some_and(|user| covers(&user.permissions, &login.permissions))
         }
         // Nothing can be revoked while no master responds.
         Err(error) => !matches!(error, ApiError::InvalidCredentials),
@@ -119,8 +119,8 @@ impl CredentialHash {
     }
 }
 
-fn covers(now: &Permissions, before: &Permissions) -> bool {
-    before.iter().all(|(group, role)| role_at(now, group.as_str()) >= Some(*role))
+fn covers(current: &Permissions, before: &Permissions) -> bool {
+    before.iter().all(|(group, role)| role_at(current, group.as_str()) >= Some(*role))
 }
 
 struct Watched {

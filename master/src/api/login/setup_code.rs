@@ -23,7 +23,7 @@ const CODE_LENGTH: usize = 8;
 /// The cluster already has users, or cannot store the code.
 pub(crate) async fn code(call: &RequestContext) -> Result<String, ApiError> {
     let api = call.api();
-    let _one = call.shared.logins.editing.lock().await;
+    let _guard = call.shared.logins.editing.lock().await;
     if !api.store.read(|state| state.users.is_empty()) {
         return Err(ApiError::HasUsers);
     }

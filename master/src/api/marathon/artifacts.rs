@@ -34,8 +34,9 @@ pub(crate) async fn put(
     body: Body,
 ) -> Result<Reply, ApiError> {
     let store = store(call)?;
-    let kind = call.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    let boundary = multer::parse_boundary(kind.unwrap_or_default()).map_err(multipart)?;
+    let content_type =
+        call.headers.get(header::CONTENT_TYPE).and_then(|content_type| content_type.to_str().ok());
+    let boundary = multer::parse_boundary(content_type.unwrap_or_default()).map_err(multipart)?;
     let limit = SizeLimit::new().whole_stream(ARTIFACT_BYTES_MAX + OVERHEAD_BYTES_MAX);
     let constraints = Constraints::new().size_limit(limit);
     let mut parts = Multipart::with_constraints(chunk_stream(body), boundary, constraints);
@@ -103,7 +104,7 @@ pub(crate) async fn get(call: &RequestContext, path: &str) -> Result<Reply, ApiE
     let (file, length) = store.read(&ArtifactPath::parse(path)?).await?;
     let chunks = ReaderStream::new(file);
     let chunks = futures_util::StreamExt::map(chunks, move |chunk| {
-        let _open = &permit;
+        let _held = &permit;
         chunk
     });
     let mut response =

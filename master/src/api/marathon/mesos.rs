@@ -182,14 +182,14 @@ fn masters(call: &RequestContext) -> Vec<Master> {
         let all: BTreeSet<&NodeId> =
             master_nodes.map(|node| &node.id).chain(Some(local_id).filter(|_| is_leader)).collect();
         let master = |id: &NodeId| {
-            let reached = state.agents.get(&id.agent()).map(|agent| agent.reach.ip.clone());
+            let agent_ip = state.agents.get(&id.agent()).map(|agent| agent.reach.ip.clone());
             let address = match id == local_id {
                 true => call.host(),
                 false => {
                     addresses.get(id.as_str()).map(|address| (*address).clone()).unwrap_or_default()
                 }
             };
-            let ip = reached.filter(|ip| !ip.is_empty()).unwrap_or_else(|| host_of(&address));
+            let ip = agent_ip.filter(|ip| !ip.is_empty()).unwrap_or_else(|| host_of(&address));
             Master { is_leader: is_leader && id == local_id, ip }
         };
         all.into_iter().map(master).filter(|master| !master.ip.is_empty()).collect()
@@ -224,7 +224,7 @@ impl View<'_> {
     fn state(&self, masters: &[Master]) -> Value {
         let (ip, port) = (leader(masters), self.call.shared.port);
         let pid = format!("master@{ip}:{port}");
-        let founded = self.state.cluster.as_ref().map(|cluster| cluster.created_at);
+        let created_at = self.state.cluster.as_ref().map(|cluster| cluster.created_at);
         let active = self.state.agents.values().filter(|agent| agent.reachable).count();
         json!({
             "id": self.call.api().node_id.as_str(),
@@ -239,8 +239,8 @@ impl View<'_> {
                 "port": port,
             },
             "cluster": self.cluster(),
-            "start_time": founded.map(seconds),
-            "elected_time": founded.map(seconds),
+            "start_time": created_at.map(seconds),
+            "elected_time": created_at.map(seconds),
             "activated_slaves": active,
             "deactivated_slaves": 0,
             "unreachable_slaves": self.state.agents.len() - active,
@@ -263,7 +263,7 @@ impl View<'_> {
         let offer = self.offers.iter().find(|offer| offer.agent_id == agent.id);
         let total = resources(&agent.total, &ranges(&agent.ports));
         let attributes = self.state.attributes_of(&agent.id);
-        let admitted = self.state.nodes.values().find(|node| node.id.agent() == agent.id);
+        let member = self.state.nodes.values().find(|node| node.id.agent() == agent.id);
         let (host, ip) = match agent.reach.ip.is_empty() {
             true => (&agent.name, &agent.name),
             false => (&agent.reach.host, &agent.reach.ip),
@@ -273,7 +273,7 @@ impl View<'_> {
             "hostname": host,
             "port": self.call.shared.port,
             "pid": format!("slave(1)@{ip}:{}", self.call.shared.port),
-            "registered_time": admitted.map(|node| seconds(node.admitted_at)),
+            "registered_time": member.map(|node| seconds(node.admitted_at)),
             "active": agent.reachable && !self.state.is_draining(&agent.id),
             "version": MESOS_VERSION,
             "capabilities": [],

@@ -16,12 +16,12 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    let offers = call.query.all("embed").any(|value| value == "lastUnusedOffers");
+    let include_offers = call.query.all("embed").any(|value| value == "lastUnusedOffers");
     let now = call.api().store.now();
-    let view = call.api().queue.as_ref();
+    let diagnostics = call.api().queue.as_ref();
     let body = call.api().store.read(|state| {
         let records = state.apps.values();
-        rest::queue(records.filter_map(|r| waiting(state, r, view, now, offers)))
+        rest::queue(records.filter_map(|r| waiting(state, r, diagnostics, now, include_offers)))
     });
     Ok(reply::json(StatusCode::OK, &body))
 }
@@ -29,13 +29,13 @@ pub(crate) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
 fn waiting<'a>(
     state: &State,
     record: &'a AppRecord,
-    view: &dyn AppDiagnostics,
+    diagnostics: &dyn AppDiagnostics,
     now: Time,
-    offers: bool,
+    include_offers: bool,
 ) -> Option<QueuedApp<'a>> {
     let instances = || state.instances_of(&record.app.id);
     let since = instances().filter(|i| i.is_waiting()).map(|i| i.since).min()?;
-    let entry = view.refusals(&record.app.id).unwrap_or_default();
+    let entry = diagnostics.refusals(&record.app.id).unwrap_or_default();
     Some(QueuedApp {
         app: &record.app,
         count: instances().filter(|i| i.is_waiting()).count() as u32,
@@ -48,7 +48,7 @@ fn waiting<'a>(
         last_offers: entry.last_offers.len() as u64,
         last_declined: entry.last_declined().into_iter().collect(),
         declined: entry.declined.iter().map(|(reason, count)| (*reason, *count)).collect(),
-        unused: offers.then(|| unused(&entry)),
+        unused: include_offers.then(|| unused(&entry)),
     })
 }
 

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn selectors_select() {
+    fn selectors_parse_and_match_labels() {
         let labels: BTreeMap<String, String> = [("env", "prod"), ("tier", "web"), ("in", "x y")]
             .map(|(k, v)| (k.into(), v.into()))
             .into();

@@ -77,8 +77,8 @@ async fn gather(
     let mut changes = shared.api.store.watch();
     loop {
         changes.mark_unchanged();
-        let now = shared.api.store.read(|state| sources(state, id));
-        for source in now {
+        let current = shared.api.store.read(|state| sources(state, id));
+        for source in current {
             if reading.len() >= TASKS_MAX * 2 || !tracked.insert(source.clone()) {
                 continue;
             }

@@ -8,7 +8,7 @@ use http::StatusCode;
 
 /// `GET certificates`.
 pub(in crate::api) fn certificates(call: &RequestContext) -> Result<Reply, ApiError> {
-    let present = call.api().certificates.as_ref().map(|present| present());
-    let response = HostCertificates { certificates: present.unwrap_or_default() };
+    let certificates = call.api().certificates.as_ref().map(|source| source());
+    let response = HostCertificates { certificates: certificates.unwrap_or_default() };
     Ok(reply::json(StatusCode::OK, &response))
 }

@@ -99,7 +99,7 @@ fn is_exec_upgrade(headers: &HeaderMap) -> bool {
 }
 
 /// Copies data in both directions until the command exits or the client disconnects. A disconnect
-/// must terminate the command, so it does not signal the end of input; a separate frame does.
+/// must terminate the command, so the end of input is signalled by a separate frame instead.
 async fn relay(
     client: impl AsyncRead + AsyncWrite,
     mut agent: AgentStream,
@@ -112,13 +112,13 @@ async fn relay(
         tokio::select! {
             () = stop.cancelled() => Ok(()),
             () = &mut input => Ok(()),
-            down = tokio::io::copy(&mut agent.receive, &mut to_client) => {
+            output_result = tokio::io::copy(&mut agent.receive, &mut to_client) => {
                 to_client.shutdown().await?;
                 // Closing a socket with unread input resets the connection, and the client could
                 // lose the exit code. Keep reading until the client has received the code and
                 // disconnects.
                 let _ = tokio::time::timeout(LINGER_TIMEOUT, input).await;
-                down.map(drop)
+                output_result.map(drop)
             }
         }
     };

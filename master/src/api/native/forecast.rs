@@ -18,8 +18,7 @@ pub(in crate::api) fn dry_run(call: &RequestContext, app: &App) -> Reply {
 }
 
 pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView {
-    let Forecast { desired, placements: landings, unplaced, blockers: in_the_way, without_offer } =
-        forecast;
+    let Forecast { desired, placements, unplaced, blockers, without_offer } = forecast;
     let host = |id: &AgentId| state.agents.get(id).map_or_else(|| id.0.clone(), |a| a.name.clone());
     let placement = |(id, instances): (AgentId, u32)| PlacementView {
         host: host(&id),
@@ -33,7 +32,7 @@ pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView
         offers,
     };
     let mut agents: Vec<ObstacleView> =
-        in_the_way.into_iter().map(|(id, reasons)| obstacle(id, true, &reasons)).collect();
+        blockers.into_iter().map(|(id, reasons)| obstacle(id, true, &reasons)).collect();
     if unplaced > 0 {
         agents.extend(without_offer.into_iter().map(|id| obstacle(id, false, &[])));
     }
@@ -41,7 +40,7 @@ pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView
         app: app.id.0.clone(),
         wanted: desired,
         considered: desired.min(INSTANCES_CONSIDERED_MAX),
-        placements: landings.into_iter().map(placement).collect(),
+        placements: placements.into_iter().map(placement).collect(),
         unplaced,
         agents,
     }
@@ -52,7 +51,7 @@ fn reason(state: &State, agent: &AgentId, reason: &Reason) -> ReasonView {
         Reason::InsufficientPorts { missing, .. } => held_port(state, agent, missing),
         _ => None,
     }
-    .unwrap_or_else(|| (reason.describe(), reason.smallest_change()));
+    .unwrap_or_else(|| (reason.describe(), reason.suggested_fix()));
     ReasonView { reason: reason.as_str().into(), missing, change }
 }
 

@@ -78,7 +78,7 @@ pub(in crate::api) async fn load(call: &RequestContext, archive: Body) -> Result
     let text = |key| call.query.get(key).filter(|text| !text.is_empty()).map(str::to_string);
     let (name, file) = (text("name"), text("file"));
     let named_request = StreamRequest::LoadNamed { name: name.clone(), file: file.clone() };
-    let (agents, all) = match call.query.get("agent") {
+    let (agents, all_agents) = match call.query.get("agent") {
         Some(agent) => (vec![find_agent(call, agent)?], false),
         None => (wait_for_agents(call).await?, true),
     };
@@ -96,7 +96,7 @@ pub(in crate::api) async fn load(call: &RequestContext, archive: Body) -> Result
         match stream {
             Ok(stream) => opened.push((agent, stream)),
             // When the agent reconnects, it fetches images from the others on demand.
-            Err(error) if all => unreachable.push((agent, error)),
+            Err(error) if all_agents => unreachable.push((agent, error)),
             Err(error) => return Err(error),
         }
     }
@@ -250,7 +250,7 @@ fn start_upload(
 
 /// Waits until at least one agent is connected, and returns the connected agents.
 async fn wait_for_agents(call: &RequestContext) -> Result<Vec<AgentId>, ApiError> {
-    let looking = async {
+    let polling = async {
         loop {
             let agents = call.api().streams.connected();
             if !agents.is_empty() {
@@ -259,7 +259,7 @@ async fn wait_for_agents(call: &RequestContext) -> Result<Vec<AgentId>, ApiError
             tokio::time::sleep(AGENT_POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(AGENT_CONNECT_TIMEOUT, looking).await.map_err(|_| ApiError::NoAgent)
+    tokio::time::timeout(AGENT_CONNECT_TIMEOUT, polling).await.map_err(|_| ApiError::NoAgent)
 }
 
 /// Finds an agent by id or node name.
@@ -281,10 +281,11 @@ async fn relay(
     names: Option<&Shared>,
 ) {
     let progress = Progress::new(receivers.len(), lines);
-    let results = join_all(receivers.into_iter().enumerate().map(|(seat, (agent, receive))| {
-        let progress = &progress;
-        async move { (agent, follow_progress(seat, receive, progress).await) }
-    }));
+    let results =
+        join_all(receivers.into_iter().enumerate().map(|(agent_index, (agent, receive))| {
+            let progress = &progress;
+            async move { (agent, follow_progress(agent_index, receive, progress).await) }
+        }));
     let mut results = std::pin::pin!(results);
     // An agent that rejects the archive responds before it has read all of it.
     let (sent, results) = tokio::select! {
@@ -319,9 +320,9 @@ impl Upload {
     async fn copy(&mut self, archive: &mut Body) -> Result<(), String> {
         while let Some(chunk) = body::next(archive).await.map_err(|error| error.to_string())? {
             let writes = self.0.iter_mut().map(|send| send.write_chunk(chunk.clone()));
-            for wrote in join_all(writes).await {
+            for result in join_all(writes).await {
                 // An agent that stops reading sends the reason in its last frame.
-                if let Err(error) = wrote {
+                if let Err(error) = result {
                     tracing::debug!(%error, "agent stopped reading the archive");
                 }
             }
@@ -351,13 +352,13 @@ type LoadFailure = (fn(String) -> LoadLine, String);
 
 /// Relays an agent's progress until it reports a result.
 async fn follow_progress(
-    seat: usize,
+    agent_index: usize,
     mut receive: quinn::RecvStream,
     progress: &Progress<'_>,
 ) -> Result<Vec<ImageSummary>, LoadFailure> {
     loop {
         match read_frame(&mut receive).await {
-            Ok(Some(LoadProgress::Read(bytes))) => progress.read(seat, bytes),
+            Ok(Some(LoadProgress::Read(bytes))) => progress.read(agent_index, bytes),
             Ok(Some(LoadProgress::Note(note))) => progress.report(LoadLine::Note(note)),
             Ok(Some(LoadProgress::Done(images))) => return Ok(images),
             Ok(Some(LoadProgress::Failed(reason))) => return Err((LoadLine::Failed, reason)),
@@ -408,11 +409,11 @@ impl<'a> Progress<'a> {
         Self { read: Mutex::new(vec![0; agents]), lines }
     }
 
-    fn read(&self, seat: usize, bytes: u64) {
+    fn read(&self, agent_index: usize, bytes: u64) {
         let (before, after) = {
             let mut positions = self.read.lock().unwrap_or_else(PoisonError::into_inner);
             let before = positions.iter().copied().min();
-            positions[seat] = bytes;
+            positions[agent_index] = bytes;
             (before, positions.iter().copied().min())
         };
         if let Some(slowest) = after.filter(|_| after > before) {
@@ -476,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_follows_the_slowest_and_never_blocks() {
+    fn progress_tracks_the_slowest_agent_and_never_blocks() {
         let (lines, mut output) = mpsc::channel(2);
         let progress = Progress::new(2, &lines);
         progress.read(0, 10);

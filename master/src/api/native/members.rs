@@ -44,8 +44,8 @@ pub(in crate::api) async fn remove_node(
     // The task continues even if the client disconnects: a leader that is being removed transfers
     // leadership midway, and the removal must not stop there.
     let (administration, name) = (administration(call)?.clone(), name.to_string());
-    let removing = tokio::spawn(async move { administration.remove(&name).await });
-    let removed = with_propose_timeout(removing).await?.map_err(|_| ApiError::NoLeader)?;
+    let removal = tokio::spawn(async move { administration.remove(&name).await });
+    let removed = with_propose_timeout(removal).await?.map_err(|_| ApiError::NoLeader)?;
     match removed.map_err(ApiError::from) {
         Ok(removed) => Ok(reply::json(StatusCode::OK, &removed)),
         Err(ApiError::Ambiguous { name, candidates, .. }) => {

@@ -32,11 +32,14 @@ pub(in crate::api) async fn put(
     name: &str,
     body: Body,
 ) -> Result<Reply, ApiError> {
-    let name = checked(name)?;
+    let name = validate_name(name)?;
     authorization::permit_secret(call, name)?;
     let bytes = body::read(&call.headers, body).await?;
-    let value =
-        Secret::new(if has_json_content_type(&call.headers) { of_json(&bytes)? } else { bytes });
+    let value = Secret::new(if has_json_content_type(&call.headers) {
+        value_from_json(&bytes)?
+    } else {
+        bytes
+    });
     if value.expose().is_empty() {
         return Err(ApiError::Argument("the value is empty. Send it as the request body".into()));
     }
@@ -55,25 +58,25 @@ pub(in crate::api) async fn put(
 
 /// Validates a new HTTPS CA and has the current CA cross-sign it, so that users need not log in
 /// again.
-fn cross_signed(call: &RequestContext, next: Secret) -> Result<Secret, ApiError> {
-    HttpsCa::open(&next).map_err(|error| ApiError::Argument(error.to_string()))?;
+fn cross_signed(call: &RequestContext, new_ca: Secret) -> Result<Secret, ApiError> {
+    HttpsCa::open(&new_ca).map_err(|error| ApiError::Argument(error.to_string()))?;
     let api = call.api();
-    let present = api.store.read(|state| api.vault.open(state, HTTPS_CA_SECRET))?;
-    let present = present.and_then(|present| HttpsCa::open(&present).ok());
-    let vouched = present.map(|present| present.cross_sign(&next));
-    Ok(match vouched {
-        Some(Ok(vouched)) if vouched.expose().len() <= SECRET_BYTES_MAX => vouched,
+    let current_ca = api.store.read(|state| api.vault.open(state, HTTPS_CA_SECRET))?;
+    let current_ca = current_ca.and_then(|current_ca| HttpsCa::open(&current_ca).ok());
+    let signed = current_ca.map(|current_ca| current_ca.cross_sign(&new_ca));
+    Ok(match signed {
+        Some(Ok(signed)) if signed.expose().len() <= SECRET_BYTES_MAX => signed,
         Some(Err(error)) => {
             tracing::warn!(%error, "failed to cross-sign the new HTTPS CA, users must log in again");
-            next
+            new_ca
         }
-        _ => next,
+        _ => new_ca,
     })
 }
 
 /// `DELETE secrets/{name}`. Running tasks keep the secret; new tasks that need it stay pending.
 pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    let name = checked(name)?;
+    let name = validate_name(name)?;
     authorization::permit_secret(call, name)?;
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
     let view = view.ok_or_else(|| ApiError::SecretUnknown(name.into()))?;
@@ -99,7 +102,7 @@ pub(in crate::api) fn get_https_ca(call: &RequestContext) -> Result<Reply, ApiEr
     Ok(reply::json(StatusCode::OK, &HttpsCaResponse { certificate }))
 }
 
-fn checked(name: &str) -> Result<&str, ApiError> {
+fn validate_name(name: &str) -> Result<&str, ApiError> {
     secret_name(name).ok_or_else(|| {
         ApiError::Argument(format!(
             "invalid secret name '{name}': use letters, digits and '._-' in segments \
@@ -109,7 +112,7 @@ fn checked(name: &str) -> Result<&str, ApiError> {
 }
 
 /// Parses the JSON form of a value. Error messages never include any part of the body.
-fn of_json(bytes: &[u8]) -> Result<Vec<u8>, ApiError> {
+fn value_from_json(bytes: &[u8]) -> Result<Vec<u8>, ApiError> {
     let format_error = || {
         ApiError::Argument(
             "expected {\"value\": \"...\"}, or the raw bytes with another content type".into(),

@@ -108,7 +108,7 @@ mod tests {
     use crate::api::testing::state::{self, running};
 
     #[test]
-    fn names_of_tasks() {
+    fn names_resolve_to_tasks() {
         let mut state = State::default();
         state::add_app(&mut state, "/hello", 2);
         state::add_app(&mut state, "/prod/web", 1);

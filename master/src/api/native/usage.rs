@@ -40,9 +40,9 @@ pub(in crate::api) async fn steps_of_app(
     let api = &call.shared.api;
     let agents = api.streams.connected();
     let request = || StreamRequest::Usage { app: Some(app.clone()), span };
-    let all = agents.iter().map(|agent| query_agent::<Vec<UsageStep>>(api, agent, request()));
+    let queries = agents.iter().map(|agent| query_agent::<Vec<UsageStep>>(api, agent, request()));
     let mut totals: Vec<UsageStep> = Vec::new();
-    for steps in join_all(all).await.into_iter().flatten() {
+    for steps in join_all(queries).await.into_iter().flatten() {
         if steps.len() > totals.len() {
             totals.resize(steps.len(), UsageStep::default());
         }

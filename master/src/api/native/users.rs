@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 const PASSWORD_MIN: usize = 8;
 /// Maximum password length in bytes, which bounds the hashing time.
 const PASSWORD_BYTES_MAX: usize = 1024;
-const USER_FORM: &str =
+const USER_BODY_HINT: &str =
     r#"{"password": "...", "rights": {"/shop": "operate"}}, with view, operate or admin"#;
 /// Maximum lifetime of a token.
 const DAYS_MAX: u32 = 3650;
@@ -89,12 +89,13 @@ pub(in crate::api) async fn put_user(
     name: &str,
     body: Body,
 ) -> Result<Reply, ApiError> {
-    let name = checked(name)?;
+    let name = validate_name(name)?;
     let bytes = body::read(&call.headers, body).await?;
     let Change { password, current_password, create, rights: permissions, grant } =
-        read(&bytes, USER_FORM)?;
-    let present = call.api().store.read(|state| Some(state.users.get(name)?.permissions.clone()));
-    let exists = present.is_some();
+        read(&bytes, USER_BODY_HINT)?;
+    let current_permissions =
+        call.api().store.read(|state| Some(state.users.get(name)?.permissions.clone()));
+    let exists = current_permissions.is_some();
     if exists && create {
         return Err(ApiError::Argument(format!("user '{name}' already exists")));
     }
@@ -107,7 +108,7 @@ pub(in crate::api) async fn put_user(
     let password = match password {
         // An empty password removes it, leaving the user with tokens only.
         Some(password) if password.is_empty() => Some(password),
-        Some(password) => Some(hashed(password).await?),
+        Some(password) => Some(hash_password(password).await?),
         None => None,
     };
     if !exists && grant.is_empty() && permissions.as_ref().is_none_or(BTreeMap::is_empty) {
@@ -116,7 +117,7 @@ pub(in crate::api) async fn put_user(
     }
     let mut permissions = permissions.map(groups).transpose()?;
     if !grant.is_empty() {
-        permissions.get_or_insert(present.unwrap_or_default()).extend(groups(grant)?);
+        permissions.get_or_insert(current_permissions.unwrap_or_default()).extend(groups(grant)?);
     }
     commit(call, name, UserChange::Put { password, permissions }).await?;
     enable_https(call).await;
@@ -130,9 +131,9 @@ pub(in crate::api) async fn put_administrator(
     name: &str,
     password: &str,
 ) -> Result<(), ApiError> {
-    let name = checked(name.trim())?;
+    let name = validate_name(name.trim())?;
     let (password, permissions) =
-        (hashed(password.to_string()).await?, (GroupId::root(), Role::Admin));
+        (hash_password(password.to_string()).await?, (GroupId::root(), Role::Admin));
     let permissions = Some([permissions].into());
     commit(call, name, UserChange::Put { password: Some(password), permissions }).await?;
     enable_https(call).await;
@@ -157,7 +158,7 @@ pub(in crate::api) async fn remove_user(
     call: &RequestContext,
     name: &str,
 ) -> Result<Reply, ApiError> {
-    commit(call, checked(name)?, UserChange::Remove).await?;
+    commit(call, validate_name(name)?, UserChange::Remove).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -167,7 +168,7 @@ pub(in crate::api) async fn put_token(
     (user, name): (&str, &str),
     body: Body,
 ) -> Result<Reply, ApiError> {
-    let (user, name) = (checked(user)?, checked(name)?);
+    let (user, name) = (validate_name(user)?, validate_name(name)?);
     let bytes = body::read(&call.headers, body).await?;
     let TokenChange { days, current_password } = match bytes.is_empty() {
         true => TokenChange::default(),
@@ -181,7 +182,7 @@ pub(in crate::api) async fn put_token(
     }
     let created_at = call.api().store.now();
     let expires_at = days.map(|days| Time(created_at.0 + u64::from(days) * DAY_MS));
-    let expires_at = confirm(call, current_password).await?.limit(expires_at);
+    let expires_at = authentication_of(call, current_password).await?.limit(expires_at);
     let token = login::new_token();
     let stored = UserToken { sha256: login::token_hash(&token), created_at, expires_at };
     commit(call, user, UserChange::PutToken { name: name.into(), token: stored }).await?;
@@ -199,8 +200,8 @@ pub(in crate::api) async fn remove_token(
     call: &RequestContext,
     (user, name): (&str, &str),
 ) -> Result<Reply, ApiError> {
-    let change = UserChange::RemoveToken { name: checked(name)?.into() };
-    commit(call, checked(user)?, change).await?;
+    let change = UserChange::RemoveToken { name: validate_name(name)?.into() };
+    commit(call, validate_name(user)?, change).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -213,7 +214,8 @@ pub(in crate::api) async fn put_own_password(
     let hint = r#"{"password": "...", "currentPassword": "..."}"#;
     let PasswordChangeRequest { password, current_password } = read(&bytes, hint)?;
     require_password(call, current_password).await?;
-    let change = UserChange::Put { password: Some(hashed(password).await?), permissions: None };
+    let change =
+        UserChange::Put { password: Some(hash_password(password).await?), permissions: None };
     commit(call, current_user(call)?, change).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
@@ -241,7 +243,7 @@ pub(in crate::api) async fn remove_own_token(
 }
 
 /// Returns how the client authenticated, taking into account a password in the request body.
-async fn confirm(
+async fn authentication_of(
     call: &RequestContext,
     password: Option<String>,
 ) -> Result<Authentication, ApiError> {
@@ -262,7 +264,7 @@ async fn confirm(
 
 /// Requires password authentication, so that a stolen token is not enough to take over an account.
 async fn require_password(call: &RequestContext, password: Option<String>) -> Result<(), ApiError> {
-    match confirm(call, password).await? {
+    match authentication_of(call, password).await? {
         Authentication::Password => Ok(()),
         Authentication::Token { .. } => Err(ApiError::Forbidden(
             "changing your own password requires the current one in \"currentPassword\"",
@@ -330,7 +332,7 @@ fn read<T: DeserializeOwned>(bytes: &[u8], hint: &str) -> Result<T, ApiError> {
     })
 }
 
-fn checked(name: &str) -> Result<&str, ApiError> {
+fn validate_name(name: &str) -> Result<&str, ApiError> {
     is_user_name(name).then_some(name).ok_or_else(|| {
         ApiError::Argument(format!(
             "invalid name '{name}': use letters, digits and '._-@', at most 64 bytes"
@@ -338,7 +340,7 @@ fn checked(name: &str) -> Result<&str, ApiError> {
     })
 }
 
-async fn hashed(password: String) -> Result<String, ApiError> {
+async fn hash_password(password: String) -> Result<String, ApiError> {
     if password.chars().count() < PASSWORD_MIN || password.len() > PASSWORD_BYTES_MAX {
         return Err(ApiError::Argument(format!(
             "the password must have at least {PASSWORD_MIN} characters and at most \

@@ -18,12 +18,12 @@ pub(in crate::api) async fn wake(call: &RequestContext, id: &AppId) -> Result<Re
         let instances = policy(&record.app).0.map_or(1, |policy| policy.min.max(1));
         Some((record.app.instances, record.scaled_to_zero, record.app.version, instances))
     });
-    let (now, sleeps, version, instances) =
+    let (current_instances, scaled_to_zero, version, instances) =
         found.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
-    if now > 0 {
+    if current_instances > 0 {
         return Ok(reply::empty(StatusCode::NO_CONTENT));
     }
-    if !sleeps {
+    if !scaled_to_zero {
         return Err(ApiError::Stopped(id.clone()));
     }
     let deployment_id = DeploymentId::new(Uuid::new_v4().to_string());

@@ -244,10 +244,14 @@ fn rollback_target_view(app: &App) -> RollbackTargetView {
 /// Describes what will happen to a task whose agent is unreachable.
 fn describe_unreachable(toleration: Toleration, now: Time) -> String {
     let seconds = |at: Time| at.since_ms(now).div_ceil(SECOND_MS);
-    let coming = |at: Option<Time>| at.filter(|at| *at > now).map(seconds);
-    match (coming(toleration.inactive), coming(toleration.expunge), toleration.expunge) {
-        (Some(replaced), ..) => {
-            format!("its agent is unreachable; will be replaced in {replaced} s")
+    let seconds_until = |at: Option<Time>| at.filter(|at| *at > now).map(seconds);
+    match (
+        seconds_until(toleration.inactive),
+        seconds_until(toleration.expunge),
+        toleration.expunge,
+    ) {
+        (Some(replace_in), ..) => {
+            format!("its agent is unreachable; will be replaced in {replace_in} s")
         }
         (None, Some(expunge_in), _) => {
             format!("its agent is unreachable; will be expunged in {expunge_in} s")
@@ -259,9 +263,10 @@ fn describe_unreachable(toleration: Toleration, now: Time) -> String {
 
 /// Describes restarts that the agent performed while it was disconnected.
 fn describe_restarts(task: &Task) -> Option<String> {
-    let message = if task.message.is_empty() { "" } else { ": " };
-    (task.restarts > 0)
-        .then(|| format!("restarted {} times by its node{message}{}", task.restarts, task.message))
+    let separator = if task.message.is_empty() { "" } else { ": " };
+    (task.restarts > 0).then(|| {
+        format!("restarted {} times by its node{separator}{}", task.restarts, task.message)
+    })
 }
 
 /// Describes how a task is resized to match its app.

@@ -92,7 +92,7 @@ fn request(
     content: &mut ReplayableContent,
     forward_target: ForwardTarget,
 ) -> Request<Body> {
-    let upgrades = content.upgrade.is_some();
+    let is_upgrade = content.upgrade.is_some();
     let local_address = call.shared.address();
     let user = match &call.principal {
         Principal::Trusted => None,
@@ -103,7 +103,7 @@ fn request(
     *request.method_mut() = call.method.clone();
     *request.uri_mut() = call.uri.clone();
     *request.headers_mut() =
-        head::request(&call.headers, (call.peer, user), forward_target, &local_address, upgrades);
+        head::request(&call.headers, (call.peer, user), forward_target, &local_address, is_upgrade);
     request
 }
 
@@ -111,7 +111,7 @@ fn request(
 /// requests.
 async fn leader_lost(call: &RequestContext, node: &NodeId) {
     let masters = &call.api().masters;
-    let (mut route, sent, packets) =
+    let (mut route, sent_at, packets) =
         (masters.leader_route(), Instant::now(), masters.packets(node));
     loop {
         if route.wait_for(|route| !route.routes_to(node)).await.is_err() {
@@ -120,10 +120,10 @@ async fn leader_lost(call: &RequestContext, node: &NodeId) {
         }
         // If the host has not even acknowledged the request within the grace period, it will not
         // respond, so no extra time is granted.
-        let noticed = Instant::now();
-        sleep_until(sent + LOST_LEADER_GRACE).await;
+        let noticed_at = Instant::now();
+        sleep_until(sent_at + LOST_LEADER_GRACE).await;
         if packets.is_none() || masters.packets(node) != packets {
-            sleep_until(noticed + LOST_LEADER_GRACE).await;
+            sleep_until(noticed_at + LOST_LEADER_GRACE).await;
         }
         if !route.borrow().routes_to(node) {
             return;
@@ -146,9 +146,9 @@ fn relay_response(
 ) -> Reply {
     let local_address = call.shared.address();
     let status = response.status();
-    let switches = status == StatusCode::SWITCHING_PROTOCOLS;
+    let is_upgrade = status == StatusCode::SWITCHING_PROTOCOLS;
     let headers = head::response(status, response.headers(), &local_address);
-    let body = match content.upgrade.take().filter(|_| switches) {
+    let body = match content.upgrade.take().filter(|_| is_upgrade) {
         Some(client) => {
             let access = call.access.clone();
             tokio::spawn(async move {

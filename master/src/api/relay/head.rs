@@ -82,9 +82,9 @@ pub(crate) fn request(
     (peer, user): (Peer, Option<&str>),
     forward_target: ForwardTarget,
     local_address: &str,
-    upgrades: bool,
+    is_upgrade: bool,
 ) -> HeaderMap {
-    let mut headers = end_to_end(original, upgrades);
+    let mut headers = end_to_end(original, is_upgrade);
     // This node handles `Expect` itself: it sends `100 Continue` when it reads the body.
     headers.remove(EXPECT);
     let peer = match peer {
@@ -149,7 +149,7 @@ fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
 }
 
 /// Returns the headers without the hop-by-hop ones (RFC 9110, 7.6.1).
-fn end_to_end(original: &HeaderMap, upgrades: bool) -> HeaderMap {
+fn end_to_end(original: &HeaderMap, is_upgrade: bool) -> HeaderMap {
     let mut headers = original.clone();
     let connection_options: Vec<HeaderName> = original
         .get_all(CONNECTION)
@@ -172,7 +172,7 @@ fn end_to_end(original: &HeaderMap, upgrades: bool) -> HeaderMap {
     for name in connection_options.into_iter().chain(hop_by_hop) {
         headers.remove(name);
     }
-    if upgrades && let Some(protocol) = original.get(UPGRADE) {
+    if is_upgrade && let Some(protocol) = original.get(UPGRADE) {
         headers.insert(UPGRADE, protocol.clone());
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     }
@@ -237,9 +237,9 @@ mod tests {
         let expected = [("content-length", "5"), ("host", "pi"), ("x-marathon-via", "1.1 n1:1")];
         assert_eq!(sent, headers(&expected));
         let upgrade_headers = headers(&[("connection", "upgrade"), ("upgrade", "x/1")]);
-        let passed = response(StatusCode::SWITCHING_PROTOCOLS, &upgrade_headers, "n1:1");
+        let forwarded = response(StatusCode::SWITCHING_PROTOCOLS, &upgrade_headers, "n1:1");
         assert_eq!(
-            (&passed[CONNECTION], &passed[UPGRADE]),
+            (&forwarded[CONNECTION], &forwarded[UPGRADE]),
             (&"Upgrade".parse().unwrap(), &upgrade_headers[UPGRADE])
         );
     }

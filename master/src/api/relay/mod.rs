@@ -87,7 +87,7 @@ pub(crate) async fn route_request(
         return dispatch::serve_locally(&target, call, content).await;
     }
     let mut replayable = ReplayableContent::of(&target, &call.headers, content).await?;
-    let reads = dispatch::is_read(&call.method);
+    let is_read = dispatch::is_read(&call.method);
     let mut route = call.api().masters.leader_route();
     let arrived = Instant::now();
     loop {
@@ -96,14 +96,14 @@ pub(crate) async fn route_request(
         if call.forward_target.is_none() && call.api().dismissal().is_some() {
             return serve_without_leader(&target, call, replayable).await;
         }
-        let now = route.borrow_and_update().clone();
-        match attempt(&target, call, &mut replayable, now).await {
+        let current_route = route.borrow_and_update().clone();
+        match attempt(&target, call, &mut replayable, current_route).await {
             Attempt::Completed(response) => {
                 call.shared.leaderless_since.end();
                 return response;
             }
             Attempt::Indeterminate
-                if !reads && target.resource.behavior != PathBehavior::Repeatable =>
+                if !is_read && target.resource.behavior != PathBehavior::Repeatable =>
             {
                 return Err(ApiError::LeaderLost);
             }
@@ -114,7 +114,7 @@ pub(crate) async fn route_request(
             return Err(ApiError::NotLeader);
         }
         let since = call.shared.leaderless_since.begin();
-        let deadline = if reads { since } else { arrived } + LEADER_TIMEOUT;
+        let deadline = if is_read { since } else { arrived } + LEADER_TIMEOUT;
         if Instant::now() >= deadline {
             return serve_without_leader(&target, call, replayable).await;
         }
@@ -180,8 +180,8 @@ async fn serve_as_leader(
     replayable: &mut ReplayableContent,
     term: u64,
 ) -> Attempt {
-    let (api, reads) = (call.api(), dispatch::is_read(&call.method));
-    if reads && api.gate.read_barrier().await.is_err() {
+    let (api, is_read) = (call.api(), dispatch::is_read(&call.method));
+    if is_read && api.gate.read_barrier().await.is_err() {
         return Attempt::NotExecuted;
     }
     let response = dispatch::serve_locally(target, call, replayable.content()).await;
@@ -189,11 +189,11 @@ async fn serve_as_leader(
         Err(ApiError::Propose(ProposeError::NotLeader)) => Attempt::NotExecuted,
         // A rejection that did not come from the Raft log is based on this node's state, which may
         // be stale.
-        Err(error) if !reads && !matches!(error, ApiError::Propose(_)) => {
-            let certain = !error.status().is_client_error()
+        Err(error) if !is_read && !matches!(error, ApiError::Propose(_)) => {
+            let confirmed = !error.status().is_client_error()
                 || api.gate.read_barrier().await.is_ok()
                     && *api.masters.leader_route().borrow() == LeaderRoute::Local { term };
-            if certain { Attempt::Completed(Err(error)) } else { Attempt::NotExecuted }
+            if confirmed { Attempt::Completed(Err(error)) } else { Attempt::NotExecuted }
         }
         response => Attempt::Completed(response),
     }
@@ -216,7 +216,7 @@ async fn serve_without_leader(
     }
     let api = call.api();
     let rejection = api.dismissal();
-    let sayable = match (api.has_cluster_state(), served_by) {
+    let can_serve = match (api.has_cluster_state(), served_by) {
         (_, ServedBy::Task) => true,
         // A deposed leader must not admit nodes.
         (true, served_by) => served_by != ServedBy::LeaderOnly,
@@ -226,10 +226,10 @@ async fn serve_without_leader(
         (false, _) => false,
     };
     // Running a command in a task does not change the cluster state, so it counts as a read.
-    let reads = dispatch::is_read(&call.method) || served_by == ServedBy::Task;
-    if !reads || !sayable {
+    let is_read = dispatch::is_read(&call.method) || served_by == ServedBy::Task;
+    if !is_read || !can_serve {
         return Err(match rejection {
-            Some(rejection) if reads => ApiError::NoMaster(rejection.message()),
+            Some(rejection) if is_read => ApiError::NoMaster(rejection.message()),
             Some(rejection) => {
                 ApiError::NoMaster(format!("no changes were made: {}", rejection.message()))
             }

@@ -13,14 +13,14 @@ pub(super) async fn splice(
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_leader, mut to_leader) = tokio::io::split(leader);
     let upstream = copy_one_way(&mut from_client, &mut to_leader);
-    let down = copy_one_way(&mut from_leader, &mut to_client);
-    tokio::pin!(upstream, down);
+    let downstream = copy_one_way(&mut from_leader, &mut to_client);
+    tokio::pin!(upstream, downstream);
     tokio::select! {
         result = &mut upstream => {
             result?;
-            down.await
+            downstream.await
         }
-        result = &mut down => {
+        result = &mut downstream => {
             result?;
             tokio::time::timeout(LINGER_TIMEOUT, upstream).await.unwrap_or(Ok(()))
         }

@@ -40,7 +40,7 @@ mod tests {
         }
         let merged = merge_local_tasks(state, local);
         let states = merged.instances.values().map(|instance| {
-            let task = instance.task.as_ref().expect("both have one");
+            let task = instance.task.as_ref().expect("both instances have a task");
             (instance.app_id.to_string(), task.state)
         });
         let mut states: Vec<_> = states.collect();

@@ -40,19 +40,25 @@ impl Agents {
             (bind_endpoint(&ca, NodeRole::Master), bind_endpoint(&ca, NodeRole::Agent));
         let at = master.local_addr().unwrap();
         let (dialled, link) = tokio::join!(agent.connect(at, Alpn::Agent, None), master.accept());
-        let (loaded, loaded_rx) = mpsc::unbounded_channel();
+        let (uploads_tx, uploads_rx) = mpsc::unbounded_channel();
         let agents = Agents {
             link,
             _endpoints: vec![master, agent],
-            loads: Some(tokio::sync::Mutex::new(loaded_rx)),
+            loads: Some(tokio::sync::Mutex::new(uploads_rx)),
             ..Agents::default()
         };
         let (dialled, requests, unfollowed) =
             (dialled.unwrap(), agents.requests.clone(), agents.unfollowed.clone());
         tokio::spawn(async move {
             while let Ok((send, receive)) = dialled.connection.accept_bi().await {
-                let (loaded, requests) = (loaded.clone(), requests.clone());
-                tokio::spawn(handle_stream(send, receive, loaded, requests, unfollowed.clone()));
+                let (uploads_tx, requests) = (uploads_tx.clone(), requests.clone());
+                tokio::spawn(handle_stream(
+                    send,
+                    receive,
+                    uploads_tx,
+                    requests,
+                    unfollowed.clone(),
+                ));
             }
         });
         agents
@@ -109,7 +115,7 @@ pub(crate) fn image() -> ImageSummary {
 async fn handle_stream(
     mut send: quinn::SendStream,
     mut receive: quinn::RecvStream,
-    loaded: mpsc::UnboundedSender<Upload>,
+    uploads_tx: mpsc::UnboundedSender<Upload>,
     requests: Arc<Mutex<Vec<StreamRequest>>>,
     unfollowed: Arc<tokio::sync::Notify>,
 ) {
@@ -129,7 +135,7 @@ async fn handle_stream(
         }
         StreamRequest::Exec { .. } => exec(send, receive).await,
         StreamRequest::LoadImage | StreamRequest::LoadNamed { .. } => {
-            load(send, receive, loaded).await;
+            load(send, receive, uploads_tx).await;
         }
         StreamRequest::RemoveImages { references } => {
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();
@@ -173,7 +179,7 @@ async fn handle_stream(
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();
             write_frame(&mut send, &vec![step; 3]).await.unwrap();
         }
-        StreamRequest::StageOs => load(send, receive, loaded).await,
+        StreamRequest::StageOs => load(send, receive, uploads_tx).await,
         StreamRequest::Probe(_) | StreamRequest::FetchImage { .. } => {
             unreachable!("only the leader's loops send these")
         }
@@ -208,7 +214,7 @@ async fn exec(mut send: quinn::SendStream, mut receive: quinn::RecvStream) {
 async fn load(
     mut send: quinn::SendStream,
     mut receive: quinn::RecvStream,
-    loaded: mpsc::UnboundedSender<Upload>,
+    uploads_tx: mpsc::UnboundedSender<Upload>,
 ) {
     write_frame(&mut send, &StreamReply::Ready).await.unwrap();
     let mut total = 0;
@@ -216,7 +222,7 @@ async fn load(
         let chunk = match receive.read_chunk(1 << 16, true).await {
             Ok(Some(chunk)) => chunk,
             Ok(None) => break,
-            Err(_) => return loaded.send(Upload::Aborted).unwrap(),
+            Err(_) => return uploads_tx.send(Upload::Aborted).unwrap(),
         };
         if total == 0 && chunk.bytes.starts_with(b"bad") {
             let failed = LoadProgress::Failed("not an archive".into());
@@ -224,11 +230,11 @@ async fn load(
             return;
         }
         if total == 0 {
-            loaded.send(Upload::Begun).unwrap();
+            uploads_tx.send(Upload::Begun).unwrap();
         }
         total += chunk.bytes.len();
     }
-    loaded.send(Upload::Whole(total)).unwrap();
+    uploads_tx.send(Upload::Whole(total)).unwrap();
     write_frame(&mut send, &LoadProgress::Read(total as u64)).await.unwrap();
     write_frame(&mut send, &LoadProgress::Note("unpacked".into())).await.unwrap();
     write_frame(&mut send, &LoadProgress::Done(vec![image()])).await.unwrap();

@@ -31,7 +31,7 @@ impl Membership for SingleMember {
         self.members()
     }
 
-    fn transfer_leadership(&self, _most: Duration) -> TransferFuture<'_> {
+    fn transfer_leadership(&self, _timeout: Duration) -> TransferFuture<'_> {
         Box::pin(async { false })
     }
 

@@ -24,7 +24,7 @@ use crate::store::Store;
 use crate::vault::Vault;
 use bramble_core::command::{Command, Entry, Requester};
 use bramble_core::model::{AppId, NodeId, State};
-use bramble_net::{Dismissal, NodeKey};
+use bramble_net::{CloseReason, NodeKey};
 use client::{Client, TestResponse};
 use fake_masters::FakeMasters;
 use members::MembershipFixture;
@@ -150,7 +150,7 @@ pub(crate) struct Node {
     pub(crate) agents: Arc<agent::Agents>,
     pub(crate) masters: Arc<FakeMasters>,
     /// Set if the cluster has rejected this node.
-    pub(crate) verdict: watch::Sender<Option<Dismissal>>,
+    pub(crate) verdict: watch::Sender<Option<CloseReason>>,
     /// The channel for connections from other nodes.
     pub(crate) relay: Sender<Relayed>,
     pub(crate) stop: CancellationToken,
@@ -201,11 +201,11 @@ impl Node {
         let hub = Arc::new(Hub::new(store.clock().clone()));
         let agents = Arc::new(setup.agents);
         let levels = Arc::new(RecordedLevels(Mutex::default()));
-        let abdicated = Arc::new(AtomicU64::new(0));
-        let count = abdicated.clone();
+        let step_downs = Arc::new(AtomicU64::new(0));
+        let count = step_downs.clone();
         let route =
             if setup.follows { LeaderRoute::NoLeader } else { LeaderRoute::Local { term: 1 } };
-        let wire = Arc::new(FakeMasters::new(route));
+        let masters = Arc::new(FakeMasters::new(route));
         let (relay, relayed) = mpsc::channel(RELAYED_WAITING_MAX);
         let key = NodeKey::generate().unwrap();
         let vault = Arc::new(Vault::new(&key, store.clone(), memory.clone()));
@@ -223,8 +223,8 @@ impl Node {
             certificates: None,
             tls: Arc::new(|| None),
             token: Arc::new(|| Some("BRAMBLE-1-aa-bb".into())),
-            masters: wire.clone(),
-            gate: wire.clone(),
+            masters: masters.clone(),
+            gate: masters.clone(),
             has_state: !setup.relays,
             local_state: setup.local_state,
             backup: Arc::new(|| Ok(b"everything".to_vec())),
@@ -255,9 +255,9 @@ impl Node {
             offers,
             hub,
             levels,
-            step_downs: abdicated,
+            step_downs,
             agents,
-            masters: wire,
+            masters,
             verdict: dismissal,
             relay,
             stop,

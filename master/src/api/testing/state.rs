@@ -52,7 +52,7 @@ pub(crate) fn add_pod(state: &mut State, id: &str, instances: u32, containers: &
 pub(crate) fn pod_running(state: &mut State, pod: &str, key: &str) -> InstanceId {
     running(state, pod, key);
     let id = InstanceId::compose(&AppId::new(pod), key);
-    let defined = state.apps[&AppId::new(pod)].app.pod.clone().unwrap();
+    let definition = state.apps[&AppId::new(pod)].app.pod.clone().unwrap();
     let task = state.instances.get_mut(&id).and_then(|i| i.task.as_mut()).unwrap();
     task.id = id.pod_task(1);
     let running = |c: &PodContainer| {
@@ -60,7 +60,7 @@ pub(crate) fn pod_running(state: &mut State, pod: &str, key: &str) -> InstanceId
         container.status.state = TaskState::Running;
         container
     };
-    task.containers = defined.containers.iter().map(running).collect();
+    task.containers = definition.containers.iter().map(running).collect();
     id
 }
 

@@ -352,7 +352,7 @@ async fn deployments_are_listed_rolled_back_and_stopped() {
     let id = created.header("marathon-deployment-id").to_string();
     let stopped = node.request("DELETE", &format!("/v2/deployments/{id}?force=true"), "").await;
     assert_eq!((stopped.status, stopped.text.as_str()), (202, ""));
-    assert_eq!(node.get("/v2/apps/b").await.status, 200, "what was started stays");
+    assert_eq!(node.get("/v2/apps/b").await.status, 200, "the created app is retained");
     let repeated = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
     let text = format!(r#"{{"message":"DeploymentPlan {id} does not exist"}}"#);
     assert_eq!((repeated.status, repeated.text), (404, text));
@@ -360,7 +360,7 @@ async fn deployments_are_listed_rolled_back_and_stopped() {
     let created = node.request("POST", "/v2/apps", r#"{"id":"/c","cmd":"sleep 1"}"#).await;
     let id = created.header("marathon-deployment-id").to_string();
     assert_eq!(node.request("DELETE", &format!("/v2/deployments/{id}"), "").await.status, 200);
-    assert_eq!(node.get("/v2/apps/c").await.status, 404, "undoing a creation removes");
+    assert_eq!(node.get("/v2/apps/c").await.status, 404, "rolling back a creation removes the app");
     let last = node.memory.commands.lock().unwrap().last().cloned();
     assert!(matches!(last, Some(Command::RollBack { reason: RollbackReason::Requested, .. })));
 }

@@ -72,14 +72,14 @@ async fn a_drain_is_started_and_cancelled() {
         let ports = vec![PortRange { begin: 31000, end: 32000 }];
         all.agents.insert(AgentId::new("agent-2"), Agent { total: big, ports, ..other() });
     });
-    let goes = (true, "will migrate as soon as its app can spare it");
-    assert_eq!(messages(&node.get(PATH).await.json()), [goes, goes]);
+    let will_migrate = (true, "will migrate as soon as its app can spare it");
+    assert_eq!(messages(&node.get(PATH).await.json()), [will_migrate, will_migrate]);
     // The response names the deployment that blocks the migration.
     let change = json!({ "cmd": "sleep 200" }).to_string();
     let response = node.request("PUT", "/v2/apps/a", &change).await.json();
     let deployment = response["deploymentId"].as_str().expect("an id").to_string();
     let blocked = format!("will migrate after deployment {deployment} finishes");
-    assert_eq!(messages(&node.get(PATH).await.json()), [(false, blocked.as_str()), goes]);
+    assert_eq!(messages(&node.get(PATH).await.json()), [(false, blocked.as_str()), will_migrate]);
 
     node.edit(|all| all.instances.clear());
     assert_eq!(node.get(PATH).await.json()["state"], "drained");

@@ -123,7 +123,7 @@ async fn a_body_of_100_mb_gets_a_413_response() {
     stream.write_all(head.as_bytes()).await.unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).await.unwrap();
-    assert!(response.starts_with("HTTP/1.1 413 "), "not asked to go on: {response}");
+    assert!(response.starts_with("HTTP/1.1 413 "), "expected 413 without 100 Continue: {response}");
     assert_eq!(node.get("/v2/apps").await.text, r#"{"apps":[]}"#);
 }
 
@@ -137,11 +137,11 @@ async fn too_many_concurrent_requests_are_rejected() {
             tokio::spawn(async move { node.request("DELETE", "/v2/apps/x", "").await.status })
         })
         .collect();
-    let all_in = node.memory.arrived.acquire_many(REQUESTS_MAX as u32).await.unwrap();
+    let arrived_permits = node.memory.arrived.acquire_many(REQUESTS_MAX as u32).await.unwrap();
     let rejected = node.get("/ping").await;
     assert_eq!((rejected.status, rejected.header("retry-after")), (503, "1"));
     assert_eq!(rejected.text, r#"{"message":"too many concurrent requests. Try again"}"#);
-    drop(all_in);
+    drop(arrived_permits);
     node.memory.gate.add_permits(REQUESTS_MAX);
     for request in waiting {
         assert_eq!(request.await.unwrap(), 404);

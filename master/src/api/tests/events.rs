@@ -61,7 +61,7 @@ impl Reader {
     }
 
     async fn more(&mut self) {
-        let frame = self.body.frame().await.expect("the stream goes on").unwrap();
+        let frame = self.body.frame().await.expect("the stream stays open").unwrap();
         self.text += std::str::from_utf8(&frame.into_data().unwrap()).unwrap();
     }
 }
@@ -189,7 +189,7 @@ async fn a_slow_client_is_disconnected() {
     let mut received = Vec::new();
     let _ = slow.read_to_end(&mut received).await;
     assert!(received.starts_with(b"HTTP/1.1 200 OK\r\n"));
-    assert!(!received.ends_with(b"\r\n0\r\n\r\n"), "the stream looks whole");
+    assert!(!received.ends_with(b"\r\n0\r\n\r\n"), "the stream was not aborted");
 }
 
 #[tokio::test]

@@ -64,7 +64,7 @@ async fn group_lifecycle() {
     assert_eq!(ids, ["/g/a", "/g/h/b", "/g/i/c"]);
 
     let unchanged = put(&node, "/v2/groups/g", body).await;
-    assert_eq!(unchanged.status, 200, "what changes nothing is not locked: {}", unchanged.text);
+    assert_eq!(unchanged.status, 200, "a no-op update is not blocked: {}", unchanged.text);
     assert_eq!(node.get("/v2/groups/g").await.json()["version"], first.as_str());
     let duplicate = post(&node, "/v2/groups", json!({ "id": "/g" })).await;
     assert_eq!(duplicate.status, 409);
@@ -198,13 +198,13 @@ async fn validation_errors_report_their_path() {
     }
     // Only cycles reach the state machine; the other errors are caught by validation.
     assert_eq!(node.memory.commands.lock().unwrap().len(), before + 3);
-    assert_eq!(app_ids(&node).await, ["/g/a"], "nothing of them was done");
+    assert_eq!(app_ids(&node).await, ["/g/a"], "no invalid update was applied");
 }
 
 #[tokio::test]
-async fn unknown_and_odd_requests() {
+async fn unknown_groups_and_invalid_requests_are_rejected() {
     let node = node_with(json!({ "id": "/g", "apps": [app("a")] })).await;
-    let early = "2016-01-02T03:04:05.678Z";
+    let unknown_version = "2016-01-02T03:04:05.678Z";
     let rows = [
         ("GET", "/v2/groups/no", "", 404, "Group '/no' does not exist"),
         ("GET", "/v2/groups/no/apps", "", 404, "Group '/no' does not exist"),
@@ -214,7 +214,7 @@ async fn unknown_and_odd_requests() {
         ("GET", "/v2/apps/no/*", "", 404, "Group '/no' does not exist"),
         ("DELETE", "/v2/groups/no", "", 404, "Group '/no' does not exist"),
         ("PUT", "/v2/groups/no", r#"{"scaleBy":2}"#, 404, "Group '/no' does not exist"),
-        ("PUT", "/v2/groups/g", r#"{"version":"2016-01-02T03:04:05.678Z"}"#, 422, early),
+        ("PUT", "/v2/groups/g", r#"{"version":"2016-01-02T03:04:05.678Z"}"#, 422, unknown_version),
         ("PUT", "/v2/groups/g/versions/2016-01-02T03:04:05.678Z", "{}", 422, "must fully match"),
         ("PUT", "/v2/groups/g", "[]", 422, "error.expected.jsobject"),
         ("PUT", "/v2/groups/g", "{", 400, "Invalid JSON"),
@@ -372,7 +372,7 @@ async fn a_thousand_apps_are_one_command() {
     let ports: std::collections::BTreeSet<u16> = node
         .store
         .read(|state| state.apps.values().flat_map(|record| record.app.service_ports()).collect());
-    assert_eq!(ports.len(), 1000, "each has a service port of its own");
+    assert_eq!(ports.len(), 1000, "service ports are unique");
 }
 
 /// If the group in the body replaced the one in the path, all apps there would be stopped.

@@ -1,4 +1,4 @@
-//! Large and awkward definitions are either rejected with a reason or handled within bounds.
+//! Large and unusual definitions are either rejected with a reason or handled within bounds.
 
 use crate::api::testing::Node;
 use bramble_core::level::LEVEL;

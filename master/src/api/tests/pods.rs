@@ -128,12 +128,12 @@ async fn pod_lifecycle() {
     assert_eq!(running[0]["currentActions"], current);
 
     let locked = node.request("PUT", "/v2/pods/g/pair", &stored.to_string()).await;
-    assert_eq!(locked.status, 200, "what changes nothing is not locked: {}", locked.text);
-    let mut bigger = stored.clone();
-    bigger["scaling"]["instances"] = json!(2);
-    let locked = node.request("PUT", "/v2/pods/g/pair", &bigger.to_string()).await;
+    assert_eq!(locked.status, 200, "a no-op update is not blocked: {}", locked.text);
+    let mut scaled_up = stored.clone();
+    scaled_up["scaling"]["instances"] = json!(2);
+    let locked = node.request("PUT", "/v2/pods/g/pair", &scaled_up.to_string()).await;
     assert_eq!(locked.status, 409, "{}", locked.text);
-    let forced = node.request("PUT", "/v2/pods/g/pair?force=true", &bigger.to_string()).await;
+    let forced = node.request("PUT", "/v2/pods/g/pair?force=true", &scaled_up.to_string()).await;
     assert_eq!(forced.status, 200, "{}", forced.text);
     assert!(!forced.header("marathon-deployment-id").is_empty());
     assert_eq!(forced.json()["scaling"]["instances"], 2);
@@ -167,7 +167,7 @@ async fn pod_status_reflects_container_states() {
     assert_eq!(staged["instances"][0]["containers"][1]["status"], "TASK_STAGING");
 
     report(&node, &ids[0], None, [TaskState::Running; 2]).await;
-    assert_eq!(status().await["instances"][0]["status"], "STAGING", "its check says nothing yet");
+    assert_eq!(status().await["instances"][0]["status"], "STAGING", "no health result yet");
     report(&node, &ids[0], Some(true), [TaskState::Running; 2]).await;
     let stable = status().await;
     assert_eq!(stable["status"], "STABLE");
@@ -203,7 +203,7 @@ async fn pod_status_reflects_container_states() {
     report(&node, &ids[0], None, [TaskState::Killed, TaskState::Failed]).await;
     let failed = status().await;
     assert_eq!(failed["message"], "side failed");
-    assert_eq!(failed["instances"][0]["status"], "PENDING", "it waits for its next place");
+    assert_eq!(failed["instances"][0]["status"], "PENDING", "the instance is rescheduled");
 
     clear_deployments(&node);
     let deleted = node.request("DELETE", "/v2/pods/pair", "").await;

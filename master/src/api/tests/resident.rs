@@ -109,14 +109,14 @@ async fn reserved_resources_cannot_change() {
     for (change, path, message) in rows {
         let mut with_id = change.clone();
         with_id["id"] = "/db".into();
-        let group = json!({"apps": [whole(&with_id)]}).to_string();
+        let group = json!({"apps": [full_definition(&with_id)]}).to_string();
         let list = json!([with_id]).to_string();
         let requests = [
             ("PUT", "/v2/apps/db?force=true", change.to_string(), path.to_string()),
             ("PATCH", "/v2/apps/db?force=true", change.to_string(), path.to_string()),
-            ("PUT", "/v2/apps?force=true", list.clone(), below("/(0)", path)),
-            ("PATCH", "/v2/apps?force=true", list, below("/(0)", path)),
-            ("PUT", "/v2/groups?force=true", group, below("/apps(0)", path)),
+            ("PUT", "/v2/apps?force=true", list.clone(), join_path("/(0)", path)),
+            ("PATCH", "/v2/apps?force=true", list, join_path("/(0)", path)),
+            ("PUT", "/v2/groups?force=true", group, join_path("/apps(0)", path)),
         ];
         for (method, target, body, path) in requests {
             let response = node.request(method, target, &body).await;
@@ -128,12 +128,12 @@ async fn reserved_resources_cannot_change() {
         }
     }
     // All other changes are allowed.
-    let fine = node.request("PUT", "/v2/apps/db?force=true", r#"{"cmd":"sleep 2"}"#).await;
-    assert_eq!(fine.status, 200, "{}", fine.text);
+    let allowed = node.request("PUT", "/v2/apps/db?force=true", r#"{"cmd":"sleep 2"}"#).await;
+    assert_eq!(allowed.status, 200, "{}", allowed.text);
 }
 
 /// Applies `change` to the full definition, because groups only accept full definitions.
-fn whole(change: &Value) -> Value {
+fn full_definition(change: &Value) -> Value {
     let mut app: Value = serde_json::from_str(DB).unwrap();
     for (key, value) in change.as_object().unwrap() {
         app[key] = value.clone();
@@ -141,7 +141,7 @@ fn whole(change: &Value) -> Value {
     app
 }
 
-fn below(prefix: &str, path: &str) -> String {
+fn join_path(prefix: &str, path: &str) -> String {
     if path == "/" { prefix.into() } else { format!("{prefix}{path}") }
 }
 

@@ -1,4 +1,4 @@
-//! Revoked access ends, and no credential can be exchanged for a stronger one.
+//! Tests that revocation closes streams and that no credential can be traded for a stronger one.
 
 use super::users::{basic, root, with};
 use crate::api::testing::agent::Agents;
@@ -40,7 +40,7 @@ async fn add_token(node: &Node, user: &str, name: &str) -> String {
     response.json()["token"].as_str().expect("a token").to_string()
 }
 
-/// Open every kind of stream. Each task ends when its stream does.
+/// Opens every kind of stream. Each task ends when its stream does.
 async fn open_streams(
     node: &Node,
     credential: (&str, &str),
@@ -101,7 +101,7 @@ async fn every_stream_ends_when_its_credential_is_revoked() {
         ("cookie", &["remove user", "demote", "change password", "remove token", "expire"]),
     ];
     let cases =
-        table.iter().flat_map(|(kind, ways)| ways.iter().map(move |method| (*kind, *method)));
+        table.iter().flat_map(|(kind, methods)| methods.iter().map(move |method| (*kind, *method)));
     join_all(cases.map(async |(kind, method)| {
         let node = node().await;
         let password = add_user(&node, "joe", "operate").await;

@@ -103,7 +103,7 @@ async fn concurrent_requests_create_one_data_key() {
         assert_eq!(status, 201, "{text}");
     }
     let commands = node.memory.commands.lock().unwrap();
-    let keys = commands.iter().filter(|c| format!("{c:?}").starts_with("KeepDataKey"));
+    let keys = commands.iter().filter(|c| format!("{c:?}").starts_with("StoreDataKey"));
     assert_eq!((keys.count(), commands.len()), (1, 5));
 }
 

@@ -19,7 +19,7 @@ impl deploy::IdSource for Ids {
     }
 }
 
-/// Run the deployer, with tasks that follow their assignments, until nothing changes.
+/// Runs the deployer and simulates the agents until the state settles.
 async fn settle(node: &Node) {
     let mut ids = Ids(node.store.read(|state| state.applied_index) as u32 * 1000);
     for _ in 0..20 {
@@ -58,7 +58,7 @@ async fn start_rollout(labels: Value) -> (Node, String) {
     (node, id)
 }
 
-async fn shown(node: &Node) -> Value {
+async fn deployment_views(node: &Node) -> Value {
     node.get("/v1/bramble/deployments").await.json()
 }
 
@@ -73,11 +73,11 @@ async fn a_canary_is_shown_and_promoted() {
     let early = post_action(&node, &id, "promote").await;
     assert_eq!(early.status, 409, "{}", early.text);
     assert!(early.text.contains("not all new instances of [/a] are ready yet"), "{}", early.text);
-    let starting = shown(&node).await;
+    let starting = deployment_views(&node).await;
     assert_eq!(starting[0]["apps"][0]["phase"], "canary");
     assert!(starting[0]["apps"][0]["deadline"].is_string(), "{starting}");
     settle(&node).await;
-    let all = shown(&node).await;
+    let all = deployment_views(&node).await;
     assert_eq!((&all[0]["id"], &all[0]["waiting"]), (&json!(id), &json!(true)), "{all}");
     let app = &all[0]["apps"][0];
     assert_eq!((&app["app"], &app["phase"]), (&json!("/a"), &json!("canary-waiting")));
@@ -106,9 +106,9 @@ async fn a_canary_is_shown_and_promoted() {
     let promoted = post_action(&node, &id, "promote").await;
     assert_eq!(promoted.status, 200, "{}", promoted.text);
     assert_eq!(promoted.json(), json!({ "version": all[0]["version"], "deploymentId": id }));
-    assert_eq!(shown(&node).await[0]["apps"][0]["phase"], "promoted");
+    assert_eq!(deployment_views(&node).await[0]["apps"][0]["phase"], "promoted");
     settle(&node).await;
-    assert_eq!(shown(&node).await, json!([]));
+    assert_eq!(deployment_views(&node).await, json!([]));
     assert_eq!(post_action(&node, &id, "promote").await.status, 404);
 }
 
@@ -120,10 +120,10 @@ async fn blue_green_instances_go_live_on_promotion() {
         let app = &all[0]["apps"][0];
         (app["phase"].clone(), app["old"]["live"].clone(), app["new"]["live"].clone())
     };
-    let waiting = shown(&node).await;
+    let waiting = deployment_views(&node).await;
     assert_eq!(live(&waiting), (json!("green-waiting"), json!(true), json!(false)));
     assert_eq!(post_action(&node, &id, "promote").await.status, 200);
-    let promoted = shown(&node).await;
+    let promoted = deployment_views(&node).await;
     assert_eq!(live(&promoted), (json!("promoted"), json!(false), json!(true)));
 }
 
@@ -135,7 +135,7 @@ async fn a_withdrawal_is_reported_with_its_reason() {
     assert_eq!(withdrawn.status, 200, "{}", withdrawn.text);
     let rollback_id = withdrawn.json()["deploymentId"].as_str().unwrap().to_string();
     assert_ne!(rollback_id, id);
-    let all = shown(&node).await;
+    let all = deployment_views(&node).await;
     assert_eq!((&all[0]["id"], &all[0]["waiting"]), (&json!(rollback_id), &json!(false)));
     let reason = "The deployment was withdrawn";
     assert_eq!(all[0]["undoes"], json!({ "deploymentId": id, "reason": reason }));
@@ -189,6 +189,6 @@ async fn invalid_rollout_labels_are_rejected_by_name() {
 #[tokio::test]
 async fn a_canary_without_a_deadline_shows_none() {
     let (node, _) = start_rollout(json!({ "BRAMBLE_CANARY": "1" })).await;
-    assert_eq!(shown(&node).await[0]["apps"][0].get("deadline"), None);
+    assert_eq!(deployment_views(&node).await[0]["apps"][0].get("deadline"), None);
     assert_eq!(node.store.read(deploy::next_deadline), None::<Time>);
 }

@@ -141,8 +141,8 @@ async fn unread_input_does_not_lose_command_output() {
     for mut client in [node.tcp().await, node.unix().await] {
         let response = client.open("POST", "/v1/bramble/tasks/a/exec?arg=x", &UPGRADE, "").await;
         let stream = TokioIo::new(hyper::upgrade::on(response).await.unwrap());
-        let (mut down, mut writer) = tokio::io::split(stream);
-        let typing = tokio::spawn(async move {
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let input_task = tokio::spawn(async move {
             write_frame(&mut writer, &ExecInput::Stdin(UNREAD.to_vec())).await.unwrap();
             let chunk = ExecInput::Stdin(vec![b'y'; 1 << 14]);
             // Far more than all buffers between client and agent hold.
@@ -152,12 +152,12 @@ async fn unread_input_does_not_lose_command_output() {
             std::future::pending::<()>().await;
         });
         for _ in 0..UNREAD_OUTPUTS {
-            let output: Option<ExecOutput> = read_frame(&mut down).await.unwrap();
+            let output: Option<ExecOutput> = read_frame(&mut reader).await.unwrap();
             assert!(matches!(output, Some(ExecOutput::Stdout(_))), "{output:?}");
         }
-        let last_frame: Option<ExecOutput> = read_frame(&mut down).await.unwrap();
+        let last_frame: Option<ExecOutput> = read_frame(&mut reader).await.unwrap();
         assert_eq!(last_frame, Some(ExecOutput::Exited(7)));
-        typing.abort();
+        input_task.abort();
     }
 }
 
@@ -194,7 +194,7 @@ async fn exec_needs_an_upgrade_a_command_and_a_running_task() {
     }
 }
 
-fn held() -> ImageView {
+fn expected_image() -> ImageView {
     let image = image();
     ImageView {
         reference: image.reference,
@@ -226,7 +226,7 @@ async fn images_are_listed_and_loaded() {
     let node = node().await;
     let list: Vec<ImageView> =
         serde_json::from_value(node.get("/v1/bramble/images").await.json()).unwrap();
-    assert_eq!(list, [held()]);
+    assert_eq!(list, [expected_image()]);
     // Far more than the limit for other bodies.
     for path in ["/v1/bramble/images", "/v1/bramble/images?agent=node1"] {
         let lines = load(&mut node.tcp().await, path, archive(b"tar", 32)).await;
@@ -236,7 +236,7 @@ async fn images_are_listed_and_loaded() {
             [
                 LoadLine::Read(bytes),
                 LoadLine::Note("unpacked".into()),
-                LoadLine::Done(vec![held()])
+                LoadLine::Done(vec![expected_image()])
             ]
         );
         assert_eq!(node.agents.upload().await, Upload::Begun);

@@ -73,7 +73,7 @@ async fn lists_in_json_and_text() {
 }
 
 #[tokio::test]
-async fn kills_without_scale_leave_the_count() {
+async fn kills_without_scale_keep_the_instance_count() {
     let node = two_apps().await;
     let killed = node.request("DELETE", &format!("/v2/apps/g/web/tasks/{ONE}"), "").await;
     assert_eq!((killed.status, &killed.json()["task"]["id"]), (200, &json!(ONE)));
@@ -92,7 +92,7 @@ async fn kills_without_scale_leave_the_count() {
 }
 
 #[tokio::test]
-async fn kills_with_scale_take_exactly_these_off_the_count() {
+async fn kills_with_scale_decommission_the_selected_instances() {
     let node = two_apps().await;
     let response =
         node.request("DELETE", &format!("/v2/apps/g/web/tasks/{ONE}?scale=True"), "").await;

@@ -102,17 +102,18 @@ async fn users_change_their_groups_and_see_no_others() {
     let created = with(&node, &joe, "POST", "/v2/groups", group).await;
     assert_eq!(created.status, 201, "{created:?}");
     // A secret belongs to the group that prefixes its name.
-    let reads = |secret: &str| {
+    let app_with_secret = |secret: &str| {
         json!({"id": "/shop/reads", "cmd": "true", "env": {"PW": {"secret": "pw"}},
             "secrets": {"pw": {"source": secret}}})
         .to_string()
     };
     for (secret, status) in [("db/password", 403), ("shop/password", 201)] {
-        let response = with(&node, &joe, "POST", "/v2/apps", &reads(secret)).await;
+        let response = with(&node, &joe, "POST", "/v2/apps", &app_with_secret(secret)).await;
         assert_eq!(response.status, status, "{secret}: {response:?}");
     }
     // The app retains secrets that an administrator gave it.
-    let definition: serde_json::Value = serde_json::from_str(&reads("db/password")).expect("JSON");
+    let definition: serde_json::Value =
+        serde_json::from_str(&app_with_secret("db/password")).expect("JSON");
     assert_eq!(root(&node, "PUT", "/v2/apps/shop/reads?force=true", &definition).await.status, 200);
     let scaled = with(&node, &joe, "PUT", "/v2/apps/shop/reads?force=true", r#"{"instances": 2}"#);
     assert_eq!(scaled.await.status, 200);
@@ -170,7 +171,7 @@ async fn tokens_and_passwords_authenticate_users() {
     ] {
         assert_eq!(whoami(&login).await, "joe", "{login}");
     }
-    // Root on the host stays root, whatever credentials its client sends.
+    // Root on the host remains trusted even if it sends invalid credentials.
     for login in [basic("joe", "wrong"), basic("ann", &token), "Bearer x".into()] {
         assert!(whoami(&login).await.is_null(), "{login}");
     }
@@ -206,9 +207,13 @@ async fn the_web_ui_has_a_session_login() {
         rejected.status == 403 && rejected.text.contains("Incorrect username or password"),
         "{rejected:?}"
     );
-    let entered = client.request("POST", "/ui/login", &[html], form).await;
-    assert_eq!((entered.status, entered.header("location")), (303, "/ui/apps"), "{entered:?}");
-    let cookie = entered.header("set-cookie").to_string();
+    let logged_in = client.request("POST", "/ui/login", &[html], form).await;
+    assert_eq!(
+        (logged_in.status, logged_in.header("location")),
+        (303, "/ui/apps"),
+        "{logged_in:?}"
+    );
+    let cookie = logged_in.header("set-cookie").to_string();
     assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"), "{cookie}");
     let cookie = cookie.split(';').next().expect("its value");
     let page = client.request("GET", "/ui/", &[("Cookie", cookie), html], "").await;
@@ -237,7 +242,7 @@ async fn the_setup_code_creates_exactly_one_user() {
     node.edit(|state| state.level = level::USERS);
     let code = async || root(&node, "POST", "/v1/bramble/first-user", &json!({})).await;
     let first = code().await.json()["code"].as_str().expect("a code").to_string();
-    assert_eq!(code().await.json()["code"], json!(first), "it stays the same");
+    assert_eq!(code().await.json()["code"], json!(first), "the setup code is stable");
     let mut client = Client::tcp(node.http).await;
     let login_page = client.request("GET", "/ui/login", &[], "").await;
     assert!(
@@ -270,7 +275,7 @@ async fn invalid_users_are_rejected_with_the_reason() {
         root(&node, "PUT", &format!("/v1/bramble/users/{name}"), &body).await
     };
     let valid = json!({"password": "long enough", "rights": {"/": "view"}});
-    assert_eq!(put("joe", valid.clone()).await.status, 409, "not all masters know users");
+    assert_eq!(put("joe", valid.clone()).await.status, 409, "the feature level is too low");
     node.edit(|state| state.level = level::USERS);
     for (name, body, expected) in [
         ("a:b", valid.clone(), "invalid name"),

@@ -8,12 +8,12 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) const TEXT: &str = "text/plain";
 pub(crate) const HTML: &str = "text/html";
 
-/// Returns the format that the client prefers, or `None` if it accepts none of `forms`. Ties go to
-/// the earlier format.
+/// Returns the format that the client prefers, or `None` if it accepts none of `media_types`. Ties
+/// go to the earlier format.
 ///
 /// If several ranges match a format, the most specific range determines its weight (RFC 9110,
 /// 12.5.1).
-pub(crate) fn negotiate<'a>(headers: &HeaderMap, forms: &[&'a str]) -> Option<&'a str> {
+pub(crate) fn negotiate<'a>(headers: &HeaderMap, media_types: &[&'a str]) -> Option<&'a str> {
     let ranges: Vec<MediaRange> = headers
         .get_all(ACCEPT)
         .iter()
@@ -22,17 +22,19 @@ pub(crate) fn negotiate<'a>(headers: &HeaderMap, forms: &[&'a str]) -> Option<&'
         .filter_map(MediaRange::parse)
         .collect();
     if ranges.is_empty() {
-        return forms.first().copied();
+        return media_types.first().copied();
     }
     let mut best: Option<(u16, u8, &'a str)> = None;
-    for media_type in forms {
-        let fit = ranges
+    for media_type in media_types {
+        let best_match = ranges
             .iter()
             .filter_map(|range| Some((range.specificity(media_type)?, range.weight)))
             .max();
-        let Some((specific, weight)) = fit.filter(|(_, weight)| *weight > 0) else { continue };
-        if best.is_none_or(|(w, s, _)| (weight, specific) > (w, s)) {
-            best = Some((weight, specific, media_type));
+        let Some((specificity, weight)) = best_match.filter(|(_, weight)| *weight > 0) else {
+            continue;
+        };
+        if best.is_none_or(|(w, s, _)| (weight, specificity) > (w, s)) {
+            best = Some((weight, specificity, media_type));
         }
     }
     best.map(|(_, _, media_type)| media_type)

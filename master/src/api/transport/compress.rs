@@ -36,8 +36,8 @@ pub(crate) async fn gzip(request: &HeaderMap, response: Reply) -> Reply {
             return Reply::from_parts(parts, Body::empty());
         }
     };
-    let compressing = uncompressed.clone();
-    let compressed = tokio::task::spawn_blocking(move || encode(&compressing)).await;
+    let input = uncompressed.clone();
+    let compressed = tokio::task::spawn_blocking(move || encode(&input)).await;
     let Ok(Ok(compressed)) = compressed else {
         return Reply::from_parts(parts, Body::from(uncompressed));
     };

@@ -109,15 +109,15 @@ pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
     }
     let unix = bind_private(path)
         .map_err(|source| BindError::Socket { path: path.to_path_buf(), source })?;
-    let (open_to_far, locals) = (config.open_to_external, config.local_access.clone());
+    let (open_to_external, local_access) = (config.open_to_external, config.local_access.clone());
     Ok(Listeners {
         tcp,
         second,
         unix,
         socket: path.to_path_buf(),
         http,
-        open_to_external: open_to_far,
-        local_access: locals,
+        open_to_external,
+        local_access,
     })
 }
 
@@ -152,18 +152,18 @@ fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
 fn bind_private(path: &Path) -> io::Result<UnixListener> {
     let parent = path.parent().unwrap_or(Path::new("."));
     // The fixed name lets the next start clean up after a killed process.
-    let nest = parent.join(".api");
-    match fs::remove_dir_all(&nest) {
+    let private_dir = parent.join(".api");
+    match fs::remove_dir_all(&private_dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => fs::DirBuilder::new().mode(0o700).create(&nest)?,
+        _ => fs::DirBuilder::new().mode(0o700).create(&private_dir)?,
     }
-    let temp_path = nest.join("s");
+    let temp_path = private_dir.join("s");
     let bound = UnixListener::bind(&temp_path).and_then(|listener| {
         fs::set_permissions(&temp_path, fs::Permissions::from_mode(SOCKET_MODE))?;
         fs::rename(&temp_path, path)?;
         Ok(listener)
     });
-    fs::remove_dir_all(&nest)?;
+    fs::remove_dir_all(&private_dir)?;
     bound
 }
 
@@ -175,21 +175,13 @@ pub(crate) async fn run(
     (router, tls): (Router, TlsSource),
     shutdown: CancellationToken,
 ) -> Result<(), ServeError> {
-    let Listeners {
-        tcp,
-        second,
-        unix,
-        socket,
-        http,
-        open_to_external: open_to_far,
-        local_access: locals,
-    } = listeners;
+    let Listeners { tcp, second, unix, socket, http, open_to_external, local_access } = listeners;
     let tracker = TaskTracker::new();
     let server = Server {
         router,
         tls,
-        open_to_external: open_to_far,
-        local_access: locals,
+        open_to_external,
+        local_access,
         shutdown: shutdown.clone(),
         tracker: tracker.clone(),
     };
@@ -260,11 +252,11 @@ impl Server {
                     set_socket_options(&stream);
                     let external = !self.open_to_external
                         && access::is_external(from.ip(), access::own_addresses);
-                    let locals = self.local_access.clone();
+                    let local_access = self.local_access.clone();
                     let source = async move {
                         match (external, from.ip().is_loopback()) {
                             (true, _) => Peer::External(from),
-                            (false, true) => identify_local_peer(locals, from).await,
+                            (false, true) => identify_local_peer(local_access, from).await,
                             (false, false) => Peer::Tcp(from),
                         }
                     };
@@ -324,12 +316,12 @@ impl Server {
         self.tracker.spawn(async move {
             let _permit = permit;
             let mut first = [0; 1];
-            let greeting = timeout(HEADER_TIMEOUT, stream.peek(&mut first));
-            let greeted = tokio::select! {
-                greeted = greeting => matches!(greeted, Ok(Ok(1))),
+            let peek_first_byte = timeout(HEADER_TIMEOUT, stream.peek(&mut first));
+            let has_data = tokio::select! {
+                has_data = peek_first_byte => matches!(has_data, Ok(Ok(1))),
                 () = shutdown.cancelled() => false,
             };
-            if !greeted {
+            if !has_data {
                 return;
             }
             if first[0] != TLS_HANDSHAKE {
@@ -395,10 +387,10 @@ where
 }
 
 /// Identifies a client that connected over loopback.
-async fn identify_local_peer(locals: LocalAccess, from: SocketAddr) -> Peer {
-    match tokio::task::spawn_blocking(move || locals.identify(from)).await {
+async fn identify_local_peer(local_access: LocalAccess, from: SocketAddr) -> Peer {
+    match tokio::task::spawn_blocking(move || local_access.identify(from)).await {
         Ok(LocalClient::Trusted) => Peer::Tcp(from),
-        Ok(stranger) => Peer::UntrustedLocal(from, stranger),
+        Ok(client) => Peer::UntrustedLocal(from, client),
         Err(_) => Peer::UntrustedLocal(from, LocalClient::Unknown),
     }
 }
@@ -461,7 +453,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let config = config(directory.path(), "127.0.0.1:0".parse().unwrap());
         drop(std::os::unix::net::UnixListener::bind(&config.socket).unwrap());
-        assert!(config.socket.exists(), "a stale socket lies there");
+        assert!(config.socket.exists(), "the stale socket exists");
         let bound = bind(&config).await.unwrap();
         assert_ne!(bound.http().port(), 0);
         let mode = fs::metadata(&config.socket).unwrap().permissions().mode();

@@ -62,10 +62,10 @@ pub(crate) fn segments(path: &str) -> Vec<String> {
 /// Returns whether this is a pod path, in which `::` is a separator. In other paths, `::` is part
 /// of a name.
 fn is_pod_path<S: AsRef<str>>(path: &[S]) -> bool {
-    let begins = |segment: &S, prefix: &str| {
+    let segment_is = |segment: &S, prefix: &str| {
         segment.as_ref().split(POD_SUFFIX_SEPARATOR).next() == Some(prefix)
     };
-    matches!(path, [first, second, ..] if begins(first, "v2") && begins(second, "pods"))
+    matches!(path, [first, second, ..] if segment_is(first, "v2") && segment_is(second, "pods"))
 }
 
 /// Matches a path against a pattern and returns its parameters, or `None` if it does not match.
@@ -81,14 +81,14 @@ fn match_segments<'a>(
     pattern: &[&str],
     path: &'a [String],
     parts: &mut Vec<&'a [String]>,
-    pods: bool,
+    is_pod: bool,
 ) -> bool {
     let Some((first, rest)) = pattern.split_first() else { return path.is_empty() };
     let Some(name) = first.strip_prefix('{').and_then(|name| name.strip_suffix('}')) else {
         return path.first().is_some_and(|segment| segment == first)
-            && match_segments(rest, &path[1..], parts, pods);
+            && match_segments(rest, &path[1..], parts, is_pod);
     };
-    let is_param = |segment: &String| !pods || !segment.starts_with(POD_SUFFIX_SEPARATOR);
+    let is_param = |segment: &String| !is_pod || !segment.starts_with(POD_SUFFIX_SEPARATOR);
     let max_segments = path.iter().take_while(|segment| is_param(segment)).count();
     let counts = match name.as_bytes().last() {
         Some(b'*') => 0..=max_segments,
@@ -98,7 +98,7 @@ fn match_segments<'a>(
     // Try the longest id first: an id may itself contain words like `tasks`.
     for count in counts.rev() {
         parts.push(&path[..count]);
-        if match_segments(rest, &path[count..], parts, pods) {
+        if match_segments(rest, &path[count..], parts, is_pod) {
             return true;
         }
         parts.pop();

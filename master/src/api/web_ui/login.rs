@@ -33,8 +33,8 @@ fn redirect(path: &str) -> Option<Reply> {
 fn is_page_request(request: &Request<Body>) -> bool {
     let path = request.uri().path();
     let is_page = path == "/" || path == "/ui" || path.starts_with("/ui/");
-    let wants = || accept::negotiate(request.headers(), &[JSON, HTML]) == Some(HTML);
-    is_page && request.method() == Method::GET && wants()
+    let prefers_html = || accept::negotiate(request.headers(), &[JSON, HTML]) == Some(HTML);
+    is_page && request.method() == Method::GET && prefers_html()
 }
 
 /// Redirects an unauthenticated browser to the login form.
@@ -50,8 +50,9 @@ pub(crate) fn redirect_to_https(
     origin: &Origin,
     request: &Request<Body>,
 ) -> Option<Reply> {
-    let reads_openly = !origin.secure && origin.forward_target.is_none() && !origin.peer.is_local();
-    if !reads_openly || shared.open_api || !is_page_request(request) {
+    let is_remote_plaintext =
+        !origin.secure && origin.forward_target.is_none() && !origin.peer.is_local();
+    if !is_remote_plaintext || shared.open_api || !is_page_request(request) {
         return None;
     }
     let has_users = || shared.api.store.read(|state| !state.users.is_empty());

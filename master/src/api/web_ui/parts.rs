@@ -50,12 +50,12 @@ pub(crate) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
 /// Renders the instructions for joining another node.
 pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
     let token = (call.api().token)().ok_or(ApiError::NoToken)?;
-    let picture = QrCode::encode_text(&token, QrCodeEcc::Low).map(|code| {
+    let qr_modules = QrCode::encode_text(&token, QrCodeEcc::Low).map(|code| {
         let side = code.size();
         (0..side).map(|y| (0..side).map(|x| code.get_module(x, y)).collect()).collect()
     });
-    let picture: Vec<Vec<bool>> = picture.unwrap_or_default();
-    Ok(page(StatusCode::OK, parts::join(texts(&call.headers), &token, &picture)))
+    let qr_modules: Vec<Vec<bool>> = qr_modules.unwrap_or_default();
+    Ok(page(StatusCode::OK, parts::join(texts(&call.headers), &token, &qr_modules)))
 }
 
 pub(crate) async fn usage_of_app(call: &RequestContext, app: &AppId) -> Result<Reply, ApiError> {

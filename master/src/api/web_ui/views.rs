@@ -159,13 +159,13 @@ fn current(call: &RequestContext, store: &Store, key: &Key) -> Option<Arc<Render
 
 fn render(call: &RequestContext, key: &Key, state: &State) -> Option<View> {
     let user = key.user.as_ref().map(|(name, permissions)| (name.as_str(), permissions));
-    let part = user.filter(|(_, permissions)| !permissions.contains_key(&GroupId::root()));
-    let part = part.map(|(name, permissions)| state.filtered_for_user(name, permissions));
+    let filtered = user.filter(|(_, permissions)| !permissions.contains_key(&GroupId::root()));
+    let filtered = filtered.map(|(name, permissions)| state.filtered_for_user(name, permissions));
     let offers = call.api().offers.current();
     let vitals: BTreeMap<_, _> =
         offers.iter().map(|offer| (offer.agent_id.clone(), offer.vitals.clone())).collect();
     let snapshot = ClusterSnapshot {
-        state: part.as_ref().unwrap_or(state),
+        state: filtered.as_ref().unwrap_or(state),
         unfiltered: state,
         leader: call.shared.is_leader().then_some(&call.shared.api.node_id),
         offers: &offers,

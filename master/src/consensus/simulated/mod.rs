@@ -22,16 +22,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 thread_local! {
-    static PLATTERS: RefCell<BTreeMap<PathBuf, Arc<FakeDisk>>> = RefCell::default();
+    static FAKE_DISKS: RefCell<BTreeMap<PathBuf, Arc<FakeDisk>>> = RefCell::default();
 }
 
 /// Makes the voter in `dir` (see [`super::ConsensusConfig`]) store its log on the given fake disk.
 pub fn register(dir: &Path, disk: Arc<FakeDisk>) {
-    PLATTERS.with_borrow_mut(|platters| platters.insert(dir.join("log"), disk));
+    FAKE_DISKS.with_borrow_mut(|disks| disks.insert(dir.join("log"), disk));
 }
 
 pub(super) fn fake_disk(log_dir: &Path) -> Option<Arc<FakeDisk>> {
-    PLATTERS.with_borrow(|platters| platters.get(log_dir).cloned())
+    FAKE_DISKS.with_borrow(|disks| disks.get(log_dir).cloned())
 }
 
 /// Returns whether the fake disk of the voter in `dir` is full.
@@ -41,7 +41,7 @@ pub(super) fn is_full(dir: &Path) -> bool {
 
 /// Returns whether this thread runs a simulation, in which case no work may run on other threads.
 pub(super) fn is_active() -> bool {
-    PLATTERS.with_borrow(|platters| !platters.is_empty())
+    FAKE_DISKS.with_borrow(|disks| !disks.is_empty())
 }
 
 /// Picks the election timeout and returns it as a range of width one, because openraft's own random
@@ -50,8 +50,8 @@ pub(super) fn fixed_election_timeout(min: u64, max: u64) -> (u64, u64) {
     if !is_active() || max - min < 2 {
         return (min, max);
     }
-    let drawn = rand::rng().random_range(min..max);
-    (drawn, drawn + 1)
+    let timeout = rand::rng().random_range(min..max);
+    (timeout, timeout + 1)
 }
 
 /// The function that applies an entry: `core::state_machine::apply`, or a variant with an injected

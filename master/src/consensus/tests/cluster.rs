@@ -34,7 +34,7 @@ impl PeerLink for MeshLink {
     fn call<'a>(&'a self, peer: &'a NodeId, request: RaftRequest) -> PeerFuture<'a> {
         Box::pin(async move {
             let frame = codec::to_frame(&request).expect("fits a frame");
-            let request = codec::from_bytes(&frame[codec::FRAME_HEAD_BYTES..]).expect("decodes");
+            let request = codec::from_bytes(&frame[codec::FRAME_HEADER_BYTES..]).expect("decodes");
             let target = self.mesh.get(peer).filter(|_| self.mesh.get(&self.from).is_some());
             let target = target.ok_or_else(|| PeerError::NoLink(peer.clone()))?;
             let reply = codec::to_bytes(&target.handle(request).await).expect("encodes");
@@ -76,13 +76,13 @@ async fn commit(voters: &[&Voter], command: Command) -> u64 {
     tokio::time::timeout(TEST_STEP_TIMEOUT, attempts).await.expect("a leader commits")
 }
 
-async fn reaches(voter: &Voter, index: u64) {
+async fn wait_for_index(voter: &Voter, index: u64) {
     let mut applied = voter.store.watch();
     let reached = applied.wait_for(|a| *a >= index);
     tokio::time::timeout(TEST_STEP_TIMEOUT, reached)
         .await
         .expect("catches up")
-        .expect("the store lives");
+        .expect("the store is alive");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,8 +92,8 @@ async fn three_voters_survive_leader_loss_and_the_old_leader_rejoins_by_snapshot
     let a = start(&mesh, dir.path(), 1).await;
     let b = start(&mesh, dir.path(), 2).await;
     let c = start(&mesh, dir.path(), 3).await;
-    assert!(a.consensus.bootstrap().await.expect("founds"));
-    a.consensus.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
+    assert!(a.consensus.bootstrap().await.expect("bootstraps"));
+    a.consensus.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
     for n in [2, 3] {
         let peer = Peer { id: node_id(n) };
         a.consensus.engine_raft().add_learner(n, peer, true).await.expect("a learner");
@@ -106,7 +106,7 @@ async fn three_voters_survive_leader_loss_and_the_old_leader_rejoins_by_snapshot
     }
     let last = commit(&[&a, &b, &c], put("before-last", 2_000_000)).await;
     for voter in [&a, &b, &c] {
-        reaches(voter, last).await;
+        wait_for_index(voter, last).await;
         assert_eq!(names(&voter.store).len(), 6);
     }
 
@@ -123,7 +123,7 @@ async fn three_voters_survive_leader_loss_and_the_old_leader_rejoins_by_snapshot
     let a = start(&mesh, dir.path(), 1).await;
     let last = commit(&[&a, &b, &c], put("after", 1)).await;
     for voter in [&a, &b, &c] {
-        reaches(voter, last).await;
+        wait_for_index(voter, last).await;
     }
     let expected = b.store.read(|state| state.nodes.clone());
     assert_eq!(expected.len(), 107);
@@ -141,8 +141,8 @@ async fn a_leader_without_its_quorum_commits_nothing() {
     let mesh = Arc::new(Mesh::default());
     let a = start(&mesh, dir.path(), 1).await;
     let b = start(&mesh, dir.path(), 2).await;
-    a.consensus.bootstrap().await.expect("founds");
-    a.consensus.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
+    a.consensus.bootstrap().await.expect("bootstraps");
+    a.consensus.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
     a.consensus
         .engine_raft()
         .add_learner(2, Peer { id: node_id(2) }, true)
@@ -156,7 +156,7 @@ async fn a_leader_without_its_quorum_commits_nothing() {
     // To grant leases, a master must confirm its leadership with a quorum.
     assert!(leader.consensus.prove().await && !follower.consensus.prove().await);
     mesh.set(n, None);
-    assert!(!leader.consensus.prove().await, "nobody says so");
+    assert!(!leader.consensus.prove().await, "no quorum confirms the leader");
     let error = propose(&leader.consensus, put("alone", 1)).await.expect_err("no quorum");
     let is_expected = matches!(error, ProposeError::Unavailable(_) | ProposeError::NotLeader);
     assert!(is_expected, "{error}");
@@ -165,7 +165,7 @@ async fn a_leader_without_its_quorum_commits_nothing() {
     mesh.set(n, Some(follower.consensus.clone()));
     let last = commit(&[&a, &b], put("again", 1)).await;
     for voter in [&a, &b] {
-        reaches(voter, last).await;
+        wait_for_index(voter, last).await;
     }
     assert_eq!(names(&a.store), names(&b.store));
     for voter in [a, b] {

@@ -14,7 +14,7 @@ async fn below_the_reserve_only_proposals_fail() {
     let mut config = config(dir.path(), 1);
     config.disk_reserve_bytes = u64::MAX;
     let (voter, _store) = single(config).await;
-    let error = propose(&voter, put("a", 1)).await.expect_err("no room");
+    let error = propose(&voter, put("a", 1)).await.expect_err("disk full");
     assert!(matches!(&error, ProposeError::Unavailable(why) if why.contains("full")), "{error}");
     assert!(voter.is_leader());
     assert_eq!(voter.failure(), None);
@@ -76,7 +76,7 @@ impl SmallDisk {
         Some(Self(dir))
     }
 
-    /// Fill the disk with one file; removing the file frees the space.
+    /// Fills the disk with one file; removing the file frees the space.
     fn fill(&self, name: &str) -> PathBuf {
         let path = self.0.path().join(name);
         let mut file = std::fs::File::create(&path).expect("creates");
@@ -135,7 +135,7 @@ async fn a_disk_that_fills_under_a_write_loses_nothing_acknowledged() {
     propose(&voter, put("00", 1000)).await.expect("commits");
     let filler = disk.fill("filler");
     let file = std::fs::File::options().write(true).open(&filler).expect("opens");
-    let length = file.metadata().expect("there").len();
+    let length = file.metadata().expect("exists").len();
     file.set_len(length - 600_000).expect("leaves a little room");
     // An open file would keep its space after it is removed.
     drop(file);
@@ -165,7 +165,7 @@ async fn a_disk_that_fills_under_a_write_loses_nothing_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_read_only_disk_is_named() {
+async fn a_read_only_disk_is_reported() {
     let Some(disk) = SmallDisk::mount(64) else { return };
     let dir = disk.0.path().join("raft");
     let (voter, _store) = single(config(&dir, 1)).await;

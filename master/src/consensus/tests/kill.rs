@@ -1,4 +1,4 @@
-//! A real process, killed while it writes.
+//! Tests durability by killing a real process while it writes.
 
 use super::*;
 use std::io::{BufRead, BufReader};
@@ -7,7 +7,7 @@ use std::process::{Command as Process, Stdio};
 const DIR_VARIABLE: &str = "BRAMBLE_TEST_KILLED_IN";
 const ACKNOWLEDGED: &str = "acknowledged ";
 
-/// Does nothing unless the test below starts it.
+/// The child process of the test below. Does nothing when it is run directly.
 #[tokio::test]
 async fn the_one_that_is_killed() {
     let Some(dir) = std::env::var_os(DIR_VARIABLE) else { return };
@@ -39,7 +39,7 @@ async fn a_killed_process_loses_nothing_acknowledged() {
             .filter_map(|line| line.split(ACKNOWLEDGED).nth(1)?.trim().parse::<usize>().ok());
         last = numbers.take(lines).last().expect("acknowledged something");
         child.kill().expect("kills");
-        child.wait().expect("ends");
+        child.wait().expect("the process exits");
     }
     let (voter, store) = single(config(dir.path(), 1)).await;
     let stored_names = names(&store);

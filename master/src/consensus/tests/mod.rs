@@ -66,16 +66,18 @@ pub fn config(dir: &Path, n: u64) -> ConsensusConfig {
 pub async fn single(config: ConsensusConfig) -> (Arc<Consensus>, Arc<Store>) {
     let (voter, store) =
         Consensus::open_with(config, Arc::new(NoPeers), APPLY).await.expect("opens");
-    voter.bootstrap().await.expect("founds");
-    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
+    voter.bootstrap().await.expect("bootstraps");
+    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
     (voter, store)
 }
 
 pub async fn propose(voter: &Consensus, command: Command) -> Result<Committed, ProposeError> {
-    tokio::time::timeout(TEST_STEP_TIMEOUT, voter.propose(command)).await.expect("an answer")
+    tokio::time::timeout(TEST_STEP_TIMEOUT, voter.propose(command))
+        .await
+        .expect("the proposal completes")
 }
 
-/// Wait until the voter's metrics satisfy `ready`.
+/// Waits until the voter's metrics satisfy `ready`.
 pub async fn until(
     voter: &Consensus,
     description: &str,

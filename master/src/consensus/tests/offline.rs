@@ -27,7 +27,7 @@ fn bootstrap_command() -> Command {
     Command::Bootstrap { cluster, bootstrap_node: master(1) }
 }
 
-fn registered(n: u64) -> Command {
+fn register_agent(n: u64) -> Command {
     let agent = Agent {
         id: node_id(n).agent(),
         name: format!("pi-{n}"),
@@ -40,7 +40,10 @@ fn registered(n: u64) -> Command {
     Command::RegisterAgent { agent }
 }
 
-async fn opened(config: ConsensusConfig, link: Arc<dyn PeerLink>) -> (Arc<Consensus>, Arc<Store>) {
+async fn open_voter(
+    config: ConsensusConfig,
+    link: Arc<dyn PeerLink>,
+) -> (Arc<Consensus>, Arc<Store>) {
     Consensus::open(config, link).await.expect("opens")
 }
 
@@ -53,13 +56,13 @@ async fn stopped_three_master_cluster(dir: &Path) -> u64 {
         let mut config = config(&dir.join(n.to_string()), n);
         config.profile = Some(Profile::Fast);
         let link = MeshLink { mesh: mesh.clone(), from: node_id(n) };
-        let voter = opened(config, Arc::new(link)).await.0;
+        let voter = open_voter(config, Arc::new(link)).await.0;
         mesh.set(n, Some(voter.clone()));
         voters.push(voter);
     }
     let leader = &voters[0];
-    leader.bootstrap().await.expect("founds");
-    leader.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
+    leader.bootstrap().await.expect("bootstraps");
+    leader.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
     for n in [2, 3] {
         let peer = Peer { id: node_id(n) };
         leader.engine_raft().add_learner(n, peer, true).await.expect("a learner");
@@ -71,9 +74,9 @@ async fn stopped_three_master_cluster(dir: &Path) -> u64 {
         Command::AdmitNode { node: master(2) },
         Command::AdmitNode { node: master(3) },
         put("an agent", 1),
-        registered(1),
-        registered(2),
-        registered(3),
+        register_agent(1),
+        register_agent(2),
+        register_agent(3),
     ];
     let mut last = 0;
     for command in commands {
@@ -81,7 +84,7 @@ async fn stopped_three_master_cluster(dir: &Path) -> u64 {
     }
     for (n, voter) in voters.iter().enumerate() {
         let caught_up = |m: &types::Metrics| m.last_applied.is_some_and(|id| id.index >= last);
-        until(voter, &format!("{n} knows all"), caught_up).await;
+        until(voter, &format!("voter {n} catches up"), caught_up).await;
     }
     for (n, voter) in (1..).zip(&voters) {
         mesh.set(n, None);
@@ -100,8 +103,8 @@ async fn a_sole_survivor_becomes_leader_with_its_full_state() {
     assert_eq!(names, ["pi-1", "pi-3"]);
     assert!(recovery.last_index >= last);
 
-    let (voter, store) = opened(config.clone(), Arc::new(NoPeers)).await;
-    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
+    let (voter, store) = open_voter(config.clone(), Arc::new(NoPeers)).await;
+    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
     let nodes: Vec<_> = store.read(|state| state.nodes.keys().cloned().collect());
     assert_eq!(nodes, [node_id(2), NodeId::new("an agent")]);
     let unreachable: Vec<AgentId> =
@@ -111,11 +114,11 @@ async fn a_sole_survivor_becomes_leader_with_its_full_state() {
     assert!(after.index > last + 1_000_000, "agents would refuse {}", after.index);
     voter.shutdown().await;
     // The state is the same after another start.
-    let (voter, store) = opened(config.clone(), Arc::new(NoPeers)).await;
-    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
+    let (voter, store) = open_voter(config.clone(), Arc::new(NoPeers)).await;
+    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
     assert!(store.read(|state| state.nodes.contains_key(&NodeId::new("later"))));
     voter.shutdown().await;
-    let error = recover(&config, Time(0)).await.expect_err("alone");
+    let error = recover(&config, Time(0)).await.expect_err("already the only master");
     assert!(matches!(error, ConsensusError::AlreadyOnlyMaster), "{error}");
 }
 
@@ -128,21 +131,22 @@ async fn others_can_join_a_survivor() {
     recover(&config, Time(0)).await.expect("recovers");
     config.profile = Some(Profile::Fast);
     let link = Arc::new(MeshLink { mesh: mesh.clone(), from: node_id(1) });
-    let (survivor, _store) = opened(config.clone(), link).await;
+    let (survivor, _store) = open_voter(config.clone(), link).await;
     mesh.set(1, Some(survivor.clone()));
-    survivor.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
+    survivor.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
     // A lost master rejoins without data. Its log starts with the survivor's snapshot.
     config.dir = dir.path().join("wiped");
     config.node = node_id(4);
     config.bootstraps = false;
     let link = Arc::new(MeshLink { mesh: mesh.clone(), from: node_id(4) });
-    let (joiner, store) = opened(config, link).await;
+    let (joiner, store) = open_voter(config, link).await;
     mesh.set(4, Some(joiner.clone()));
     let raft = survivor.engine_raft();
     raft.add_learner(4, Peer { id: node_id(4) }, true).await.expect("a learner");
     raft.change_membership(BTreeSet::from([1, 4]), false).await.expect("two voters");
     let last = propose(&survivor, put("together", 1)).await.expect("commits").index;
-    until(&joiner, "the other knows", |m| m.last_applied.is_some_and(|id| id.index >= last)).await;
+    until(&joiner, "the joiner catches up", |m| m.last_applied.is_some_and(|id| id.index >= last))
+        .await;
     assert!(store.read(|state| state.nodes.contains_key(&NodeId::new("together"))));
     for voter in [survivor, joiner] {
         voter.shutdown().await;
@@ -170,31 +174,32 @@ async fn recovery_rejects_unsuitable_directories() {
     let dir = tempfile::tempdir().expect("a directory");
     let empty_error = recover(&config(dir.path(), 1), Time(0)).await.expect_err("empty");
     assert!(matches!(empty_error, ConsensusError::Empty { .. }), "{empty_error}");
-    assert_eq!(std::fs::read_dir(dir.path()).expect("lists").count(), 0, "nothing is made");
-    let (voter, _store) = opened(config(dir.path(), 1), Arc::new(NoPeers)).await;
-    voter.bootstrap().await.expect("founds");
-    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
+    assert_eq!(std::fs::read_dir(dir.path()).expect("lists").count(), 0, "no files are created");
+    let (voter, _store) = open_voter(config(dir.path(), 1), Arc::new(NoPeers)).await;
+    voter.bootstrap().await.expect("bootstraps");
+    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
     propose(&voter, bootstrap_command()).await.expect("commits");
-    let running = recover(&config(dir.path(), 1), Time(0)).await.expect_err("runs");
+    let running = recover(&config(dir.path(), 1), Time(0)).await.expect_err("the voter is running");
     assert!(matches!(running, ConsensusError::Lock(_)), "{running}");
     voter.shutdown().await;
     let wrong_node_error =
-        recover(&config(dir.path(), 2), Time(0)).await.expect_err("another's log");
+        recover(&config(dir.path(), 2), Time(0)).await.expect_err("another node's log");
     assert!(matches!(wrong_node_error, ConsensusError::NotAMaster(_)), "{wrong_node_error}");
-    let only_master = recover(&config(dir.path(), 1), Time(0)).await.expect_err("alone");
+    let only_master =
+        recover(&config(dir.path(), 1), Time(0)).await.expect_err("already the only master");
     assert!(matches!(only_master, ConsensusError::AlreadyOnlyMaster), "{only_master}");
 }
 
 #[tokio::test]
-async fn an_image_is_restored_as_another_voter() {
+async fn a_snapshot_is_restored_as_another_voter() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (old, _store) = opened(config(&dir.path().join("old"), 1), Arc::new(NoPeers)).await;
-    old.bootstrap().await.expect("founds");
-    old.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
-    for command in [bootstrap_command(), put("kept", 1), registered(1)] {
+    let (old, _store) = open_voter(config(&dir.path().join("old"), 1), Arc::new(NoPeers)).await;
+    old.bootstrap().await.expect("bootstraps");
+    old.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
+    for command in [bootstrap_command(), put("kept", 1), register_agent(1)] {
         propose(&old, command).await.expect("commits");
     }
-    let image = old.export_snapshot().expect("an image");
+    let image = old.export_snapshot().expect("a snapshot");
     let mut last_index = 0;
     for n in 0..20 {
         last_index = propose(&old, put(&format!("lost-{n}"), 1)).await.expect("commits").index;
@@ -206,14 +211,15 @@ async fn an_image_is_restored_as_another_voter() {
         let at = dir.path().join(name);
         let image = StateSnapshot::decode(&image).expect("decodes");
         let clock = Time(incarnation * HALF_A_DAY_MS + 1_700_000_000_000);
-        let enter = |state: &mut State| {
+        let add_node = |state: &mut State| {
             state.nodes.insert(node_id(7), master(7));
         };
-        let removed = restore_snapshot(&config(&at, 7), image, clock, enter).await.expect("plants");
+        let removed =
+            restore_snapshot(&config(&at, 7), image, clock, add_node).await.expect("restores");
         assert_eq!(removed, [(node_id(1), "pi-1".to_string())]);
-        let (voter, store) = opened(config(&at, 7), Arc::new(NoPeers)).await;
-        assert!(!voter.bootstrap().await.expect("asks"), "there is a log");
-        voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
+        let (voter, store) = open_voter(config(&at, 7), Arc::new(NoPeers)).await;
+        assert!(!voter.bootstrap().await.expect("checks for a log"), "there is a log");
+        voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
         let nodes: Vec<_> = store.read(|state| state.nodes.keys().cloned().collect());
         assert_eq!(nodes, [node_id(7), NodeId::new("kept")]);
         assert!(store.read(|state| state.unreachable_since.contains_key(&node_id(1).agent())));
@@ -223,13 +229,13 @@ async fn an_image_is_restored_as_another_voter() {
             last_index = index;
         }
         voter.shutdown().await;
-        let image = StateSnapshot::decode(&empty_image()).expect("decodes");
+        let image = StateSnapshot::decode(&empty_snapshot()).expect("decodes");
         let second_restore = restore_snapshot(&config(&at, 7), image, clock, |_| {}).await;
         assert!(matches!(second_restore, Err(ConsensusError::NotEmpty { .. })));
     }
 }
 
-fn empty_image() -> Vec<u8> {
+fn empty_snapshot() -> Vec<u8> {
     let contents = Contents {
         last_applied: None,
         membership: types::StoredMembership::default(),

@@ -23,7 +23,7 @@ async fn a_restart_recovers_the_full_state() {
 
 /// A process is killed while sled writes its own snapshot, as it does at every start.
 #[tokio::test]
-async fn a_half_written_snapshot_of_the_log_costs_nothing() {
+async fn a_partial_sled_snapshot_loses_no_data() {
     let dir = tempfile::tempdir().expect("a directory");
     let (voter, _store) = single(config(dir.path(), 1)).await;
     propose(&voter, put("kept", 1)).await.expect("commits");
@@ -50,19 +50,19 @@ async fn a_crash_loses_nothing_acknowledged() {
         let (crashed, store) = single(config(&copy, 1)).await;
         let expected: Vec<_> = (0..=n).map(|n| format!("{n:02}")).collect();
         assert_eq!(names(&store), expected);
-        propose(&crashed, put("after", 1)).await.expect("goes on");
+        propose(&crashed, put("after", 1)).await.expect("commits after the crash");
         crashed.shutdown().await;
     }
     voter.shutdown().await;
 }
 
-/// The end of the file is cut at many places, as if the last writes were only partly on the disk.
+/// Truncates the log file at many offsets to simulate partially persisted writes.
 #[tokio::test]
-async fn a_torn_tail_costs_only_what_was_torn() {
+async fn a_torn_tail_loses_only_the_torn_entries() {
     let dir = tempfile::tempdir().expect("a directory");
     let live = dir.path().join("live");
     let (voter, _store) = single(config(&live, 1)).await;
-    let length = || std::fs::metadata(live.join("log/db")).expect("there").len();
+    let length = || std::fs::metadata(live.join("log/db")).expect("exists").len();
     let mut lengths = Vec::new();
     for n in 0..12 {
         propose(&voter, put(&format!("{n:02}"), 700)).await.expect("commits");
@@ -73,16 +73,20 @@ async fn a_torn_tail_costs_only_what_was_torn() {
         let _ = std::fs::remove_dir_all(&copy);
         copy_dir(&live, &copy);
         let file = std::fs::File::options().write(true).open(copy.join("log/db")).expect("opens");
-        file.set_len(cut).expect("cuts");
+        file.set_len(cut).expect("truncates");
         if *garbage {
             use std::os::unix::fs::FileExt;
             file.write_all_at(&[0xa5; 200], cut - 200.min(cut - lengths[3])).expect("writes");
         }
         let intact = cut - if *garbage { 200.min(cut - lengths[3]) } else { 0 };
-        let certain = lengths.iter().filter(|l| **l <= intact).count();
+        let intact_entries = lengths.iter().filter(|l| **l <= intact).count();
         let (crashed, store) = single(config(&copy, 1)).await;
         let stored_names = names(&store);
-        assert!(stored_names.len() >= certain, "cut at {cut}: {} of {certain}", stored_names.len());
+        assert!(
+            stored_names.len() >= intact_entries,
+            "cut at {cut}: {} of {intact_entries}",
+            stored_names.len()
+        );
         let prefix: Vec<_> = (0..stored_names.len()).map(|n| format!("{n:02}")).collect();
         assert_eq!(stored_names, prefix, "cut at {cut}");
         crashed.shutdown().await;
@@ -107,7 +111,7 @@ async fn big_entries_stay_in_the_synced_file() {
     voter.shutdown().await;
 }
 
-/// Snapshots every 50 entries, 240 entries: several snapshots, and a purged log.
+/// Writes 240 entries with a snapshot every 50, which leaves several snapshots and a purged log.
 async fn with_snapshots(dir: &Path) -> Vec<String> {
     let mut config = config(dir, 1);
     config.snapshot_every = 50;

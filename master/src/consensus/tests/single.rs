@@ -9,7 +9,7 @@ async fn a_bootstrapped_voter_leads_and_commits() {
     let (voter, store) = single(config(dir.path(), 1)).await;
     assert!(voter.is_leader());
     assert_eq!(voter.leadership().borrow().leader, Some(node_id(1)));
-    assert!(!voter.bootstrap().await.expect("asks"), "founded twice");
+    assert!(!voter.bootstrap().await.expect("checks for a log"), "bootstrapped twice");
 
     let mut events = store.events();
     let first = propose(&voter, put("a", 1)).await.expect("commits");
@@ -40,8 +40,8 @@ async fn cluster_time_never_goes_back() {
     });
     propose(&voter, put("b", 1)).await.expect("commits");
     let admitted = store.read(|state| state.nodes[&NodeId::new("b")].admitted_at);
-    let passed = u64::try_from(TEST_STEP_TIMEOUT.as_millis()).expect("short");
-    assert!(ahead <= admitted && admitted < ahead.plus_ms(passed), "{admitted:?}");
+    let margin_ms = u64::try_from(TEST_STEP_TIMEOUT.as_millis()).expect("fits in u64");
+    assert!(ahead <= admitted && admitted < ahead.plus_ms(margin_ms), "{admitted:?}");
     voter.shutdown().await;
 }
 
@@ -54,13 +54,16 @@ async fn a_voter_that_steps_down_is_reelected_in_a_later_term() {
     for name in ["b", "c"] {
         let before = leadership.borrow_and_update().term;
         voter.step_down().await.expect("steps down");
-        let anew = leadership.wait_for(|current| current.is_leader && current.term > before);
-        tokio::time::timeout(TEST_STEP_TIMEOUT, anew).await.expect("in time").expect("raft runs");
+        let reelected = leadership.wait_for(|current| current.is_leader && current.term > before);
+        tokio::time::timeout(TEST_STEP_TIMEOUT, reelected)
+            .await
+            .expect("in time")
+            .expect("raft runs");
         propose(&voter, put(name, 1)).await.expect("commits");
     }
     assert_eq!(names(&store), ["a", "b", "c"]);
     voter.shutdown().await;
-    let error = voter.step_down().await.expect_err("nobody leads");
+    let error = voter.step_down().await.expect_err("no leader");
     assert!(matches!(error, StepDownError::NotLeader), "{error}");
     let (restarted, store) = single(config(dir.path(), 1)).await;
     assert_eq!(names(&store), ["a", "b", "c"]);
@@ -75,7 +78,7 @@ async fn a_node_without_a_log_knows_no_leader() {
     let error = voter.wait_for_leader(Duration::from_millis(1)).await.expect_err("no leader");
     assert!(matches!(error, ConsensusError::NoLeader(_)), "{error}");
     assert!(!voter.is_leader());
-    let error = propose(&voter, put("a", 1)).await.expect_err("nobody leads");
+    let error = propose(&voter, put("a", 1)).await.expect_err("no leader");
     assert!(matches!(error, ProposeError::NotLeader), "{error}");
     voter.shutdown().await;
     let error = propose(&voter, put("a", 1)).await.expect_err("shut down");
@@ -109,7 +112,7 @@ async fn queued_commands_share_a_sync() {
         .collect();
     let mut indexes = std::collections::BTreeSet::new();
     for task in waiting {
-        indexes.insert(task.await.expect("ends").expect("commits").index);
+        indexes.insert(task.await.expect("the task completes").expect("commits").index);
     }
     assert_eq!(names(&store).len(), COMMANDS);
     let syncs = disk.syncs.load(Ordering::SeqCst) - before;
@@ -132,7 +135,7 @@ async fn an_entry_has_a_limit_in_bytes() {
         .collect();
     let mut indexes = std::collections::BTreeSet::new();
     for task in waiting {
-        indexes.insert(task.await.expect("ends").expect("commits").index);
+        indexes.insert(task.await.expect("the task completes").expect("commits").index);
     }
     assert_eq!(indexes.len(), 6, "two of them are over the limit");
     assert_eq!(names(&store).len(), 6);
@@ -147,7 +150,7 @@ async fn an_idle_voter_writes_nothing() {
     let disk = voter.disk();
     let modified = || {
         let file = dir.path().join("log/db");
-        std::fs::metadata(file).expect("there").modified().expect("a time")
+        std::fs::metadata(file).expect("exists").modified().expect("a time")
     };
     let before = (disk.syncs.load(Ordering::SeqCst), modified());
     // This is virtual time, with hundreds of ticks.

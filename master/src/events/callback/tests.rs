@@ -35,7 +35,7 @@ fn callback_urls_are_validated() {
 }
 
 /// Accepts one request, responds with `status`, and returns the request's head and body.
-async fn take(listener: &TcpListener, status: &str) -> (String, String) {
+async fn accept_request(listener: &TcpListener, status: &str) -> (String, String) {
     let (mut stream, _) = listener.accept().await.unwrap();
     let mut bytes = Vec::new();
     let (head, body) = loop {
@@ -54,7 +54,7 @@ async fn take(listener: &TcpListener, status: &str) -> (String, String) {
     (head, body)
 }
 
-fn note(app: &str) -> EventBody {
+fn event(app: &str) -> EventBody {
     EventBody::AppTerminated { app_id: app.into() }
 }
 
@@ -82,7 +82,7 @@ impl TestCluster {
     }
 
     /// Waits until the hub has `count` listeners.
-    async fn listening(&self, count: usize) {
+    async fn wait_for_listeners(&self, count: usize) {
         while self.hub.listeners() != count {
             tokio::task::yield_now().await;
         }
@@ -91,50 +91,50 @@ impl TestCluster {
 
 #[tokio::test]
 async fn events_are_posted_in_order_whatever_the_response() {
-    let bench = TestCluster::start().await;
-    bench.subscribe(&bench.url);
-    bench.listening(1).await;
-    bench.hub.publish(note("/1"));
-    bench.hub.publish(note("/2"));
-    let (head, body) = take(&bench.listener, "500 No").await;
+    let cluster = TestCluster::start().await;
+    cluster.subscribe(&cluster.url);
+    cluster.wait_for_listeners(1).await;
+    cluster.hub.publish(event("/1"));
+    cluster.hub.publish(event("/2"));
+    let (head, body) = accept_request(&cluster.listener, "500 No").await;
     assert!(head.starts_with("POST /hook HTTP/1.1\r\n"), "{head}");
     assert!(head.to_ascii_lowercase().contains("content-type: application/json"), "{head}");
     assert!(body.starts_with(r#"{"eventType":"app_terminated_event","appId":"/1","#), "{body}");
-    let (_, body) = take(&bench.listener, "200 OK").await;
+    let (_, body) = accept_request(&cluster.listener, "200 OK").await;
     assert!(body.contains(r#""appId":"/2""#), "{body}");
     // After its removal from the state, the URL gets no more events.
-    bench.store.write(|state| (state.callbacks.clear(), Vec::new()));
-    bench.listening(0).await;
-    bench.stop.cancel();
+    cluster.store.write(|state| (state.callbacks.clear(), Vec::new()));
+    cluster.wait_for_listeners(0).await;
+    cluster.stop.cancel();
 }
 
 #[tokio::test]
 async fn a_dead_receiver_is_retried_without_blocking_others() {
-    let bench = TestCluster::start().await;
+    let cluster = TestCluster::start().await;
     // The port is bound, but not listening yet.
     let dead = TcpSocket::new_v4().unwrap();
     dead.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     let address = dead.local_addr().unwrap();
-    bench.subscribe(&format!("http://{address}/"));
-    bench.subscribe(&bench.url);
-    bench.listening(2).await;
-    bench.hub.publish(note("/1"));
-    let (_, body) = take(&bench.listener, "200 OK").await;
+    cluster.subscribe(&format!("http://{address}/"));
+    cluster.subscribe(&cluster.url);
+    cluster.wait_for_listeners(2).await;
+    cluster.hub.publish(event("/1"));
+    let (_, body) = accept_request(&cluster.listener, "200 OK").await;
     assert!(body.contains(r#""appId":"/1""#), "{body}");
     // The dead receiver starts before the last attempt, and gets the event that it missed.
     let revived = dead.listen(8).unwrap();
     tokio::time::pause();
-    let (_, body) = take(&revived, "200 OK").await;
+    let (_, body) = accept_request(&revived, "200 OK").await;
     assert!(body.contains(r#""appId":"/1""#), "{body}");
-    bench.stop.cancel();
+    cluster.stop.cancel();
 }
 
 #[tokio::test]
 async fn callbacks_do_not_count_as_streams() {
-    let bench = TestCluster::start().await;
-    bench.subscribe(&bench.url);
-    bench.listening(1).await;
+    let cluster = TestCluster::start().await;
+    cluster.subscribe(&cluster.url);
+    cluster.wait_for_listeners(1).await;
     let disconnect = CancellationToken::new();
-    assert!(bench.hub.attach("a".into(), EventFilter::default(), disconnect).is_some());
-    bench.stop.cancel();
+    assert!(cluster.hub.attach("a".into(), EventFilter::default(), disconnect).is_some());
+    cluster.stop.cancel();
 }

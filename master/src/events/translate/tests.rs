@@ -5,7 +5,7 @@ use bramble_core::model::{
 };
 use serde_json::Value;
 
-fn deployment(apps: &[&str], steps: usize, at: u32) -> Arc<Deployment> {
+fn deployment(apps: &[&str], steps: usize, current_step: u32) -> Arc<Deployment> {
     let mut target = Group::default();
     for id in apps {
         let app = App { version: Time(1), ..App::with_defaults(AppId::new(*id)) };
@@ -19,7 +19,7 @@ fn deployment(apps: &[&str], steps: usize, at: u32) -> Arc<Deployment> {
         id: DeploymentId::new("d"),
         version: Time(1),
         plan: Plan { steps: kinds.iter().take(steps).map(step).collect() },
-        current_step: at,
+        current_step,
         original: Group::default(),
         target,
         rollouts: <_>::default(),
@@ -52,18 +52,18 @@ fn instance(state: TaskState, healthy: Option<bool>, goal: Goal) -> Box<Instance
 
 fn changed(
     was: (TaskState, Option<bool>),
-    is: (TaskState, Option<bool>),
+    current: (TaskState, Option<bool>),
     goal: Goal,
     failed_checks: Vec<HealthCheck>,
 ) -> Event {
     Event::TaskStatusChanged {
         task_id: TaskId::new("a_b.instance-1._app.1"),
         app_id: AppId::new("/a/b"),
-        state: is.0,
-        healthy: is.1,
+        state: current.0,
+        healthy: current.1,
         was: was.0,
         was_healthy: was.1,
-        instance: instance(is.0, is.1, goal),
+        instance: instance(current.0, current.1, goal),
         failed_checks,
         changed_containers: Vec::new(),
     }
@@ -87,8 +87,8 @@ fn check() -> HealthCheck {
 }
 
 /// The type and one characteristic field of each event.
-fn short(events: &[TranslatedEvents]) -> Vec<String> {
-    let line = |events: &TranslatedEvents| {
+fn summarize(events: &[TranslatedEvent]) -> Vec<String> {
+    let line = |events: &TranslatedEvent| {
         let json: Value = serde_json::to_value(&events.body).unwrap();
         let fields = [
             "taskStatus",
@@ -134,7 +134,7 @@ fn state_changes_translate_to_marathon_events() {
             ],
         ),
         (
-            "checks follow the deployment that brings them",
+            "check events follow their deployment event",
             vec![
                 Event::AppChanged {
                     app_id: app_id(),
@@ -152,7 +152,7 @@ fn state_changes_translate_to_marathon_events() {
             ],
         ),
         (
-            "a deployment of nothing",
+            "an empty deployment",
             vec![
                 started(deployment(&["/a"], 0, 0)),
                 Event::DeploymentFinished { id: id(), deployment: deployment(&["/a"], 0, 0) },
@@ -191,7 +191,7 @@ fn state_changes_translate_to_marathon_events() {
             vec!["deployment_step_success StartApplication", "deployment_info ScaleApplication"],
         ),
         (
-            "the end",
+            "a finished deployment",
             vec![Event::DeploymentFinished { id: id(), deployment: deployment(&["/a"], 2, 1) }],
             vec!["deployment_step_success ScaleApplication", "deployment_success d"],
         ),
@@ -204,7 +204,7 @@ fn state_changes_translate_to_marathon_events() {
             ],
         ),
         (
-            "a deployment taken back",
+            "a rolled-back deployment",
             vec![Event::DeploymentRolledBack {
                 id: id(),
                 deployment: deployment(&["/a"], 2, 1),
@@ -254,7 +254,7 @@ fn state_changes_translate_to_marathon_events() {
             ],
         ),
         (
-            "a check turns bad",
+            "a check starts failing",
             vec![changed((Running, healthy), (Running, unhealthy), run, vec![check()])],
             vec![
                 "failed_health_check_event /a/b",
@@ -263,7 +263,7 @@ fn state_changes_translate_to_marathon_events() {
             ],
         ),
         (
-            "another check turns bad",
+            "another check starts failing",
             vec![changed((Running, unhealthy), (Running, unhealthy), run, vec![check()])],
             vec!["failed_health_check_event /a/b"],
         ),
@@ -273,7 +273,7 @@ fn state_changes_translate_to_marathon_events() {
             vec!["instance_health_changed_event null"],
         ),
         (
-            "killed by its agent for bad health",
+            "killed by its agent for failing health checks",
             vec![changed((Running, unhealthy), (Killed, unhealthy), run, vec![])],
             vec![
                 "unhealthy_instance_kill_event m",
@@ -282,7 +282,7 @@ fn state_changes_translate_to_marathon_events() {
             ],
         ),
         (
-            "killed because nobody wants it any more",
+            "killed after being decommissioned",
             vec![changed((Running, unhealthy), (Killed, unhealthy), Goal::Decommissioned, vec![])],
             vec!["status_update_event TASK_KILLED", "instance_changed_event Killed"],
         ),
@@ -302,7 +302,7 @@ fn state_changes_translate_to_marathon_events() {
             vec!["status_update_event TASK_LOST", "instance_changed_event Gone"],
         ),
         (
-            "a forgotten instance",
+            "an unknown instance",
             vec![Event::UnknownTaskEnded {
                 task_id: TaskId::new("a_b.instance-1._app.1"),
                 state: Killed,
@@ -310,13 +310,13 @@ fn state_changes_translate_to_marathon_events() {
             vec!["unknown_instance_terminated_event Killed"],
         ),
         (
-            "what Marathon has no event for",
+            "events without a Marathon equivalent",
             vec![Event::TokenRotated, Event::DelayReset { app_id: app_id() }],
             vec![],
         ),
     ];
     for (name, events, expected) in rows {
-        assert_eq!(short(&translate(events)), expected, "{name}");
+        assert_eq!(summarize(&translate(events)), expected, "{name}");
     }
 }
 
@@ -347,7 +347,7 @@ fn task_events_contain_all_known_fields() {
 }
 
 #[test]
-fn a_post_comes_first_with_the_app_as_stored() {
+fn api_post_event_comes_first_with_the_stored_app() {
     let post = |app: &str| Event::ChangeRequested {
         requester: Arc::new(Requester {
             client_ip: "10.0.0.1".into(),
@@ -363,7 +363,7 @@ fn a_post_comes_first_with_the_app_as_stored() {
     };
     let events = translate(vec![post("/g/a"), started(deployment(&["/g/a"], 1, 0))]);
     assert_eq!(
-        short(&events),
+        summarize(&events),
         ["api_post_event /v2/apps", "group_change_success /g", "deployment_info StartApplication"]
     );
     let json = serde_json::to_value(&events[0].body).unwrap();
@@ -374,7 +374,7 @@ fn a_post_comes_first_with_the_app_as_stored() {
     let mut empty = deployment(&["/x"], 0, 0);
     Arc::make_mut(&mut empty).target = Group::default();
     let events = translate(vec![post("/g/h/a"), started(empty)]);
-    assert_eq!(short(&events), ["api_post_event /v2/apps", "group_change_success /g/h"]);
+    assert_eq!(summarize(&events), ["api_post_event /v2/apps", "group_change_success /g/h"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tests with definitions from other projects and from 2015, and of app ids.
+//! Tests app id resolution, and definitions from other projects and from Marathon 0.7 (2015).
 
 mod rules;
 
@@ -60,7 +60,7 @@ fn samples_are_valid_and_survive_a_round_trip() {
     for (name, text) in fixtures("samples") {
         let sample: Value = serde_json::from_str(&text).unwrap();
         if name == "raml-app-full" {
-            assert!(create(&sample).is_err(), "{name} mixes what excludes each other");
+            assert!(create(&sample).is_err(), "{name} has mutually exclusive fields");
             continue;
         }
         for (id, body) in apps_of(&sample, "/") {
@@ -71,7 +71,10 @@ fn samples_are_valid_and_survive_a_round_trip() {
             let serialized = serde_json::to_value(canonical(&app)).unwrap();
             assert_eq!(create(&serialized).unwrap(), app, "{name}: {serialized}");
             assert_eq!(change(&app, &json!({})).unwrap().config(), app.config(), "{name}");
-            assert_eq!(change(&app, &written_back(&serialized)).unwrap().config(), app.config());
+            assert_eq!(
+                change(&app, &without_server_fields(&serialized)).unwrap().config(),
+                app.config()
+            );
             count += 1;
         }
     }
@@ -79,7 +82,7 @@ fn samples_are_valid_and_survive_a_round_trip() {
 }
 
 /// Removes the fields that the server sets, as a client does in a read-modify-write cycle.
-fn written_back(serialized: &Value) -> Value {
+fn without_server_fields(serialized: &Value) -> Value {
     let mut body = serialized.clone();
     for key in ["version", "versionInfo"] {
         body.as_object_mut().unwrap().remove(key);
@@ -104,7 +107,7 @@ fn the_full_example_reports_all_conflicting_fields() {
 }
 
 #[test]
-fn old_and_new_forms_mean_the_same() {
+fn legacy_and_canonical_forms_are_equivalent() {
     let read = |name: &str| {
         let (_, text) = fixtures("samples").into_iter().find(|(n, _)| n == name).unwrap();
         create(&serde_json::from_str(&text).unwrap()).unwrap()

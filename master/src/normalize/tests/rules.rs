@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn defaults_are_marathons() {
+fn defaults_match_marathon() {
     let app = create(&json!({"id": "a", "cmd": "sleep 1"})).unwrap();
     let serialized = serde_json::to_string(&canonical(&app)).unwrap();
     let time = timestamp::format(NOW);
@@ -196,7 +196,7 @@ fn conflicting_fields_are_rejected_by_path() {
 }
 
 #[test]
-fn updates_merge_what_is_given() {
+fn updates_change_only_the_specified_fields() {
     let base = create(&json!({"id": "a", "cmd": "sleep 1", "env": {"A": "1", "B": "2"},
         "cpus": 0.5, "user": "root", "ports": [8080], "uris": ["http://x/a.tgz"],
         "labels": {"k": "v"}}))
@@ -215,8 +215,8 @@ fn updates_merge_what_is_given() {
     assert_eq!(unchanged.unwrap().config(), base.config());
     let with_args = change(&base, &json!({"cmd": null, "args": ["sleep", "1"]})).unwrap();
     assert_eq!((with_args.cmd.as_ref(), with_args.args.as_ref().map(Vec::len)), (None, Some(2)));
-    let line = change(&with_args, &json!({"cmd": "sleep 2"})).unwrap();
-    assert_eq!((line.cmd.as_deref(), line.args.as_ref()), (Some("sleep 2"), None));
+    let with_cmd = change(&with_args, &json!({"cmd": "sleep 2"})).unwrap();
+    assert_eq!((with_cmd.cmd.as_deref(), with_cmd.args.as_ref()), (Some("sleep 2"), None));
     let bridged = change(
         &base,
         &json!({"container":
@@ -246,11 +246,11 @@ fn updates_merge_what_is_given() {
 
 #[test]
 fn rollbacks_are_recognised() {
-    let at = |body: Value| app_update(&body).unwrap().rollback();
+    let rollback_target = |body: Value| app_update(&body).unwrap().rollback();
     let time = timestamp::parse("2015-01-01T00:00:00Z");
-    assert_eq!(at(json!({"version": "2015-01-01T00:00:00Z", "id": "a"})), time);
-    assert_eq!(at(json!({"version": "2015-01-01T00:00:00Z", "cpus": 1})), None);
-    assert_eq!(at(json!({"cpus": 1})), None);
+    assert_eq!(rollback_target(json!({"version": "2015-01-01T00:00:00Z", "id": "a"})), time);
+    assert_eq!(rollback_target(json!({"version": "2015-01-01T00:00:00Z", "cpus": 1})), None);
+    assert_eq!(rollback_target(json!({"cpus": 1})), None);
 }
 
 #[test]

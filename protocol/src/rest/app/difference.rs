@@ -17,16 +17,16 @@ pub fn differences(before: &App, after: &App) -> Vec<String> {
         Ok(Value::Object(fields)) => fields,
         _ => Map::new(),
     };
-    let mut all = Vec::new();
-    collect("", &fields(before), &fields(after), &mut all);
-    all
+    let mut changes = Vec::new();
+    collect("", &fields(before), &fields(after), &mut changes);
+    changes
 }
 
 fn collect(
     path: &str,
     before: &Map<String, Value>,
     after: &Map<String, Value>,
-    all: &mut Vec<String>,
+    changes: &mut Vec<String>,
 ) {
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     for name in names.into_iter().filter(|name| !IGNORED_FIELDS.contains(&name.as_str())) {
@@ -35,9 +35,9 @@ fn collect(
         match (old, new) {
             _ if old == new => {}
             (Some(Value::Object(old)), Some(Value::Object(new))) => {
-                collect(&format!("{path}."), old, new, all);
+                collect(&format!("{path}."), old, new, changes);
             }
-            _ => all.push(match (short_value(old), short_value(new)) {
+            _ => changes.push(match (short_value(old), short_value(new)) {
                 (Some(old), Some(new)) => format!("{path}: {old} -> {new}"),
                 _ => path,
             }),

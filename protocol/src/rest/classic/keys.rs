@@ -5,77 +5,80 @@ use serde_json::Value;
 /// The allowed values of a key.
 enum Shape {
     /// Any value that is not an object or a list.
-    Plain,
+    Scalar,
     /// An object with arbitrary keys and scalar values.
-    Names,
+    ScalarMap,
     Object(&'static [(&'static str, Shape)]),
     List(&'static Shape),
     /// Either of two shapes.
     Either(&'static Shape, &'static Shape),
 }
 
-use Shape::{Either, List, Names, Object, Plain};
+use Shape::{Either, List, Object, Scalar, ScalarMap};
 
 const APP: Shape = Object(&[
-    ("id", Plain),
-    ("cmd", Plain),
+    ("id", Scalar),
+    ("cmd", Scalar),
     ("args", LIST),
-    ("user", Plain),
-    ("env", Names),
-    ("instances", Plain),
-    ("cpus", Plain),
-    ("mem", Plain),
-    ("disk", Plain),
-    ("executor", Plain),
+    ("user", Scalar),
+    ("env", ScalarMap),
+    ("instances", Scalar),
+    ("cpus", Scalar),
+    ("mem", Scalar),
+    ("disk", Scalar),
+    ("executor", Scalar),
     ("constraints", List(&LIST)),
     ("uris", LIST),
     ("storeUrls", LIST),
     ("ports", LIST),
-    ("requirePorts", Plain),
-    ("backoffSeconds", Plain),
-    ("backoffFactor", Plain),
+    ("requirePorts", Scalar),
+    ("backoffSeconds", Scalar),
+    ("backoffFactor", Scalar),
     ("container", CONTAINER),
     ("healthChecks", List(&HEALTH_CHECK)),
     ("dependencies", LIST),
-    ("upgradeStrategy", Object(&[("minimumHealthCapacity", Plain)])),
-    ("version", Plain),
+    ("upgradeStrategy", Object(&[("minimumHealthCapacity", Scalar)])),
+    ("version", Scalar),
 ]);
 
-const LIST: Shape = List(&Plain);
+const LIST: Shape = List(&Scalar);
 
 const CONTAINER: Shape = Object(&[
-    ("type", Plain),
-    ("volumes", List(&Object(&[("containerPath", Plain), ("hostPath", Plain), ("mode", Plain)]))),
+    ("type", Scalar),
+    (
+        "volumes",
+        List(&Object(&[("containerPath", Scalar), ("hostPath", Scalar), ("mode", Scalar)])),
+    ),
     (
         "docker",
         Object(&[
-            ("image", Plain),
-            ("network", Plain),
+            ("image", Scalar),
+            ("network", Scalar),
             ("portMappings", List(&PORT_MAPPING)),
-            ("privileged", Plain),
-            ("parameters", Either(&Names, &List(&PARAMETER))),
+            ("privileged", Scalar),
+            ("parameters", Either(&ScalarMap, &List(&PARAMETER))),
         ]),
     ),
 ]);
 
 const PORT_MAPPING: Shape = Object(&[
-    ("containerPort", Plain),
-    ("hostPort", Plain),
-    ("servicePort", Plain),
-    ("protocol", Plain),
+    ("containerPort", Scalar),
+    ("hostPort", Scalar),
+    ("servicePort", Scalar),
+    ("protocol", Scalar),
 ]);
 
-const PARAMETER: Shape = Object(&[("key", Plain), ("value", Plain)]);
+const PARAMETER: Shape = Object(&[("key", Scalar), ("value", Scalar)]);
 
 const HEALTH_CHECK: Shape = Object(&[
-    ("path", Plain),
-    ("protocol", Plain),
-    ("portIndex", Plain),
-    ("command", Object(&[("value", Plain)])),
-    ("gracePeriodSeconds", Plain),
-    ("intervalSeconds", Plain),
-    ("timeoutSeconds", Plain),
-    ("maxConsecutiveFailures", Plain),
+    ("path", Scalar),
+    ("protocol", Scalar),
+    ("portIndex", Scalar),
+    ("command", Object(&[("value", Scalar)])),
+    ("gracePeriodSeconds", Scalar),
+    ("intervalSeconds", Scalar),
+    ("timeoutSeconds", Scalar),
+    ("maxConsecutiveFailures", Scalar),
 ]);
 
 /// Whether the response uses the 0.7 format: the request has a classic key, and every key at every
@@ -95,8 +98,8 @@ fn fits(value: &Value, shape: &Shape) -> bool {
         // 0.7 clients omitted unset keys, whereas typed clients for later versions send them as
         // null.
         (_, Value::Null) => false,
-        (Plain, value) => !value.is_object() && !value.is_array(),
-        (Names, Value::Object(map)) => map.values().all(|v| fits(v, &Plain)),
+        (Scalar, value) => !value.is_object() && !value.is_array(),
+        (ScalarMap, Value::Object(map)) => map.values().all(|v| fits(v, &Scalar)),
         (Object(keys), Value::Object(map)) => map
             .iter()
             .all(|(key, value)| keys.iter().any(|(name, shape)| name == key && fits(value, shape))),

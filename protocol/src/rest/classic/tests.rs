@@ -34,7 +34,7 @@ fn only_requests_of_0_7_are_classic() {
         (docker(json!({"network": "BRIDGE", "forcePullImage": true})), false),
         (docker(json!({"network": "BRIDGE", "portMappings": [{"name": "x"}]})), false),
         (docker(json!({"network": "HOST", "parameters": [{"key": "a", "x": 1}]})), false),
-        // A key that the caller chose is not a key of the API.
+        // User-defined keys, such as variable names, do not count as API keys.
         (json!({"ports": [0], "env": {"labels": "x"}}), true),
         (json!([{"ports": [0]}]), false),
         (json!("ports"), false),

@@ -243,13 +243,13 @@ fn every_type_has_its_fields() {
         ),
         (EventBody::SchedulerDisconnected {}, s(r#"{"eventType":"scheduler_disconnected_event","#)),
     ];
-    for (body, begins) in rows {
-        assert_eq!(text(&body), format!("{begins}{AT}"));
+    for (body, prefix) in rows {
+        assert_eq!(text(&body), format!("{prefix}{AT}"));
     }
 }
 
 #[test]
-fn a_post_shows_the_whole_app() {
+fn api_post_event_includes_the_full_app() {
     let app = App { cmd: Some("x".into()), ..App::with_defaults(AppId::new("/a")) };
     let body = EventBody::ApiPost {
         client_ip: s("10.0.0.1"),
@@ -263,7 +263,7 @@ fn a_post_shows_the_whole_app() {
 }
 
 #[test]
-fn a_heavy_plan_has_both_groups_and_nothing_else_grows() {
+fn the_heavy_format_adds_groups_only_to_plans() {
     let deployment = deployment();
     let body = EventBody::DeploymentSuccess { id: s("d"), plan: plan(&deployment) };
     let light: Value = serde_json::from_str(&text(&body)).expect("JSON");

@@ -47,7 +47,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn trees_are_read_with_every_mistake_at_its_place() {
+    fn group_trees_are_parsed_and_errors_have_paths() {
         let body = json!({
             "id": "g", "apps": [{"id": "a"}], "dependencies": ["../x"],
             "groups": [{"id": "h", "apps": [], "pods": []}, {"id": "i"}],
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn the_role_switch_is_a_boolean() {
+    fn enforce_role_must_be_a_boolean() {
         assert_eq!(enforce_role(&json!({"enforceRole": true})), Ok(true));
         assert_eq!(
             enforce_role(&json!({})),

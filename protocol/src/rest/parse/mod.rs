@@ -53,9 +53,9 @@ pub fn app_updates(body: &Value) -> Result<Vec<AppUpdate>, Vec<FieldError>> {
     finish(updates, errors)
 }
 
-fn finish<T>(read: Option<T>, errors: Errors) -> Result<T, Vec<FieldError>> {
-    match read {
-        Some(read) if errors.found.is_empty() => Ok(read),
+fn finish<T>(parsed: Option<T>, errors: Errors) -> Result<T, Vec<FieldError>> {
+    match parsed {
+        Some(parsed) if errors.found.is_empty() => Ok(parsed),
         _ => Err(errors.found),
     }
 }
@@ -63,15 +63,15 @@ fn finish<T>(read: Option<T>, errors: Errors) -> Result<T, Vec<FieldError>> {
 fn read_app(errors: &mut Errors, path: &str, value: &Value) -> Option<AppUpdate> {
     let object = Object::open(errors, path, value)?;
     let mut update = AppUpdate::default();
-    command(&object, errors, &mut update);
-    amounts(&object, errors, &mut update);
-    connections(&object, errors, &mut update);
-    strategies(&object, errors, &mut update);
-    bookkeeping(&object, errors, &mut update);
+    read_command(&object, errors, &mut update);
+    read_resources(&object, errors, &mut update);
+    read_networking_and_checks(&object, errors, &mut update);
+    read_strategies(&object, errors, &mut update);
+    read_metadata(&object, errors, &mut update);
     Some(update)
 }
 
-fn command(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
+fn read_command(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
     update.id = object.field(errors, "id", read::text);
     update.cmd = object.field(errors, "cmd", read::text);
     update.args = object.field(errors, "args", read::texts);
@@ -85,7 +85,7 @@ fn command(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
     update.tty = object.field(errors, "tty", read::boolean);
 }
 
-fn amounts(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
+fn read_resources(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
     update.instances = object.field(errors, "instances", count);
     update.cpus_milli = object.field(errors, "cpus", |e, p, v| cpus(e, p, v, 0));
     update.mem_bytes = object.field(errors, "mem", |e, p, v| mib(e, p, v, 0));
@@ -95,7 +95,7 @@ fn amounts(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
     update.resource_limits = object.field(errors, "resourceLimits", resource_limits);
 }
 
-fn connections(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
+fn read_networking_and_checks(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
     update.container = object.field(errors, "container", container::container);
     update.networks =
         object.field(errors, "networks", |e, p, v| read::list(e, p, v, network::network));
@@ -111,7 +111,7 @@ fn connections(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate)
         .field(errors, "readinessChecks", |e, p, v| read::list(e, p, v, checks::readiness_check));
 }
 
-fn strategies(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
+fn read_strategies(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
     update.constraints =
         object.field(errors, "constraints", |e, p, v| read::list(e, p, v, constraint));
     update.dependencies = object.field(errors, "dependencies", read::texts);
@@ -126,7 +126,7 @@ fn strategies(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) 
     update.residency = object.field(errors, "residency", residency);
 }
 
-fn bookkeeping(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
+fn read_metadata(object: &Object<'_>, errors: &mut Errors, update: &mut AppUpdate) {
     update.labels = object.field(errors, "labels", read::text_map);
     update.accepted_resource_roles = object.field(errors, "acceptedResourceRoles", read::texts);
     update.role = object.field(errors, "role", read::text);
@@ -174,18 +174,19 @@ fn mib(errors: &mut Errors, path: &str, value: &Value, min: u64) -> Option<u64> 
 
 fn executor_resources(errors: &mut Errors, path: &str, value: &Value) -> Option<Resources> {
     /// The smallest executor that Marathon accepts: 0.1 cpus, 32 MiB of memory, 10 MiB of disk.
-    const LEAST: (u64, u64, u64) = (100, 32, 10);
+    const MINIMUM: (u64, u64, u64) = (100, 32, 10);
     let object = Object::open(errors, path, value)?;
-    let cpus_milli = object.optional(errors, "cpus", |e, p, v| cpus(e, p, v, 0)).unwrap_or(LEAST.0);
-    if cpus_milli < LEAST.0 {
+    let cpus_milli =
+        object.optional(errors, "cpus", |e, p, v| cpus(e, p, v, 0)).unwrap_or(MINIMUM.0);
+    if cpus_milli < MINIMUM.0 {
         errors.add::<()>(&object.path("cpus"), "error.min", Some("must be at least 0.1".into()));
     }
-    let mem = object.optional(errors, "mem", |e, p, v| mib(e, p, v, LEAST.1));
-    let disk = object.optional(errors, "disk", |e, p, v| mib(e, p, v, LEAST.2));
+    let mem = object.optional(errors, "mem", |e, p, v| mib(e, p, v, MINIMUM.1));
+    let disk = object.optional(errors, "disk", |e, p, v| mib(e, p, v, MINIMUM.2));
     Some(Resources {
         cpus_milli,
-        mem_bytes: mem.unwrap_or(LEAST.1 * MIB),
-        disk_bytes: disk.unwrap_or(LEAST.2 * MIB),
+        mem_bytes: mem.unwrap_or(MINIMUM.1 * MIB),
+        disk_bytes: disk.unwrap_or(MINIMUM.2 * MIB),
         gpus: 0,
     })
 }
@@ -243,11 +244,11 @@ fn upgrade(errors: &mut Errors, path: &str, value: &Value) -> Option<UpgradeUpda
 }
 
 fn kill_selection(errors: &mut Errors, path: &str, value: &Value) -> Option<KillSelection> {
-    const WORDS: [(&str, KillSelection); 2] = [
+    const KEYWORDS: [(&str, KillSelection); 2] = [
         ("YOUNGEST_FIRST", KillSelection::YoungestFirst),
         ("OLDEST_FIRST", KillSelection::OldestFirst),
     ];
-    read::one_of(errors, path, value, &WORDS)
+    read::one_of(errors, path, value, &KEYWORDS)
 }
 
 fn unreachable(errors: &mut Errors, path: &str, value: &Value) -> Option<UnreachableStrategy> {

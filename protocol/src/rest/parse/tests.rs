@@ -138,7 +138,7 @@ fn all_errors_are_reported_at_once() {
 }
 
 #[test]
-fn null_is_as_good_as_absent() {
+fn null_is_treated_as_absent() {
     let update = app_update(&json!({"cmd": null, "cpus": 0.1, "unheardOf": {"x": 1}})).unwrap();
     assert_eq!((&update.cmd, &update.user), (&Field::Absent, &Field::Absent));
     assert_eq!(update.cpus_milli, Field::Given(100));
@@ -146,7 +146,7 @@ fn null_is_as_good_as_absent() {
 }
 
 #[test]
-fn old_forms_are_read() {
+fn legacy_forms_are_parsed() {
     let update = app_update(&json!({
         "uris": ["http://a"], "storeUrls": ["http://b"], "ports": [0, 8080.0],
         "ipAddress": {"groups": ["dev"], "networkName": "n", "discovery": {}},

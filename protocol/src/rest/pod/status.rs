@@ -139,7 +139,7 @@ pub struct TerminatedInstanceJson {
     pub containers: [(); 0],
 }
 
-fn ended(exit: &TaskExit) -> TerminatedInstanceJson {
+fn terminated_instance(exit: &TaskExit) -> TerminatedInstanceJson {
     TerminatedInstanceJson {
         instance_id: exit.task_id.instance().map_or_else(|| exit.task_id.0.clone(), |id| id.0),
         started_at: timestamp::format(exit.started_at.unwrap_or(exit.at)),
@@ -161,8 +161,8 @@ pub fn pod_status(
     let spec = pod(app)?;
     let instances: Vec<&Instance> = state.instances_of(&app.id).collect();
     let stable = instances.iter().filter(|i| {
-        let defined = state.app_of(i).unwrap_or(app);
-        i.pod_state(state, defined) == PodInstanceState::Stable
+        let definition = state.app_of(i).unwrap_or(app);
+        i.pod_state(state, definition) == PodInstanceState::Stable
     });
     let status = match usize::try_from(app.instances) {
         _ if removed => PodStatus::Terminal,
@@ -179,7 +179,7 @@ pub fn pod_status(
         status_since: timestamp::format(since),
         message: message.map(str::to_string),
         instances: instances.iter().filter_map(|i| instance_status(state, app, i)).collect(),
-        termination_history: exits.iter().map(ended).collect(),
+        termination_history: exits.iter().map(terminated_instance).collect(),
         last_updated: timestamp::format(changed),
         last_changed: timestamp::format(changed),
     })
@@ -233,33 +233,33 @@ fn networks(app: &App, task: &Task) -> Vec<NetworkStatusJson> {
 fn containers(pod: &Pod, task: &Task) -> Vec<ContainerStatusJson> {
     let observed = |name: &str| task.containers.iter().find(|c| c.status.name == name);
     let pairs = pod.containers.iter().filter_map(|c| Some((c, observed(&c.name)?)));
-    pairs.map(|(defined, observed)| container(pod, task, defined, observed)).collect()
+    pairs.map(|(definition, observed)| container(pod, task, definition, observed)).collect()
 }
 
 fn container(
     pod: &Pod,
     task: &Task,
-    defined: &PodContainer,
+    definition: &PodContainer,
     observed: &TaskContainer,
 ) -> ContainerStatusJson {
     let status = &observed.status;
     let changed = timestamp::format(observed.changed);
     let message = Some(status.message.clone()).filter(|text| !text.is_empty());
-    let allocated = pod.allocated(&task.ports).filter(|(c, ..)| c.name == defined.name);
+    let allocated = pod.allocated(&task.ports).filter(|(c, ..)| c.name == definition.name);
     let endpoints = allocated.map(|(_, endpoint, host_port)| EndpointStatusJson {
         name: endpoint.name.clone(),
         allocated_host_port: host_port,
-        healthy: status.healthy.filter(|_| probes_endpoint(defined, &endpoint.name)),
+        healthy: status.healthy.filter(|_| probes_endpoint(definition, &endpoint.name)),
     });
     ContainerStatusJson {
-        name: defined.name.clone(),
+        name: definition.name.clone(),
         status: status.state.as_str(),
         status_since: timestamp::format(observed.since),
-        conditions: conditions(defined, status.healthy, &changed),
+        conditions: conditions(definition, status.healthy, &changed),
         // The cluster generates all task IDs, so a container ID can always be derived from them.
-        container_id: task.id.of_container(&defined.name).map(|id| id.0).unwrap_or_default(),
+        container_id: task.id.of_container(&definition.name).map(|id| id.0).unwrap_or_default(),
         endpoints: endpoints.collect(),
-        resources: resources(&defined.resources),
+        resources: resources(&definition.resources),
         termination: status
             .state
             .is_terminal()

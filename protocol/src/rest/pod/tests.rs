@@ -117,7 +117,7 @@ fn app_of(update: PodUpdate) -> App {
 }
 
 #[test]
-fn a_pod_is_written_as_it_was_read() {
+fn a_pod_round_trips() {
     let update = pod_update(&full()).unwrap();
     let serialized = serde_json::to_value(pod(&app_of(update)).unwrap()).unwrap();
     assert_eq!(serialized, full());

@@ -14,13 +14,13 @@ impl Invariant for Constraints {
     }
 
     fn check(&mut self, view: &WorldView) -> Result<(), String> {
-        self.0.check_changed(view, hold)
+        self.0.check_changed(view, check_constraints)
     }
 }
 
 /// Only tasks with the same configuration of an app are compared, as in Marathon: a task and its
 /// replacement may run on the same agent.
-fn hold(state: &State) -> Result<(), String> {
+fn check_constraints(state: &State) -> Result<(), String> {
     let mut occupied = BTreeSet::new();
     for instance in state.instances.values() {
         let Some(task) = instance.task.as_ref().filter(|task| !task.state.is_terminal()) else {

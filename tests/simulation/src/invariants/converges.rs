@@ -10,19 +10,19 @@ const LAG_MAX: u64 = 10;
 
 /// Describes the first thing that has not converged, if any.
 pub fn not_converged(view: &WorldView) -> Option<String> {
-    let mut insides = Vec::new();
+    let mut running_masters = Vec::new();
     for (node_index, master) in view.world.masters.iter().enumerate() {
         match master.running() {
-            Some(handles) => insides.push(handles),
+            Some(handles) => running_masters.push(handles),
             None => return Some(format!("master {node_index} is down")),
         }
     }
-    let leaders = insides.iter().filter(|handles| handles.consensus.is_leader()).count();
+    let leaders = running_masters.iter().filter(|handles| handles.consensus.is_leader()).count();
     if leaders != 1 {
         return Some(format!("{leaders} leaders"));
     }
-    insides[0].store.read(|state| {
-        for (node_index, handles) in insides.iter().enumerate().skip(1) {
+    running_masters[0].store.read(|state| {
+        for (node_index, handles) in running_masters.iter().enumerate().skip(1) {
             let differ = handles.store.read(|other| {
                 let lag = other.applied_index.abs_diff(state.applied_index);
                 lag > LAG_MAX || lag == 0 && other != state

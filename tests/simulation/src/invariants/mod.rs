@@ -35,13 +35,13 @@ impl CheckedIndexes {
     ) -> Result<(), String> {
         for (node_index, master) in view.world.masters.iter().enumerate() {
             let Some(handles) = master.running() else { continue };
-            let looked =
+            let checked_index =
                 self.0.entry((node_index, view.world.nodes[node_index].incarnation)).or_default();
             handles.store.read(|state| {
-                if state.applied_index == *looked {
+                if state.applied_index == *checked_index {
                     return Ok(());
                 }
-                *looked = state.applied_index;
+                *checked_index = state.applied_index;
                 check(state)
             })?;
         }

@@ -20,8 +20,8 @@ impl Invariant for OneAgent {
                 if let Some(other) = locations.insert(id.clone(), agent) {
                     return Err(format!("task {id} runs on agents {other} and {agent}"));
                 }
-                // A master may have recorded the exit that a disconnected agent has withdrawn. Only
-                // a lease excludes that; see docs/internals/partitions.md.
+                // A disconnected agent may restart a task whose exit a master has already recorded.
+                // Only a lease prevents that; see docs/internals/partitions.md.
                 if Kind::of(&process.app_id) != Some(Kind::Once) || process.restarted {
                     continue;
                 }

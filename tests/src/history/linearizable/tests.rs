@@ -18,7 +18,7 @@ fn unknown(value: Value, from: u64) -> Operation {
 }
 
 #[test]
-fn histories_known_to_be_right_and_wrong() {
+fn known_valid_and_invalid_histories() {
     let cases: [(&str, bool, Vec<Operation>); 10] = [
         ("nothing", true, vec![]),
         ("the first value", true, vec![read(0, 0, 1)]),
@@ -46,8 +46,8 @@ fn histories_known_to_be_right_and_wrong() {
 
 /// Try every order of the operations, with and without those of unknown outcome.
 fn brute_force(history: &[Operation], value: Value, remaining: &mut Vec<usize>) -> bool {
-    let must = |number: &usize| matches!(history[*number].end, End::Completed(_));
-    if !remaining.iter().any(must) {
+    let is_completed = |number: &usize| matches!(history[*number].end, End::Completed(_));
+    if !remaining.iter().any(is_completed) {
         return true;
     }
     for at in 0..remaining.len() {
@@ -75,18 +75,18 @@ fn brute_force(history: &[Operation], value: Value, remaining: &mut Vec<usize>) 
     false
 }
 
-/// Any small history: mostly wrong ones.
+/// Generates arbitrary small histories, most of which are not linearizable.
 fn any_history() -> impl Strategy<Value = Vec<Operation>> {
     let step = (any::<bool>(), 0u64..4, 0u64..12, 0u64..6, 0u8..8);
     prop::collection::vec(step, 0..7).prop_map(|all| {
         let numbered = all.into_iter().enumerate();
         numbered
-            .map(|(number, (is_write, value, from, duration, luck))| {
+            .map(|(number, (is_write, value, from, duration, outcome_roll))| {
                 let kind = match is_write {
                     true => Kind::Write(number as u64 + 1),
                     false => Kind::Read(value),
                 };
-                let outcome = match (is_write, luck) {
+                let outcome = match (is_write, outcome_roll) {
                     (true, 0..3) => End::Unknown,
                     (true, 3) => End::Refused,
                     _ => End::Completed(from + duration),
@@ -97,18 +97,18 @@ fn any_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// A history that is possible: each operation takes effect at a moment between its beginning and
-/// end.
-fn right_history() -> impl Strategy<Value = Vec<Operation>> {
+/// Generates a linearizable history: each operation takes effect at a moment between its beginning
+/// and end.
+fn linearizable_history() -> impl Strategy<Value = Vec<Operation>> {
     let step = (any::<bool>(), 1u64..12, 0u64..12, 0u8..6);
     prop::collection::vec(step, 0..120).prop_map(|all| {
         let mut current = 0;
         let mut history = Vec::new();
-        for (number, (is_write, before, after, luck)) in all.into_iter().enumerate() {
+        for (number, (is_write, before, after, outcome_roll)) in all.into_iter().enumerate() {
             // Effects are 3 apart, so that half a dozen requests overlap.
             let time = 100 + 3 * number as u64;
             let outcome = End::Completed(time + after);
-            let (kind, outcome) = match (is_write, luck) {
+            let (kind, outcome) = match (is_write, outcome_roll) {
                 (true, 0) => {
                     // No response arrives, but half of these writes take effect.
                     if before % 2 == 0 {
@@ -130,19 +130,19 @@ fn right_history() -> impl Strategy<Value = Vec<Operation>> {
 
 proptest! {
     #[test]
-    fn it_judges_as_trying_every_order_does(history in any_history()) {
+    fn checker_agrees_with_brute_force(history in any_history()) {
         let mut remaining: Vec<usize> = (0..history.len()).collect();
         let expected = brute_force(&history, 0, &mut remaining);
         prop_assert_eq!(check(&history, 0).is_ok(), expected, "{:?}", check(&history, 0));
     }
 
     #[test]
-    fn what_did_happen_passes(history in right_history()) {
+    fn linearizable_histories_pass(history in linearizable_history()) {
         prop_assert_eq!(check(&history, 0), Ok(()));
     }
 
     #[test]
-    fn a_stale_read_is_found_in_any_of_them(history in right_history()) {
+    fn an_appended_stale_read_is_detected(history in linearizable_history()) {
         let last = history.iter().filter_map(Operation::completed_at).max().unwrap_or(1);
         let mut history = history;
         history.push(write(1_000_000, last + 1, last + 2));

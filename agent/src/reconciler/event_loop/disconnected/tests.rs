@@ -22,10 +22,10 @@ fn crash(host: &FakeHost, id: &str) {
 
 /// Waits until the task is running with the given restart count.
 async fn restarted(agent: &Agent, id: &str, times: u32) -> TaskStatus {
-    let is = |s: &TaskStatus| {
+    let is_match = |s: &TaskStatus| {
         s.task_id.as_str() == id && s.state == TaskState::Running && s.restarts == times
     };
-    let all = agent.until(|all| all.iter().any(is)).await;
+    let all = agent.until(|all| all.iter().any(is_match)).await;
     let statuses: Vec<TaskStatus> =
         all.into_iter().filter(|status| status.task_id.as_str() == id).collect();
     assert_eq!(statuses.len(), 1, "the terminal status must be withdrawn: {statuses:?}");
@@ -79,14 +79,14 @@ async fn acknowledged_exits_and_ordered_stops_are_not_restarted() {
     let status = agent.until_state("heard", TaskState::Failed).await;
     agent.handle.acknowledge(vec![key_of(&status)]).await;
     crash(&host, "unheard");
-    let unheard = agent.until_state("unheard", TaskState::Failed).await;
+    let unacknowledged = agent.until_state("unheard", TaskState::Failed).await;
     let assignment_for = |id| assignment(id, id != "unwanted");
     agent.assign(ids.map(assignment_for).to_vec()).await;
     agent.until_state("unwanted", TaskState::Killed).await;
     agent.handle.set_connected(false).await;
     // No master acknowledged this task's exit, so none will replace it.
     let after_restart = restarted(&agent, "unheard", 1).await;
-    assert!(after_restart.sequence > unheard.sequence);
+    assert!(after_restart.sequence > unacknowledged.sequence);
     wait_out_restart_delay(&agent, &host, "other").await;
     assert_eq!(count(&host, "create heard"), 1);
     assert_eq!(count(&host, "create unwanted"), 1);
@@ -135,8 +135,8 @@ async fn after_a_disconnected_reboot_tasks_start_from_local_images() {
     let after_restart = restarted(&agent, "a", 1).await;
     assert!(after_restart.message.contains("the node rebooted"), "{}", after_restart.message);
     assert_eq!((count(&host, "create a"), count(&host, "create told")), (1, 0));
-    let at_hand = super::without_downloads(Arc::new(task));
-    assert!(!at_hand.spec.image.as_ref().unwrap().force_pull);
+    let offline = super::without_downloads(Arc::new(task));
+    assert!(!offline.spec.image.as_ref().unwrap().force_pull);
     // The same after another boot without a session.
     agent.leave().await;
     let agent = Agent::start_disconnected(directory.path(), &host, "third boot").await;

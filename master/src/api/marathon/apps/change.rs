@@ -191,7 +191,7 @@ fn changes_for_updates(
         if !update.id.is_specified() {
             return Err(ApiError::Argument("App Update must have app id set".into()));
         }
-        let id = match own_id(update, &path) {
+        let id = match id_from_body(update, &path) {
             Err(ApiError::NotValid { details }) => {
                 errors.extend(details);
                 continue;
@@ -200,12 +200,12 @@ fn changes_for_updates(
         };
         let record = request.record(&id);
         // If an id appears twice, the second update applies to the result of the first.
-        let drafted = latest.get(&id).and_then(|at: &usize| match &changes[*at] {
+        let pending = latest.get(&id).and_then(|at: &usize| match &changes[*at] {
             AppChange::Create(app) | AppChange::Update(app) => Some(app),
             AppChange::Reuse { .. } => None,
             _ => None,
         });
-        let current = drafted.or(record.as_ref().map(|record| record.app.as_ref()));
+        let current = pending.or(record.as_ref().map(|record| record.app.as_ref()));
         if current.is_none() && !may_create {
             return Err(ApiError::AppUnknown(id));
         }
@@ -286,20 +286,20 @@ fn definition(
 ) -> Result<App, ApiError> {
     let app = normalize(update, id, base, now);
     let app = app.map_err(|details| not_valid(details, path))?;
-    let mut broken = validate::validate(&app);
-    broken.extend(validate::validate_new(current, &app));
-    refuse(&broken, path)?;
+    let mut violations = validate::validate(&app);
+    violations.extend(validate::validate_new(current, &app));
+    refuse(&violations, path)?;
     Ok(app)
 }
 
 /// Rejects changes that are not allowed for an app with volumes.
 fn check_change(current: Option<&App>, app: &App, path: &str) -> Result<(), ApiError> {
-    let broken = current.map(|current| validate::validate_change(current, app));
-    refuse(&broken.unwrap_or_default(), path)
+    let violations = current.map(|current| validate::validate_change(current, app));
+    refuse(&violations.unwrap_or_default(), path)
 }
 
-fn refuse(broken: &[Violation], path: &str) -> Result<(), ApiError> {
-    if broken.is_empty() { Ok(()) } else { Err(not_valid(fields(broken), path)) }
+fn refuse(violations: &[Violation], path: &str) -> Result<(), ApiError> {
+    if violations.is_empty() { Ok(()) } else { Err(not_valid(fields(violations), path)) }
 }
 
 fn not_valid(details: Vec<FieldError>, path: &str) -> ApiError {
@@ -310,7 +310,7 @@ fn not_valid(details: Vec<FieldError>, path: &str) -> ApiError {
 
 /// Builds a new app from a definition that includes its id.
 fn new_app(update: &AppUpdate, now: Time) -> Result<App, ApiError> {
-    match own_id(update, "") {
+    match id_from_body(update, "") {
         Err(ApiError::NotValid { mut details }) => {
             // Report all errors in one response: validate the rest with a placeholder id.
             let rest = definition(update, AppId::new("/x"), (None, None), now, "");
@@ -343,7 +343,7 @@ fn no_id(path: &str) -> FieldError {
 }
 
 /// Resolves the id in a definition relative to the root group.
-fn own_id(update: &AppUpdate, path: &str) -> Result<AppId, ApiError> {
+fn id_from_body(update: &AppUpdate, path: &str) -> Result<AppId, ApiError> {
     let Some(text) = update.id.given() else {
         return Err(wrong_type(vec![no_id(path)]));
     };

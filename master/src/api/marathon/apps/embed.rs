@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn embeds_by_any_prefix() {
+    fn embed_values_accept_any_prefix() {
         let parse =
             |query: &str| Embed::of_list(&Query::of(&format!("/v2/apps?{query}").parse().unwrap()));
         let none = Embed::default();

@@ -36,7 +36,7 @@ pub(crate) async fn create(
 ) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
     let base = checked(&base)?;
-    let id = own_id(&update, &base)?.unwrap_or(base);
+    let id = id_from_body(&update, &base)?.unwrap_or(base);
     let _guard = call.shared.edit_locks.lock_all().await;
     if call.api().store.read(|state| state.group(&id).is_some()) {
         return Err(ApiError::from(crate::propose::ProposeError::from(Rejection::GroupExists(id))));
@@ -71,7 +71,7 @@ pub(crate) async fn put(
     let path = checked(&path)?;
     // An id in the body identifies a group below the path. Replacing the path's group instead would
     // stop all of its apps.
-    let id = own_id(&update, &path)?.unwrap_or(path);
+    let id = id_from_body(&update, &path)?.unwrap_or(path);
     let _guard = call.shared.edit_locks.lock_all().await;
     let changes = compute_changes(call, &update, &id)?;
     if call.query.flag("dryRun", false) {
@@ -140,7 +140,7 @@ fn checked(path: &GroupId) -> Result<GroupId, ApiError> {
 }
 
 /// Resolves the id in the body, if any, relative to the group in the path.
-fn own_id(update: &GroupUpdate, base: &GroupId) -> Result<Option<GroupId>, ApiError> {
+fn id_from_body(update: &GroupUpdate, base: &GroupId) -> Result<Option<GroupId>, ApiError> {
     let id = update.id.given().map(|text| resolve_group_id(text, base)).transpose();
     id.map_err(|error| ApiError::NotValid { details: vec![error] })
 }

@@ -27,7 +27,8 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
         }
         ApiError::WrongType { details }
     })?;
-    let id = own_id(&update)?.ok_or_else(|| ApiError::WrongType { details: vec![no_id()] })?;
+    let id =
+        id_from_body(&update)?.ok_or_else(|| ApiError::WrongType { details: vec![no_id()] })?;
     let app = definition(&update, id.clone(), None, call.api().store.now())?;
     if call.query.flag("dryRun", false) {
         if call.api().store.read(|state| state.pod(&id).is_some()) {
@@ -49,7 +50,7 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
 pub(crate) async fn put(call: &RequestContext, path: AppId, body: Body) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
     let id = resolve_id(path.as_str(), "/").map_err(not_valid)?;
-    if let Some(body_id) = own_id(&update)?
+    if let Some(body_id) = id_from_body(&update)?
         && body_id != id
     {
         return Err(ApiError::PodIdMismatch { path: id, own: body_id });
@@ -105,7 +106,7 @@ async fn read(call: &RequestContext, body: Body) -> Result<PodUpdate, ApiError> 
     parse::pod_update(&value).map_err(|details| ApiError::WrongType { details })
 }
 
-fn own_id(update: &PodUpdate) -> Result<Option<AppId>, ApiError> {
+fn id_from_body(update: &PodUpdate) -> Result<Option<AppId>, ApiError> {
     update.common.id.given().map(|text| resolve_id(text, "/")).transpose().map_err(not_valid)
 }
 
@@ -116,8 +117,12 @@ fn definition(
     now: Time,
 ) -> Result<App, ApiError> {
     let app = normalize_pod(update, id, now).map_err(|details| ApiError::NotValid { details })?;
-    let broken = pod_violations(&app, current);
-    if broken.is_empty() { Ok(app) } else { Err(ApiError::NotValid { details: fields(&broken) }) }
+    let violations = pod_violations(&app, current);
+    if violations.is_empty() {
+        Ok(app)
+    } else {
+        Err(ApiError::NotValid { details: fields(&violations) })
+    }
 }
 
 fn not_valid(error: FieldError) -> ApiError {

@@ -40,27 +40,30 @@ impl KillOptions {
 pub(crate) async fn kill_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let options = KillOptions::of(call)?;
     let host = call.query.get("host").filter(|host| *host != "*");
-    let victims = call.api().store.read(|state| {
+    let targets = call.api().store.read(|state| {
         if state.app(id).is_none() {
             return Err(ApiError::AppUnknown(id.clone()));
         }
-        let is_it = |name: &str| host.is_none_or(|host| host == name);
+        let matches_host = |name: &str| host.is_none_or(|host| host == name);
         let is_selected = |instance: &Instance, task: &Task| {
-            instance.app_id == *id && (is_it(&task.host) || is_it(task.advertised_host()))
+            instance.app_id == *id
+                && (matches_host(&task.host) || matches_host(task.advertised_host()))
         };
-        let mut victims = KillTargets::choose(state, is_selected);
+        let mut targets = KillTargets::choose(state, is_selected);
         if options.wipe {
             // Include instances that have no task and only hold volumes.
             let idle = state.instances_of(id).filter(|i| i.task.is_none());
             let reserved = idle.filter_map(|i| Some((i, i.reservation.as_ref()?)));
-            let reached = |id| state.agents.get(id).is_some_and(|agent| is_it(&agent.reach.host));
-            let reserved = reserved
-                .filter(|(_, reserved)| is_it(&reserved.host) || reached(&reserved.agent_id));
-            victims.ids.extend(reserved.map(|(i, _)| i.id.clone()));
+            let matches_agent =
+                |id| state.agents.get(id).is_some_and(|agent| matches_host(&agent.reach.host));
+            let reserved = reserved.filter(|(_, reserved)| {
+                matches_host(&reserved.host) || matches_agent(&reserved.agent_id)
+            });
+            targets.ids.extend(reserved.map(|(i, _)| i.id.clone()));
         }
-        Ok(victims)
+        Ok(targets)
     })?;
-    kill_many(call, victims, options).await
+    kill_many(call, targets, options).await
 }
 
 /// `DELETE /v2/apps/{id}/tasks/{task}`.
@@ -70,19 +73,19 @@ pub(crate) async fn kill_one(
     task: &str,
 ) -> Result<Reply, ApiError> {
     let options = KillOptions::of(call)?;
-    let victims = call.api().store.read(|state| {
+    let targets = call.api().store.read(|state| {
         if state.app(id).is_none() {
             return Err(ApiError::AppUnknown(id.clone()));
         }
         Ok(KillTargets::choose(state, |i, t| i.app_id == *id && t.id.as_str() == task))
     })?;
-    let Some(task_json) = victims.tasks.first().cloned() else {
+    let Some(task_json) = targets.tasks.first().cloned() else {
         return Err(ApiError::TaskUnknown(task.to_string()));
     };
     if options.scale {
-        return kill_many(call, victims, options).await;
+        return kill_many(call, targets, options).await;
     }
-    victims.kill(call, options).await?;
+    targets.kill(call, options).await?;
     Ok(reply::json(StatusCode::OK, &OneTask { task: task_json }))
 }
 
@@ -90,9 +93,9 @@ pub(crate) async fn kill_one(
 pub(crate) async fn delete(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let options = KillOptions::of(call)?;
     let ids = task_ids(&body::json(&call.headers, body).await?)?;
-    let victims =
+    let targets =
         call.api().store.read(|state| KillTargets::choose(state, |_, task| ids.contains(&task.id)));
-    kill_many(call, victims, options).await
+    kill_many(call, targets, options).await
 }
 
 /// Parses `{"ids":[...]}`. Unknown task ids are accepted, but malformed ids are rejected.
@@ -109,27 +112,29 @@ fn task_ids(body: &Value) -> Result<Vec<TaskId>, ApiError> {
         let id = id
             .as_str()
             .ok_or_else(|| type_error(format!("/ids({index})"), "error.expected.jsstring"))?;
-        let formed =
+        let well_formed =
             id.rsplit_once(['.', '_']).is_some_and(|(a, b)| !a.is_empty() && !b.is_empty());
-        formed.then(|| TaskId::new(id)).ok_or_else(|| ApiError::TaskIdUnparsable(id.to_string()))
+        well_formed
+            .then(|| TaskId::new(id))
+            .ok_or_else(|| ApiError::TaskIdUnparsable(id.to_string()))
     };
     ids.iter().enumerate().map(parse_id).collect()
 }
 
 async fn kill_many(
     call: &RequestContext,
-    victims: KillTargets,
+    targets: KillTargets,
     options: KillOptions,
 ) -> Result<Reply, ApiError> {
     if !options.scale {
-        victims.kill(call, options).await?;
-        return Ok(reply::json(StatusCode::OK, &TaskList { tasks: victims.tasks }));
+        targets.kill(call, options).await?;
+        return Ok(reply::json(StatusCode::OK, &TaskList { tasks: targets.tasks }));
     }
     let _guard = call.shared.edit_locks.lock_all().await;
-    let smaller = call.api().store.read(|state| victims.scale_down(state, options.force))?;
+    let changes = call.api().store.read(|state| targets.scale_down(state, options.force))?;
     // Kill the tasks before scaling down, or the deployer would pick other tasks to stop.
-    victims.kill(call, options).await?;
-    let started = change::change_apps(call, smaller, options.force).await?;
+    targets.kill(call, options).await?;
+    let started = change::change_apps(call, changes, options.force).await?;
     Ok(change::result(StatusCode::OK, &started))
 }
 
@@ -142,16 +147,16 @@ struct KillTargets {
 
 impl KillTargets {
     fn choose(state: &State, predicate: impl Fn(&Instance, &Task) -> bool) -> KillTargets {
-        let mut victims = KillTargets { ids: vec![], by_app: BTreeMap::new(), tasks: vec![] };
+        let mut targets = KillTargets { ids: vec![], by_app: BTreeMap::new(), tasks: vec![] };
         for (instance, task) in active(state).filter(|(i, t)| predicate(i, t)) {
-            victims.ids.push(instance.id.clone());
+            targets.ids.push(instance.id.clone());
             // A stopping instance was already subtracted from its app's count.
             if instance.goal == Goal::Running {
-                *victims.by_app.entry(instance.app_id.clone()).or_default() += 1;
+                *targets.by_app.entry(instance.app_id.clone()).or_default() += 1;
             }
-            victims.tasks.push(super::json(state, instance, task, false));
+            targets.tasks.push(super::json(state, instance, task, false));
         }
-        victims
+        targets
     }
 
     async fn kill(&self, call: &RequestContext, options: KillOptions) -> Result<(), ApiError> {
@@ -190,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bodies_of_task_ids() {
+    fn task_ids_are_parsed_from_the_body() {
         let rows: [(&str, &str); 6] = [
             (r#"{"ids":["a.instance-1._app.1","b_c.9"]}"#, "ok 2"),
             (r#"{"ids":[]}"#, "ok 0"),

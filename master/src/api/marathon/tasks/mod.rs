@@ -47,8 +47,8 @@ fn list(call: &RequestContext, scope: &Scope) -> Result<Reply, ApiError> {
     let tasks = store.read(|state| {
         scope.check(state)?;
         let matching = active(state).filter(|(instance, task)| {
-            let of_app = task.containers.is_empty();
-            of_app
+            let is_app_task = task.containers.is_empty();
+            is_app_task
                 && scope.contains(&instance.app_id)
                 && state_filter
                     .as_ref()

@@ -16,7 +16,7 @@ async fn a_follower_forwards_requests_to_the_leader() {
     let headers = [JSON, ("Host", "pi-2:8080")];
     let created = follower.tcp().await.request("POST", "/v2/apps", &headers, APP).await;
     assert_eq!(created.status, 201, "{}", created.text);
-    assert_eq!(created.header("location"), "http://pi-2:8080/v2/apps/a", "as the client knows it");
+    assert_eq!(created.header("location"), "http://pi-2:8080/v2/apps/a", "uses the client's Host");
     let leader_url = format!("http://leader:{}", leader.http.port());
     assert_eq!(created.header("x-marathon-leader"), leader_url);
     assert_eq!(created.header("x-marathon-via"), format!("1.1 follower:{}", follower.http.port()));
@@ -26,7 +26,7 @@ async fn a_follower_forwards_requests_to_the_leader() {
     let mut client = follower.tcp().await;
     for _ in 0..2 {
         let list = client.request("GET", "/v2/apps?id=a", &[], "").await;
-        assert_eq!(list.json()["apps"][0]["id"], "/a", "also twice on one connection");
+        assert_eq!(list.json()["apps"][0]["id"], "/a", "the connection can be reused");
     }
     let head = client.request("HEAD", "/v2/apps", &[], "").await;
     assert_eq!((head.status, head.text.as_str()), (200, ""));
@@ -165,7 +165,7 @@ async fn forwarding_loops_are_prevented() {
     other.masters.set(at("one"));
     let response = first.request("POST", "/v2/apps", APP).await;
     assert_eq!(response.status, 503, "{}", response.text);
-    assert_eq!(other.masters.opened.load(Ordering::SeqCst), 0, "what was passed on stays there");
+    assert_eq!(other.masters.opened.load(Ordering::SeqCst), 0, "a request is forwarded only once");
     assert!(other.memory.commands.lock().unwrap().is_empty());
     // Through a proxy outside the cluster that sends the request back.
     let via = format!("1.1 one:{}", first.http.port());
@@ -195,7 +195,7 @@ async fn a_request_is_retried_on_the_new_leader() {
     }
     follower.masters.set(at("leader"));
     assert_eq!(pending.await.unwrap().status, 201);
-    assert_eq!(leader.memory.commands.lock().unwrap().len(), 1, "done once");
+    assert_eq!(leader.memory.commands.lock().unwrap().len(), 1, "applied exactly once");
 
     // The leader loses its leadership while it handles the request.
     *leader.memory.fail_next.lock().unwrap() = Some(crate::propose::ProposeError::NotLeader);

@@ -16,12 +16,12 @@ async fn fake_leader(
     keep_open: bool,
 ) -> mpsc::Receiver<String> {
     let (sender, mut relayed) = mpsc::channel::<Relayed>(8);
-    let (requests_tx, hears) = mpsc::channel(8);
+    let (requests_tx, requests_rx) = mpsc::channel(8);
     node.masters.join("doomed", &sender);
     node.masters.set(at("doomed"));
     tokio::spawn(async move {
         // Holding the sender keeps the node connectable.
-        let _way = sender;
+        let _sender = sender;
         let mut open_pipes = Vec::new();
         while let Some(Relayed { mut pipe, .. }) = relayed.recv().await {
             let mut head = Vec::new();
@@ -35,7 +35,7 @@ async fn fake_leader(
             }
         }
     });
-    hears
+    requests_rx
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn a_write_that_loses_its_leader_fails_without_a_retry() {
     assert_eq!(response.status, 502, "{}", response.text);
     assert!(response.text.contains("The change may have been applied"), "{}", response.text);
     assert!(requests.recv().await.unwrap().starts_with("POST /v2/apps HTTP/1.1\r\n"));
-    assert!(requests.try_recv().is_err(), "asked once");
+    assert!(requests.try_recv().is_err(), "the write is not retried");
 }
 
 #[tokio::test]
@@ -84,9 +84,9 @@ async fn a_truncated_response_is_an_error_for_the_client() {
     let node = follower("node").await;
     let truncated =
         "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 100\r\n\r\nhalf";
-    let _heard = fake_leader(&node, truncated, false).await;
+    let _requests = fake_leader(&node, truncated, false).await;
     let mut client = node.tcp().await;
     let response = client.open("GET", "/v2/apps", &[], "").await;
     assert_eq!(response.status(), 200);
-    assert!(response.into_body().collect().await.is_err(), "not taken for the whole");
+    assert!(response.into_body().collect().await.is_err(), "the truncated body is an error");
 }

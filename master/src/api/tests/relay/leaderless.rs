@@ -6,7 +6,7 @@ use crate::api::limits::LEADER_TIMEOUT;
 use crate::api::testing::{Node, state};
 use crate::masters::LeaderRoute;
 use crate::proof::ReadError;
-use bramble_net::Dismissal;
+use bramble_net::CloseReason;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,7 +24,7 @@ async fn reads_are_marked_stale_and_writes_are_refused_with_the_reason() {
         assert_eq!(list.header("warning"), "110 - \"no leader: recent changes may be missing\"");
         assert_eq!(list.header("x-marathon-leader"), "");
     }
-    assert!(started_at.elapsed() < LEADER_TIMEOUT * 25, "only the first ones wait");
+    assert!(started_at.elapsed() < LEADER_TIMEOUT * 25, "only the first reads wait");
     let rejected = node.request("POST", "/v2/apps", APP).await;
     assert_eq!((rejected.status, rejected.header("retry-after")), (503, "1"));
     assert_eq!(rejected.text, r#"{"message":"no leader: 1 of 3 masters answers"}"#);
@@ -37,7 +37,7 @@ async fn reads_are_marked_stale_and_writes_are_refused_with_the_reason() {
 async fn a_removed_node_does_not_forward_and_reports_no_changes() {
     let Pair { leader, follower } = Pair::start().await;
     follower.edit(|all| state::add_app(all, "/a", 1));
-    follower.verdict.send_replace(Some(Dismissal::Removed));
+    follower.verdict.send_replace(Some(CloseReason::Removed));
     let rejected = follower.request("POST", "/v2/apps", APP).await;
     assert_eq!(rejected.status, 503, "{}", rejected.text);
     for fragment in ["no changes were made", "removed from the cluster", "`bramble reset-identity`"]
@@ -89,7 +89,7 @@ async fn a_follower_serves_the_read_when_the_leader_has_no_quorum() {
     follower.edit(|all| state::add_app(all, "/here", 1));
     *leader.masters.closed.lock().unwrap() = Some(ReadError::NoQuorum);
     let list = follower.get("/v2/apps").await;
-    assert_eq!(list.json()["apps"][0]["id"], "/here", "answered where it was asked");
+    assert_eq!(list.json()["apps"][0]["id"], "/here", "served by the follower");
     assert_eq!(list.header("x-bramble-stale"), "true");
 }
 

@@ -28,10 +28,10 @@ async fn get_v2_apps_filters() {
         list("all", "", &all),
         list("a trailing slash", "/", &all),
         list("cmd is a substring in any case", "?cmd=serve%20--all", &["/web"]),
-        list("cmd nobody has", "?cmd=nothing", &[]),
+        list("cmd without a match", "?cmd=nothing", &[]),
         list("id is a substring in any case", "?id=DB", &["/g/db"]),
         list("id and cmd both", "?id=web&cmd=sleep", &[]),
-        list("an empty filter is none", "?id=&cmd=&label=", &all),
+        list("empty filters are ignored", "?id=&cmd=&label=", &all),
         list("an unknown parameter", "?whatever=1", &all),
         list("label: key", "?label=tier", &["/web"]),
         list("label: ==", "?label=tier%3D%3Dfront", &["/web"]),
@@ -39,11 +39,11 @@ async fn get_v2_apps_filters() {
         list("label: !=", "?label=tier!%3Dback", &["/web"]),
         list("label: != needs the key", "?label=none!%3Dback", &[]),
         list("label: in", "?label=tier+in+(back,front)", &["/web"]),
-        list("label: in, without", "?label=tier%20in%20(back)", &[]),
+        list("label: in, no match", "?label=tier%20in%20(back)", &[]),
         list("label: notin", "?label=tier%20notin%20(back,%20side)", &["/web"]),
         list("label: notin needs the key", "?label=none%20notin%20(back)", &[]),
         list("label: all must hold", "?label=tier,env%3D%3Dprod", &["/web"]),
-        list("label: one does not", "?label=tier,env%3D%3Ddev", &[]),
+        list("label: one term fails", "?label=tier,env%3D%3Ddev", &[]),
         list("label: escaped", "?label=x.y%3D%3Da%5C%20b", &["/web"]),
         line("label: no selector", "GET /v2/apps?label=a%3Db", 422).part("label selector"),
         line("label: nothing after in", "GET /v2/apps?label=a+in+()", 422).part("label selector"),
@@ -64,10 +64,10 @@ async fn get_v2_apps_embed() {
     let stats = "/apps/0/taskStats/totalSummary/stats/counts";
     let mut lines = vec![
         without_embeds(web("none", "")),
-        without_embeds(web("counts are there anyway", "&embed=apps.counts")),
-        without_embeds(web("deployments are there anyway", "&embed=apps.deployments")),
-        without_embeds(web("count is no value", "&embed=apps.count")),
-        without_embeds(web("unknown values do not count", "&embed=nonsense&embed=apps.x")),
+        without_embeds(web("counts are always included", "&embed=apps.counts")),
+        without_embeds(web("deployments are always included", "&embed=apps.deployments")),
+        without_embeds(web("count is not a valid embed", "&embed=apps.count")),
+        without_embeds(web("unknown values are ignored", "&embed=nonsense&embed=apps.x")),
         web("lastTaskFailure", "&embed=apps.lastTaskFailure")
             .keys(
                 "/apps/0/lastTaskFailure",
@@ -124,10 +124,10 @@ async fn post_v2_apps() {
             .lacks("/versionInfo")
             .header("location", "http://localhost:8080/v2/apps/new")
             .header("marathon-deployment-id", UUID),
-        post("in a group that is not there", 201)
+        post("in a missing group", 201)
             .body(json!({ "id": "/x/y/z", "cmd": "sleep 5", "labels": {} }))
             .is("/id", "/x/y/z"),
-        post("unknown keys do not count", 201)
+        post("unknown keys are ignored", 201)
             .body(json!({ "id": "new", "cmd": "sleep 5", "taskRateLimit": 1, "zzz": { "a": [] } }))
             .lacks("/zzz"),
         post("the version given is ignored", 201)
@@ -136,25 +136,25 @@ async fn post_v2_apps() {
         post("exists", 409)
             .body(json!({ "id": "/web", "cmd": "sleep 5" }))
             .message("An app with id [/web] already exists."),
-        post("exists, forced all the same", 409)
+        post("exists and is locked", 409)
             .body(json!({ "id": "/busy", "cmd": "sleep 5" }))
             .message("An app with id [/busy] already exists."),
         post("below an app", 422)
             .body(json!({ "id": "/web/x", "cmd": "sleep 5" }))
             .message("An app with the path /web/x already exists."),
-        post("where a group is", 422).body(json!({ "id": "/g", "cmd": "sleep 5" })),
+        post("id of an existing group", 422).body(json!({ "id": "/g", "cmd": "sleep 5" })),
         post("no id", 422).body(CMD).text(
             r#"{"message":"Invalid JSON","details":[{"path":"/id","errors":["error.path.missing"]}]}"#,
         ),
-        post("two mistakes of type in one answer", 422)
+        post("two type errors in one response", 422)
             .body(json!({ "id": 7, "cmd": "sleep 5", "cpus": "x" }))
             .part(r#"{"path":"/id","errors":["error.expected.jsstring""#)
             .part(r#"{"path":"/cpus","errors":["error.expected.jsnumber""#),
-        post("no id and a mistake", 422)
+        post("no id and a type error", 422)
             .body(r#"{"cmd":7}"#)
             .part(r#"{"path":"/cmd","errors":["error.expected.jsstring""#)
             .part(r#"{"path":"/id","errors":["error.path.missing""#),
-        post("two mistakes of meaning in one answer", 422)
+        post("two validation errors in one response", 422)
             .body(json!({ "id": "/B", "cmd": "sleep 5", "upgradeStrategy": { "minimumHealthCapacity": 2 } }))
             .is("/message", "Object is not valid")
             .part(r#""path":"/id""#)
@@ -175,7 +175,7 @@ async fn put_and_patch_v2_apps() {
     let scale = r#"[{"id":"/web","instances":3}]"#;
     table([
         line("creates and updates in one", "PUT /v2/apps", 200).body(&two_apps).deploys(),
-        line("what was kept", "GET /v2/apps/web", 200)
+        line("omitted fields are retained", "GET /v2/apps/web", 200)
             .after("PUT /v2/apps", &two_apps)
             .is("/app/instances", 3)
             .is("/app/env", json!({ "A": "1" })),
@@ -213,7 +213,7 @@ async fn get_v2_apps_id() {
     let paths = ["web", "/web", "web/", "%2Fweb", "//web//"];
     let mut lines: Vec<Line> = paths
         .iter()
-        .map(|path| web(line("every way to write it", format!("GET /v2/apps/{path}"), 200)))
+        .map(|path| web(line("every spelling of the path", format!("GET /v2/apps/{path}"), 200)))
         .collect();
     lines.extend([
         line("always with counts, tasks, failure, deployments", "GET /v2/apps/web", 200)
@@ -231,7 +231,7 @@ async fn get_v2_apps_id() {
         ),
         line("no failure, no key", "GET /v2/apps/g/db", 200).lacks("/app/lastTaskFailure"),
         line("slashes encoded", "GET /v2/apps/g%2Fdb", 200).is("/app/id", "/g/db"),
-        line("a group is no app", "GET /v2/apps/g", 404).message("App '/g' does not exist"),
+        line("a group is not an app", "GET /v2/apps/g", 404).message("App '/g' does not exist"),
         unknown("GET /v2/apps/nope"),
     ]);
     table(lines).await;
@@ -245,7 +245,7 @@ async fn put_v2_apps_id() {
     };
     let locked = "App is locked by one or more deployments. Override with the option \
         '?force=true'. View details at '/v2/deployments/<DEPLOYMENT_ID>'.";
-    let early = r#"{"version":"2015-02-05T11:45:31.026Z"}"#;
+    let unknown_version = r#"{"version":"2015-02-05T11:45:31.026Z"}"#;
     table([
         put("updates", 200).body(r#"{"instances":3}"#).deploys(),
         line("creates", "PUT /v2/apps/x/new", 201).body(CMD).deploys(),
@@ -270,20 +270,24 @@ async fn put_v2_apps_id() {
             .is("/deployments", json!([{ "id": HELD }])),
         line("locked, forced", "PUT /v2/apps/busy?force=True", 200).body(CMD).deploys(),
         put("to an unknown version", 404)
-            .body(early)
+            .body(unknown_version)
             .message("App '/web' does not exist in version 2015-02-05T11:45:31.026Z"),
-        line("an unknown app to a version", "PUT /v2/apps/nope", 404).body(early),
+        line("an unknown app to a version", "PUT /v2/apps/nope", 404).body(unknown_version),
         line("back to a version", "PUT /v2/apps/web?force=true", 200)
             .after("PUT /v2/apps/web", r#"{"instances":5}"#)
             .body(r#"{"version":"1970-01-01T00:00:01.000Z","id":"/web"}"#)
             .deploys(),
-        after("as it was", "PUT /v2/apps/web", r#"{"version":"1970-01-01T00:00:01.000Z"}"#)
-            .is("/app/instances", 2),
+        after(
+            "a rollback restores the definition",
+            "PUT /v2/apps/web",
+            r#"{"version":"1970-01-01T00:00:01.000Z"}"#,
+        )
+        .is("/app/instances", 2),
         put("a version beside other keys", 422)
             .body(r#"{"version":"2015-02-05T11:45:31.026Z","instances":1}"#)
             .part(r#""path":"/version""#),
-        put("a version that is none", 422).body(r#"{"version":"x"}"#),
-        line("an id that is none", "PUT /v2/apps/X_y", 422)
+        put("an invalid version", 422).body(r#"{"version":"x"}"#),
+        line("an invalid id", "PUT /v2/apps/X_y", 422)
             .body(CMD)
             .part("must fully match regular expression"),
         line("reserved at the end", "PUT /v2/apps/x/versions", 405).body(CMD),
@@ -295,7 +299,7 @@ async fn put_v2_apps_id() {
 async fn patch_v2_apps_id() {
     table([
         line("changes", "PATCH /v2/apps/web", 200).body(r#"{"cpus":2}"#).deploys(),
-        line("keeps what is not named", "GET /v2/apps/web", 200)
+        line("retains omitted fields", "GET /v2/apps/web", 200)
             .after("PATCH /v2/apps/web", r#"{"cpus":2}"#)
             .is("/app/cpus", 2.0)
             .is("/app/env/A", "1"),
@@ -333,7 +337,7 @@ async fn post_v2_apps_id_restart() {
             .part("RestartApplication"),
         line("locked", "POST /v2/apps/busy/restart", 409).has("/deployments/0/id"),
         line("forced", "POST /v2/apps/busy/restart?force=true", 200).deploys(),
-        line("reading it", "GET /v2/apps/web/restart", 404)
+        line("GET on the restart path", "GET /v2/apps/web/restart", 404)
             .message("App '/web/restart' does not exist"),
         unknown("POST /v2/apps/nope/restart"),
     ])
@@ -361,7 +365,7 @@ async fn get_v2_apps_id_versions() {
             .is("/version", old),
         line("an unknown one", "GET /v2/apps/web/versions/2015-01-01T00:00:00.000Z", 404)
             .message("App '/web' does not exist in version 2015-01-01T00:00:00.000Z"),
-        line("no time", "GET /v2/apps/web/versions/soon", 422)
+        line("an invalid timestamp", "GET /v2/apps/web/versions/soon", 422)
             .message("Invalid timestamp provided 'soon'. Expecting ISO-8601 datetime string."),
         unknown("GET /v2/apps/nope/versions"),
         unknown("GET /v2/apps/nope/versions/2015-01-01T00:00:00.000Z"),

@@ -26,13 +26,13 @@ async fn get_v2_deployments() {
         line("a new app takes two steps", "GET /v2/deployments", 200)
             .after("PUT /v2/apps/new", r#"{"cmd":"sleep 5"}"#)
             .part(r#""steps":[{"actions":[{"action":"StartApplication","app":"/new"}]},{"actions":[{"action":"ScaleApplication","app":"/new"}]}]"#),
-        line("what only scales is scaled", "GET /v2/deployments", 200)
+        line("an instance count change scales", "GET /v2/deployments", 200)
             .after("PUT /v2/apps/web", r#"{"instances":5}"#)
             .part(r#"[{"actions":[{"action":"ScaleApplication","app":"/web"}]}]"#),
-        line("what changes is restarted", "GET /v2/deployments", 200)
+        line("a configuration change restarts", "GET /v2/deployments", 200)
             .after("PUT /v2/apps/web", r#"{"cpus":0.7,"cmd":"sleep 7"}"#)
             .part(r#"[{"actions":[{"action":"RestartApplication","app":"/web"}]}]"#),
-        line("what goes is stopped", "GET /v2/deployments", 200)
+        line("a deletion stops", "GET /v2/deployments", 200)
             .after("DELETE /v2/apps/web", "")
             .part(r#"[{"actions":[{"action":"StopApplication","app":"/web"}]}]"#),
     ])
@@ -43,12 +43,12 @@ async fn get_v2_deployments() {
 async fn delete_v2_deployments_id() {
     let delete_held = |query: &str| format!("DELETE /v2/deployments/{HELD}{query}");
     table([
-        line("rolls back by a new one", delete_held(""), 200).deploys(),
+        line("rolls back with a new deployment", delete_held(""), 200).deploys(),
         line("force=False is no force", delete_held("?force=False"), 200).deploys(),
         line("stops", delete_held("?force=true"), 202)
             .text("")
             .header("marathon-deployment-id", ""),
-        line("stops in any case", delete_held("?force=True"), 202).text(""),
+        line("force is case-insensitive", delete_held("?force=True"), 202).text(""),
         line("gone", "GET /v2/deployments", 200).after(&delete_held("?force=true"), "").text("[]"),
         line("unknown", "DELETE /v2/deployments/nope", 404)
             .message("DeploymentPlan nope does not exist"),

@@ -69,20 +69,22 @@ async fn errors_of_every_kind() {
         post("a number", 400).body("7").part(no_json),
         post("null", 400).body("null").part(no_json),
         post("nested too deep", 400).body("[".repeat(10_000)).part("Invalid JSON"),
-        post("another kind of body", 415)
+        post("a non-JSON content type", 415)
             .with("Content-Type", "text/plain")
             .body("{}")
             .message("Unsupported Media Type"),
-        post("a kind with a parameter", 422)
+        post("a content type with a parameter", 422)
             .with("Content-Type", "application/json; charset=UTF-8")
             .body("{}"),
         line("no route", "GET /v2/nope", 404).message("URI not found"),
         line("no route at all", "GET /v3", 404).message("URI not found"),
         line("no method", "POST /v2/info", 405).message("Method Not Allowed"),
-        line("no method, and what there is", "DELETE /v2/info", 405)
+        line("405 lists the allowed methods", "DELETE /v2/info", 405)
             .header("allow", "GET, HEAD, OPTIONS"),
-        line("no form", "GET /v2/apps", 406).with("Accept", "text/html").message("Not Acceptable"),
-        line("what there is", "OPTIONS /v2/leader", 200)
+        line("no acceptable format", "GET /v2/apps", 406)
+            .with("Accept", "text/html")
+            .message("Not Acceptable"),
+        line("OPTIONS lists the allowed methods", "OPTIONS /v2/leader", 200)
             .header("allow", "DELETE, GET, HEAD, OPTIONS"),
     ])
     .await;
@@ -90,7 +92,7 @@ async fn errors_of_every_kind() {
 
 /// Type and schema violations are reported with their error codes and paths.
 #[tokio::test]
-async fn codes_of_wrong_types() {
+async fn type_errors_report_their_code_and_path() {
     let rows = [
         (r#"{"id":7}"#, "/id", "error.expected.jsstring"),
         (r#"{"id":"a","cpus":"x"}"#, "/cpus", "error.expected.jsnumber"),
@@ -129,16 +131,16 @@ async fn allowed_origins_may_read() {
     table_on(
         setup,
         [
-            line("the page that asks", "GET /v2/apps", 200)
+            line("an allowed origin", "GET /v2/apps", 200)
                 .with("Origin", "http://b")
                 .header("access-control-allow-origin", "http://b")
                 .header("access-control-allow-methods", "GET, HEAD, OPTIONS")
                 .header("access-control-max-age", "86400")
                 .header("access-control-allow-headers", ""),
-            line("another page", "GET /v2/apps", 200)
+            line("another origin", "GET /v2/apps", 200)
                 .with("Origin", "http://c")
                 .header("access-control-allow-origin", "http://a"),
-            line("a question before", "OPTIONS /v2/apps", 200)
+            line("a preflight request", "OPTIONS /v2/apps", 200)
                 .with("Origin", "http://a")
                 .with("Access-Control-Request-Headers", "X-One, X-Two")
                 .header("access-control-allow-headers", "X-One, X-Two")
@@ -178,9 +180,9 @@ async fn large_responses_are_compressed_on_request() {
         bytes.len(),
         uncompressed.text.len()
     );
-    let mut unpacked = String::new();
-    GzDecoder::new(bytes.as_ref()).read_to_string(&mut unpacked).unwrap();
-    assert_eq!(unpacked, uncompressed.text);
+    let mut decompressed = String::new();
+    GzDecoder::new(bytes.as_ref()).read_to_string(&mut decompressed).unwrap();
+    assert_eq!(decompressed, uncompressed.text);
     for (path, headers) in [
         ("/ping", vec![gzip]),
         ("/v2/leader", vec![gzip]),

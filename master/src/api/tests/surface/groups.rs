@@ -24,7 +24,7 @@ async fn get_v2_groups() {
         get_case("groups", "?embed=group.groups", "dependencies groups id version"),
         get_case("apps", "?embed=group.apps", "apps dependencies id version"),
         get_case("pods", "?embed=group.pods", "dependencies id pods version"),
-        get_case("unknown ones do not count", "?embed=x", all),
+        get_case("unknown embeds are ignored", "?embed=x", all),
         get_case(
             "of the apps",
             "?embed=group.apps&embed=group.apps.tasks",
@@ -35,7 +35,7 @@ async fn get_v2_groups() {
             .is("/apps/0/tasksRunning", 1)
             .lacks("/apps/0/tasks"),
         line("unknown", "GET /v2/groups/nope", 404).message("Group '/nope' does not exist"),
-        line("an app is no group", "GET /v2/groups/web", 404)
+        line("an app is not a group", "GET /v2/groups/web", 404)
             .message("Group '/web' does not exist"),
     ])
     .await;
@@ -47,14 +47,14 @@ async fn get_v2_groups_apps_and_versions() {
         line("apps of all", "GET /v2/groups/apps", 200).is("/0/id", "/busy").has("/3").lacks("/4"),
         line("apps below", "GET /v2/groups/g/apps", 200).is("/1/id", "/g/h/idle").lacks("/2"),
         line("apps, embed", "GET /v2/groups/g/apps?embed=apps.tasks", 200).has("/0/tasks/0"),
-        line("apps of none", "GET /v2/groups/nope/apps", 404)
+        line("apps of an unknown group", "GET /v2/groups/nope/apps", 404)
             .message("Group '/nope' does not exist"),
         line("versions", "GET /v2/groups/versions", 200).after("PUT /v2/groups/x", EMPTY).has("/0"),
         line("versions of one", "GET /v2/groups/g/versions", 200).has("/0"),
-        line("versions of none", "GET /v2/groups/nope/versions", 404),
+        line("versions of an unknown group", "GET /v2/groups/nope/versions", 404),
         line("an unknown version", "GET /v2/groups/g/versions/2015-01-01T00:00:00.000Z", 404)
             .part("Group '/g' does not exist in version 2015-01-01T00:00:00.000Z"),
-        line("no time", "GET /v2/groups/versions/x", 422)
+        line("an invalid timestamp", "GET /v2/groups/versions/x", 422)
             .message("Invalid timestamp provided 'x'. Expecting ISO-8601 datetime string."),
     ])
     .await;
@@ -77,7 +77,7 @@ async fn post_v2_groups() {
         line("exists", "POST /v2/groups", 409)
             .body(r#"{"id":"/g"}"#)
             .message("Group /g is already created. Use PUT to change this group."),
-        line("where an app is", "POST /v2/groups", 422)
+        line("id of an existing app", "POST /v2/groups", 422)
             .body(r#"{"id":"/web"}"#)
             .message("An app with the path /web already exists."),
         line("an absolute id elsewhere", "POST /v2/groups/g", 422)
@@ -107,7 +107,7 @@ async fn put_v2_groups() {
             .is("/0/id", "/g/h/idle")
             .is("/1/id", "/g/one")
             .lacks("/2"),
-        line("an absent key keeps", "GET /v2/groups/g/apps", 200)
+        line("an absent list is retained", "GET /v2/groups/g/apps", 200)
             .after("PUT /v2/groups/g", r#"{"groups":[]}"#)
             .is("/0/id", "/g/db")
             .lacks("/1"),
@@ -150,7 +150,7 @@ async fn patch_v2_groups_id() {
         line("only at the top", "PATCH /v2/groups/g/h", 422).body(r#"{"enforceRole":true}"#),
         line("unknown", "PATCH /v2/groups/nope", 404).body(r#"{"enforceRole":true}"#),
         line("missing", "PATCH /v2/groups/g", 422).body("{}").part("error.path.missing"),
-        line("no switch", "PATCH /v2/groups/g", 422)
+        line("not a boolean", "PATCH /v2/groups/g", 422)
             .body(r#"{"enforceRole":1}"#)
             .part("error.expected.jsboolean"),
     ])
@@ -161,7 +161,7 @@ async fn patch_v2_groups_id() {
 async fn delete_v2_groups() {
     table([
         line("one", "DELETE /v2/groups/g", 200).deploys(),
-        line("with what is in it", "GET /v2/apps/g/db", 404).after("DELETE /v2/groups/g", ""),
+        line("including its apps", "GET /v2/apps/g/db", 404).after("DELETE /v2/groups/g", ""),
         line("the root, locked", "DELETE /v2/groups", 409).is("/deployments/0/id", HELD),
         line("the root, forced", "DELETE /v2/groups/?force=true", 200).deploys(),
         line("nothing is left", "GET /v2/apps", 200)

@@ -17,15 +17,15 @@ async fn mesos_master_endpoints_are_served() {
             .has("/frameworks/0/tasks/0/statuses/0/timestamp")
             .is("/completed_frameworks", json!([]))
             .has("/slaves/0/id"),
-        line("by DC/OS' path", "GET /mesos/master/state-summary", 200)
+        line("DC/OS path prefix", "GET /mesos/master/state-summary", 200)
             .is("/slaves/0/hostname", "node1")
             .is("/slaves/0/TASK_RUNNING", 3)
             .is("/frameworks/0/TASK_RUNNING", 3),
         line("agents", "GET /master/slaves", 200).has("/slaves/0/used_resources/cpus"),
         line("frameworks", "GET /master/frameworks", 200).has("/frameworks/0/tasks"),
         line("tasks", "GET /master/tasks", 200).has("/tasks/0/slave_id"),
-        line("only read", "POST /master/state", 405).header("allow", "GET, HEAD, OPTIONS"),
-        line("nothing else", "GET /master/teardown", 404).part("message"),
+        line("read-only", "POST /master/state", 405).header("allow", "GET, HEAD, OPTIONS"),
+        line("unsupported", "GET /master/teardown", 404).part("message"),
     ])
     .await;
 }
@@ -38,7 +38,7 @@ async fn mesos_dns_resolves_the_masters() {
             .is("", records("master.mesos")),
         line("the leader", "GET /mesos_dns/v1/hosts/leader.mesos.", 200)
             .is("", records("leader.mesos")),
-        line("another", "GET /mesos_dns/v1/hosts/web.mesos", 200)
+        line("unknown name", "GET /mesos_dns/v1/hosts/web.mesos", 200)
             .is("", json!([{ "host": "", "ip": "" }])),
     ])
     .await;

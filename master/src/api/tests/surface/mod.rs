@@ -117,10 +117,10 @@ impl Line {
     }
 }
 
-/// Stands for any deployment id in [`Line::header`].
+/// Matches any deployment id in [`Line::header`].
 const UUID: &str = "a uuid";
 
-/// Send the requests of all lines, each to a new node.
+/// Sends each row's request to a new node and checks the response.
 async fn table(lines: impl IntoIterator<Item = Line>) {
     table_on(Setup::default, lines).await;
 }
@@ -243,14 +243,14 @@ fn seed(all: &mut State) {
     state::running(all, "/g/db", "3");
     state::waiting(all, "/g/db", "4");
     let busy = all.apps[&AppId::new("/busy")].app.clone();
-    let now = Group { apps: [(busy.id.clone(), busy)].into(), ..Group::default() };
+    let group = Group { apps: [(busy.id.clone(), busy)].into(), ..Group::default() };
     let action =
         DeploymentAction { kind: ActionKind::Scale, app_id: AppId::new("/busy"), pod: false };
     let deployment = Deployment {
         id: DeploymentId::new(HELD),
         version: Time(2000),
-        original: now.clone(),
-        target: now,
+        original: group.clone(),
+        target: group,
         plan: Plan { steps: vec![Step { actions: vec![action] }] },
         current_step: 0,
         rollouts: Default::default(),

@@ -20,7 +20,7 @@ const REASONS: [&str; 10] = [
 async fn get_v2_queue() {
     let summary = "/queue/0/processedOffersSummary";
     table([
-        line("what waits", "GET /v2/queue", 200)
+        line("pending instances", "GET /v2/queue", 200)
             .keys("", "queue")
             .keys("/queue/0", "app count delay processedOffersSummary since")
             .is("/queue/0/app/id", "/g/db")
@@ -35,7 +35,7 @@ async fn get_v2_queue() {
                  rejectSummaryLaunchAttempt unusedOffersCount",
             )
             .is("/queue/0/processedOffersSummary/processedOffersCount", 0),
-        line("other embeds do not count", "GET /v2/queue?embed=x", 200).has("/queue/0"),
+        line("other embeds are ignored", "GET /v2/queue?embed=x", 200).has("/queue/0"),
     ])
     .await;
 }

@@ -39,7 +39,7 @@ async fn get_v2_info() {
 async fn v2_leader() {
     let follower = || Setup { follows: true, ..Setup::default() };
     table([
-        line("abdicates", "DELETE /v2/leader", 200).message("Leadership abdicated"),
+        line("steps down", "DELETE /v2/leader", 200).message("Leadership abdicated"),
         line("a backup", "DELETE /v2/leader?backup=file:///x", 422).part("backup is not supported"),
         line("a restore", "DELETE /v2/leader?restore=s3://x", 422).part("restore is not supported"),
     ])
@@ -47,8 +47,8 @@ async fn v2_leader() {
     table_on(
         follower,
         [
-            line("nobody leads", "GET /v2/leader", 404).message("There is no leader"),
-            line("nobody to abdicate", "DELETE /v2/leader", 404).message("There is no leader"),
+            line("no leader", "GET /v2/leader", 404).message("There is no leader"),
+            line("no leader to step down", "DELETE /v2/leader", 404).message("There is no leader"),
             line("no leader's header", "GET /v2/apps", 200).header("x-marathon-leader", ""),
             line("not elected", "GET /v2/info", 200)
                 .is("/elected", false)
@@ -105,12 +105,12 @@ async fn logging() {
     let changed = r#"{"logger":"ROOT","level":"debug","durationSeconds":30}"#;
     table([
         line("levels by logger", "GET /logging", 200).text(r#"{"ROOT":"info","quinn":"off"}"#),
-        post("for a while", 200).body(changed).text(changed),
-        post("for good, in any case", 200)
+        post("temporary", 200).body(changed).text(changed),
+        post("permanent, case-insensitive", 200)
             .body(r#"{"level":"WARN","logger":"a.b"}"#)
             .text(r#"{"logger":"a.b","level":"warn"}"#)
             .header("warning", ""),
-        post("less than this build has", 200)
+        post("a level that is compiled out", 200)
             .body(r#"{"logger":"a","level":"trace"}"#)
             .header("warning", "199 bramble \"this build contains no lines below info\""),
         post("no logger", 422).body(r#"{"logger":"","level":"warn"}"#).part(r#""path":"/logger""#),
@@ -132,15 +132,15 @@ async fn logging() {
 async fn v2_plugins_config_and_pages() {
     table([
         line("none", "GET /v2/plugins", 200).text(r#"{"plugins":[]}"#),
-        line("none, so none of it", "GET /v2/plugins/p/a/b", 404)
+        line("an unknown plugin", "GET /v2/plugins/p/a/b", 404)
             .message("Plugin 'p' does not exist"),
         line("by any method", "POST /v2/plugins/p/a", 404).message("Plugin 'p' does not exist"),
         line("settings", "GET /config", 200).is("/http/origin", "flag"),
-        line("the root leads to the page", "GET /", 302).header("location", "/ui/").text(""),
-        line("the page", "GET /ui/", 200)
+        line("the root redirects to the web UI", "GET /", 302).header("location", "/ui/").text(""),
+        line("the web UI", "GET /ui/", 200)
             .header("content-type", "text/html; charset=utf-8")
             .part("<main"),
-        line("no page below it", "GET /ui/x", 404).message("URI not found"),
+        line("an unknown web UI path", "GET /ui/x", 404).message("URI not found"),
         line("help", "GET /help", 200).header("content-type", "text/plain").part("/v2/artifacts"),
         line("the console is the help", "GET /api-console", 200).part("/v2/apps/{id}"),
         line("no schema", "GET /public/api/v2/schema/AppDefinition.json", 404),
@@ -199,12 +199,12 @@ async fn v2_artifacts_without_a_store() {
 
 #[tokio::test]
 async fn v2_artifacts() {
-    let keeps = || Setup { artifact_store: true, ..Setup::default() };
+    let with_store = || Setup { artifact_store: true, ..Setup::default() };
     let put = |name, request: &'static str, status| {
         line(name, request, status).with(FORM.0, FORM.1).body(upload("file", "a b.txt"))
     };
     table_on(
-        keeps,
+        with_store,
         [
             put("by the file's own name", "POST /v2/artifacts", 201)
                 .text("")
@@ -213,15 +213,15 @@ async fn v2_artifacts() {
                 .header("location", "http://localhost:8080/v2/artifacts/x/y.tgz"),
             put("by path, posted", "POST /v2/artifacts//x", 201)
                 .header("location", "http://localhost:8080/v2/artifacts/x"),
-            put("out of the store", "PUT /v2/artifacts/a/../../b", 422)
+            put("a path outside the store", "PUT /v2/artifacts/a/../../b", 422)
                 .part("invalid artifact path"),
-            put("out of it, encoded", "PUT /v2/artifacts/%2e%2e/b", 422),
+            put("an encoded path outside the store", "PUT /v2/artifacts/%2e%2e/b", 422),
             put("no such field", "PUT /v2/artifacts/a", 400)
                 .body(upload("files", "a"))
                 .part("'file'"),
-            put("out of it by its own name", "POST /v2/artifacts", 422)
+            put("a file name outside the store", "POST /v2/artifacts", 422)
                 .body(upload("file", "../x")),
-            put("cut off", "PUT /v2/artifacts/a", 400).body("--X\r\nContent-Disp"),
+            put("a truncated body", "PUT /v2/artifacts/a", 400).body("--X\r\nContent-Disp"),
             line("no multipart", "PUT /v2/artifacts/a", 415).body("{}"),
             line("unknown", "GET /v2/artifacts/a", 404).message("Artifact 'a' does not exist"),
             line("unknown, deleted", "DELETE /v2/artifacts/a", 404)
@@ -230,7 +230,7 @@ async fn v2_artifacts() {
         ],
     )
     .await;
-    let node = Node::set_up(keeps()).await;
+    let node = Node::set_up(with_store()).await;
     for status in [201, 200] {
         let response = send(&node, "PUT /v2/artifacts/x/y", &[FORM], &upload("file", "z")).await;
         assert_eq!((response.status, response.text.as_str()), (status, ""));

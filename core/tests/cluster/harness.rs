@@ -39,12 +39,12 @@ pub struct TestCluster {
 }
 
 /// proptest's default number of cases without PROPTEST_CASES.
-const CASES_USUAL: u32 = 256;
+const DEFAULT_CASES: u32 = 256;
 
 /// The number of random runs of a test, scaled by PROPTEST_CASES relative to the default.
 pub fn cases(number: u32) -> ProptestConfig {
     let config = ProptestConfig::default();
-    let cases = (number * config.cases).div_ceil(CASES_USUAL);
+    let cases = (number * config.cases).div_ceil(DEFAULT_CASES);
     ProptestConfig { cases, failure_persistence: None, ..config }
 }
 
@@ -81,8 +81,8 @@ pub fn resident(id: &str, instances: u32, size_mib: u64) -> App {
     app
 }
 
-/// A pod of two containers, a tenth of a core each, the first of which may have a health check.
-pub fn pod(id: &str, instances: u32, line: &str, has_check: bool) -> App {
+/// A pod of two containers with 0.1 CPUs each. `has_check` gives the first a health check.
+pub fn pod(id: &str, instances: u32, shell_command: &str, has_check: bool) -> App {
     let base = app(id, instances);
     let check = PodHealthCheck {
         probe: PodProbe::Exec { command: PodCommand::Shell("true".into()) },
@@ -94,7 +94,10 @@ pub fn pod(id: &str, instances: u32, line: &str, has_check: bool) -> App {
     };
     let container = |name: &str, health_check| PodContainer {
         name: name.into(),
-        exec: Some(PodExec { command: PodCommand::Shell(line.into()), override_entrypoint: None }),
+        exec: Some(PodExec {
+            command: PodCommand::Shell(shell_command.into()),
+            override_entrypoint: None,
+        }),
         resources: base.resources,
         resource_limits: None,
         endpoints: Vec::new(),
@@ -176,13 +179,13 @@ impl TestCluster {
 
     /// A cluster with these agents.
     pub fn with(agents: Vec<Agent>) -> Self {
-        let mut bench = Self::empty();
-        bench.must(Command::RaiseLevel { level: LEVEL });
+        let mut cluster = Self::empty();
+        cluster.must(Command::RaiseLevel { level: LEVEL });
         for agent in agents {
-            bench.must(Command::AdmitNode { node: node(agent.id.as_str()) });
-            bench.must(Command::RegisterAgent { agent });
+            cluster.must(Command::AdmitNode { node: node(agent.id.as_str()) });
+            cluster.must(Command::RegisterAgent { agent });
         }
-        bench
+        cluster
     }
 
     pub fn apply(&mut self, command: Command) -> Result<Vec<Event>, Rejection> {
@@ -346,7 +349,7 @@ impl TestCluster {
         placement
     }
 
-    /// Report a new state of an instance's task; it has the size from its assignment.
+    /// Reports a new state for an instance's task, with the resources from its assignment.
     pub fn report(&mut self, id: &InstanceId, state: TaskState, healthy: Option<bool>) {
         self.report_with(id, state, healthy, None);
     }
@@ -409,8 +412,9 @@ impl TestCluster {
             self.obey();
             // Longer than any backoff.
             self.clock += 400_000;
-            let resting = self.state.instances.values().all(|i| i.task.is_some() || i.is_parked());
-            if self.state.deployments.is_empty() && self.deployer().is_empty() && resting {
+            let all_placed =
+                self.state.instances.values().all(|i| i.task.is_some() || i.is_parked());
+            if self.state.deployments.is_empty() && self.deployer().is_empty() && all_placed {
                 return;
             }
         }
