@@ -5,7 +5,7 @@
 
 mod trust_store;
 
-use super::dismissal::CloseReason;
+use super::close_reason::CloseReason;
 use super::pki::certificate::{CertificateError, Peer, peer_of};
 use super::pki::identity::{Identity, IdentityError};
 use super::port::Port;

@@ -4,9 +4,9 @@
 //! still a member.
 
 mod bootstrap_file;
+mod close_reason;
 mod directory;
 mod discovery;
-mod dismissal;
 mod echo;
 mod endpoint;
 mod forward;
@@ -24,12 +24,12 @@ mod tls;
 mod transport;
 
 pub use bootstrap_file::{BootstrapFile, BootstrapFileError};
+pub use close_reason::CloseReason;
 pub use directory::Directory;
 pub use discovery::{
     Announcement, AnnouncementGuard, BootstrapCandidate, BootstrapCandidates, Browse,
     DiscoveredNode, Discovery, DiscoveryError, SERVICE_TYPE,
 };
-pub use dismissal::CloseReason;
 pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, issued_by};
 pub use forward::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
 pub use frame::{

@@ -3,8 +3,8 @@
 //! Callers are short-lived (a vote, a forwarded request) and may be cancelled at any time, so a
 //! separate task dials and all waiting callers share the result.
 
+use super::close_reason::CloseReason;
 use super::directory::Directory;
-use super::dismissal::CloseReason;
 use super::endpoint::{Alpn, Endpoint, EndpointError};
 use super::frame::{FrameError, read_frame, write_frame};
 use bramble_core::model::NodeId;

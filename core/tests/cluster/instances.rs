@@ -57,7 +57,7 @@ fn a_cluster_is_bootstrapped_once() {
         public_key: vec![],
         admitted_at: Time(1),
     };
-    let cluster = Cluster {
+    let identity = Cluster {
         id: "c".into(),
         ca_certificate: vec![],
         join_secret_sha256: "old".into(),
@@ -67,7 +67,7 @@ fn a_cluster_is_bootstrapped_once() {
         previous: vec![],
         rotation_due: false,
     };
-    let bootstrap = Command::Bootstrap { cluster, bootstrap_node };
+    let bootstrap = Command::Bootstrap { cluster: identity, bootstrap_node };
     cluster.must(bootstrap.clone());
     assert_eq!(cluster.apply(bootstrap), Err(Rejection::AlreadyBootstrapped));
     cluster.must(rotate);
