@@ -275,7 +275,7 @@ fn logs_have_timestamps_and_exits_have_reasons() {
     assert!(first < second, "{stamped}");
     assert_eq!(logs(&["--since", second]), "second\n");
     assert_eq!(logs(&["--since", "1h", "--tail", "all"]), "first\nsecond\n");
-    node.api("GET", &format!("/v1/bramble/tasks/{task}/logs?since=soon"), None).expect(400);
+    node.api("GET", &format!("/v1/bramble/tasks/{task}/logs?since=soon"), None).expect(422);
     eventually("the exit reason", || {
         node.succeeds(&["why", "timed", "--json"]).contains(r#""reason": "exited""#).then_some(())
     });
