@@ -6,6 +6,7 @@ mod memory;
 mod prepare_store;
 mod reserve;
 mod seal;
+mod shadow_dir;
 mod spare_copy;
 mod store_panic;
 mod watermark;

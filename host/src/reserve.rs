@@ -5,12 +5,15 @@
 //! the end of the store's own file. When the disk is full, the ballast is converted to headroom in
 //! one step, so a task that keeps writing has no time to consume the space.
 
+use crate::prepare_store::prepare_store;
+use crate::shadow_dir::ShadowDir;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
 use std::fs::{self, File};
+use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Size of the headroom while the disk has space. It exceeds the amount written between two
 /// refills.
@@ -65,13 +68,28 @@ impl Reserve {
         }
     }
 
-    /// Opens the store and fills the reserve. Opening writes a new file, so it may need reserved
-    /// space.
+    /// Prepares and opens the store in `dir`, and fills the reserve. `open` receives the path to give
+    /// to sled.
     ///
     /// # Errors
     /// Returns the last error from `open`.
-    pub fn open<T, E>(&self, open: impl Fn() -> Result<T, E>) -> Result<T, E> {
-        self.create(open).inspect(|_| self.refill())
+    pub fn open<T, E: From<io::Error>>(
+        &self,
+        dir: &Path,
+        open: impl Fn(&Path) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let attempt = || {
+            prepare_store(dir)?;
+            match self.is_full().then(|| ShadowDir::new(dir)) {
+                Some(Ok(shadow)) => {
+                    let store = open(shadow.path());
+                    shadow.finish()?;
+                    store
+                }
+                _ => open(dir),
+            }
+        };
+        self.create(attempt).inspect(|_| self.refill())
     }
 
     /// Creates a small file. On a full disk, the ballast is freed one slice per attempt, because a

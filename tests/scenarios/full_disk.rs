@@ -80,12 +80,30 @@ fn an_app_that_keeps_the_disk_full_can_be_removed() {
         node.api("DELETE", "/v2/apps/new?force=true", None);
         (response.status == 503).then_some(())
     });
-    // The task takes every block that the restart frees.
-    node.stop(Signal::SIGTERM);
-    node.up();
+    // The task takes every block that a restart frees. Without the ballast, there is none to free.
+    for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+        node.stop(signal);
+        let _released = std::fs::remove_file(node.data_dir().join("agent/ledger/ballast"));
+        eventually("a full disk", || {
+            let disk = nix::sys::statvfs::statvfs(disk.0.path()).expect("it is mounted");
+            (disk.blocks_available() == 0).then_some(())
+        });
+        node.up();
+        node.running("greedy", 1);
+    }
     node.succeeds(&["rm", "greedy", "--volumes", "--wait"]);
     eventually("new apps are accepted", || {
         let response = node.api("PUT", "/v2/apps/new", Some(r#"{"cmd": "true", "instances": 0}"#));
         (response.status == 201).then_some(())
     });
+    // Both stores are intact when they are next opened with free space.
+    node.stop(Signal::SIGTERM);
+    node.up();
+    eventually("the app", || node.try_api("GET", "/v2/apps/new", None).filter(|r| r.status == 200));
+    node.doctor_reports("nearly full");
+    assert!(
+        !node.log().contains("damaged") && !node.log().contains("rebuilding"),
+        "{}",
+        node.log()
+    );
 }

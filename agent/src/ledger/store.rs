@@ -7,8 +7,7 @@ use super::mirror::Mirror;
 use super::record::{Change, Contents, EncodedChange, KEY_GENERATION, Reader, encode, part_key};
 use super::{DAMAGED_DIR, LedgerError};
 use bramble_host::{
-    Reserve, WatermarkFile, is_read_failure, prepare_store, record_checksum, remove_derived_files,
-    set_aside,
+    Reserve, WatermarkFile, is_read_failure, record_checksum, remove_derived_files, set_aside,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -189,11 +188,9 @@ fn open_verified(
     let _opening = bramble_host::OpeningStore::new(&location.database());
     let (directory, reserve) = (location.database(), location.reserve());
     // sled's periodic flush would need one more thread; every write here is flushed.
-    let settings =
-        sled::Config::new().path(&directory).cache_capacity(CACHE_BYTES).flush_every_ms(None);
-    let open =
-        || prepare_store(&directory).map_err(sled::Error::from).and_then(|()| settings.open());
-    let db = reserve.open(open);
+    let db = reserve.open(&directory, |path| {
+        sled::Config::new().path(path).cache_capacity(CACHE_BYTES).flush_every_ms(None).open()
+    });
     let db = db.map_err(|source| LedgerError::Open { path: directory.clone(), source })?;
     let records = db.iter().map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec())));
     let records: Records = records.collect::<Result<_, _>>().map_err(LedgerError::Read)?;

@@ -156,15 +156,19 @@ impl Disk {
         if let Some(fake_disk) = super::simulated::fake_disk(dir) {
             return Ok(Self::with_backend(DiskBackend::Memory(fake_disk)));
         }
-        let settings = sled::Config::new()
-            .path(dir)
-            .cache_capacity(CACHE_BYTES)
-            .mode(sled::Mode::LowSpace)
-            // Disable automatic flushes so that an idle voter writes nothing.
-            .flush_every_ms(None);
-        let open = || prepare_store(dir).map_err(sled::Error::from).and_then(|()| settings.open());
-        // sled writes a snapshot when it opens a store.
-        let db = reserve.as_ref().map_or_else(open, |reserve| reserve.open(open));
+        let open = |path: &Path| {
+            sled::Config::new()
+                .path(path)
+                .cache_capacity(CACHE_BYTES)
+                .mode(sled::Mode::LowSpace)
+                // Disable automatic flushes so that an idle voter writes nothing.
+                .flush_every_ms(None)
+                .open()
+        };
+        let db = match &reserve {
+            Some(reserve) => reserve.open(dir, open),
+            None => prepare_store(dir).map_err(sled::Error::from).and_then(|()| open(dir)),
+        };
         let db = db.map_err(|source| DiskError::Open { path: dir.to_path_buf(), source })?;
         db.flush().map_err(DiskError::Flush)?;
         let opened = |path: PathBuf| {
