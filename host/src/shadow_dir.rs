@@ -58,3 +58,34 @@ impl ShadowDir {
         symlink(".", &self.link)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::prepare_store;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn writes_survive_any_sequence_of_shadowed_and_normal_opens() {
+        let store = tempfile::tempdir().unwrap();
+        let open =
+            |path: &Path| sled::Config::new().path(path).flush_every_ms(None).open().unwrap();
+        let mut expected = BTreeMap::new();
+        for (round, shadowed) in (0u8..).zip([false, true, true, false, true, true, true, false]) {
+            prepare_store(store.path()).unwrap();
+            let shadow = shadowed.then(|| ShadowDir::new(store.path()).unwrap());
+            let db = open(shadow.as_ref().map_or(store.path(), ShadowDir::path));
+            shadow.map(ShadowDir::finish).transpose().unwrap();
+            let stored = db.iter().map(Result::unwrap).map(|(key, value)| (key[0], value.to_vec()));
+            assert!(stored.collect::<BTreeMap<_, _>>() == expected, "round {round}");
+            // Overwrite enough to make sled reuse its segments. The largest values become blobs.
+            for write in 0..120u8 {
+                let key = write % 30 + round * 5;
+                let value = vec![round ^ write; if write % 40 == 0 { 300_000 } else { 9000 }];
+                db.insert([key], value.as_slice()).unwrap();
+                db.flush().unwrap();
+                expected.insert(key, value);
+            }
+        }
+    }
+}

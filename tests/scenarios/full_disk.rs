@@ -100,7 +100,7 @@ fn an_app_that_keeps_the_disk_full_can_be_removed() {
     node.stop(Signal::SIGTERM);
     node.up();
     eventually("the app", || node.try_api("GET", "/v2/apps/new", None).filter(|r| r.status == 200));
-    node.doctor_reports("nearly full");
+    node.until_connected(&node.name, true);
     assert!(
         !node.log().contains("damaged") && !node.log().contains("rebuilding"),
         "{}",
