@@ -46,6 +46,8 @@ pub const JOB_QUEUE: u32 = 5;
 pub(crate) const PROJECT_LABEL: u32 = 5;
 /// Task exits and job runs record their exit reason.
 pub const EXIT_REASONS: u32 = 6;
+/// Changing the label with a Compose project's directory does not restart its tasks.
+pub(crate) const WORKING_DIR_LABEL: u32 = 6;
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
 /// it could not read the log.

@@ -71,12 +71,11 @@ fn an_unnamed_project_does_not_take_over_the_data_of_another() {
         return;
     }
     let node = Node::start();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
     let [photos, papers] = ["photos", "papers"].map(|project| {
-        node.load(&BusyboxImage::new(project, &["sleep", "1000"]));
         let path = compose_file(&node, project, &[]);
         let text = std::fs::read_to_string(&path).unwrap();
-        let text =
-            text.split_once('\n').unwrap().1.replace("image: app", &format!("image: {project}"));
+        let text = text.split_once('\n').unwrap().1;
         std::fs::write(&path, text).unwrap();
         path
     });
@@ -89,6 +88,14 @@ fn an_unnamed_project_does_not_take_over_the_data_of_another() {
     assert!(is_refused());
     node.succeeds(&["deploy", &papers, "--wait", "--project-name", "papers"]);
     assert_eq!([data(&node, "docker/db"), data(&node, "papers/db")], ["photos\n", "papers\n"]);
+
+    // A project that has moved is confirmed once, and its tasks keep running.
+    let task = node.running("docker/db", 1)[0]["id"].clone();
+    std::fs::rename(node.root().join("photos"), node.root().join("moved")).unwrap();
+    let moved = photos.replace("/photos/", "/moved/");
+    node.succeeds(&["deploy", &moved, "--wait", "--project-name", "docker"]);
+    node.succeeds(&["deploy", &moved, "--wait"]);
+    assert_eq!(node.running("docker/db", 1)[0]["id"], task);
 }
 
 #[test]

@@ -21,6 +21,8 @@ use autoscale::{
 const PREFIX: &str = "BRAMBLE_";
 /// The Compose project that an app was deployed from, as Docker Compose labels its containers.
 pub const LABEL_PROJECT: &str = "com.docker.compose.project";
+/// The directory that a Compose project without a name was deployed from.
+pub const LABEL_WORKING_DIR: &str = "com.docker.compose.project.working_dir";
 
 /// Which clients an app's service ports accept: `network` (default), `cluster` or `off`.
 pub const LABEL_SERVICE: &str = "BRAMBLE_SERVICE";

@@ -55,13 +55,12 @@ pub async fn read(client: &Client, file: &str, content: &str, args: &ProjectArgs
     }
     let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
     let directory = path.parent().unwrap_or(Path::new("/"));
-    let name = directory.file_name().unwrap_or_default().to_string_lossy();
     let env_file = bramble_compose::parse_env_file(
         &std::fs::read_to_string(directory.join(".env")).unwrap_or_default(),
     );
     let variable = |name: &str| std::env::var(name).ok().or_else(|| env_file.get(name).cloned());
     let (definition, translation) =
-        project::translate(client, (content, &name), &variable, args).await?;
+        project::translate(client, (content, directory), &variable, args).await?;
     print_notes(client, &translation).await;
     Ok(definition)
 }

@@ -9,10 +9,11 @@ use crate::client::marathon::App;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
 use bramble_compose::{Translation, project_id};
-use bramble_core::labels::LABEL_PROJECT;
+use bramble_core::labels::{LABEL_PROJECT, LABEL_WORKING_DIR};
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 #[derive(Args, Debug, Default)]
 pub struct ProjectArgs {
@@ -32,7 +33,7 @@ pub struct ProjectArgs {
 /// The file is invalid, or its group may belong to another project.
 pub(crate) async fn translate(
     client: &Client,
-    (content, directory): (&str, &str),
+    (content, path): (&str, &Path),
     variable: &dyn Fn(&str) -> Option<String>,
     args: &ProjectArgs,
 ) -> Result<(Value, Translation)> {
@@ -44,7 +45,8 @@ pub(crate) async fn translate(
         bramble_compose::compose(content, group, variable).context("translation failed")
     };
     // For compatibility, a file in the root directory is deployed under its project name.
-    let directory = Some(directory).filter(|name| !name.is_empty()).or(project_name.as_deref());
+    let directory = path.file_name().unwrap_or_default().to_string_lossy();
+    let directory = Some(&*directory).filter(|name| !name.is_empty()).or(project_name.as_deref());
     let directory = project_id(directory.unwrap_or("compose"));
     let project_name = project_name.as_deref().map(project_id);
     let explicit_name = args.project_name.as_deref().map(project_id);
@@ -54,13 +56,25 @@ pub(crate) async fn translate(
         Some(group) => group.clone(),
         None => cluster.group_for(&file, project_name.as_deref(), &directory)?,
     };
+    // A project without a name is identified by its directory, because names such as `deploy` repeat.
+    let working_dir = project_name.is_none().then(|| {
+        path.canonicalize().unwrap_or_else(|_| path.into()).to_string_lossy().into_owned()
+    });
+    if let (Some(working_dir), None) = (&working_dir, &explicit_name) {
+        cluster.check_working_dir(&group, working_dir)?;
+    }
     // Deploying to the directory's group claims that group for the project named in the file.
     let project = project_name.filter(|_| group == directory).unwrap_or_else(|| group.clone());
     if project != group {
         note!("note: project {project} keeps its group /{group}, which has its data");
     }
     let mut translation = translate_into(&group)?;
-    translation.apps.iter_mut().for_each(|app| app["labels"][LABEL_PROJECT] = json!(project));
+    for app in &mut translation.apps {
+        app["labels"][LABEL_PROJECT] = json!(project);
+        if let Some(working_dir) = &working_dir {
+            app["labels"][LABEL_WORKING_DIR] = json!(working_dir);
+        }
+    }
     let (desired, deployed) = (services(&translation.apps), cluster.services_in(&group));
     let orphans: Vec<_> = deployed.keys().filter(|name| !desired.contains_key(*name)).collect();
     for name in &orphans {
@@ -122,6 +136,26 @@ impl Cluster {
 
     fn has_data(&self, group: &str, service: &str) -> bool {
         self.with_data.contains(&format!("/{group}/{service}"))
+    }
+
+    /// Fails if the group has volume data and was deployed only from other directories.
+    fn check_working_dir(&self, group: &str, working_dir: &str) -> Result<()> {
+        let prefix = format!("/{group}/");
+        let apps = self.apps_in(group).into_iter();
+        let known: Vec<_> = apps.filter_map(|app| app.labels.get(LABEL_WORKING_DIR)).collect();
+        match known.first() {
+            Some(other)
+                if known.iter().all(|dir| *dir != working_dir)
+                    && self.with_data.iter().any(|app| app.starts_with(&prefix)) =>
+            {
+                bail!(
+                    "/{group} has volume data and was deployed from {other}, so it may be another \
+                     project. To update it, add `--project-name {group}`; to deploy separately, \
+                     set `name` in the file"
+                )
+            }
+            _ => Ok(()),
+        }
     }
 
     fn group_for(
