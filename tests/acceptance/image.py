@@ -42,7 +42,7 @@ def run(work):
     client.store_registry_login()
     pull_with_a_wrong_clock(lan, client, nodes["n1"])
     addresses = [nodes["n1"].address, nodes["n2"].address]
-    client.deploy(workload.web(HOST_PORT, instances=2, constraints=[["hostname", "UNIQUE"]]))
+    deploy_behind_a_firewall(client, nodes["n2"])
     workload.check_serving(addresses)
     workload.check_container_network(client, addresses)
     client.deploy(workload.database())
@@ -51,6 +51,8 @@ def run(work):
     assert timing.count_forced_pulls(lan, client, "n1") == 0
     for node in nodes.values():
         node.ssh("bramble check-kernel")
+        # A store on a full disk is opened through this file system.
+        node.ssh("grep -q ' /dev/shm tmpfs rw' /proc/mounts")
     workload.check_doctor(client)
 
     storage.truncate_stores(nodes["n2"])
@@ -58,8 +60,9 @@ def run(work):
         node.cut_power()
     # A master that leads with a clock in 2040 would take the cluster's time there.
     nodes["n3"].command += ["-rtc", "base=utc"]
-    for node in nodes.values():
-        node.power_on()
+    storage.check_reported_without_quorum(nodes["n2"].power_on())
+    for name in ("n1", "n3"):
+        nodes[name].power_on()
     wait_for_cluster(client)
     step("the cluster is back after a power cut")
     storage.check_repaired(nodes["n2"])
@@ -146,6 +149,18 @@ def pull_with_a_wrong_clock(lan, client, node):
     assert "TASK_FAILED" not in client("--json", "why", "early")
     client("rm", "early", "--force")
     step("the first pull waited for NTP and said so")
+
+
+def deploy_behind_a_firewall(client: workload.Client, node: Node) -> None:
+    """Deploys the web app while one node responds to pings but drops connections to its task."""
+    rule = f"iifname != lo tcp dport {HOST_PORT} drop"
+    chain = f"chain pre {{ type filter hook prerouting priority -300; {rule}; }}"
+    node.ssh(f"nft 'table inet closed {{ {chain}; }}'")
+    client.deploy(workload.web(HOST_PORT, instances=2, constraints=[["hostname", "UNIQUE"]]))
+    until("the alert", lambda: client.attempt("doctor"),
+          lambda done: done.returncode == 1 and f"cannot reach the tasks at {node.address}" in done.stdout)
+    node.ssh("nft delete table inet closed")
+    step("doctor reports a node that drops connections to its tasks")
 
 
 def check_idle_memory(node):

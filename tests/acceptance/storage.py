@@ -4,6 +4,7 @@ import json
 
 import release
 import workload
+from nodes import Node
 from steps import step, until
 
 DATA = "/var/lib/bramble"
@@ -14,6 +15,12 @@ SLED_PANIC = release.TOP / "tests/netns/format/sled-panic.tar.xz"
 def truncate_stores(node):
     """Empties the Raft log and the ledger of a node that is about to lose power."""
     node.ssh(f": > {RAFT}/log/db && : > {LEDGER}/db && sync")
+
+
+def check_reported_without_quorum(node: Node) -> None:
+    until("the report", lambda: node.try_ssh("bramble doctor"),
+          lambda done: done.returncode == 1 and "task ledger was damaged" in done.stdout)
+    step(f"{node.name} reports its damaged ledger without a quorum")
 
 
 def check_repaired(node):
@@ -46,7 +53,12 @@ def check_full_disk(host, client):
     assert refused.returncode != 0 and "free" in refused.stderr, refused
     until("the alert", lambda: client.attempt("doctor"),
           lambda done: done.returncode == 1 and "full" in done.stdout)
+    # The link shows that the ledger was opened through a shadow directory.
+    host.ssh("systemctl restart bramble")
+    until("the agent", lambda: host.try_ssh(f"test -L {LEDGER}/self && bramble exec spare true"),
+          lambda done: done.returncode == 0)
+    assert host.ssh("systemctl show -p NRestarts bramble").strip() == "NRestarts=0"
     client("rm", "spare", "--wait")
     host.ssh("rm /srv/fill.*")
     workload.check_doctor(client)
-    step("a full disk refuses new apps, and an app can still be removed")
+    step("a full disk refuses new apps, but the node restarts and an app can be removed")
