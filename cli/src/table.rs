@@ -4,7 +4,7 @@ use crate::output::{escape_line, write};
 use anyhow::Result;
 use std::io::{IsTerminal, stdout};
 
-const STATUS_COLUMNS: [&str; 4] = ["STATE", "STATUS", "HEALTH", "OUTCOME"];
+const STATUS_COLUMNS: [&str; 5] = ["STATE", "STATUS", "HEALTH", "OUTCOME", "LAST"];
 
 /// A table with a header row. Each column is as wide as its widest cell.
 pub struct Table {
@@ -69,6 +69,9 @@ impl Table {
 
 /// Returns the ANSI colour code for a status: green, yellow or red.
 fn status_color(status: &str) -> Option<u8> {
+    // A status may be followed by details, as in `failed 4s ago`.
+    let status =
+        status.strip_suffix(" ago").and_then(|text| text.split(' ').next()).unwrap_or(status);
     match status.to_ascii_lowercase().as_str() {
         "running" | "healthy" | "ready" | "stable" | "finished" | "succeeded" | "connected"
         | "voter" | "in use" => Some(32),

@@ -87,6 +87,10 @@ impl ClientError {
         match body.get("details") {
             Some(Value::String(details)) => message.push_str(&format!(": {details}")),
             Some(Value::Array(details)) => {
+                // Marathon also uses this message for valid JSON with a value of the wrong type.
+                if message == "Invalid JSON" {
+                    message = "Object is not valid".into();
+                }
                 let fields =
                     details.iter().filter_map(|detail| FieldError::deserialize(detail).ok());
                 message.extend(fields.map(|field| format!("\n  {}", describe(&field))));

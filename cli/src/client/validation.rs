@@ -39,6 +39,9 @@ fn readable_message(error: &str) -> &str {
         return entry.map_or(error, |(_, meaning)| meaning);
     }
     match error {
+        _ if error.starts_with("the job's name is invalid. Allowed names") => {
+            "may contain only letters, digits, underscores, hyphens and dots"
+        }
         "error.path.missing" => "is required",
         "error.expected.jsstring" => "must be a string",
         "error.expected.jsnumber" => "must be a number",

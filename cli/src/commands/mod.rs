@@ -219,7 +219,10 @@ impl ClientCommand {
     fn app(&self) -> Option<&str> {
         match self {
             ClientCommand::Scale(args) => Some(args.app()),
-            ClientCommand::Restart(args) => Some(args.app()),
+            ClientCommand::Restart(args)
+            | ClientCommand::Stop(args)
+            | ClientCommand::Start(args) => Some(args.app()),
+            ClientCommand::History(args) => Some(&args.app),
             ClientCommand::Versions(args) => Some(&args.app),
             ClientCommand::Rollback(args) => Some(&args.app),
             ClientCommand::Why(args) => Some(&args.app),

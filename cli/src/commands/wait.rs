@@ -158,11 +158,22 @@ async fn progress(client: &Client, apps: &[&str], deployment: Option<&Deployment
     for app in apps {
         let Ok(response) = client.why(app).await else { continue };
         let Ok(why) = response.parse() else { continue };
-        let ready = why.running.saturating_sub(why.not_ready);
-        let detail = why.progress.first().map(|(_, message)| format!(" ({message})"));
+        // During a rollout, the running tasks include those of the old version.
+        let rollout = deployment
+            .and_then(|deployment| deployment.apps.iter().find(|rollout| rollout.app == why.app));
+        let ready =
+            rollout.map_or(why.running.saturating_sub(why.not_ready), |rollout| rollout.new.ready);
+        let detail = why.progress.first().map(|(_, message)| match message.strip_prefix("TASK_") {
+            Some(state) => format!(" ({})", state.to_lowercase()),
+            None => format!(" ({message})"),
+        });
         if ready < why.instances || detail.is_some() || apps.len() == 1 {
             let detail = detail.unwrap_or_default();
-            parts.push(format!("{}: {ready}/{} ready{detail}", why.app, why.instances));
+            let old = match rollout.map_or(0, |rollout| rollout.old.instances) {
+                0 => String::new(),
+                count => format!(", {count} old"),
+            };
+            parts.push(format!("{}: {ready}/{} ready{old}{detail}", why.app, why.instances));
         }
     }
     parts.join(", ")

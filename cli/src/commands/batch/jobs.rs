@@ -253,7 +253,7 @@ async fn history(
             &run.state,
             &run.cause,
             &run.due,
-            &run.message,
+            runs::message(run),
             run.host.as_ref().unwrap_or(&run.id),
             &run.id,
         ];
@@ -294,7 +294,7 @@ async fn history(
             run.tries.to_string(),
             run.exit_code.map_or_else(|| "-".into(), |code| code.to_string()),
             run.host.clone().unwrap_or_else(|| "-".into()),
-            run.message.replace('\n', " "),
+            runs::message(&run).replace('\n', " "),
         ]);
     }
     table.print()?;
@@ -333,7 +333,12 @@ fn why(details: &JobDetails) -> String {
             run.ended.as_ref().map(|at| format!(" {} ago", format_age(at))).unwrap_or_default();
         let host = run.host.iter().map(|host| format!(" on {host}")).collect::<String>();
         let message = if run.message.is_empty() { "" } else { ": " };
-        text += &format!("run of {}: {}{when}{host}{message}{}\n", run.due, run.state, run.message);
+        text += &format!(
+            "run of {}: {}{when}{host}{message}{}\n",
+            run.due,
+            run.state,
+            runs::message(run)
+        );
     }
     if details.runs.iter().any(|run| run.task.is_some()) {
         text += &format!("run `bramble job logs {}` for details\n", job.name);

@@ -104,13 +104,21 @@ fn exited_by_itself(run: &RunView) -> bool {
     run.reason.map_or(run.message.starts_with("Command exited"), |r| r == ExitReason::Exited)
 }
 
+/// Returns the user-facing explanation of a run's state.
+pub(super) fn message(run: &RunView) -> &str {
+    match exceeded_time_limit(run) {
+        true => "the run exceeded its time limit (maxCompletionTime)",
+        false => &run.message,
+    }
+}
+
 fn exit_code(run: &RunView) -> u8 {
     let task_code = run.exit_code.and_then(|code| u8::try_from(code).ok());
     match run.state.as_str() {
         "succeeded" | "unreported" => task_code.unwrap_or(0),
         "killed" => EXIT_KILLED,
         _ if exceeded_time_limit(run) => {
-            note!("the run exceeded its time limit (maxCompletionTime)");
+            note!("{}", message(run));
             EXIT_KILLED
         }
         _ => match task_code.filter(|code| *code != 0) {

@@ -11,7 +11,7 @@ use clap::Args;
 pub struct HistoryArgs {
     /// App ID (the leading slash is optional)
     #[arg(value_parser = crate::commands::args::name)]
-    app: String,
+    pub(crate) app: String,
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: HistoryArgs) -> Result<u8> {

@@ -46,6 +46,8 @@ pub struct LogsArgs {
     #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_since(text, now()))]
     since: Option<Time>,
     /// Prefix each line with the time at which it was written, in UTC
+    ///
+    /// Without --follow, the lines of all tasks and streams are sorted by time.
     #[arg(short, long)]
     timestamps: bool,
 }
@@ -123,6 +125,9 @@ pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
         // Use the name as given, because it may refer to a task that has exited.
         initial_sources = sources(&args, args.task.trim_start_matches('/'), false);
     }
+    if args.timestamps && !args.follow {
+        return print_in_time_order(client, &args, &initial_sources).await.map(|()| 0);
+    }
     for source in initial_sources {
         reading.spawn(print_log(client.clone(), args.clone(), source));
     }
@@ -186,14 +191,7 @@ fn prefix(task: &str) -> String {
 
 /// Prints a log stream to its end. Returns `false` if the local output stream is closed.
 async fn print_log(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
-    let path = format!(
-        "/v1/bramble/tasks/{}/logs?stderr={}&follow={}",
-        encode(&source.task),
-        source.stderr,
-        args.follow
-    );
-    let since = args.since.map(|time| format!("&since={}", timestamp::format(time)));
-    let path = format!("{path}&timestamps={}{}", args.timestamps, since.unwrap_or_default());
+    let path = log_path(&args, &source);
     let tail = args.tail.filter(|lines| *lines != TAIL_ALL);
     let initial_path = tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
     let mut body = open(&client, &initial_path).await?;
@@ -226,6 +224,44 @@ async fn print_log(client: Client, args: LogsArgs, source: Source) -> Result<boo
         }
     }
     write_to(source.to, &lines.flush())
+}
+
+/// Reads all streams to their end, then prints their lines merged by timestamp.
+async fn print_in_time_order(client: &Client, args: &LogsArgs, sources: &[Source]) -> Result<()> {
+    let mut logs = Vec::new();
+    for source in sources {
+        let tail = args.tail.map(|lines| format!("&tail={lines}")).unwrap_or_default();
+        let body = open(client, &(log_path(args, source) + &tail)).await?;
+        logs.push(body.collect().await.context("log stream interrupted")?.to_bytes());
+    }
+    let mut lines = Vec::new();
+    for (source, log) in sources.iter().zip(&logs) {
+        lines.extend(log.split_inclusive(|byte| *byte == b'\n').map(|line| (source, line)));
+    }
+    // The sort is stable, and lines without a timestamp come first.
+    lines.sort_by_cached_key(|(_, line)| {
+        let first_word = line.split(|byte| *byte == b' ').next()?;
+        timestamp::parse(str::from_utf8(first_word).ok()?)
+    });
+    for (source, line) in lines {
+        let newline: &[u8] = if line.ends_with(b"\n") { b"" } else { b"\n" };
+        if !write_to(source.to, &[source.prefix.as_bytes(), line, newline].concat())? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the request path of a stream, without `tail`.
+fn log_path(args: &LogsArgs, source: &Source) -> String {
+    let path = format!(
+        "/v1/bramble/tasks/{}/logs?stderr={}&follow={}",
+        encode(&source.task),
+        source.stderr,
+        args.follow
+    );
+    let since = args.since.map(|time| format!("&since={}", timestamp::format(time)));
+    format!("{path}&timestamps={}{}", args.timestamps, since.unwrap_or_default())
 }
 
 async fn open(client: &Client, path: &str) -> Result<Incoming, ClientError> {

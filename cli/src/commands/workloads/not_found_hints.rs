@@ -18,7 +18,8 @@ pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
     }
     if client.pod(name).await.is_ok() {
         let message = format!(
-            "{name} is a pod. Pods support `deploy`, `scale`, `why`, `ps`, `logs`, `exec` \
+            "{name} is a pod. Pods support `deploy`, `scale`, `stop`, `start`, `inspect`, \
+             `why`, `ps`, `logs`, `exec` \
              and `rm`"
         );
         return ClientError::Refused { status, message }.into();

@@ -334,7 +334,7 @@ impl Pull {
         let staged = if path.exists() {
             Staged { path, digest: descriptor.digest.clone(), size: descriptor.size }
         } else {
-            progress(format!("{step}: pulling {} bytes", descriptor.size));
+            progress(format!("{step}: pulling {:.1} MB", descriptor.size as f64 / 1e6));
             self.blob(descriptor, "layer").await?
         };
         progress(format!("{step}: unpacking"));
