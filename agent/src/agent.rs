@@ -277,8 +277,8 @@ impl Agent {
         }
     }
 
-    /// Runs the agent until `shutdown` is cancelled, whether or not there is a leader. Missing images
-    /// are requested from other nodes over `links`.
+    /// Runs the agent until `shutdown` is cancelled, whether or not there is a leader. Missing
+    /// images are requested from other nodes over `links`.
     pub async fn serve(
         self,
         endpoint: Arc<Endpoint>,

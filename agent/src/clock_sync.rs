@@ -10,8 +10,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// replaced, and the master gives up on a task that reports no progress.
 const POLLS_MAX: u32 = 30;
 
-/// Reports why `subject` cannot be downloaded, then waits until the clock reaches `valid_from` (Unix
-/// seconds) or it is time to retry.
+/// Reports why `subject` cannot be downloaded, then waits until the clock reaches `valid_from`
+/// (Unix seconds) or it is time to retry.
 pub(crate) async fn wait_for_clock(
     valid_from: u64,
     subject: &str,

@@ -1,9 +1,9 @@
 //! Records when each line of a log was written. The times are in a hidden file beside the log, so
 //! that the log itself stays exactly what the task wrote.
 //!
-//! The file consists of pairs of little-endian `u64`. The first pair holds the inode of its log, which
-//! lets a reader match the two files during a rotation. Each further pair holds the offset of a line
-//! and its Unix time in milliseconds, which also applies to the lines up to the next pair.
+//! The file consists of pairs of little-endian `u64`. The first pair holds the inode of its log,
+//! which lets a reader match the two files during a rotation. Each further pair holds the offset of
+//! a line and its Unix time in milliseconds, which also applies to the lines up to the next pair.
 //!
 //! The task can modify the file. Invalid content yields wrong times, but never an error.
 

@@ -16,7 +16,8 @@ const PORTS_MAX: usize = 500;
 const API_PORT: u16 = 8080;
 
 impl AppDraft {
-    /// Applies the option `name`. `location` is the option as the user wrote it, for use in messages.
+    /// Applies the option `name`. `location` is the option as the user wrote it, for use in
+    /// messages.
     pub(crate) fn apply_option(
         &mut self,
         name: &str,

@@ -68,8 +68,8 @@ impl Reserve {
         }
     }
 
-    /// Prepares and opens the store in `dir`, and fills the reserve. `open` receives the path to give
-    /// to sled.
+    /// Prepares and opens the store in `dir`, and fills the reserve. `open` receives the path to
+    /// give to sled.
     ///
     /// # Errors
     /// Returns the last error from `open`.

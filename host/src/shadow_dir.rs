@@ -1,9 +1,9 @@
 //! Opens a sled store without allocating disk space.
 //!
-//! sled writes a new snapshot file whenever it opens a store. On a full disk, freeing space for that
-//! file is a race against any task that keeps writing. Instead, sled is given a shadow directory in
-//! memory, which links to the real data and receives the snapshot. Discarding that snapshot loses
-//! nothing: the next open replays the log from the previous one.
+//! sled writes a new snapshot file whenever it opens a store. On a full disk, freeing space for
+//! that file is a race against any task that keeps writing. Instead, sled is given a shadow
+//! directory in memory, which links to the real data and receives the snapshot. Discarding that
+//! snapshot loses nothing: the next open replays the log from the previous one.
 
 use std::fs::{self, Permissions};
 use std::io;

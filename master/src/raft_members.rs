@@ -57,8 +57,8 @@ pub trait Membership: Send + Sync + 'static {
     /// Applies a membership change and waits until it takes effect.
     fn change(&self, change: MembershipChange) -> ChangeFuture<'_>;
 
-    /// Transfers leadership to another voter, waiting at most `timeout`. This master does not campaign
-    /// again until [`Membership::resume_campaigning`] is called.
+    /// Transfers leadership to another voter, waiting at most `timeout`. This master does not
+    /// campaign again until [`Membership::resume_campaigning`] is called.
     fn transfer_leadership(&self, timeout: Duration) -> TransferFuture<'_>;
 
     /// Allows this master to campaign in elections again.

@@ -108,8 +108,8 @@ impl Discovery {
     /// bridges and veths, whose addresses are the same on every node). Must be called inside a
     /// tokio runtime.
     ///
-    /// `local_addr` is the address of this node's QUIC socket. If it is IPv4, only IPv4 addresses are
-    /// announced and discovered, because the node cannot use others.
+    /// `local_addr` is the address of this node's QUIC socket. If it is IPv4, only IPv4 addresses
+    /// are announced and discovered, because the node cannot use others.
     ///
     /// # Errors
     /// When the daemon's thread cannot be started. If multicast does not work, a warning is logged

@@ -1,4 +1,5 @@
-//! Frames between an agent and the gateway of its node, on the gateway's socket in the run directory.
+//! Frames between an agent and the gateway of its node, on the gateway's socket in the run
+//! directory.
 
 use crate::message::ServiceUpdate;
 use crate::secret::Secret;
@@ -81,7 +82,8 @@ pub enum DnsClients {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FromGateway {
-    /// The current DNS listen addresses. Sent after every [`ToGateway::DnsListeners`] and on every change.
+    /// The current DNS listen addresses. Sent after every [`ToGateway::DnsListeners`] and on every
+    /// change.
     #[serde(rename = "Listens")]
     Listening {
         at: Vec<IpAddr>,

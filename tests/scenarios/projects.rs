@@ -6,7 +6,8 @@ use bramble_tests::{
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-/// Write `PROJECT/docker/compose.yaml`. Each start of `db` appends the project's name to its volume.
+/// Write `PROJECT/docker/compose.yaml`. Each start of `db` appends the project's name to its
+/// volume.
 fn compose_file(node: &Node, project: &str, extra_services: &[&str]) -> String {
     let mut text = format!(
         "name: {project}\nservices:\n  db:\n    image: app\n    volumes: ['data:/data']\n    \

@@ -9,7 +9,8 @@ mod sources;
 use sources::{Source, manifest, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most lines that a file may have, not counting tests. A longer file has more than one purpose.
+/// The most lines that a file may have, not counting tests. A longer file has more than one
+/// purpose.
 const FILE_LINES_MAX: usize = 600;
 
 /// Which of our crates each crate may depend on.

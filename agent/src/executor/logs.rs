@@ -79,8 +79,8 @@ impl LogFile {
         }
     }
 
-    /// Records the time of the first line that starts in `bytes`. This precedes the write, so that a
-    /// reader finds a time for every line that it sees.
+    /// Records the time of the first line that starts in `bytes`. This precedes the write, so that
+    /// a reader finds a time for every line that it sees.
     fn index_first_line(&mut self, bytes: &[u8]) {
         let start = match self.mid_line {
             true => bytes.iter().position(|byte| *byte == b'\n').map(|newline| newline + 1),

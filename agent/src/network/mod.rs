@@ -145,8 +145,8 @@ impl Network {
     }
 
     /// Attaches the container whose init process is `init_pid` and publishes its ports. The
-    /// container's command must not have started yet. `subnet_assignment` determines this node's container
-    /// subnet.
+    /// container's command must not have started yet. `subnet_assignment` determines this node's
+    /// container subnet.
     ///
     /// # Errors
     /// A port is in use or another step fails. Any partial attachment is rolled back.

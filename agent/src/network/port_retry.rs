@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Retries `attempt` while `is_in_use` says that the port is in use, for at most `PORT_RELEASE_TIMEOUT`.
+/// Retries `attempt` while `is_in_use` says that the port is in use, for at most
+/// `PORT_RELEASE_TIMEOUT`.
 pub(super) async fn retry_while_in_use<T, E, F>(
     is_in_use: impl Fn(&E) -> bool,
     attempt: impl Fn() -> F,

@@ -154,7 +154,8 @@ pub fn load(rules: &[LinuxDeviceCgroup]) -> io::Result<OwnedFd> {
         instructions: program.as_ptr() as usize as u64,
         license: c"Apache-2.0".as_ptr() as usize as u64,
     };
-    // SAFETY: both pointers outlive the call, which returns a new descriptor that nothing else owns.
+    // SAFETY: both pointers outlive the call, which returns a new descriptor that nothing else
+    // owns.
     unsafe { Ok(OwnedFd::from_raw_fd(bpf(PROG_LOAD, &attributes)?)) }
 }
 

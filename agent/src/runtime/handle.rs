@@ -136,8 +136,8 @@ impl TaskHandle {
         });
     }
 
-    /// Waits until the task has exited. Returns `None` if the executor died, taking the container with
-    /// it; the caller must then clean up the task.
+    /// Waits until the task has exited. Returns `None` if the executor died, taking the container
+    /// with it; the caller must then clean up the task.
     pub async fn wait(&self) -> Option<ExitRecord> {
         let mut state = self.state.clone();
         match state.wait_for(|s| matches!(s, ExecutorState::Exited(_))).await.as_deref() {

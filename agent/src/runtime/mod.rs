@@ -258,7 +258,8 @@ impl Runtime {
         resolv_conf::watch_host_resolv_conf(&self.shared.config.run_dir).await;
     }
 
-    /// Moves a process that outlives the agent out of the systemd service's cgroup, if there is one.
+    /// Moves a process that outlives the agent out of the systemd service's cgroup, if there is
+    /// one.
     pub fn detach_from_service(&self, pid: i32) {
         systemd::detach_from_service(self.hierarchies(), &self.shared.config.cgroup_parent, pid);
     }

@@ -16,8 +16,8 @@ pub fn executors_cgroup(cgroup_parent: &str) -> String {
     format!("{}.executors", cgroup_parent.trim_end_matches('/'))
 }
 
-/// Moves a process that outlives the agent out of the service's cgroup, where systemd would report it
-/// as left over at each restart. Does nothing unless systemd started this process.
+/// Moves a process that outlives the agent out of the service's cgroup, where systemd would report
+/// it as left over at each restart. Does nothing unless systemd started this process.
 pub(super) fn detach_from_service(hierarchies: &Hierarchies, cgroup_parent: &str, pid: i32) {
     let is_service = std::env::var("SYSTEMD_EXEC_PID") == Ok(std::process::id().to_string());
     if !is_service || !hierarchies.is_unified() {

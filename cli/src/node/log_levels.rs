@@ -40,7 +40,8 @@ struct Temporary {
     timer: AbortHandle,
 }
 
-/// Formats fields on one line, so that user text can neither forge log lines nor control a terminal.
+/// Formats fields on one line, so that user text can neither forge log lines nor control a
+/// terminal.
 struct EscapedFields;
 
 impl<'w> FormatFields<'w> for EscapedFields {

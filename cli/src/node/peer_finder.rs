@@ -42,8 +42,8 @@ pub struct ProbeResults {
 }
 
 impl PeerFinder {
-    /// Starts discovery from `seed` (`HOST:PORT`) and the addresses in `peer_cache`. If `cluster` is
-    /// known, nodes of other clusters are ignored.
+    /// Starts discovery from `seed` (`HOST:PORT`) and the addresses in `peer_cache`. If `cluster`
+    /// is known, nodes of other clusters are ignored.
     ///
     /// # Errors
     /// The seed is not of the form `HOST:PORT`.

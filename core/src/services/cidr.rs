@@ -16,7 +16,8 @@ impl Cidr {
 
     /// Parses a network such as `10.0.0.0/8`, or a single address.
     pub fn parse(text: &str) -> Option<Cidr> {
-        // `IpNet::from_str` would accept octets with leading zeros, which other tools read as octal.
+        // `IpNet::from_str` would accept octets with leading zeros, which other tools read as
+        // octal.
         match text.split_once('/') {
             Some((ip, prefix)) => Cidr::new(ip.parse().ok()?, prefix.parse().ok()?),
             None => text.parse::<IpAddr>().ok().map(Cidr::from),

@@ -111,7 +111,8 @@ impl ServiceListeners {
         Some(self.apply_with_sockets(plan, relay))
     }
 
-    /// Returns whether the host's firewall may have changed, so that the ports must be set up again.
+    /// Returns whether the host's firewall may have changed, so that the ports must be set up
+    /// again.
     pub async fn refresh_firewall(&mut self) -> bool {
         self.firewall.refresh().await
     }

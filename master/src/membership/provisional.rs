@@ -104,7 +104,8 @@ impl Provisional {
     }
 
     /// Starts to bootstrap a cluster from a file, writing the marker first and the CA last.
-    /// Idempotent. [`crate::membership::bootstrap::Keys::load_or_create`] continues from these files.
+    /// Idempotent. [`crate::membership::bootstrap::Keys::load_or_create`] continues from these
+    /// files.
     ///
     /// # Errors
     /// A file cannot be written.

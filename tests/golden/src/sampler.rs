@@ -35,7 +35,8 @@ struct Sampler {
 }
 
 impl Sampler {
-    /// Options and collections are empty inside a type that contains itself, which ends the recursion.
+    /// Options and collections are empty inside a type that contains itself, which ends the
+    /// recursion.
     fn items(&self) -> usize {
         usize::from(BTreeSet::from_iter(&self.stack).len() == self.stack.len())
     }

@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 pub const UNPLUGGED: &str = "no longer connected to this node";
 
 impl<P: Driver> Reconciler<P> {
-    /// Stops tasks that hold a device not listed in `present`. They are reported as killed instead of
-    /// failed, so no launch backoff applies.
+    /// Stops tasks that hold a device not listed in `present`. They are reported as killed instead
+    /// of failed, so no launch backoff applies.
     pub(super) fn stop_tasks_with_missing_devices(&mut self, present: &BTreeSet<String>) {
         let active = self.task_states.snapshot().into_iter();
         let active = active.filter(|(_, observed)| {

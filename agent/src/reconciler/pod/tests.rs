@@ -221,8 +221,8 @@ async fn an_unhealthy_container_stops_its_pod() {
     agent.leave().await;
 }
 
-/// Restarts the agent of a running pod, with the host's containers in the states `containers`. Returns
-/// the new agent, with all earlier statuses acknowledged.
+/// Restarts the agent of a running pod, with the host's containers in the states `containers`.
+/// Returns the new agent, with all earlier statuses acknowledged.
 async fn restarted(
     host: &Arc<FakeHost>,
     directory: &tempfile::TempDir,

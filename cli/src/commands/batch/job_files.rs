@@ -41,7 +41,8 @@ fn name_of(job: &Value) -> &str {
     job["name"].as_str().unwrap_or_default()
 }
 
-/// Sorts jobs after their dependencies, including indirect ones through the cluster's `existing` jobs.
+/// Sorts jobs after their dependencies, including indirect ones through the cluster's `existing`
+/// jobs.
 fn sort_by_dependencies<'a>(jobs: &'a [Value], existing: &[JobSummary]) -> Result<Vec<&'a Value>> {
     let parents = |job: &Value| job.get("parents").and_then(string_list).unwrap_or_default();
     let existing = existing.iter().map(|job| (job.name.as_str(), job.parents.clone()));

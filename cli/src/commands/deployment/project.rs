@@ -56,7 +56,8 @@ pub(crate) async fn translate(
         Some(group) => group.clone(),
         None => cluster.group_for(&file, project_name.as_deref(), &directory)?,
     };
-    // A project without a name is identified by its directory, because names such as `deploy` repeat.
+    // A project without a name is identified by its directory, because names such as `deploy`
+    // repeat.
     let working_dir = project_name.is_none().then(|| {
         path.canonicalize().unwrap_or_else(|_| path.into()).to_string_lossy().into_owned()
     });

@@ -35,8 +35,9 @@ pub struct AdvertisedAddress {
     pub ip: String,
 }
 
-/// The attribute under which [`State::placement_attributes`](super::State::placement_attributes) returns
-/// [`AdvertisedAddress::host`], so that `hostname` constraints match both of an agent's names.
+/// The attribute under which [`State::placement_attributes`](super::State::placement_attributes)
+/// returns [`AdvertisedAddress::host`], so that `hostname` constraints match both of an agent's
+/// names.
 pub const ADVERTISED_HOST_ATTRIBUTE: &str = "@host";
 
 /// User-defined agent settings. They override what the agent reports and survive its restarts.
