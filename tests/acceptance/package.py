@@ -178,7 +178,8 @@ def upgrade(host):
     assert client.json("status")["version"] == release.VERSION
     assert before[0] in executors(host), "the upgrade has replaced the tasks"
     workload.check_note(client)
-    assert "bramble" not in host.ssh("needrestart -r l -l 2>&1 | grep '^ systemctl restart' || true")
+    outdated = host.ssh("needrestart -r l -l 2>&1 | grep '^ systemctl restart' || true")
+    assert "bramble" not in outdated, host.ssh("systemctl status bramble; ps -eo pid,cgroup,args")
     step("the upgrade from the previous release keeps tasks and data")
     return client
 

@@ -27,12 +27,11 @@ pub(super) fn detach_from_service(hierarchies: &Hierarchies, cgroup_parent: &str
     // The kernel takes milliseconds to migrate a process, which must not delay a task's start.
     tokio::task::spawn_blocking(move || {
         // An empty controller list leaves the ancestors, which belong to systemd, unchanged.
+        // Creation fails if a concurrent call wins the race. Any other failure also fails the move.
+        let _may_exist =
+            Cgroup::new_with_specified_controllers(Box::new(V2::new()), &path, Some(Vec::new()));
         let result =
-            Cgroup::new_with_specified_controllers(Box::new(V2::new()), &path, Some(Vec::new()))
-                .and_then(|_| {
-                    Cgroup::load(Box::new(V2::new()), &path)
-                        .add_task_by_tgid(CgroupPid::from(pid as u64))
-                });
+            Cgroup::load(Box::new(V2::new()), &path).add_task_by_tgid(CgroupPid::from(pid as u64));
         if let Err(error) = result {
             tracing::debug!(pid, %error, "failed to move process out of the service's cgroup");
         }
