@@ -94,6 +94,13 @@ fn requests_are_routed_to_their_app() {
             get(host, path, &[]).contains(expected).then_some(())
         });
     }
+    // While tasks start, the first one that becomes ready replaces the others as the only backend.
+    eventually("both tasks to serve", || {
+        let responses = [(); 8].map(|()| get("shop.lan", "/", &[]));
+        let cookies = responses.iter().flat_map(|response| response.lines());
+        let cookies: Vec<_> = cookies.filter(|line| line.starts_with("set-cookie")).collect();
+        cookies.iter().any(|cookie| *cookie != cookies[0]).then_some(())
+    });
     let response = get("shop.lan", "/", &[]);
     for header in ["Host: shop.lan", "x-forwarded-for: 127.0.0.1", "x-forwarded-port: 80"] {
         assert!(response.to_lowercase().contains(&header.to_lowercase()), "{header}: {response}");
