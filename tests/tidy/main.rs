@@ -258,6 +258,8 @@ fn kernel_features_are_covered_by_check_kernel() {
         "agent/src/network/publish/nft.rs",
         "gateway/src/services/service_listeners.rs",
         "gateway/src/services/ruleset.rs",
+        "gateway/src/wireguard/kernel.rs",
+        "gateway/src/wireguard/link.rs",
         "net/src/kernel/conntrack.rs",
         "net/src/kernel/forwarding.rs",
         "net/src/kernel/nft.rs",

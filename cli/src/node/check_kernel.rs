@@ -48,6 +48,15 @@ pub async fn run(as_json: bool) -> Result<u8> {
     }
     record("bridge, veth and NAT", discard_value(bramble_agent::network::self_test().await));
     record("nftables rules for service ports", discard_value(bramble_gateway::self_test().await));
+    record(
+        "nftables rules and routes for networks",
+        discard_value(bramble_gateway::overlay_self_test().await),
+    );
+    match bramble_gateway::wireguard_self_test().await {
+        Ok(true) => record("WireGuard in the kernel", Ok(())),
+        Ok(false) => record("WireGuard in userspace (the kernel has no wireguard module)", Ok(())),
+        Err(error) => record("WireGuard", Err(error.into())),
+    }
     record("nftables netlink", discard_value(bramble_net::has_table("inet check")));
     record("conntrack netlink", discard_value(bramble_net::delete_flows(Ipv4Addr::UNSPECIFIED)));
     record("socket diagnostics netlink", discard_value(bramble_net::check_socket_diagnostics()));

@@ -91,7 +91,6 @@ const CONTAINERS: &[&str] = &[
     "overlay",
     "veth",
     "bridge",
-    "vxlan",
     "af_packet",
     "nf_tables",
     "nft_chain_nat",
@@ -116,7 +115,10 @@ const ON_DEMAND: &[&str] = &[
     "tcp_diag",
     "udp_diag",
     "macvlan",
+    "vxlan",
     "tun",
+    // Its dependencies include the CPU-specific ChaCha20, Poly1305 and Curve25519 modules.
+    "wireguard",
     "fuse",
     // USB network adapters
     "usbnet",
@@ -246,6 +248,7 @@ const VENDOR_REQUIRED_MODULES: &[&str] = &[
     "veth",
     "bridge",
     "nf_tables",
+    "wireguard",
 ];
 
 /// An executable that is copied from a package into the image. Its shared libraries are resolved
