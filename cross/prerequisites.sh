@@ -119,6 +119,11 @@ bench)
     need haproxy haproxy "a load balancer to compare with"
     need wrk wrk "sends as many requests as it can"
     need h2load nghttp2-client "sends requests at a fixed rate"
+    need iperf3 iperf3 "measures throughput between containers"
+    need nebula nebula "an overlay network to compare with"
+    need wireguard-go wireguard-go "a WireGuard implementation to compare with"
+    need wg wireguard-tools "configures wireguard-go"
+    need ethtool ethtool "turns off segmentation offload on virtual links"
     ;;
 fresh)
     need mmdebstrap mmdebstrap "creates a fresh Debian root"

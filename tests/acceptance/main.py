@@ -9,12 +9,14 @@ import arm
 import boot
 import image
 import lab
+import network
 import package
 import timing
 from release import RESULTS
 
 JOURNEYS = {
     "image": image.run,
+    "network": network.run,
     "package": functools.partial(package.run, docker=False),
     "package-docker": functools.partial(package.run, docker=True),
     "lab": lab.run,

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Run user journeys against the output of `make dist`, under QEMU. Requires root.
 #
-#   tests/acceptance/run.sh [JOURNEY...]     image package package-docker lab arm; default: all
+#   tests/acceptance/run.sh [JOURNEY...]     image network package package-docker lab arm; default: all
 #
 # Two more are not part of the default: `boot`, CI's short journey for a debug image, and `timing`.
 # Each journey has its own network, mount and PID namespaces, so nothing outlives it.
@@ -14,7 +14,7 @@ results=$TARGET_DIR/acceptance
 # Preparation is cached and does not count.
 journey_seconds_max=1200
 journeys=("$@")
-[[ $# -gt 0 ]] || journeys=(image package package-docker lab arm)
+[[ $# -gt 0 ]] || journeys=(image network package package-docker lab arm)
 
 fail() {
     echo "make acceptance: $*" >&2
@@ -44,8 +44,8 @@ prepare() {
 }
 
 for journey in "${journeys[@]}"; do
-    [[ " image package package-docker lab arm boot timing " == *" $journey "* ]] ||
-        fail "there is no journey '$journey'; choose image, package, package-docker, lab or arm"
+    [[ " image network package package-docker lab arm boot timing " == *" $journey "* ]] ||
+        fail "there is no journey '$journey'; choose image, network, package, package-docker, lab or arm"
     [[ $journey == boot || -e $TARGET_DIR/dist/SHA256SUMS ]] || fail "there is no release; run 'make dist' first"
 done
 [[ $(uname -m) == x86_64 ]] || fail "the journeys run on x86_64 hosts only"

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Measure bramble on this machine and print a report with medians. Run by `make bench`.
 
-usage: run.py BINARY [--quick] [--only one|many|gateway|services|jobs|scaling] [--idle SECONDS]
+usage: run.py BINARY [--quick] [--only one|many|gateway|services|jobs|scaling|network] [--idle SECONDS]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
-HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`), and
-autoscaling (`scaling`).
+HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
+autoscaling (`scaling`), and the cluster network beside nebula and wireguard-go (`network`).
 `--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
 idle nodes are measured.
 
@@ -14,6 +14,7 @@ Targets are printed beside what was measured; nothing passes or fails here.
 """
 
 import argparse
+import functools
 import hashlib
 import http.client
 import io
@@ -33,13 +34,14 @@ sys.dont_write_bytecode = True
 import cluster  # noqa: E402
 import gateway  # noqa: E402
 import jobs  # noqa: E402
+import network  # noqa: E402
 import scaling  # noqa: E402
 import services  # noqa: E402
 
 parser = argparse.ArgumentParser(description="Measure bramble on this machine.")
 parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
-parser.add_argument("--only", choices=["one", "many", "gateway", "services", "jobs", "scaling"])
+parser.add_argument("--only", choices=["one", "many", "gateway", "services", "jobs", "scaling", "network"])
 parser.add_argument("--idle", type=int, metavar="SECONDS")
 OPTIONS = parser.parse_args()
 QUICK = OPTIONS.quick
@@ -311,6 +313,8 @@ def main():
             in_a_directory(jobs.measure, binary, rows)
         if OPTIONS.only in (None, "scaling"):
             in_a_directory(scaling.measure, binary, rows)
+        if OPTIONS.only in (None, "network"):
+            in_a_directory(functools.partial(network.measure, image=busybox_image), binary, rows)
     finally:
         report(rows)
 
