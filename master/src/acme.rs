@@ -2,42 +2,37 @@
 //! certificate.
 //!
 //! Orders run one at a time. Every node's gateway responds to the HTTP-01 challenge on port 80. The
-//! account and the certificates are stored as cluster secrets.
+//! account, the certificates and the history of recent orders are stored as secrets, so a new leader
+//! continues where the previous leader stopped.
 
+mod certificate;
 mod client;
+mod history;
+mod order;
+mod problems;
 
-use crate::dispatcher::{Dispatcher, Origin};
+use crate::dispatcher::{Dispatcher, Origin, ServedCertificate};
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
-use bramble_core::model::Time;
-use bramble_core::services::AcmeChallenge;
+use bramble_core::model::{State, Time};
 use bramble_net::validity;
-use bramble_protocol::ACME_ACCOUNT;
 use bramble_protocol::native::HostCertificate;
-use bramble_protocol::secret::Secret;
 use bramble_protocol::{API_HOST, acme_certificate_secret, timestamp};
-use client::Client;
-use instant_acme::{
-    Account, AccountCredentials, AuthorizationStatus, ChallengeType, Identifier, NewAccount,
-    NewOrder, OrderStatus, RetryPolicy,
-};
+use certificate::{Need, StoredCertificate};
+use history::{HISTORY_SECRET, History};
+use order::{ORDER_TIMEOUT, OrderError, Orderer};
+use problems::Orders;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use thiserror::Error;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Timeout for one order.
-const ORDER_TIMEOUT: Duration = Duration::from_secs(120);
-/// Backoff after the first failure for a host; each consecutive failure multiplies it by five.
-/// Public ACME servers block accounts that fail more often.
-const BACKOFF_MIN: Duration = Duration::from_secs(60);
-const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Interval between checks for certificates that are due for renewal.
 const POLL_INTERVAL: Duration = Duration::from_secs(3600);
+/// Pause after a failure to store the history.
+const STORAGE_RETRY: Duration = Duration::from_secs(60);
 
 /// The configured ACME server.
 #[derive(Clone, Debug)]
@@ -50,38 +45,23 @@ pub struct AcmeServer {
     pub ca_file: Option<PathBuf>,
 }
 
-#[derive(Debug, Error)]
-enum OrderError {
-    #[error("ACME request failed: {0}")]
-    Server(#[from] instant_acme::Error),
-    #[error("{0}")]
-    Client(#[from] client::ClientError),
-    #[error("the ACME server does not offer the HTTP-01 challenge")]
-    NoHttp,
-    #[error("the HTTP-01 challenge failed: {0}")]
-    ChallengeFailed(String),
-    #[error("the ACME order timed out")]
-    Timeout,
-    #[error(transparent)]
-    Vault(#[from] VaultError),
-    #[error("failed to read the ACME account: {0}")]
-    Account(#[from] serde_json::Error),
+impl AcmeServer {
+    /// Identifies these settings in the history, so that corrected settings are tried at once.
+    fn history_key(&self) -> String {
+        let ca_file = self.ca_file.as_ref().map(|path| path.display().to_string());
+        let parts = [Some(self.directory.clone()), self.email.clone(), ca_file];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    }
 }
 
-/// The last failed order for a host, and when to retry.
-struct OrderFailure {
-    reason: String,
-    failures: u32,
-    retry_at: Instant,
-}
-
-/// Orders and renews ACME certificates. Runs on the leader.
+/// Orders and renews certificates. Runs on the leader.
 pub struct Acme {
     server: Option<AcmeServer>,
     dispatcher: Arc<Dispatcher>,
     store: Arc<Store>,
     vault: Arc<Vault>,
-    failures: Mutex<BTreeMap<String, OrderFailure>>,
+    /// Why the history cannot be stored. No order starts until it can.
+    storage_error: Mutex<Option<String>>,
 }
 
 impl Acme {
@@ -91,26 +71,39 @@ impl Acme {
         store: Arc<Store>,
         vault: Arc<Vault>,
     ) -> Acme {
-        Acme { server, dispatcher, store, vault, failures: Mutex::default() }
+        Acme { server, dispatcher, store, vault, storage_error: Mutex::default() }
     }
 
-    /// Returns the certificates that gateways serve, with the last order error for each host.
+    /// Returns the certificates that gateways serve, with their problems.
     pub fn certificates(&self) -> Vec<HostCertificate> {
         let certificates = self.dispatcher.certificates().subscribe().borrow().clone();
-        let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        let to_view = |(host, (origin, pem)): (&String, &(Origin, Secret))| {
-            let (origin, secret) = match origin {
+        let history = self.store.read(|state| self.history(state));
+        let storage_error =
+            self.storage_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (key, date) = (self.server.as_ref().map(AcmeServer::history_key), self.store.date());
+        let to_view = |(host, served): (&String, &ServedCertificate)| {
+            let (origin, secret) = match &served.origin {
                 Origin::Secret(name) => ("secret", Some(name.clone())),
                 Origin::Acme => ("acme", None),
                 Origin::Cluster => ("cluster", None),
             };
-            let until = validity(pem.expose()).and_then(|(_, until)| u64::try_from(until).ok());
+            let orders = match (&self.server, &key) {
+                (Some(server), Some(key)) => {
+                    let need = self.store.read(|state| self.need(state, server, host));
+                    let obstacle = history.obstacle(key, host, need, self.store.now());
+                    Orders::On(storage_error.clone().filter(|_| need.is_due()).or(obstacle))
+                }
+                _ => Orders::Off,
+            };
+            let problem = problems::find(host, served, orders, date);
+            let period = served.pem.as_ref().ok().and_then(|pem| validity(pem.expose()));
             HostCertificate {
                 host: host.clone(),
                 origin: origin.into(),
                 secret,
-                valid_until: until.map(|seconds| timestamp::format(Time(seconds * 1000))),
-                problem: failures.get(host).map(|failure| failure.reason.clone()),
+                valid_until: period.map(|(_, until)| timestamp::format(certificate::time(until))),
+                remedy: problem.as_ref().and_then(|problem| problem.remedy.clone()),
+                problem: problem.map(|problem| problem.what),
             }
         };
         certificates.iter().filter(|(host, _)| *host != API_HOST).map(to_view).collect()
@@ -118,199 +111,184 @@ impl Acme {
 
     /// Orders missing certificates and renews expiring certificates until `stop` is cancelled.
     pub async fn run(&self, stop: CancellationToken) {
-        let Some(server) = &self.server else { return };
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        let order_loop = async {
-            let mut certificates = self.dispatcher.certificates().subscribe();
+        let renew_cluster_certificates = async {
             loop {
-                let current = certificates.borrow_and_update().clone();
-                let wait = match self.next(&current) {
-                    NextAction::Order(host) => {
-                        if let Some(certificate) = self.try_order(server, &host).await {
-                            // Wait until the certificate is in use, or it would be ordered again.
-                            let published = certificates.wait_for(|certificates| {
-                                certificates.get(&host).is_some_and(|(_, served_certificate)| {
-                                    *served_certificate == certificate
-                                })
-                            });
-                            let _ = timeout(BACKOFF_MIN, published).await;
-                        }
-                        continue;
-                    }
-                    NextAction::Wait(wait) => wait,
-                };
-                tokio::select! {
-                    changed = certificates.changed() => if changed.is_err() { return },
-                    () = sleep(wait) => {}
-                }
+                self.dispatcher.recheck_certificates();
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let order = async {
+            match &self.server {
+                Some(server) => self.order_loop(server).await,
+                None => std::future::pending().await,
             }
         };
         tokio::select! {
             () = stop.cancelled() => {}
-            () = order_loop => {}
+            () = renew_cluster_certificates => {}
+            () = order => {}
         }
         self.dispatcher.clear_challenge();
+        self.dispatcher.certificates().reset().await;
+        self.set_storage_error(None);
     }
 
-    fn next(&self, certificates: &BTreeMap<String, (Origin, Secret)>) -> NextAction {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        failures.retain(|host, _| certificates.contains_key(host));
-        let now = i64::try_from(self.store.now().0 / 1000).unwrap_or_default();
-        let mut next_poll = POLL_INTERVAL;
-        for (host, (origin, certificate)) in certificates {
-            let renewal = match origin {
-                Origin::Cluster if can_be_certified(host) => Duration::ZERO,
-                Origin::Secret(_) | Origin::Cluster => continue,
-                Origin::Acme => due_in(certificate, now),
+    async fn order_loop(&self, server: &AcmeServer) {
+        let mut certificates = self.dispatcher.certificates().subscribe();
+        let mut changes = self.store.watch();
+        let history_version = |state: &State| Some(state.secrets.get(HISTORY_SECRET)?.version);
+        loop {
+            let hosts = certificates.borrow_and_update().clone();
+            let version = self.store.read(history_version);
+            let wait = match self.next(server, &hosts) {
+                Some((Duration::ZERO, host, need)) => {
+                    let error = self.attempt(server, host, need).await.err();
+                    self.set_storage_error(error.as_ref());
+                    if error.is_some() {
+                        sleep(STORAGE_RETRY).await;
+                    }
+                    continue;
+                }
+                Some((wait, ..)) => wait.min(POLL_INTERVAL),
+                None => POLL_INTERVAL,
             };
-            let failures = failures.get(host).map(|failure| failure.retry_at - Instant::now());
-            match renewal.max(failures.unwrap_or_default()) {
-                Duration::ZERO => return NextAction::Order(host.clone()),
-                wait => next_poll = next_poll.min(wait),
+            // Users remove the history to retry at once.
+            let history_changed = async {
+                while self.store.read(history_version) == version {
+                    if changes.changed().await.is_err() {
+                        std::future::pending::<()>().await;
+                    }
+                }
+            };
+            tokio::select! {
+                changed = certificates.changed() => if changed.is_err() { return },
+                () = history_changed => {}
+                () = sleep(wait) => {}
             }
         }
-        NextAction::Wait(next_poll)
     }
 
-    /// Orders a certificate, stores it and returns it. Schedules a retry on failure.
-    async fn try_order(&self, server: &AcmeServer, host: &str) -> Option<Secret> {
-        let ordered = timeout(ORDER_TIMEOUT, self.order(server, host)).await;
-        self.dispatcher.clear_challenge();
-        let outcome = match ordered {
-            Ok(Ok(certificate)) => {
-                let name = acme_certificate_secret(host);
-                let result = self.vault.put(&name, &certificate).await;
-                result.map(|()| certificate).map_err(OrderError::Vault)
-            }
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(OrderError::Timeout),
+    /// Returns the host whose order is due first, and the time until then. The decision depends on
+    /// the stored certificates, because the served ones lag behind them.
+    fn next<'a>(
+        &self,
+        server: &AcmeServer,
+        hosts: &'a BTreeMap<String, ServedCertificate>,
+    ) -> Option<(Duration, &'a str, Need)> {
+        let history = self.store.read(|state| self.history(state));
+        let (key, now) = (server.history_key(), self.store.now());
+        let due =
+            hosts.iter().filter(|(host, served)| is_ordered(host, served)).map(|(host, _)| {
+                let need = self.store.read(|state| self.need(state, server, host));
+                (history.wait(&key, host, need, now), host.as_str(), need)
+            });
+        // Hosts take turns, so that none can hold up the others.
+        due.min_by_key(|(wait, host, _)| (*wait, history.last_attempt(&key, host)))
+    }
+
+    fn need(&self, state: &State, server: &AcmeServer, host: &str) -> Need {
+        let name = acme_certificate_secret(host);
+        let (Some(record), Ok(Some(pem))) =
+            (state.secrets.get(&name), self.vault.open(state, &name))
+        else {
+            return Need::Replacement;
         };
-        let mut failures_by_host = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        let error = match outcome {
-            Ok(certificate) => {
-                tracing::info!(host, "ACME certificate issued");
-                failures_by_host.remove(host);
-                return Some(certificate);
-            }
-            Err(error) => error,
+        let issuer = certificate::recorded_server(&pem);
+        let issuer = issuer.or_else(|| order::first_server(&self.vault, state));
+        let age_ms = self.store.now().since_ms(record.changed_at);
+        StoredCertificate { pem, issuer, age_ms }.need(host, &server.directory, self.store.date())
+    }
+
+    fn history(&self, state: &State) -> History {
+        let secret = self.vault.open(state, HISTORY_SECRET).ok().flatten();
+        secret.map(|secret| History::decode(&secret)).unwrap_or_default()
+    }
+
+    async fn update_history(
+        &self,
+        change: impl FnOnce(&mut History, Time),
+    ) -> Result<(), VaultError> {
+        let (mut history, now) = (self.store.read(|state| self.history(state)), self.store.now());
+        change(&mut history, now);
+        self.vault.put(HISTORY_SECRET, &history.encode(now)).await
+    }
+
+    fn set_storage_error(&self, error: Option<&VaultError>) {
+        let error = error.map(|error| {
+            tracing::warn!(%error, "failed to store the history of ACME orders");
+            format!("ACME orders are paused, because the secret {HISTORY_SECRET} cannot be stored: {error}")
+        });
+        *self.storage_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
+    }
+
+    /// Orders and stores a certificate, and records the outcome in the history.
+    ///
+    /// # Errors
+    /// The history cannot be stored.
+    async fn attempt(&self, server: &AcmeServer, host: &str, need: Need) -> Result<(), VaultError> {
+        let key = server.history_key();
+        // The attempt counts as failed until it succeeds, so a leader that crashes during every
+        // order still backs off.
+        self.update_history(|history, now| history.begin(&key, host, now)).await?;
+        self.set_storage_error(None);
+        let (dispatcher, store, vault) = (&*self.dispatcher, &*self.store, &*self.vault);
+        let orderer = Orderer { server, dispatcher, store, vault };
+        let ordered = timeout(ORDER_TIMEOUT, orderer.order(host)).await;
+        dispatcher.clear_challenge();
+        let ordered = ordered.unwrap_or(Err(OrderError::Timeout));
+        let was_issued = ordered.is_ok();
+        let stored = async {
+            let pem = ordered?;
+            certificate::check(&pem, host).map_err(OrderError::Unusable)?;
+            let pem = certificate::with_server(&pem, &server.directory);
+            Ok::<_, OrderError>(vault.put(&acme_certificate_secret(host), &pem).await?)
         };
-        let failures = failures_by_host.get(host).map_or(0, |before| before.failures);
-        let backoff = BACKOFF_MIN.saturating_mul(5_u32.saturating_pow(failures)).min(BACKOFF_MAX);
-        tracing::warn!(host, %error, seconds = backoff.as_secs(), "failed to order ACME certificate, will retry");
-        let retry_at = Instant::now() + backoff;
-        let failure = OrderFailure { reason: error.to_string(), failures: failures + 1, retry_at };
-        failures_by_host.insert(host.into(), failure);
-        None
-    }
-
-    /// Orders a certificate and returns its chain and private key in PEM.
-    async fn order(&self, server: &AcmeServer, host: &str) -> Result<Secret, OrderError> {
-        let account = self.account(server).await?;
-        let names = [Identifier::Dns(host.to_string())];
-        let mut order = account.new_order(&NewOrder::new(&names)).await?;
-        let mut authorizations = order.authorizations();
-        while let Some(authorization) = authorizations.next().await {
-            let mut authorization = authorization?;
-            if authorization.status == AuthorizationStatus::Valid {
-                continue;
-            }
-            let challenge = authorization.challenge(ChallengeType::Http01);
-            let mut challenge = challenge.ok_or(OrderError::NoHttp)?;
-            let thumbprint = account.key_thumbprint().to_string();
-            self.dispatcher
-                .publish_challenge(AcmeChallenge { host: host.to_string(), thumbprint })
-                .await;
-            challenge.set_ready().await?;
-        }
-        let retry_policy = RetryPolicy::default().timeout(ORDER_TIMEOUT);
-        if order.poll_ready(&retry_policy).await? != OrderStatus::Ready {
-            // The reason is only available after fetching the authorization again.
-            let order = account.order(order.url().to_string()).await?;
-            return Err(OrderError::ChallengeFailed(challenge_error(order).await));
-        }
-        let key = order.finalize().await?;
-        let chain = order.poll_certificate(&retry_policy).await?;
-        Ok(Secret::new((chain + &key).into_bytes()))
-    }
-
-    /// Returns the cluster's account on this server, creating it on first use.
-    async fn account(&self, server: &AcmeServer) -> Result<Account, OrderError> {
-        let client = || Client::new(server.ca_file.as_deref()).map(Box::new);
-        let secret = self.store.read(|state| self.vault.open(state, ACME_ACCOUNT))?;
-        if let Some(secret) = secret {
-            let stored: StoredAccount = serde_json::from_slice(secret.expose())?;
-            if stored.server == server.directory {
-                let builder = Account::builder_with_http(client()?);
-                return Ok(builder.from_credentials(stored.account).await?);
+        let outcome = stored.await;
+        match &outcome {
+            Ok(()) => tracing::info!(host, "ACME certificate issued"),
+            Err(error) => {
+                tracing::warn!(host, %error, "failed to order ACME certificate, will retry")
             }
         }
-        let email = server.email.as_ref().map(|email| format!("mailto:{email}"));
-        let contact: Vec<&str> = email.iter().map(String::as_str).collect();
-        // Configuring a server implies accepting its terms of service, as the setting's
-        // documentation states.
-        let new = NewAccount {
-            contact: &contact,
-            terms_of_service_agreed: true,
-            only_return_existing: false,
-        };
-        let builder = Account::builder_with_http(client()?);
-        let (account, credentials) = builder.create(&new, server.directory.clone(), None).await?;
-        let stored = StoredAccount { server: server.directory.clone(), account: credentials };
-        self.vault.put(ACME_ACCOUNT, &Secret::new(serde_json::to_vec(&stored)?)).await?;
-        Ok(account)
+        self.update_history(|history, now| {
+            if was_issued && (need == Need::Replacement || outcome.is_err()) {
+                history.count_issued(&key, host, now);
+            }
+            match &outcome {
+                Ok(()) => history.succeed(&key, host),
+                Err(error) => {
+                    history.fail(&key, host, &error.to_string(), error.is_rate_limit(), now)
+                }
+            }
+        })
+        .await
     }
 }
 
-/// The ACME account as stored in its secret.
-#[derive(serde::Serialize, serde::Deserialize)]
-struct StoredAccount {
-    /// The server's directory URL.
-    server: String,
-    account: AccountCredentials,
-}
-
-enum NextAction {
-    Order(String),
-    /// Nothing is due for this long.
-    Wait(Duration),
-}
-
-/// Returns the time until two thirds of a certificate's lifetime have elapsed.
-fn due_in(certificate: &Secret, now: i64) -> Duration {
-    let due = validity(certificate.expose()).map(|(from, until)| until - (until - from) / 3 - now);
-    Duration::from_secs(due.and_then(|due| u64::try_from(due).ok()).unwrap_or_default())
-}
-
-/// Returns whether HTTP-01 can validate a host. It cannot validate names without a dot, IP
-/// addresses or wildcards.
-fn can_be_certified(host: &str) -> bool {
-    host.contains('.') && !host.contains('*') && host.parse::<IpAddr>().is_err()
-}
-
-async fn challenge_error(mut order: instant_acme::Order) -> String {
-    let mut authorizations = order.authorizations();
-    while let Some(Ok(authorization)) = authorizations.next().await {
-        let errors =
-            authorization.challenges.iter().filter_map(|challenge| challenge.error.as_ref());
-        if let Some(error) = errors.map(ToString::to_string).next() {
-            return error;
-        }
-    }
-    "the server gave no reason".into()
+/// Returns whether a host gets its certificate from the ACME server. A host whose app names a
+/// secret never does, even if the secret is unusable: the ordered certificate would not be served.
+fn is_ordered(host: &str, served: &ServedCertificate) -> bool {
+    served.secrets.is_empty() && problems::not_orderable(host).is_none()
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
-    fn only_dns_names_are_certified() {
-        for (host, expected) in [
-            ("shop.example.com", true),
-            ("shop", false),
-            ("*.example.com", false),
-            ("10.0.0.1", false),
-            ("::1", false),
-        ] {
-            assert_eq!(super::can_be_certified(host), expected, "{host}");
+    fn only_dns_names_without_a_secret_are_ordered() {
+        let served = |secrets: &[&str]| ServedCertificate {
+            origin: Origin::Cluster,
+            pem: Err(String::new()),
+            secrets: secrets.iter().map(ToString::to_string).collect(),
+            secret_error: None,
+        };
+        assert!(is_ordered("shop.example.com", &served(&[])));
+        assert!(!is_ordered("shop.example.com", &served(&["typo"])));
+        for host in
+            [API_HOST, "shop", "*.example.com", "10.0.0.1", "::1", "a.test:8443", "a b.test"]
+        {
+            assert!(!is_ordered(host, &served(&[])), "{host}");
         }
     }
 }

@@ -1,18 +1,26 @@
-//! HTTPS certificates from an ACME server.
+//! HTTPS certificates from an ACME server, and the problems that certificates can have.
 
 use bramble_tests::{Node, Server, can_run_containers, eventually, has_tools, succeed};
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 
-/// Seconds for which the server's certificates are valid.
-const VALID_S: u64 = 12;
+/// Lifetimes in seconds of certificates that are renewed during a test, and of those that are not.
+const SHORT_S: u64 = 12;
+const LONG_S: u64 = 90 * 24 * 3600;
+const DIRECTORY: &str = "https://localhost:14000/dir";
 
 /// Creates a self-signed certificate and its key.
 fn self_signed_certificate(node: &Node, directory: &Path) {
     let mut openssl = node.inside("openssl");
     openssl.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "9"]);
-    openssl.args(["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]);
+    openssl.args([
+        "-subj",
+        "/CN=localhost",
+        "-addext",
+        "subjectAltName=DNS:localhost,IP:127.0.0.1",
+    ]);
     openssl.args(["-addext", "basicConstraints=critical,CA:FALSE"]);
     openssl.arg("-keyout").arg(directory.join("key.pem"));
     openssl.arg("-out").arg(directory.join("server.pem"));
@@ -20,24 +28,29 @@ fn self_signed_certificate(node: &Node, directory: &Path) {
 }
 
 /// Starts an ACME server on port 14000, and a DNS server that resolves every host to this node.
-fn servers(node: &Node, directory: &Path) -> [Server; 2] {
+fn servers(node: &Node, valid_s: u64) -> [Server; 2] {
+    let directory = node.root();
     let config = json!({"pebble": {
         "listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
         "certificate": directory.join("server.pem"), "privateKey": directory.join("key.pem"),
-        "httpPort": 80, "tlsPort": 443, "certificateValidityPeriod": VALID_S}});
+        "httpPort": 80, "tlsPort": 443, "certificateValidityPeriod": valid_s}});
     let file = directory.join("pebble.json");
     fs::write(&file, config.to_string()).expect("the file is written");
     let mut dns_server = Server::command(node, "pebble-challtestsrv");
     dns_server.args(["-defaultIPv4", "127.0.0.1", "-defaultIPv6", "", "-dns01", "127.0.0.1:8053"]);
     dns_server.args(["-http01", "", "-https01", "", "-tlsalpn01", ""]);
-    let mut pebble = Server::command(node, "pebble");
+    // Pebble logs to its standard output.
+    let mut pebble = Server::command(node, "sh");
+    pebble.args(["-c", r#"exec pebble "$@" > "$0""#]).arg(directory.join("pebble.out"));
     pebble.arg("-config").arg(&file).args(["-dnsserver", "127.0.0.1:8053"]);
     // By default, Pebble sleeps for several seconds before each validation.
     pebble.env("PEBBLE_VA_NOSLEEP", "1");
+    // It also rejects some valid requests at random.
+    pebble.env("PEBBLE_WFE_NONCEREJECT", "0");
     let start = |command, name: &str, url| Server::start(node, command, &directory.join(name), url);
     [
         start(dns_server, "names.log", "http://127.0.0.1:8055/"),
-        start(pebble, "pebble.log", "https://localhost:14000/dir"),
+        start(pebble, "pebble.log", DIRECTORY),
     ]
 }
 
@@ -47,50 +60,87 @@ fn certificate(node: &Node, host: &str) -> Option<Value> {
     all.find(|entry| entry["host"] == host)
 }
 
-#[test]
-fn hosts_get_certificates_from_an_acme_server() {
+/// Starts a node and its ACME server, or returns `None` if this host cannot run them.
+fn start(valid_s: u64) -> Option<(Node, [Server; 2])> {
     let test = "ACME";
     let tools = ["pebble", "pebble-challtestsrv", "openssl", "python3", "curl"];
     if !can_run_containers(test) || !has_tools(test, &tools) {
-        return;
+        return None;
     }
-    let mut node = Node::builder().arg("--acme=https://localhost:14000/dir").prepare();
+    let mut node = Node::builder().prepare();
     let directory = node.root().to_path_buf();
     self_signed_certificate(&node, &directory);
-    let ca_path = directory.join("server.pem").display().to_string();
-    node.set_env("BRAMBLE_ACME_AUTHORITY", &ca_path);
-    let _servers = servers(&node, &directory);
-    node.up();
-
-    let app = |id: &str, host: &str| {
-        let app = json!({"id": id, "cmd": "exec python3 -m http.server $PORT0", "cpus": 0.1,
-            "mem": 32, "portDefinitions": [{"port": 0}],
-            "labels": {"HAPROXY_0_VHOST": host, "HAPROXY_0_REDIRECT_TO_HTTPS": "true"}});
-        node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
-    };
-    // The ACME server cannot reach the second host.
+    node.set_env("BRAMBLE_ACME", DIRECTORY);
+    node.set_env("BRAMBLE_ACME_AUTHORITY", &directory.join("server.pem").display().to_string());
+    let servers = servers(&node, valid_s);
+    // The ACME server cannot reach this host.
     let mut curl = node.inside("curl");
     let unreachable_record = json!({"host": "away.example.com.", "addresses": ["192.0.2.1"]});
     curl.args(["-sSf", "-d", &unreachable_record.to_string(), "http://127.0.0.1:8055/add-a"]);
     succeed(curl);
-    app("/shop", "shop.example.com");
-    app("/away", "away.example.com");
+    node.up();
+    Some((node, servers))
+}
 
-    let first = eventually("a certificate", || {
-        certificate(&node, "shop.example.com").filter(|entry| entry["origin"] == "acme")
-    });
-    let mut curl = node.inside("curl");
-    curl.args(["-sSfk", "https://localhost:15000/roots/0"]);
-    fs::write(directory.join("root.pem"), succeed(curl)).expect("the file is written");
-    eventually("a response with the issued certificate", || {
+/// Deploys an app that is named after the first label of its host.
+fn deploy(node: &Node, host: &str, secret: Option<&str>) {
+    let id = host.trim_start_matches("*.").split('.').next();
+    let mut app = json!({"id": id, "cmd": "exec python3 -m http.server $PORT0", "cpus": 0.1,
+        "mem": 32, "portDefinitions": [{"port": 0}],
+        "labels": {"HAPROXY_0_VHOST": host, "HAPROXY_0_REDIRECT_TO_HTTPS": "true"}});
+    if let Some(secret) = secret {
+        app["labels"]["BRAMBLE_CERTIFICATE"] = secret.into();
+    }
+    node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+}
+
+fn wait_for_acme(node: &Node, host: &str) -> Value {
+    eventually(&format!("a certificate for {host}"), || {
+        certificate(node, host).filter(|entry| entry["origin"] == "acme")
+    })
+}
+
+fn wait_for_problem(node: &Node, host: &str, text: &str) -> Value {
+    let has_text = |entry: &Value| entry["problem"].as_str().is_some_and(|p| p.contains(text));
+    eventually(&format!("{host} has the problem {text:?}"), || {
+        certificate(node, host).filter(has_text)
+    })
+}
+
+/// Waits until a host serves its app with a certificate from the CA in `root`.
+fn wait_for_https(node: &Node, host: &str, root: &str) {
+    let file = node.root().join("root.pem");
+    fs::write(&file, root).expect("the file is written");
+    eventually(&format!("a verified response from {host}"), || {
         let mut curl = node.inside("curl");
-        curl.args(["-sSf", "--resolve", "shop.example.com:443:127.0.0.1", "--cacert"]);
-        curl.arg(directory.join("root.pem")).arg("https://shop.example.com/");
+        curl.args(["-sSf", "--resolve", &format!("{host}:443:127.0.0.1"), "--cacert"]);
+        curl.arg(&file).arg(format!("https://{host}/"));
         curl.output().is_ok_and(|output| output.status.success()).then_some(())
     });
-    let unreachable = eventually("a problem", || {
-        certificate(&node, "away.example.com").filter(|entry| entry["problem"].is_string())
-    });
+}
+
+/// Returns the ACME server's CA certificate, which is new at every start.
+fn acme_root(node: &Node) -> String {
+    let mut curl = node.inside("curl");
+    curl.args(["-sSfk", "https://localhost:15000/roots/0"]);
+    succeed(curl)
+}
+
+/// Returns the number of orders that the ACME server has received since it started.
+fn orders(node: &Node) -> usize {
+    let log = fs::read_to_string(node.root().join("pebble.out")).expect("a log");
+    log.matches("Added order").count()
+}
+
+#[test]
+fn hosts_get_certificates_from_an_acme_server() {
+    let Some((node, _servers)) = start(SHORT_S) else { return };
+    deploy(&node, "shop.example.com", None);
+    deploy(&node, "away.example.com", None);
+
+    let first = wait_for_acme(&node, "shop.example.com");
+    wait_for_https(&node, "shop.example.com", &acme_root(&node));
+    let unreachable = wait_for_problem(&node, "away.example.com", "192.0.2.1");
     assert_eq!(unreachable["origin"], "cluster");
     let stdout = String::from_utf8(node.bramble(&["certificates"]).stdout).expect("text");
     let line = stdout.lines().find(|line| line.starts_with("away.example.com")).expect("a line");
@@ -101,4 +151,92 @@ fn hosts_get_certificates_from_an_acme_server() {
         let now = certificate(&node, "shop.example.com")?;
         (now["validUntil"] != first["validUntil"]).then_some(())
     });
+}
+
+#[test]
+fn hosts_that_cannot_use_an_order_get_none_and_say_why() {
+    let Some((node, _servers)) = start(LONG_S) else { return };
+    let read = |name: &str| fs::read(node.root().join(name)).expect("a file");
+    let put = |name: &str, value: &[u8]| {
+        assert!(node.bramble_with_input(&["secret", "put", name, "-"], value).status.success());
+    };
+    put("keyless", &read("server.pem"));
+    put("localhost", &[read("key.pem"), read("server.pem")].concat());
+    let hosts = [
+        ("a.example.com", Some("typo"), "cluster", "typo does not exist"),
+        ("b.example.com", Some("keyless"), "cluster", "no unencrypted private key"),
+        ("c.example.com", Some("localhost"), "secret", "not valid for this host"),
+        ("*.w.example.com", None, "cluster", "DNS-01"),
+    ];
+    for (host, secret, origin, problem) in hosts {
+        deploy(&node, host, secret);
+        let entry = wait_for_problem(&node, host, problem);
+        assert!(entry["origin"] == origin && entry["validUntil"].is_string(), "{entry}");
+        assert!(node.succeeds(&["certificates"]).contains(&format!("{host}: ")), "a remedy");
+    }
+    wait_for_https(&node, "b.example.com", &node.succeeds(&["ca"]));
+
+    // Orders run one at a time, so an order for an earlier host would have come first.
+    deploy(&node, "shop.example.com", None);
+    wait_for_acme(&node, "shop.example.com");
+    assert_eq!(orders(&node), 1);
+}
+
+#[test]
+fn a_restart_repeats_no_order() {
+    let Some((mut node, _servers)) = start(LONG_S) else { return };
+    deploy(&node, "blog.example.com", None);
+    deploy(&node, "away.example.com", None);
+    wait_for_acme(&node, "blog.example.com");
+    wait_for_problem(&node, "away.example.com", "192.0.2.1");
+    // A second failure raises the backoff to five minutes, which outlasts this test.
+    node.stop(Signal::SIGKILL);
+    node.set_env("BRAMBLE_TEST_CLOCK_OFFSET_S", "120");
+    node.up();
+    wait_for_problem(&node, "away.example.com", "in 5 min");
+    eventually("the second failure", || {
+        (node.log().matches("failed to order ACME").count() == 2).then_some(())
+    });
+    node.stop(Signal::SIGKILL);
+    node.up();
+    deploy(&node, "shop.example.com", None);
+    wait_for_acme(&node, "shop.example.com");
+    assert_eq!(orders(&node), 4);
+
+    // Removing the history retries at once.
+    node.succeeds(&["secret", "rm", "acme-orders"]);
+    eventually("another order", || (orders(&node) == 5).then_some(()));
+}
+
+#[test]
+fn a_forgotten_account_and_the_certificates_of_another_server_are_replaced() {
+    let Some((mut node, first_servers)) = start(LONG_S) else { return };
+    deploy(&node, "blog.example.com", None);
+    wait_for_acme(&node, "blog.example.com");
+
+    // Pebble forgets its accounts when it restarts.
+    drop(first_servers);
+    let _servers = servers(&node, LONG_S);
+    deploy(&node, "shop.example.com", None);
+    wait_for_acme(&node, "shop.example.com");
+    assert_eq!(orders(&node), 1);
+
+    // The new CA has not signed the first certificate, until the setting names another server.
+    node.stop(Signal::SIGTERM);
+    node.set_env("BRAMBLE_ACME", "https://127.0.0.1:14000/dir");
+    node.up();
+    wait_for_https(&node, "blog.example.com", &acme_root(&node));
+}
+
+#[test]
+fn a_wrong_clock_does_not_repeat_orders() {
+    let Some((mut node, _servers)) = start(LONG_S) else { return };
+    node.stop(Signal::SIGTERM);
+    node.set_env("BRAMBLE_TEST_CLOCK_OFFSET_S", &(2 * LONG_S).to_string());
+    node.up();
+    deploy(&node, "blog.example.com", None);
+    wait_for_problem(&node, "blog.example.com", "check the leader's clock");
+    deploy(&node, "shop.example.com", None);
+    wait_for_acme(&node, "shop.example.com");
+    assert_eq!(orders(&node), 2);
 }

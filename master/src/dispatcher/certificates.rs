@@ -3,30 +3,21 @@
 
 use super::Dispatcher;
 use crate::node_tls::{HttpsError, https_ca, names_of};
-use bramble_core::model::State;
+use crate::store::Store;
+use crate::vault::Vault;
+use bramble_core::model::{State, Time};
 use bramble_core::services::ServiceTable;
-use bramble_net::HttpsCaError;
+use bramble_net::{WebTlsError, certified_key};
 use bramble_protocol::secret::Secret;
-use bramble_protocol::{API_HOST, HTTPS_CA_SECRET, acme_certificate_secret};
+use bramble_protocol::{API_HOST, HTTPS_CA_SECRET, acme_certificate_secret, is_cluster_secret};
+use rustls::pki_types::pem;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use thiserror::Error;
 use tokio::sync::{Mutex, watch};
 
-/// Age in milliseconds at which a certificate is renewed: half of its validity period.
-const RENEW_AFTER_MS: u64 = 400 * 24 * 3600 * 1000;
-
-#[derive(Debug, Error)]
-enum CertificateError {
-    #[error(transparent)]
-    Https(#[from] HttpsError),
-    #[error(transparent)]
-    Authority(#[from] HttpsCaError),
-    #[error(transparent)]
-    Vault(#[from] crate::vault::VaultError),
-    #[error("the secret {0} does not exist")]
-    NoSecret(String),
-}
+const DAY_MS: u64 = 24 * 3600 * 1000;
+/// Age in days at which a certificate is renewed: half of its validity period.
+const RENEW_AFTER_DAYS: u64 = 400;
 
 /// The source of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,68 +30,103 @@ pub enum Origin {
     Cluster,
 }
 
+/// The certificate that gateways serve for a host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServedCertificate {
+    pub origin: Origin,
+    /// The chain and private key, or why the cluster's HTTPS CA failed to issue them.
+    pub pem: Result<Secret, String>,
+    /// The secrets that the host's apps name. Only the first is used.
+    pub secrets: Vec<String>,
+    /// Why the host's secret is not used, so that the cluster's HTTPS CA stands in.
+    pub secret_error: Option<String>,
+}
+
 /// Resolves and caches the certificate of each host.
 #[derive(Default)]
 pub struct Certificates {
     cache: Mutex<CertificateCache>,
     /// The current certificates by host.
-    current: watch::Sender<Arc<BTreeMap<String, (Origin, Secret)>>>,
+    current: watch::Sender<Arc<BTreeMap<String, ServedCertificate>>>,
 }
 
 #[derive(Default)]
 struct CertificateCache {
     /// The inputs from which the current certificates were built.
-    sources: Sources,
+    sources: Option<Sources>,
     current: Arc<BTreeMap<String, Secret>>,
     /// Certificates issued by the cluster's HTTPS CA, each with the version of the CA's secret.
     issued: BTreeMap<String, Issued>,
 }
 
 struct Issued {
-    ca_version: u64,
+    ca_version: (u64, Option<Time>),
     names: Vec<String>,
-    at_ms: u64,
+    day: u64,
     certificate: Secret,
 }
 
-/// The inputs of the certificates: each host with its certificate's secret, and the versions of all
-/// relevant secrets.
-#[derive(Default, PartialEq, Eq)]
+/// The inputs of the certificates.
+#[derive(Debug, PartialEq, Eq)]
 struct Sources {
-    hosts: BTreeMap<String, Option<String>>,
+    /// Each host with the secrets that its apps name.
+    hosts: BTreeMap<String, Vec<String>>,
     /// Names and addresses of all nodes, if their API is served over HTTPS.
     nodes: Vec<String>,
-    versions: Vec<Option<u64>>,
+    /// The version and modification time of all relevant secrets. Versions alone repeat when a
+    /// secret is removed and stored again.
+    versions: Vec<Option<(u64, Time)>>,
+    /// The date in days since 1970, so that certificates are renewed even if nothing else changes.
+    day: u64,
 }
 
 impl Sources {
-    fn of(table: &ServiceTable, state: &State) -> Sources {
+    fn of(table: &ServiceTable, state: &State, date: Time) -> Sources {
         let ports = table.services.values().flat_map(|service| &service.ports);
-        let mut hosts: BTreeMap<String, Option<String>> = BTreeMap::new();
+        let mut hosts: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for route in ports.filter_map(|port| port.http.as_ref()) {
             for host in &route.hosts {
-                let secret = hosts.entry(host.clone()).or_default();
+                let secrets = hosts.entry(host.clone()).or_default();
                 // If several apps share a host, any of them may provide the certificate.
-                *secret = secret.take().or_else(|| route.certificate.clone());
+                let is_new = |name: &String| !name.is_empty() && !secrets.contains(name);
+                let name = route.certificate.clone().filter(is_new);
+                secrets.extend(name);
             }
         }
-        let version = |name: &str| state.secrets.get(name).map(|secret| secret.version);
-        let version_of = |(host, secret_name): (&String, &Option<String>)| match secret_name {
-            Some(secret_name) => version(secret_name),
+        let version =
+            |name: &str| state.secrets.get(name).map(|secret| (secret.version, secret.changed_at));
+        let version_of = |(host, secrets): (&String, &Vec<String>)| match secrets.first() {
+            Some(name) => version(name),
             None => version(&acme_certificate_secret(host)),
         };
-        let mut versions: Vec<Option<u64>> = hosts.iter().map(version_of).collect();
+        let mut versions: Vec<_> = hosts.iter().map(version_of).collect();
         versions.push(version(HTTPS_CA_SECRET));
         let names = table.nodes.iter().flat_map(|node| names_of(&node.name, [node.ip]));
+        let names = names.chain(table.cluster.cluster_address.map(|ip| ip.to_string()));
         let nodes = if state.users.is_empty() { Vec::new() } else { names.collect() };
-        Sources { hosts, nodes, versions }
+        Sources { hosts, nodes, versions, day: date.0 / DAY_MS }
+    }
+}
+
+impl Dispatcher {
+    /// Makes every session check its certificates, which an idle session would never do.
+    pub fn recheck_certificates(&self) {
+        // Sessions run a full pass whenever the challenge is reported as changed.
+        self.acme_challenge.send_modify(|_| {});
     }
 }
 
 impl Certificates {
-    /// Subscribes to the current certificates by host, with their origins.
-    pub fn subscribe(&self) -> watch::Receiver<Arc<BTreeMap<String, (Origin, Secret)>>> {
+    /// Subscribes to the current certificates by host.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<BTreeMap<String, ServedCertificate>>> {
         self.current.subscribe()
+    }
+
+    /// Forgets the hosts, which are out of date by the time this master is the leader again.
+    pub async fn reset(&self) {
+        let mut cache = self.cache.lock().await;
+        cache.sources = None;
+        self.current.send_replace(Arc::default());
     }
 
     /// Returns the certificates for all hosts in a service table.
@@ -109,40 +135,30 @@ impl Certificates {
         dispatcher: &Dispatcher,
         table: &ServiceTable,
     ) -> Arc<BTreeMap<String, Secret>> {
+        let (store, vault) = (&*dispatcher.store, &*dispatcher.vault);
         let mut cache = self.cache.lock().await;
-        let sources = dispatcher.store.read(|state| Sources::of(table, state));
-        if sources == cache.sources {
+        let date = store.date();
+        let sources = store.read(|state| Sources::of(table, state, date));
+        if cache.sources.as_ref() == Some(&sources) {
             return cache.current.clone();
         }
-        let (mut resolved, mut complete) = (BTreeMap::new(), true);
-        for (host, secret) in &sources.hosts {
-            match cache.certificate(dispatcher, host, secret.as_deref()).await {
-                Ok(certificate) => _ = resolved.insert(host.clone(), certificate),
-                Err(error) => {
-                    tracing::warn!(host, %error, "no HTTPS certificate for host");
-                    complete = false;
-                }
-            }
+        let mut resolved = BTreeMap::new();
+        for (host, secrets) in &sources.hosts {
+            resolved.insert(host.clone(), cache.certificate(store, vault, host, secrets).await);
         }
         if !sources.nodes.is_empty() {
-            match cache.issue(dispatcher, API_HOST, &sources.nodes).await {
-                Ok(cert) => _ = resolved.insert(API_HOST.into(), (Origin::Cluster, cert)),
-                Err(error) => {
-                    tracing::warn!(%error, "failed to issue HTTPS certificate for the agent API");
-                    complete = false;
-                }
-            }
+            let pem = cache.issue(store, vault, API_HOST, &sources.nodes).await;
+            let (origin, secrets) = (Origin::Cluster, Vec::new());
+            let served = ServedCertificate { origin, pem, secrets, secret_error: None };
+            resolved.insert(API_HOST.into(), served);
         }
-        cache.issued.retain(|host, _| host == API_HOST || sources.hosts.contains_key(host));
-        // Read the sources again, because the CA may have just been created. Missing certificates
-        // are retried at the next state change.
-        cache.sources = match complete {
-            true => dispatcher.store.read(|state| Sources::of(table, state)),
-            false => Sources::default(),
-        };
-        cache.current = Arc::new(
-            resolved.iter().map(|(host, (_, cert))| (host.clone(), cert.clone())).collect(),
-        );
+        cache.issued.retain(|host, _| resolved.contains_key(host));
+        let usable = resolved
+            .iter()
+            .filter_map(|(host, served)| Some((host.clone(), served.pem.clone().ok()?)));
+        cache.current = Arc::new(usable.collect());
+        // Missing certificates are retried at the next state change.
+        cache.sources = Some(sources).filter(|_| cache.current.len() == resolved.len());
         self.current.send_replace(resolved.into());
         cache.current.clone()
     }
@@ -153,66 +169,131 @@ impl CertificateCache {
     /// secret. Falls back to the cluster's HTTPS CA.
     async fn certificate(
         &mut self,
-        dispatcher: &Dispatcher,
+        store: &Store,
+        vault: &Vault,
         host: &str,
-        secret: Option<&str>,
-    ) -> Result<(Origin, Secret), CertificateError> {
-        let open = |name: &str| dispatcher.store.read(|state| dispatcher.vault.open(state, name));
-        let result = match secret {
-            Some(name) => match open(name) {
-                Ok(Some(certificate)) => Ok((Origin::Secret(name.to_string()), certificate)),
-                Ok(None) => Err(CertificateError::NoSecret(name.to_string())),
-                Err(error) => Err(error.into()),
-            },
-            None => match open(&acme_certificate_secret(host)) {
-                Ok(Some(certificate)) => Ok((Origin::Acme, certificate)),
-                Ok(None) => {
-                    return Ok((
-                        Origin::Cluster,
-                        self.issue(dispatcher, host, &[host.to_string()]).await?,
-                    ));
-                }
-                Err(error) => Err(error.into()),
-            },
+        secrets: &[String],
+    ) -> ServedCertificate {
+        let (origin, name) = match secrets.first() {
+            Some(name) => (Origin::Secret(name.clone()), name.clone()),
+            None => (Origin::Acme, acme_certificate_secret(host)),
         };
-        match result {
-            Ok(result) => Ok(result),
-            Err(error) => {
-                tracing::warn!(host, %error, "failed to load host certificate, falling back to the cluster CA");
-                Ok((Origin::Cluster, self.issue(dispatcher, host, &[host.to_string()]).await?))
-            }
+        let secrets = secrets.to_vec();
+        let secret_error = match store.read(|state| vault.open(state, &name)) {
+            Ok(Some(pem)) => match check_secret(&name, &pem) {
+                Ok(()) => {
+                    return ServedCertificate { origin, pem: Ok(pem), secrets, secret_error: None };
+                }
+                Err(reason) => Some(format!("the secret {name} {reason}")),
+            },
+            Ok(None) if origin == Origin::Acme => None,
+            Ok(None) => Some(format!("the secret {name} does not exist")),
+            Err(error) => Some(format!("the secret {name} cannot be read: {error}")),
+        };
+        if let Some(error) = &secret_error {
+            tracing::warn!(host, %error, "failed to load host certificate, falling back to the cluster CA");
         }
+        let pem = self.issue(store, vault, host, &[host.to_string()]).await;
+        ServedCertificate { origin: Origin::Cluster, pem, secrets, secret_error }
     }
 
     /// Issues a certificate from the cluster's HTTPS CA, which is created on first use.
     async fn issue(
         &mut self,
-        dispatcher: &Dispatcher,
+        store: &Store,
+        vault: &Vault,
         host: &str,
         names: &[String],
-    ) -> Result<Secret, CertificateError> {
-        let (version, ca) = https_ca(&dispatcher.store, &dispatcher.vault).await?;
-        let now_ms = dispatcher.store.now().0;
-        let is_fresh = |entry: &&Issued| {
-            entry.ca_version == version
-                && entry.names == names
-                && now_ms.saturating_sub(entry.at_ms) < RENEW_AFTER_MS
+    ) -> Result<Secret, String> {
+        let failed = |error: HttpsError| {
+            tracing::warn!(host, %error, "failed to issue HTTPS certificate");
+            error.to_string()
         };
-        if let Some(issued) = self.issued.get(host).filter(is_fresh) {
+        let (version, ca) = https_ca(store, vault).await.map_err(failed)?;
+        let changed_at = store.read(|state| Some(state.secrets.get(HTTPS_CA_SECRET)?.changed_at));
+        let (ca_version, date) = ((version, changed_at), store.date());
+        let day = date.0 / DAY_MS;
+        let is_current = |entry: &&Issued| {
+            entry.ca_version == ca_version && entry.names == names && is_fresh(entry.day, day)
+        };
+        if let Some(issued) = self.issued.get(host).filter(is_current) {
             return Ok(issued.certificate.clone());
         }
-        let seconds = i64::try_from(now_ms / 1000).unwrap_or_default();
+        let seconds = i64::try_from(date.0 / 1000).unwrap_or_default();
         let certificate = match host {
-            API_HOST => ca.issue_for_api(names, seconds)?,
-            _ => ca.issue(names, seconds)?,
+            API_HOST => ca.issue_for_api(names, seconds),
+            _ => ca.issue(names, seconds),
         };
-        let issued = Issued {
-            ca_version: version,
-            names: names.to_vec(),
-            at_ms: now_ms,
-            certificate: certificate.clone(),
-        };
+        let certificate = certificate.map_err(|error| failed(error.into()))?;
+        let issued =
+            Issued { ca_version, names: names.to_vec(), day, certificate: certificate.clone() };
         self.issued.insert(host.to_string(), issued);
         Ok(certificate)
+    }
+}
+
+/// Returns whether a certificate that was issued on one day needs no renewal on another. A clock
+/// that was set back requires a renewal, because the certificate may not be valid yet.
+fn is_fresh(issued_on: u64, today: u64) -> bool {
+    today.checked_sub(issued_on).is_some_and(|age| age < RENEW_AFTER_DAYS)
+}
+
+/// Checks that a gateway can serve a secret. The error completes the sentence "the secret ...".
+fn check_secret(name: &str, secret: &Secret) -> Result<(), String> {
+    if is_cluster_secret(name) {
+        return Err("belongs to the cluster and is not a server certificate".into());
+    }
+    match certified_key(secret.expose()) {
+        Ok(_) => Ok(()),
+        Err(WebTlsError::Empty) => Err("contains no certificate in PEM format".into()),
+        Err(WebTlsError::Pem(pem::Error::NoItemsFound)) => {
+            Err("contains no unencrypted private key".into())
+        }
+        Err(WebTlsError::Key(rustls::Error::InconsistentKeys(_))) => {
+            Err("has a private key that does not belong to its first certificate".into())
+        }
+        Err(error) => Err(format!("is not a usable certificate: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_net::{HttpsCa, certificate_of};
+
+    #[test]
+    fn the_passing_of_time_alone_renews_certificates() {
+        let (table, state) = (ServiceTable::default(), State::default());
+        let on = |day: u64, ms: u64| Sources::of(&table, &state, Time(day * DAY_MS + ms));
+        assert_eq!(on(20_000, 0), on(20_000, DAY_MS - 1));
+        assert_ne!(on(20_000, 0), on(20_000 + RENEW_AFTER_DAYS, 0));
+        assert!(is_fresh(20_000, 20_000 + RENEW_AFTER_DAYS - 1));
+        assert!(!is_fresh(20_000, 20_000 + RENEW_AFTER_DAYS));
+        assert!(!is_fresh(20_000, 19_990), "the clock was set back");
+    }
+
+    #[test]
+    fn a_secret_that_gateways_cannot_serve_is_rejected_with_the_reason() {
+        let ca_pem = HttpsCa::generate("1").expect("generates");
+        let ca = HttpsCa::open(&ca_pem).expect("opens");
+        let issue = || {
+            let issued = ca.issue(&["shop.lan".into()], 1_798_000_000).expect("issues");
+            let text = String::from_utf8_lossy(issued.expose()).into_owned();
+            let key = text.find("-----BEGIN PRIVATE").expect("a key");
+            (certificate_of(&text).expect("a certificate"), text[key..].to_string())
+        };
+        let ((certificate, key), (_, other_key)) = (issue(), issue());
+        let check = |text: String| check_secret("tls", &Secret::new(text.into_bytes()));
+        assert_eq!(check(format!("{key}{certificate}")), Ok(()));
+        for (text, reason) in [
+            (certificate.clone(), "no unencrypted private key"),
+            (key, "no certificate"),
+            ("text".into(), "no certificate"),
+            (format!("{certificate}{other_key}"), "does not belong"),
+        ] {
+            let error = check(text).expect_err(reason);
+            assert!(error.contains(reason), "{error}");
+        }
+        assert!(check_secret(HTTPS_CA_SECRET, &ca_pem).is_err());
     }
 }

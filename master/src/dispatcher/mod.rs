@@ -33,7 +33,7 @@ use bramble_core::model::{Agent, AgentId, NodeId, NodeRole};
 use bramble_core::services::AcmeChallenge;
 use bramble_net::{self as frame, CloseReason, Directory, FrameError, Link, Links};
 use bramble_protocol::message::{StreamRequest, ToAgent};
-pub use certificates::{Certificates, Origin};
+pub use certificates::{Certificates, Origin, ServedCertificate};
 use lease::Prover;
 use services::ServiceFeed;
 use session::Outbound;

@@ -35,6 +35,8 @@ pub enum HttpsCaError {
     NoPem,
     #[error("the certificate is a server certificate, not a CA certificate: it needs CA:TRUE")]
     NotACa,
+    #[error("the private key does not belong to the first certificate")]
+    KeyMismatch,
     #[error("the HTTPS CA is invalid: its certificate or key cannot sign")]
     Unusable(#[source] rcgen::Error),
 }
@@ -80,7 +82,11 @@ impl HttpsCa {
         if !is_ca_certificate(&certificate) {
             return Err(HttpsCaError::NotACa);
         }
-        let issuer = Issuer::from_ca_cert_pem(&certificate, key_of(text)?);
+        let key = key_of(text)?;
+        if !certifies(&certificate, &key) {
+            return Err(HttpsCaError::KeyMismatch);
+        }
+        let issuer = Issuer::from_ca_cert_pem(&certificate, key);
         let issuer = issuer.map_err(HttpsCaError::Unusable)?;
         Ok(HttpsCa { certificate, cross_certificates: certificates, issuer })
     }
@@ -171,7 +177,8 @@ pub fn certificate_pem(der: &[u8]) -> String {
 /// Returns the start and end of the validity period of the first certificate in a PEM text, in Unix
 /// seconds.
 pub fn validity(pem: &[u8]) -> Option<(i64, i64)> {
-    let first = Pem::iter_from_buffer(pem).next()?.ok()?;
+    let certificate = certificate_of(&String::from_utf8_lossy(pem))?;
+    let first = Pem::iter_from_buffer(certificate.as_bytes()).next()?.ok()?;
     let validity = first.parse_x509().ok()?.validity().clone();
     Some((validity.not_before.timestamp(), validity.not_after.timestamp()))
 }
@@ -209,6 +216,16 @@ fn key_of(text: &str) -> Result<KeyPair, HttpsCaError> {
 fn is_ca_certificate(certificate: &str) -> bool {
     let pem = Pem::iter_from_buffer(certificate.as_bytes()).next().and_then(Result::ok);
     pem.is_some_and(|pem| pem.parse_x509().is_ok_and(|parsed| parsed.is_ca()))
+}
+
+/// Returns whether this certificate (PEM) contains the public half of `key`.
+fn certifies(certificate: &str, key: &KeyPair) -> bool {
+    let pem = Pem::iter_from_buffer(certificate.as_bytes()).next().and_then(Result::ok);
+    pem.is_some_and(|pem| {
+        pem.parse_x509().is_ok_and(|parsed| {
+            *parsed.public_key().subject_public_key.data == *key.public_key_raw()
+        })
+    })
 }
 
 /// Returns the subject of a certificate (PEM), or `None` if it cannot be re-encoded byte for byte.
@@ -269,6 +286,20 @@ mod tests {
             first.cross_sign(&HttpsCa::generate("5").expect("generates")).expect("cross-signs");
         let cross_signed = HttpsCa::open(&cross_signed).expect("opens");
         assert_eq!(cross_signed.cross_certificates.len(), 1);
+    }
+
+    #[test]
+    fn a_ca_needs_its_own_key_in_any_order() {
+        let text = |id| {
+            String::from_utf8_lossy(HttpsCa::generate(id).expect("generates").expose()).into_owned()
+        };
+        let (own, other) = (text("1"), text("2"));
+        let certificate = certificate_of(&own).expect("a certificate");
+        let with_key_of = |text: &str| block(text, "PRIVATE KEY").expect("a key") + &certificate;
+        let open = |pem: String| HttpsCa::open(&Secret::new(pem.into_bytes()));
+        assert!(open(with_key_of(&own)).is_ok());
+        assert!(matches!(open(with_key_of(&other)), Err(HttpsCaError::KeyMismatch)));
+        assert!(validity(with_key_of(&own).as_bytes()).is_some());
     }
 
     #[test]

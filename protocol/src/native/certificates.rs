@@ -1,5 +1,6 @@
 //! HTTPS certificates and their CA.
 
+use super::AlertView;
 use serde::{Deserialize, Serialize};
 
 /// Response to `GET /v1/bramble/https-authority`.
@@ -28,7 +29,22 @@ pub struct HostCertificate {
     /// Absent if the certificate cannot be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<String>,
-    /// Why the ACME server has not issued a certificate yet.
+    /// What is wrong with the certificate, or why the host does not have the intended one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// The suggested fix. Absent if `problem` needs no action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
+}
+
+impl HostCertificate {
+    /// Returns the alert for a problem that needs action.
+    pub fn alert(&self) -> Option<AlertView> {
+        Some(AlertView {
+            kind: "certificate".into(),
+            subject: self.host.clone(),
+            what: self.problem.clone()?,
+            remedy: self.remedy.clone()?,
+        })
+    }
 }

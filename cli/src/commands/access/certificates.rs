@@ -14,12 +14,17 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         return Ok(0);
     }
     let mut table = Table::new(&["HOST", "SOURCE", "VALID UNTIL", "PROBLEM"]);
+    let alerts: Vec<_> = list.certificates.iter().filter_map(HostCertificate::alert).collect();
     for certificate in list.certificates {
         let source = origin(&certificate);
-        let until = certificate.valid_until.unwrap_or_else(|| "unreadable".into());
+        let until = certificate.valid_until.unwrap_or_else(|| "-".into());
         table.row(vec![certificate.host, source, until, certificate.problem.unwrap_or_default()]);
     }
     table.sorted().print()?;
+    if !alerts.is_empty() {
+        let remedies = alerts.iter().map(|alert| format!("{}: {}\n", alert.subject, alert.remedy));
+        print(&format!("\n{}", remedies.collect::<String>()))?;
+    }
     Ok(0)
 }
 

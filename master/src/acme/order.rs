@@ -1,0 +1,167 @@
+//! One certificate order (RFC 8555), and the account that places it.
+
+use super::AcmeServer;
+use super::client::{Client, ClientError};
+use crate::dispatcher::Dispatcher;
+use crate::store::Store;
+use crate::vault::{Vault, VaultError};
+use bramble_core::model::State;
+use bramble_core::services::AcmeChallenge;
+use bramble_protocol::ACME_ACCOUNT;
+use bramble_protocol::secret::Secret;
+use instant_acme::{
+    Account, AccountCredentials, AuthorizationStatus, ChallengeType, Identifier, NewAccount,
+    NewOrder, Order, OrderStatus, RetryPolicy,
+};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use thiserror::Error;
+
+/// Timeout for one order.
+pub(super) const ORDER_TIMEOUT: Duration = Duration::from_secs(120);
+/// Prefix of the error types that RFC 8555 defines.
+const ERROR_NAMESPACE: &str = "urn:ietf:params:acme:error:";
+
+#[derive(Debug, Error)]
+pub(super) enum OrderError {
+    #[error("ACME request failed: {0}")]
+    Server(#[from] instant_acme::Error),
+    #[error("{0}")]
+    Client(#[from] ClientError),
+    #[error("the ACME server does not offer the HTTP-01 challenge")]
+    NoHttp,
+    #[error("the HTTP-01 challenge failed: {0}")]
+    ChallengeFailed(String),
+    #[error("the ACME order timed out")]
+    Timeout,
+    #[error("the ACME server issued a certificate that {0}")]
+    Unusable(&'static str),
+    #[error(transparent)]
+    Vault(#[from] VaultError),
+    #[error("the secret {ACME_ACCOUNT} is damaged; remove it to create a new account")]
+    Account(#[from] serde_json::Error),
+}
+
+impl OrderError {
+    pub fn is_rate_limit(&self) -> bool {
+        self.has_type("rateLimited")
+    }
+
+    fn has_type(&self, name: &str) -> bool {
+        let OrderError::Server(instant_acme::Error::Api(problem)) = self else { return false };
+        problem.r#type.as_deref().and_then(|kind| kind.strip_prefix(ERROR_NAMESPACE)) == Some(name)
+    }
+}
+
+/// The ACME account as stored in its secret.
+#[derive(Serialize, Deserialize)]
+struct StoredAccount {
+    /// The server's directory URL.
+    server: String,
+    account: AccountCredentials,
+    /// The server of the cluster's first account, if this account replaced it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_server: Option<String>,
+}
+
+fn stored_account(vault: &Vault, state: &State) -> Result<Option<StoredAccount>, OrderError> {
+    let secret = vault.open(state, ACME_ACCOUNT)?;
+    Ok(secret.map(|secret| serde_json::from_slice(secret.expose())).transpose()?)
+}
+
+/// Returns the server of the cluster's first account. It issued the certificates of earlier
+/// versions, which do not record their server.
+pub(super) fn first_server(vault: &Vault, state: &State) -> Option<String> {
+    let stored = stored_account(vault, state).ok()??;
+    Some(stored.first_server.unwrap_or(stored.server))
+}
+
+/// Places orders with one server.
+pub(super) struct Orderer<'a> {
+    pub server: &'a AcmeServer,
+    pub dispatcher: &'a Dispatcher,
+    pub store: &'a Store,
+    pub vault: &'a Vault,
+}
+
+impl Orderer<'_> {
+    /// Orders a certificate and returns its chain and private key in PEM.
+    pub async fn order(&self, host: &str) -> Result<Secret, OrderError> {
+        let stored = self.store.read(|state| stored_account(self.vault, state))?;
+        if let Some(stored) = stored.filter(|stored| stored.server == self.server.directory) {
+            let builder = Account::builder_with_http(self.client()?);
+            match self.order_as(&builder.from_credentials(stored.account).await?, host).await {
+                Err(error) if error.has_type("accountDoesNotExist") => {
+                    tracing::warn!("the ACME server no longer knows the account, replacing it");
+                }
+                outcome => return outcome,
+            }
+        }
+        self.order_as(&self.create_account().await?, host).await
+    }
+
+    fn client(&self) -> Result<Box<Client>, ClientError> {
+        Client::new(self.server.ca_file.as_deref()).map(Box::new)
+    }
+
+    async fn order_as(&self, account: &Account, host: &str) -> Result<Secret, OrderError> {
+        let names = [Identifier::Dns(host.to_string())];
+        let mut order = account.new_order(&NewOrder::new(&names)).await?;
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = authorization?;
+            if authorization.status == AuthorizationStatus::Valid {
+                continue;
+            }
+            let challenge = authorization.challenge(ChallengeType::Http01);
+            let mut challenge = challenge.ok_or(OrderError::NoHttp)?;
+            let thumbprint = account.key_thumbprint().to_string();
+            self.dispatcher
+                .publish_challenge(AcmeChallenge { host: host.to_string(), thumbprint })
+                .await;
+            challenge.set_ready().await?;
+        }
+        let retry_policy = RetryPolicy::default().timeout(ORDER_TIMEOUT);
+        if order.poll_ready(&retry_policy).await? != OrderStatus::Ready {
+            // The reason is only available after fetching the authorization again.
+            let order = account.order(order.url().to_string()).await?;
+            return Err(OrderError::ChallengeFailed(challenge_error(order).await));
+        }
+        let key = order.finalize().await?;
+        let chain = order.poll_certificate(&retry_policy).await?;
+        Ok(Secret::new(format!("{}\n{key}", chain.trim_end()).into_bytes()))
+    }
+
+    /// Creates an account and stores it in place of the previous one.
+    async fn create_account(&self) -> Result<Account, OrderError> {
+        let server = self.server;
+        let email = server.email.as_ref().map(|email| format!("mailto:{email}"));
+        let contact: Vec<&str> = email.iter().map(String::as_str).collect();
+        // Configuring a server implies accepting its terms of service, as the setting's
+        // documentation states.
+        let new = NewAccount {
+            contact: &contact,
+            terms_of_service_agreed: true,
+            only_return_existing: false,
+        };
+        let builder = Account::builder_with_http(self.client()?);
+        let (account, credentials) = builder.create(&new, server.directory.clone(), None).await?;
+        let first_server = self.store.read(|state| first_server(self.vault, state));
+        let stored =
+            StoredAccount { server: server.directory.clone(), account: credentials, first_server };
+        self.vault.put(ACME_ACCOUNT, &Secret::new(serde_json::to_vec(&stored)?)).await?;
+        Ok(account)
+    }
+}
+
+async fn challenge_error(mut order: Order) -> String {
+    let mut authorizations = order.authorizations();
+    while let Some(Ok(authorization)) = authorizations.next().await {
+        let errors =
+            authorization.challenges.iter().filter_map(|challenge| challenge.error.as_ref());
+        if let Some(error) = errors.map(ToString::to_string).next() {
+            return error;
+        }
+    }
+    "the server gave no reason".into()
+}
