@@ -1,9 +1,12 @@
 //! Credentials work, and stop working, on every kind of node.
 
-use crate::cluster::{Cluster, sleep_app};
-use bramble_tests::lab::can_set_up_lab;
+use crate::cluster::{Cluster, hosts, sleep_app};
+use bramble_tests::lab::{Host, can_set_up_lab};
 use bramble_tests::{has_tools, succeed};
-use std::process::Stdio;
+use serde_json::Value;
+use std::fs;
+use std::io::Write;
+use std::process::{Output, Stdio};
 
 #[test]
 fn a_new_token_works_at_once_and_its_streams_end_with_it() {
@@ -42,4 +45,89 @@ fn a_new_token_works_at_once_and_its_streams_end_with_it() {
     for shell in &mut shells {
         cluster.wait_for("the connection ends", || shell.try_wait().expect("a child"));
     }
+}
+
+/// The host of the user's computer, which runs no node of the cluster.
+const LAPTOP: usize = 4;
+
+/// Runs a command on the user's computer.
+fn remotely(cluster: &Cluster, arguments: &[&str], input: &str) -> Output {
+    let laptop = cluster.lab.node(LAPTOP);
+    let mut command = laptop.inside(&bramble_tests::bramble().display().to_string());
+    command.args(arguments).args(["--run-dir", "/nowhere"]).env("XDG_CONFIG_HOME", laptop.root());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("it starts");
+    // It may exit without reading.
+    let _ = child.stdin.take().expect("a pipe").write_all(input.as_bytes());
+    child.wait_with_output().expect("the process exits")
+}
+
+#[test]
+fn a_login_covers_all_nodes_of_its_cluster() {
+    const PASSWORD: &str = "joe-password";
+    if !can_set_up_lab("logins") {
+        return;
+    }
+    let mut plans = hosts(1, 3);
+    plans.push(Host::new("laptop", "up"));
+    let mut cluster = Cluster::of(plans, 1);
+    cluster.start_some(3);
+    let add_user = |cluster: &Cluster, host: usize| {
+        let arguments = ["user", "add", "joe", "operate:/shop"];
+        let added = || cluster.lab.node(host).bramble_with_input(&arguments, PASSWORD.as_bytes());
+        cluster.wait_for("a user", || added().status.success().then_some(()));
+    };
+    add_user(&cluster, 0);
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("shop/web", "77132", 0));
+    let urls: Vec<String> =
+        (0..=LAPTOP).map(|host| format!("https://{}:8080", cluster.lab.address(host))).collect();
+    let fingerprint = cluster.lab.node(0).succeeds(&["ca", "--fingerprint"]);
+    let login = ["login", &urls[1], "--user", "joe", "--fingerprint", fingerprint.trim()];
+    // An agent serves HTTPS once it has received its certificate.
+    cluster.wait_for("a login", || {
+        remotely(&cluster, &login, PASSWORD).status.success().then_some(())
+    });
+    let lists_apps = |cluster: &Cluster, options: &[&str]| {
+        let output = remotely(cluster, &[&["apps"], options].concat(), "");
+        assert!(String::from_utf8_lossy(&output.stdout).contains("/shop/web"), "{output:?}");
+    };
+    let file = cluster.lab.node(LAPTOP).root().join("bramble/logins.json");
+    let read = || fs::read_to_string(&file).expect("a login");
+
+    // The login knows the other nodes from the start, and a command does not refresh the list.
+    let saved = read();
+    cluster.lab.cut(1);
+    lists_apps(&cluster, &[]);
+    lists_apps(&cluster, &["--url", &urls[0]]);
+    lists_apps(&cluster, &["--url", cluster.lab.address(0)]);
+    assert_eq!(read(), saved);
+    cluster.lab.reconnect(1);
+    cluster.wait_for("the agent is back", || (cluster.connected(0)? == 3).then_some(()));
+
+    // A login file of an earlier version gets its list from the first command that succeeds.
+    let mut old: Value = serde_json::from_str(&saved).expect("JSON");
+    old["logins"][0].as_object_mut().expect("a login").remove("nodes").expect("a list");
+    let knows = |host: usize| read().contains(urls[host].trim_start_matches("https://"));
+    cluster.wait_for("the list is back", || {
+        fs::write(&file, old.to_string()).expect("the file is written");
+        (remotely(&cluster, &["apps"], "").status.success() && knows(2)).then_some(())
+    });
+
+    // `status` notices a new node.
+    let token = cluster.token();
+    cluster.lab.node_mut(3).spawn_with(&["--token", &token]);
+    cluster.wait_for("the new node", || (cluster.connected(0)? == 4).then_some(()));
+    assert!(!knows(3));
+    assert!(remotely(&cluster, &["status"], "").status.success());
+    assert!(knows(3), "{}", read());
+
+    // A node of another cluster gets no request.
+    cluster.lab.node_mut(LAPTOP).up();
+    add_user(&cluster, LAPTOP);
+    let refused = remotely(&cluster, &["apps", "--url", &urls[LAPTOP]], "");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("not logged in"), "{refused:?}");
+
+    cluster.lab.cut(1);
+    assert!(remotely(&cluster, &["logout", &urls[2]], "").status.success());
+    assert!(!cluster.lab.node(0).succeeds(&["user", "ls"]).contains("login-"));
 }

@@ -30,6 +30,21 @@ pub enum ClientError {
         source: std::io::Error,
     },
     #[error(
+        "cannot connect to bramble at {target}, or at any other known address of its cluster \
+         ({others} tried). If the addresses have changed, use --url https://ADDRESS:8080"
+    )]
+    ClusterUnreachable {
+        target: String,
+        others: usize,
+        #[source]
+        source: std::io::Error,
+    },
+    #[error(
+        "not logged in: {address} is not a node of a cluster that you are logged in to. Run \
+         `bramble login https://{address}`"
+    )]
+    UnknownNode { address: String },
+    #[error(
         "the CA of {address} has changed since you logged in. If the cluster's CA was \
          replaced, log in again with `bramble login https://{address}`"
     )]
@@ -106,7 +121,9 @@ impl ClientError {
     /// Returns the process exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
-            ClientError::Unreachable { .. } => EXIT_UNREACHABLE,
+            ClientError::Unreachable { .. } | ClientError::ClusterUnreachable { .. } => {
+                EXIT_UNREACHABLE
+            }
             ClientError::TimedOut { .. } => EXIT_TIMED_OUT,
             ClientError::NeedsPromotion(_) => EXIT_NEEDS_PROMOTION,
             _ => EXIT_REFUSED,

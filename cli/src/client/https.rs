@@ -2,11 +2,12 @@
 
 use super::login::fingerprint;
 use bramble_net::{AnyCertificate, certificate_pem};
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use std::io;
 use std::sync::Arc;
@@ -33,6 +34,14 @@ fn verifier_for_ca(ca: CertificateDer<'_>) -> io::Result<AnyNameVerifier> {
     let provider = Arc::new(default_provider());
     let chain = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
     Ok(AnyNameVerifier(chain.map_err(io_error)?))
+}
+
+/// Returns whether the peer's certificate is valid for one of these names.
+pub fn names_any(stream: &TlsStream<TcpStream>, names: &[String]) -> bool {
+    let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    let Some(Ok(leaf)) = leaf.map(ParsedCertificate::try_from) else { return false };
+    let mut names = names.iter().filter_map(|name| ServerName::try_from(name.as_str()).ok());
+    names.any(|name| verify_server_name(&leaf, &name).is_ok())
 }
 
 /// Returns the cluster's new CA (PEM), if the known CA cross-signed it.

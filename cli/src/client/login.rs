@@ -1,6 +1,8 @@
-//! Saved logins: the address, token and HTTPS CA of each cluster.
+//! Saved logins: the address, token, HTTPS CA and nodes of each cluster.
 
 use anyhow::{Context, Result, anyhow};
+use bramble_net::split_address;
+use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fs;
@@ -26,6 +28,32 @@ pub struct Login {
     pub token: String,
     /// CA certificate in PEM format.
     pub authority: String,
+    #[serde(default)]
+    pub nodes: KnownNodes,
+}
+
+/// The nodes of a login's cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KnownNodes {
+    /// Node names in lowercase. The API certificate of every node contains one of them.
+    pub names: Vec<String>,
+    /// `host:port`, in order of preference.
+    pub addresses: Vec<String>,
+    /// Unix time in seconds of the last attempt to refresh the list.
+    pub refreshed_at: u64,
+}
+
+impl KnownNodes {
+    /// Returns whether `host:port` is a known address, or a node's name with the API port.
+    pub fn contains(&self, address: &str) -> bool {
+        let Ok((host, port)) = split_address(address) else { return false };
+        let host = host.to_ascii_lowercase();
+        let short = host.strip_suffix(".local").unwrap_or(&host);
+        let is_name = self.names.iter().any(|name| *name == host || name == short);
+        let mut known = self.addresses.iter().filter_map(|known| split_address(known).ok());
+        known.any(|known| known.1 == port && (is_name || known.0 == host))
+    }
 }
 
 impl Logins {
@@ -44,31 +72,41 @@ impl Logins {
         }
     }
 
-    /// Saves the logins in a file that only this user can read.
+    /// Changes the saved logins, in a file that only this user can read. A lock keeps concurrent
+    /// commands from undoing each other's changes.
     ///
     /// # Errors
-    /// The file cannot be written.
-    pub fn write(&self) -> Result<()> {
+    /// The file cannot be read or written.
+    pub fn edit<T>(change: impl FnOnce(&mut Logins) -> T) -> Result<T> {
         let path = path().ok_or_else(|| anyhow!("cannot save the login: HOME is not set"))?;
-        write(&path, &serde_json::to_vec_pretty(self)?)
-            .with_context(|| format!("failed to write {}", path.display()))
+        let failed = || format!("failed to write {}", path.display());
+        let _lock = lock(&path).with_context(failed)?;
+        let before = Self::read()?;
+        let mut logins = before.clone();
+        let result = change(&mut logins);
+        if logins != before {
+            write(&path, &serde_json::to_vec_pretty(&logins)?).with_context(failed)?;
+        }
+        Ok(result)
+    }
+
+    /// Changes the saved copy of a login. Returns whether there is one.
+    ///
+    /// # Errors
+    /// As [`Logins::edit`].
+    pub fn update(login: &Login, change: impl FnOnce(&mut Login)) -> Result<bool> {
+        Self::edit(|logins| {
+            logins.logins.iter_mut().find(|saved| saved.token == login.token).map(change).is_some()
+        })
     }
 
     pub fn at(&self, address: &str) -> Option<&Login> {
         self.logins.iter().find(|login| login.address == address)
     }
 
-    /// Replaces the saved CA of a cluster.
-    ///
-    /// # Errors
-    /// The file cannot be read or written.
-    pub fn update_ca(address: &str, ca: String) -> Result<()> {
-        let mut logins = Self::read()?;
-        if let Some(login) = logins.logins.iter_mut().find(|login| login.address == address) {
-            login.authority = ca;
-            logins.write()?;
-        }
-        Ok(())
+    /// Returns the most recent login whose cluster has a node at this address.
+    pub fn with_node(&self, address: &str) -> Option<&Login> {
+        self.logins.iter().find(|login| login.nodes.contains(address))
     }
 
     /// Adds a login, replacing any earlier login for the same address.
@@ -90,12 +128,18 @@ fn path() -> Option<PathBuf> {
     Some(config.join("bramble/logins.json"))
 }
 
-fn write(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
+/// Creates the file's directory and locks it. Returns `None` on a file system without locks.
+fn lock(path: &Path) -> std::io::Result<Option<Flock<fs::File>>> {
     let directory = path.parent().unwrap_or(Path::new("."));
     fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    Ok(Flock::lock(fs::File::open(directory)?, FlockArg::LockExclusive).ok())
+}
+
+fn write(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let new = path.with_extension("new");
     let mut options = fs::OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
     file.write_all(bytes)?;
+    file.sync_all()?;
     fs::rename(&new, path)
 }

@@ -1,18 +1,21 @@
 //! API client: HTTP/1.1 over the local Unix socket, or over TCP to any node.
 
 mod error;
+mod failover;
 mod https;
 mod login;
 pub mod marathon;
 mod marathon_api;
 mod native_api;
+mod nodes;
 mod paths;
 mod response;
+mod session;
 mod validation;
 
 pub use error::{ClientError, EXIT_REFUSED};
 pub use https::{fetch_unverified_ca, is_fingerprint};
-pub use login::{Login, Logins, fingerprint};
+pub use login::{KnownNodes, Login, Logins, fingerprint};
 pub use paths::encode;
 #[cfg(test)]
 pub use response::fixture;
@@ -26,11 +29,14 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, combinators::BoxBody};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
+use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use session::{Session, bearer};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 
 /// API token for remote automation, used instead of a login.
@@ -52,8 +58,10 @@ pub enum Target {
     Socket(PathBuf),
     /// `host:port` of any node.
     Tcp(String),
-    /// A node of a cluster to which the user has logged in.
+    /// A cluster to which the user has logged in: the login's node, or another if that is down.
     Https(Box<Login>),
+    /// One node, which must prove that it belongs to the cluster of one of these logins.
+    Node { address: String, logins: Vec<Login> },
     /// A node whose CA has this fingerprint.
     Fingerprint { address: String, fingerprint: String },
 }
@@ -83,6 +91,12 @@ impl Target {
         let fingerprint = variable(FINGERPRINT_VARIABLE);
         match logins.at(&address) {
             Some(login) => Ok(Target::Https(login.clone().into())),
+            None if fingerprint.is_none()
+                && !logins.logins.is_empty()
+                && (secure || logins.with_node(&address).is_some()) =>
+            {
+                Ok(Target::Node { address, logins: logins.logins.clone() })
+            }
             // A fingerprint implies HTTPS, so the token is never sent in plain text.
             None if secure || fingerprint.is_some() => match fingerprint {
                 Some(fingerprint) => Ok(Target::Fingerprint { address, fingerprint }),
@@ -104,15 +118,9 @@ impl Target {
             Target::Socket(path) => path.display().to_string(),
             Target::Tcp(address) => format!("http://{address}"),
             Target::Https(login) => format!("https://{}", login.address),
-            Target::Fingerprint { address, .. } => format!("https://{address}"),
-        }
-    }
-
-    fn host(&self) -> &str {
-        match self {
-            Target::Socket(_) => "localhost",
-            Target::Tcp(address) | Target::Fingerprint { address, .. } => address,
-            Target::Https(login) => &login.address,
+            Target::Node { address, .. } | Target::Fingerprint { address, .. } => {
+                format!("https://{address}")
+            }
         }
     }
 }
@@ -164,25 +172,39 @@ pub async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
 #[derive(Clone, Debug)]
 pub struct Client {
     target: Target,
-    /// Value of the `Authorization` header.
+    /// Value of the `Authorization` header, unless the token of a login is used.
     authorization: Option<String>,
+    session: Arc<Session>,
 }
+
+/// An open connection to the API.
+struct Connection {
+    io: Box<dyn Transport>,
+    /// Value of the `Host` header.
+    host: String,
+    /// The token of the login against which the node was verified.
+    token: Option<String>,
+}
+
+trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
 
 impl Client {
     pub fn new(target: Target) -> Self {
-        let token = match &target {
-            Target::Socket(_) => None,
-            Target::Https(login) => variable(TOKEN_VARIABLE).or(Some(login.token.clone())),
-            Target::Tcp(_) | Target::Fingerprint { .. } => variable(TOKEN_VARIABLE),
-        };
-        Self { target, authorization: token.map(|token| format!("Bearer {token}")) }
+        let token = variable(TOKEN_VARIABLE).filter(|_| !matches!(target, Target::Socket(_)));
+        Self { target, authorization: token.as_deref().map(bearer), session: Arc::default() }
     }
 
     /// Creates a client that authenticates with a password, for a login that has no token yet.
     pub fn with_password(login: Login, password: &str) -> Self {
         let credentials = BASE64_STANDARD.encode(format!("{}:{password}", login.user));
         let target = Target::Https(login.into());
-        Self { target, authorization: Some(format!("Basic {credentials}")) }
+        Self {
+            target,
+            authorization: Some(format!("Basic {credentials}")),
+            session: Arc::default(),
+        }
     }
 
     /// Whether the client talks to the node on this host.
@@ -190,30 +212,26 @@ impl Client {
         matches!(self.target, Target::Socket(_))
     }
 
-    async fn connect(&self) -> Result<SendRequest<Body>, ClientError> {
+    async fn connect(&self) -> Result<Connection, ClientError> {
         let unreachable = |source| ClientError::Unreachable { target: self.target.name(), source };
         match &self.target {
             Target::Socket(path) => {
                 let stream = UnixStream::connect(path).await.map_err(unreachable)?;
-                self.handshake(TokioIo::new(stream)).await
+                Ok(Connection { io: Box::new(stream), host: "localhost".into(), token: None })
             }
             Target::Tcp(address) => {
                 let stream = bramble_net::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
-                self.handshake(TokioIo::new(stream)).await
+                Ok(Connection { io: Box::new(stream), host: address.clone(), token: None })
             }
             Target::Https(login) => {
-                let stream = bramble_net::connect(&login.address).await.map_err(unreachable)?;
-                keep_alive(&stream);
-                let stream =
-                    https::handshake(stream, &login.authority).await.map_err(|source| {
-                        ClientError::CaMismatch { address: login.address.clone(), source }
-                    })?;
-                if let Some(next) = https::successor(&stream, &login.authority) {
-                    // If saving fails, the previous CA still cross-signs the new CA next time.
-                    let _save_result = Logins::update_ca(&login.address, next);
-                }
-                self.handshake(TokioIo::new(stream)).await
+                let node = self.session.connect_any(login).await?;
+                let token = Some(login.token.clone());
+                Ok(Connection { io: Box::new(node.stream), host: node.address, token })
+            }
+            Target::Node { address, logins } => {
+                let (node, token) = self.session.connect_to(address, logins).await?;
+                Ok(Connection { io: Box::new(node.stream), host: node.address, token: Some(token) })
             }
             Target::Fingerprint { address, fingerprint } => {
                 let mismatch = |source| ClientError::FingerprintMismatch {
@@ -226,21 +244,9 @@ impl Client {
                 let stream = bramble_net::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
                 let stream = https::handshake(stream, &ca).await.map_err(mismatch)?;
-                self.handshake(TokioIo::new(stream)).await
+                Ok(Connection { io: Box::new(stream), host: address.clone(), token: None })
             }
         }
-    }
-
-    async fn handshake<I>(&self, io: I) -> Result<SendRequest<Body>, ClientError>
-    where
-        I: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
-    {
-        let (sender, connection) = http1::handshake(io).await.map_err(ClientError::Http)?;
-        tokio::spawn(async move {
-            // Connection errors reach the caller through the response.
-            let _ = connection.with_upgrades().await;
-        });
-        Ok(sender)
     }
 
     /// Sends a request with extra headers and returns the response without reading its body.
@@ -254,21 +260,15 @@ impl Client {
         headers: &[(&str, &str)],
         body: Body,
     ) -> Result<Response<Incoming>, ClientError> {
-        let mut sender = self.connect().await?;
-        let mut request =
-            Request::builder().method(method).uri(path).header("Host", self.target.host());
-        if let Some(authorization) = &self.authorization {
+        let Connection { io, host, token } = self.connect().await?;
+        let mut request = Request::builder().method(method).uri(path).header("Host", host);
+        if let Some(authorization) = self.authorization.clone().or(token.as_deref().map(bearer)) {
             request = request.header("Authorization", authorization);
         }
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(body).map_err(ClientError::Request)?;
-        let response = sender.send_request(request);
-        // In hyper 1.12, a request can hang forever if its connection closes while the sender is
-        // still alive.
-        drop(sender);
-        response.await.map_err(ClientError::Http)
+        send(io, request.body(body).map_err(ClientError::Request)?).await
     }
 
     /// Sends an optional JSON body and returns the JSON response.
@@ -303,13 +303,18 @@ impl Client {
         body: &[u8],
     ) -> Result<(HeaderMap, Value), ClientError> {
         let headers = [("Content-Type", content_type), ("Accept", "application/json")];
-        let response = self.open(method, path, &headers, full_body(body)).await?;
+        let response = self.open(method.clone(), path, &headers, full_body(body)).await?;
         let (status, headers) = (response.status(), response.headers().clone());
         let bytes = response.into_body().collect().await.map_err(ClientError::Http)?.to_bytes();
         let value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
-        let uses_token =
-            self.authorization.as_ref().is_some_and(|sent| sent.starts_with("Bearer "));
+        let uses_token = match &self.authorization {
+            Some(sent) => sent.starts_with("Bearer "),
+            None => matches!(self.target, Target::Https(_) | Target::Node { .. }),
+        };
         if status.is_success() {
+            if uses_token {
+                self.session.observe((&method, path), &value, self.authorization.as_deref()).await;
+            }
             Ok((headers, value))
         } else if status == StatusCode::UNAUTHORIZED && uses_token {
             let target = self.target.name();
@@ -326,6 +331,24 @@ impl Client {
     pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
         self.call(Method::GET, path, None).await
     }
+}
+
+/// Sends one request on a new connection.
+async fn send(
+    io: impl Transport + 'static,
+    request: Request<Body>,
+) -> Result<Response<Incoming>, ClientError> {
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(io)).await.map_err(ClientError::Http)?;
+    tokio::spawn(async move {
+        // Connection errors reach the caller through the response.
+        let _ = connection.with_upgrades().await;
+    });
+    let response = sender.send_request(request);
+    // In hyper 1.12, a request can hang forever if its connection closes while the sender is still
+    // alive.
+    drop(sender);
+    response.await.map_err(ClientError::Http)
 }
 
 /// Creates a request body from in-memory bytes.
@@ -349,6 +372,24 @@ pub async fn response_error(response: Response<Incoming>) -> ClientError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_selects_the_login_that_knows_the_node() {
+        // Earlier versions saved no nodes.
+        let saved = r#"{"logins": [{"address": "pi-1:8080", "user": "joe", "token_name": "login",
+            "token": "token", "authority": "PEM"}]}"#;
+        let mut logins: Logins = serde_json::from_str(saved).expect("parses");
+        logins.logins[0].nodes.names = vec!["pi-1".into(), "pi-2".into()];
+        logins.logins[0].nodes.addresses = vec!["10.0.0.2:8080".into()];
+        let target = |url| Target::from_url(url, &logins).expect(url);
+        assert!(matches!(target("https://pi-1"), Target::Https(_)));
+        for url in ["10.0.0.2", "http://PI-2.local:8080", "pi-2", "https://new-node"] {
+            assert!(matches!(target(url), Target::Node { .. }), "{url}");
+        }
+        for url in ["10.0.0.3", "pi-2:8081"] {
+            assert!(matches!(target(url), Target::Tcp(_)), "{url}");
+        }
+    }
 
     #[test]
     fn parses_urls_and_reports_invalid_ones() {

@@ -2,7 +2,8 @@
 //! and it is pinned from then on.
 
 use crate::client::{
-    Client, Login, Logins, Target, address, fetch_unverified_ca, fingerprint, is_fingerprint,
+    Client, KnownNodes, Login, Logins, Target, address, fetch_unverified_ca, fingerprint,
+    is_fingerprint,
 };
 use crate::commands::args::GlobalArgs;
 use crate::commands::terminal::prompt_hidden;
@@ -14,9 +15,13 @@ use nix::unistd::gethostname;
 use serde_json::json;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// Lifetime of a login, in days.
 const LOGIN_DAYS: u32 = 90;
+/// Timeout for revoking the token of a replaced login, whose cluster may no longer exist.
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 pub struct LoginArgs {
@@ -81,20 +86,26 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         token_name: token_name.clone(),
         token: String::new(),
         authority: certificate_pem(&ca),
+        nodes: KnownNodes::default(),
     };
     let client = Client::with_password(login.clone(), &password);
     let response = client.create_token(None, &token_name, &json!({ "days": LOGIN_DAYS })).await?;
     login.token = response.parse()?.token;
-    let mut logins = Logins::read()?;
-    if let Some(previous) = logins.at(&address) {
+    let previous = Logins::edit(|logins| {
+        let previous = logins.at(&address).cloned();
+        logins.put(login.clone());
+        previous
+    })?;
+    // The first request with the new token also fetches the cluster's nodes.
+    let identity = Client::new(Target::Https(login.into())).whoami().await;
+    if let Some(previous) = previous {
         // Revoke the previous token. If that fails, it expires eventually.
-        let client = Client::new(Target::Https(previous.clone().into()));
-        let _ = client.revoke_token(None, &previous.token_name).await;
+        let token_name = previous.token_name.clone();
+        let client = Client::new(Target::Https(previous.into()));
+        let _ = timeout(REVOKE_TIMEOUT, client.revoke_token(None, &token_name)).await;
     }
-    logins.put(login.clone());
-    logins.write()?;
     if !global.json {
-        let identity = Client::new(Target::Https(login.into())).whoami().await?.parse()?;
+        let identity = identity?.parse()?;
         let user = identity.user.unwrap_or(user);
         print(&format!(
             "{user} is logged in to https://{address} for {LOGIN_DAYS} days; try `bramble status`\n"
@@ -104,14 +115,16 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
 }
 
 pub async fn logout(global: &GlobalArgs, args: LogoutArgs) -> Result<u8> {
-    let mut logins = Logins::read()?;
+    let logins = Logins::read()?;
     let saved = match &args.node {
-        Some(url) => logins.at(&address(url)?.1),
+        Some(url) => {
+            let (_, address) = address(url)?;
+            logins.at(&address).or_else(|| logins.with_node(&address))
+        }
         None => logins.logins.first(),
     };
     let Some(login) = saved.cloned() else { bail!("no matching login") };
-    logins.logins.retain(|other| *other != login);
-    logins.write()?;
+    Logins::edit(|logins| logins.logins.retain(|other| other.token != login.token))?;
     let (address, token_name) = (login.address.clone(), login.token_name.clone());
     let removed = Client::new(Target::Https(login.into())).revoke_token(None, &token_name).await;
     removed.with_context(|| {
