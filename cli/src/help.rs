@@ -12,8 +12,8 @@ const GROUPS: [(&str, &str); 6] = [
     ("Jobs", "jobs job"),
     (
         "Cluster",
-        "up down status nodes token drain undrain rm-node agents masters settings os master agent \
-         cluster haproxy completion uninstall",
+        "up down status nodes token drain undrain rm-node agents masters network settings os \
+         master agent cluster haproxy completion uninstall",
     ),
     ("Images and data", "images load volume secret backup restore"),
     ("Access", "login logout user ca certificates"),

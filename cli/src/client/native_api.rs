@@ -6,9 +6,9 @@ use super::paths::{self, encode};
 use super::response::{ApiResponse, ApiResult};
 use bramble_protocol::native::{
     AgentPatch, AgentView, AppHistory, DeploymentView, DrainView, HostCertificates,
-    HttpsCaResponse, ImageView, JobDetails, JobSummary, LocalNode, MasterView, NewToken,
-    NodeUsageView, OsView, RemovedNode, RunStarted, SecretView, Secrets, Status, TaskExitView,
-    Token, UserView, Users, VolumeView, WhoAmI, Why,
+    HttpsCaResponse, ImageView, JobDetails, JobSummary, LocalNode, MasterView, NetworkView,
+    Networks, NewNetwork, NewToken, NodeUsageView, OsView, RemovedNode, RunStarted, SecretView,
+    Secrets, Status, TaskExitView, Token, Tunnels, UserView, Users, VolumeView, WhoAmI, Why,
 };
 use http::Method;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -114,8 +114,48 @@ impl Client {
         self.native(Method::GET, "/v1/bramble/settings", None).await
     }
 
-    pub async fn update_settings(&self, changes: &Value) -> ApiResult<Map<String, Value>> {
-        self.native(Method::PATCH, "/v1/bramble/settings", Some(changes)).await
+    pub async fn update_settings(
+        &self,
+        changes: &Value,
+        force: bool,
+    ) -> ApiResult<Map<String, Value>> {
+        let path = format!("/v1/bramble/settings?force={force}");
+        self.native(Method::PATCH, &path, Some(changes)).await
+    }
+
+    pub async fn networks(&self) -> ApiResult<Networks> {
+        Ok(self
+            .native(Method::GET, "/v1/bramble/networks", None)
+            .await?
+            .with_subject("network list"))
+    }
+
+    /// Like [`Client::networks`], with the addresses and ports of the apps and pods.
+    pub async fn networks_with_members(&self) -> ApiResult<Networks> {
+        self.native(Method::GET, "/v1/bramble/networks?members=true", None).await
+    }
+
+    /// Returns a network with its tasks.
+    pub async fn network(&self, name: &str) -> ApiResult<NetworkView> {
+        self.native(Method::GET, &paths::network(name), None).await
+    }
+
+    pub async fn create_network(&self, network: &NewNetwork) -> ApiResult<NetworkView> {
+        self.native(Method::POST, "/v1/bramble/networks", Some(&json!(network))).await
+    }
+
+    pub async fn remove_network(&self, name: &str) -> ApiResult<NetworkView> {
+        self.native(Method::DELETE, &paths::network(name), None).await
+    }
+
+    /// Returns the status of the tunnels that the nodes need at present.
+    pub async fn tunnels(&self) -> ApiResult<Tunnels> {
+        self.native(Method::GET, "/v1/bramble/tunnels", None).await
+    }
+
+    /// Makes the nodes test their tunnels, which takes up to eight seconds.
+    pub async fn check_tunnels(&self) -> ApiResult<Tunnels> {
+        self.native(Method::POST, "/v1/bramble/tunnels/check", None).await
     }
 
     pub async fn why(&self, app: &str) -> ApiResult<Why> {

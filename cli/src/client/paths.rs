@@ -31,6 +31,10 @@ pub(super) fn job(name: &str) -> String {
     format!("/v1/bramble/jobs/{}", encode(name))
 }
 
+pub(super) fn network(name: &str) -> String {
+    format!("/v1/bramble/networks/{}", encode(name))
+}
+
 pub(super) fn secret(name: &str) -> String {
     format!("/v1/bramble/secrets/{}", encode(name.trim_start_matches('/')))
 }

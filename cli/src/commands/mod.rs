@@ -66,7 +66,7 @@ pub enum ClientCommand {
     /// Set the instance count of an app or pod
     #[command(after_help = "Examples:\n  bramble scale web=3 --wait")]
     Scale(workloads::apps::ScaleArgs),
-    /// Print the JSON of an app, pod, job or node
+    /// Print the JSON of an app, pod, job, node or network
     Inspect(workloads::inspect::InspectArgs),
     /// Stop an app or pod by scaling it to 0
     Stop(workloads::apps::AppArgs),
@@ -151,13 +151,33 @@ pub enum ClientCommand {
     Certificates,
     /// List and remove persistent volumes
     Volume(data::volumes::VolumeArgs),
+    /// Manage networks
+    ///
+    /// Tasks that share a network reach each other by name, at any port and on any node. A network
+    /// is also created when an app first uses it.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  bramble network create --internal backend\n  bramble network inspect backend\n  bramble network check"
+    )]
+    Network(cluster::network::NetworkCommand),
     /// Show or change cluster-wide settings
     ///
     /// dropout-tolerance: how long a node may be unreachable before its tasks are replaced. With
     /// `auto`, that is about 3 seconds, or 20 seconds for nodes on Wi-Fi and nodes that temporarily
     /// lost their connection in the last 24 hours.
+    ///
+    /// network-range: the IPv4 range from which tasks on networks get their addresses, or `auto`.
+    /// Changing it restarts those tasks.
+    ///
+    /// network-transport: `wireguard`, or `plain` for unencrypted routing on a trusted LAN.
+    ///
+    /// cluster-address: a free LAN address that a healthy node holds, for the API and all published
+    /// ports, or `none`.
+    ///
+    /// trusted-proxies: the addresses or networks of proxies whose X-Forwarded-* headers are
+    /// accepted, separated by commas, or `none`.
     #[command(
-        after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s"
+        after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s\n  bramble settings cluster-address=192.168.1.250"
     )]
     Settings(cluster::settings::SettingsArgs),
     /// List nodes with their role and status
@@ -238,6 +258,7 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Jobs(args) => batch::jobs::list(client, global, args).await,
         ClientCommand::Job(command) => batch::jobs::run(client, global, command).await,
         ClientCommand::Settings(args) => cluster::settings::run(client, global, args).await,
+        ClientCommand::Network(command) => cluster::network::run(client, global, command).await,
         ClientCommand::Apps => workloads::apps::list(client, global).await,
         ClientCommand::Pods => workloads::pods::list(client, global).await,
         ClientCommand::Ps(args) => workloads::ps::run(client, global, args).await,

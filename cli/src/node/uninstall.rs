@@ -70,6 +70,7 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
             count => format!("apps and their containers ({count} stopped)"),
         });
         report.removed.push("the containers' bridge and its nftables table".into());
+        report.removed.push("the overlay network's interfaces, routes and nftables table".into());
         drop(claim);
     }
     // IP forwarding stays enabled if other software may depend on it.

@@ -11,6 +11,7 @@ mod harness;
 mod history;
 mod instances;
 mod jobs;
+mod networks;
 mod pods;
 mod rebalance;
 mod resident;

@@ -3,8 +3,11 @@
 
 use super::error::ApiError;
 use bramble_core::command::Command;
+use bramble_core::docker::NetworkOption;
 use bramble_core::level;
-use bramble_core::model::{App, Operator, State};
+use bramble_core::model::{
+    App, NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, Network, Operator, State,
+};
 use bramble_core::pattern::needs_ascii_classes;
 use bramble_protocol::rest::error::FieldError;
 
@@ -34,6 +37,9 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
         let message = "this pattern requires all masters to be upgraded; until then, write \
                        [a-zA-Z0-9_] for \\w";
         return refuse("/constraints", message.into());
+    }
+    if state.level < level::NETWORKS && definitions.iter().any(|app| needs_networks(app)) {
+        return Err(ApiError::UpgradeFirst("networks"));
     }
     if let Some(message) = definitions.iter().find_map(|app| lacks_memory(state, app)) {
         return refuse("/mem", message);
@@ -83,6 +89,23 @@ fn lacks_memory(state: &State, app: &App) -> Option<String> {
 
 fn size<'a>(definitions: impl IntoIterator<Item = &'a App>) -> usize {
     definitions.into_iter().map(App::size_bytes).sum()
+}
+
+/// Returns whether a definition asks for a network in a way that earlier versions reject or
+/// misread. They run an app in plain `container` mode on the bridge.
+fn needs_networks(app: &App) -> bool {
+    let parameters = app.docker_parameters();
+    let has_labels = |network: &Network| match network {
+        Network::Container { labels, .. } => {
+            labels.contains_key(NETWORK_LABEL_ALIASES)
+                || labels.contains_key(NETWORK_LABEL_INTERNAL)
+        }
+        _ => false,
+    };
+    (app.id.is_job() && app.joins_networks())
+        || parameters.networks.iter().any(NetworkOption::is_named)
+        || !parameters.network_aliases.is_empty()
+        || app.networks.iter().any(has_labels)
 }
 
 fn has_new_pattern(app: &App) -> bool {

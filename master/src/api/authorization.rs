@@ -7,6 +7,7 @@ use super::call::RequestContext;
 use super::endpoint::{Requirement, RouteMatch};
 use super::error::ApiError;
 use super::login::{self, Login};
+use super::network_permissions::denied_network;
 use bramble_core::command::{AppChange, Command, GroupChange, UserChange};
 use bramble_core::labels::LABEL_CERTIFICATE;
 use bramble_core::model::{
@@ -118,7 +119,11 @@ pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), Api
         return Ok(());
     }
     let affected = call.api().store.read(|state| affected_paths(state, command));
-    affected.iter().try_for_each(|path| permit_path(login, path))
+    affected.iter().try_for_each(|path| permit_path(login, path))?;
+    match call.api().store.read(|state| denied_network(state, &login.permissions, command)) {
+        Some(network) => Err(ApiError::NetworkDenied { user: login.name.clone(), network }),
+        None => Ok(()),
+    }
 }
 
 /// Checks that the client may change a secret.
@@ -251,6 +256,10 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
         | Command::RunJob { name, .. }
         | Command::ReportRun { name, .. }
         | Command::SucceedJob { name } => vec![name.path().0],
+        // A network belongs to no group. Its members decide who may change it.
+        Command::CreateNetwork { .. } | Command::RemoveNetwork { .. } | Command::CheckTunnels => {
+            Vec::new()
+        }
         _ => vec![CLUSTER_SCOPE.into()],
     }
 }

@@ -266,6 +266,26 @@ resources! {
         /// Remove a secret
         DELETE Operate => |call, at, _| native::remove_secret(call, at.text(0)).await,
     }
+    "/v1/bramble/networks", Leader {
+        /// List networks
+        GET View => |call, _, _| Ok(native::networks::list(call)),
+        /// Create a network
+        POST Change => |call, _, content| native::networks::create(call, content.body).await,
+    }
+    "/v1/bramble/networks/{network}", Leader {
+        /// Get a network and its tasks
+        GET View => |call, at, _| native::networks::get(call, at.text(0)),
+        /// Remove a network that nothing uses
+        DELETE Change => |call, at, _| native::networks::remove(call, at.text(0)).await,
+    }
+    "/v1/bramble/tunnels", Leader {
+        /// Get the status of the tunnels between nodes
+        GET View => |call, _, _| Ok(native::tunnels::get(call)),
+    }
+    "/v1/bramble/tunnels/check", Leader {
+        /// Test the tunnels between nodes
+        POST Change => |call, _, _| native::tunnels::post_check(call).await,
+    }
 
     "/v1/bramble/settings", Leader {
         /// Get the cluster settings

@@ -141,6 +141,16 @@ pub(crate) enum ApiError {
     TooManyLogins { seconds: u64 },
     #[error("permission denied: {user} needs the '{needed}' role on {place}")]
     PermissionDenied { user: String, needed: &'static str, place: String },
+    #[error(
+        "permission denied: network '{network}' is in use outside the groups that {user} may \
+         operate. Choose another network, or ask an administrator"
+    )]
+    NetworkDenied { user: String, network: String },
+    #[error(
+        "changing network-range restarts all tasks on networks ({tasks} at present). To change it \
+         anyway, use --force (force=true)"
+    )]
+    RangeInUse { tasks: usize },
     #[error("{}", bramble_protocol::chronos::NO_METRONOME)]
     NoMetronome,
     #[error("{0}")]
@@ -258,6 +268,7 @@ impl ApiError {
             E::NoMetronome => StatusCode::NOT_FOUND,
             E::TooManyLogins { .. } => StatusCode::TOO_MANY_REQUESTS,
             E::PermissionDenied { .. }
+            | E::NetworkDenied { .. }
             | E::Forbidden(_)
             | E::NodeOnly
             | E::SocketOnly
@@ -268,6 +279,7 @@ impl ApiError {
             | E::HasUsers
             | E::Ambiguous { .. }
             | E::Stopped(_)
+            | E::RangeInUse { .. }
             | E::NotRunning(_)
             | E::ImageInUse { .. } => StatusCode::CONFLICT,
             E::LeaderLost | E::ForwardingLoop => StatusCode::BAD_GATEWAY,
@@ -420,6 +432,7 @@ fn rejection_status(rejection: &Rejection) -> StatusCode {
         | Rejection::NodeUnknown(_)
         | Rejection::UserUnknown(_)
         | Rejection::TokenUnknown { .. }
+        | Rejection::NetworkUnknown(_)
         | Rejection::SecretUnknown(_) => StatusCode::NOT_FOUND,
         Rejection::DependencyCycle
         | Rejection::JobCycle(_)
@@ -431,6 +444,7 @@ fn rejection_status(rejection: &Rejection) -> StatusCode {
         | Rejection::AgentSettingsFull { .. }
         | Rejection::UsersFull { .. }
         | Rejection::TokensFull { .. }
+        | Rejection::NetworksFull { .. }
         | Rejection::SecretsFull { .. }
         | Rejection::SecretsTooLarge { .. } => StatusCode::FORBIDDEN,
         Rejection::ServicePortsExhausted { .. } => StatusCode::INTERNAL_SERVER_ERROR,

@@ -28,6 +28,8 @@ pub(crate) const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the first agent to connect: a node serves its API before its own agent has a
 /// session.
 pub(crate) const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum wait for the results of a tunnel check. A node gives up on a tunnel after five seconds.
+pub(crate) const TUNNEL_CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 /// Poll interval while waiting for the first agent.
 pub(crate) const AGENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Smaller responses are not compressed, because the headers would cost more than compression

@@ -21,6 +21,7 @@ mod login;
 mod marathon;
 mod metrics;
 mod native;
+mod network_permissions;
 #[cfg(test)]
 mod openapi;
 mod relay;

@@ -5,6 +5,7 @@ pub(super) mod backup;
 pub(super) mod drain;
 pub(super) mod haproxy;
 pub(super) mod members;
+pub(super) mod network;
 pub(super) mod nodes;
 pub mod passphrase;
 pub(super) mod settings;

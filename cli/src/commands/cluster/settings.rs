@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::commands::args::GlobalArgs;
-use crate::output::print;
+use crate::output::{note, print};
 use crate::table::Table;
 use anyhow::Result;
 use clap::Args;
@@ -13,6 +13,9 @@ pub struct SettingsArgs {
     /// Settings to change
     #[arg(value_name = "NAME=VALUE", value_parser = assignment)]
     changes: Vec<(String, String)>,
+    /// Change network-range even though this restarts all tasks on networks
+    #[arg(long)]
+    force: bool,
 }
 
 fn assignment(text: &str) -> Result<(String, String), &'static str> {
@@ -22,10 +25,19 @@ fn assignment(text: &str) -> Result<(String, String), &'static str> {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Result<u8> {
+    let is_plain =
+        |(name, value): &(String, String)| name == "network-transport" && value.trim() == "plain";
+    let disables_encryption = args.changes.iter().any(is_plain);
     let response = match args.changes.is_empty() {
         true => client.settings().await?,
-        false => client.update_settings(&Value::from_iter(args.changes)).await?,
+        false => client.update_settings(&Value::from_iter(args.changes), args.force).await?,
     };
+    if disables_encryption {
+        note!(
+            "warning: traffic between tasks on different nodes is now not encrypted. Any host on the \
+             LAN can read it and forge its source addresses"
+        );
+    }
     let Some(settings) = global.print_or_parse(response)? else { return Ok(0) };
     let mut table = Table::new(&["SETTING", "VALUE"]);
     for (name, value) in settings {

@@ -6,7 +6,7 @@ use crate::output::{print, print_json};
 use anyhow::Result;
 use bramble_core::alerts::AlertKind;
 use bramble_core::model::HostAlert;
-use bramble_protocol::native::{AgentView, AlertView, HardwareView};
+use bramble_protocol::native::{AgentView, AlertView, HardwareView, TunnelProblemKind, Tunnels};
 use bramble_protocol::{ALERTS_FILE, codec};
 use http::StatusCode;
 use serde_json::json;
@@ -43,6 +43,9 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         alerts.into_iter().filter(|alert| !AlertKind::KINDS.contains(&alert.kind.as_str()));
     let alerts = alerts.map(|a| Finding { host: a.subject, problem: a.what, advice: a.remedy });
     let mut findings: Vec<Finding> = alerts.chain(agents.iter().flat_map(examine)).collect();
+    if !agents.is_empty() {
+        findings.extend(fetch_network_findings(client).await?);
+    }
     if agents.is_empty() && client.is_local() {
         findings.extend(local_findings(global));
     }
@@ -54,6 +57,29 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         print(&render(&findings, agents.len()))?;
     }
     Ok(if findings.is_empty() { 0 } else { EXIT_FOUND })
+}
+
+async fn fetch_network_findings(client: &Client) -> Result<Vec<Finding>> {
+    let networks = match client.networks().await {
+        // The leader runs a version without networks.
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => return Ok(Vec::new()),
+        response => response?.parse()?.networks,
+    };
+    match networks.is_empty() {
+        true => Ok(Vec::new()),
+        false => Ok(network_findings(client.tunnels().await?.parse()?)),
+    }
+}
+
+/// Returns the nodes that cannot run tasks on networks. The other problems of the overlay are host
+/// alerts, which [`examine`] reports.
+fn network_findings(tunnels: Tunnels) -> Vec<Finding> {
+    use TunnelProblemKind::{AddressesExhausted, Unsupported};
+    let problems = tunnels
+        .problems
+        .into_iter()
+        .filter(|it| matches!(it.kind, Unsupported | AddressesExhausted));
+    problems.map(|it| Finding { host: it.node, problem: it.message, advice: it.fix }).collect()
 }
 
 /// Reads the local agent's alerts from disk, because the agent cannot report them without a leader.
@@ -143,6 +169,17 @@ mod tests {
 
     fn descriptions(hardware: HardwareView) -> Vec<String> {
         hardware_findings(&hardware).into_iter().map(|(problem, _)| problem).collect()
+    }
+
+    #[test]
+    fn network_findings_do_not_repeat_host_alerts() {
+        let kinds =
+            ["unsupported", "unreachable", "addresses-exhausted", "host", "tunnel", "later"];
+        let problems = kinds.map(|kind| json!({ "kind": kind, "node": "pi", "message": kind }));
+        let tunnels = crate::client::fixture(json!({ "problems": problems }));
+        let found: Vec<String> =
+            network_findings(tunnels).into_iter().map(|it| it.problem).collect();
+        assert_eq!(found, ["unsupported", "addresses-exhausted"]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use super::pods;
 use crate::client::marathon::App;
 use crate::client::{Client, ClientError};
 use crate::commands::args::GlobalArgs;
+use crate::commands::cluster::network;
 use crate::commands::data::volumes;
 use crate::commands::wait::{self, WaitArgs};
 use crate::output::print;
@@ -85,7 +86,8 @@ fn parse_scale(text: &str) -> Result<Scale, String> {
 
 pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let Some(list) = global.print_or_parse(client.apps().await?)? else { return Ok(0) };
-    let mut table = Table::new(&[
+    let members = network::members(client).await;
+    let mut head = vec![
         "ID",
         "INSTANCES",
         "RUNNING",
@@ -95,12 +97,15 @@ pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
         "DEPLOYING",
         "NAME",
         "SERVICE PORTS",
-    ]);
+    ];
+    head.extend((!members.is_empty()).then_some("NETWORKS"));
+    let mut table = Table::new(&head);
     for app in &list.apps {
         let has_checks = !app.health_checks.is_empty();
         let healthy = if has_checks { app.tasks_healthy.to_string() } else { "-".into() };
         let deploying = if app.deployments.is_empty() { "" } else { "yes" };
-        table.row(vec![
+        let member = members.get(&app.id).filter(|member| !member.networks.is_empty());
+        let mut row = vec![
             app.id.clone(),
             app.instances.to_string(),
             app.tasks_running.to_string(),
@@ -109,8 +114,13 @@ pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
             app.mem.as_ref().map(ToString::to_string).unwrap_or_default(),
             deploying.into(),
             name_of(&AppId::new(app.id.as_str())),
-            service_ports(app),
-        ]);
+            member.map_or_else(
+                || service_ports(app),
+                |it| port_list(it.service_ports.iter().copied()),
+            ),
+        ];
+        row.extend(member.map(|member| member.networks.join(",")));
+        table.row(row);
     }
     let mut text = table.render();
     if let Some(pods) = pods::render_for_app_list(client).await? {
@@ -121,7 +131,11 @@ pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
 }
 
 fn service_ports(app: &App) -> String {
-    app.service_ports().map(|port| port.to_string()).collect::<Vec<_>>().join(",")
+    port_list(app.service_ports())
+}
+
+pub(super) fn port_list(ports: impl Iterator<Item = u16>) -> String {
+    ports.map(|port| port.to_string()).collect::<Vec<_>>().join(",")
 }
 
 pub async fn scale(client: &Client, global: &GlobalArgs, args: ScaleArgs) -> Result<u8> {

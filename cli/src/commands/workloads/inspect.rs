@@ -1,4 +1,4 @@
-//! `inspect`: prints the JSON of an app, pod, job or node.
+//! `inspect`: prints the JSON of an app, pod, job, node or network.
 
 use crate::client::{Client, ClientError};
 use crate::commands::cluster::nodes;
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 #[derive(Args, Debug)]
 pub struct InspectArgs {
-    /// App ID, pod ID, job name, or node name or ID, looked up in this order
+    /// App ID, pod ID, job name, node name or ID, or network name, looked up in this order
     #[arg(value_parser = crate::commands::args::name)]
     name: String,
 }
@@ -40,7 +40,13 @@ pub async fn run(client: &Client, InspectArgs { name }: InspectArgs) -> Result<u
     }
     match matches.as_slice() {
         [node] => print_json(&serde_json::to_value(node)?).map(|()| 0),
-        [] => bail!("no app, pod, job or node is named {name}"),
+        [] => match client.network(&name).await {
+            Ok(network) => print_json(&network.json).map(|()| 0),
+            Err(error) if error.status().is_some_and(is_no_match) => {
+                bail!("no app, pod, job, node or network is named {name}")
+            }
+            Err(error) => Err(error.into()),
+        },
         _ => bail!("{name} matches several nodes. Use an ID from `bramble nodes`"),
     }
 }

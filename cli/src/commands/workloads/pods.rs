@@ -53,7 +53,7 @@ pub struct Container {
     /// ID of the agent that runs the container.
     pub agent: String,
     pub host: String,
-    pub ports: String,
+    pub ports: Vec<u16>,
     /// API timestamp of the last state change. Empty unless the container is running.
     pub since: String,
 }
@@ -87,7 +87,7 @@ fn container(
         },
         agent: instance.agent_id.clone(),
         host: instance.agent_hostname.clone(),
-        ports: ports.map(|port| port.to_string()).collect::<Vec<_>>().join(","),
+        ports: ports.collect(),
         since: if state == "running" { container.status_since.clone() } else { String::new() },
         state,
     }
@@ -278,7 +278,7 @@ mod tests {
         let a = &rows[0];
         assert_eq!((a.id.as_str(), a.pod.as_str()), ("pair.instance-1.a.1", "/pair"));
         assert_eq!((a.state.as_str(), a.health), ("running", "healthy"));
-        assert_eq!((a.host.as_str(), a.ports.as_str()), ("pi", "31000"));
+        assert_eq!((a.host.as_str(), &a.ports[..]), ("pi", &[31000][..]));
         assert_eq!((rows[1].state.as_str(), rows[1].health), ("failed", "-"));
         assert_eq!((rows[1].since.as_str(), a.since.is_empty()), ("", false));
     }

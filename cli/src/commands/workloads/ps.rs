@@ -1,15 +1,17 @@
 //! `ps`: lists tasks and their nodes, and with `--all` also tasks that exited.
 
+use super::apps::port_list;
 use super::{pods, stale};
 use crate::client::Client;
 use crate::client::marathon::Task;
 use crate::commands::args::GlobalArgs;
+use crate::commands::cluster::network;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::Result;
-use bramble_core::model::AppId;
+use bramble_core::model::{AppId, TaskId};
 use bramble_core::services::name_of;
-use bramble_protocol::native::TaskExitView;
+use bramble_protocol::native::{MemberInstance, TaskExitView};
 use bramble_protocol::timestamp;
 use clap::Args;
 use std::collections::BTreeMap;
@@ -38,21 +40,29 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
         return Ok(0);
     }
     let names = names(client).await;
-    let mut table =
-        Table::new(&["TASK", "APP", "STATE", "HEALTH", "NODE", "HOST", "PORTS", "UP", "NAME"]);
+    let members = if stale.is_some() { BTreeMap::new() } else { network::members(client).await };
+    let instances: BTreeMap<String, MemberInstance> =
+        members.into_values().flat_map(|member| member.instances).collect();
+    let member = |task: &str| instances.get(TaskId::new(task).instance()?.as_str());
+    let mut head = vec!["TASK", "APP", "STATE", "HEALTH", "NODE", "HOST", "PORTS", "UP", "NAME"];
+    if !instances.is_empty() {
+        head.extend(["ADDRESS", "NETWORKS"]);
+    }
+    let mut table = Table::new(&head);
     for task in &response.parse()?.tasks {
-        let ports: Vec<String> = task.ports.iter().map(u16::to_string).collect();
-        table.row(vec![
+        let member = member(&task.id);
+        let row = vec![
             task.id.clone(),
             task.app_id.clone(),
             state(task),
             health(task).into(),
             names.get(&task.slave_id).cloned().unwrap_or_else(|| "-".into()),
             task.host.clone(),
-            ports.join(","),
+            open_ports(&task.ports, member),
             since(&task.started_at),
             name_of(&AppId::new(task.app_id.as_str())),
-        ]);
+        ];
+        table.row(with_networks(row, member));
     }
     let containers = match pods::containers(client).await {
         // A node that cannot reach a master knows its own tasks, but not which pods they belong to.
@@ -67,13 +77,27 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
         let pods::Container { id, pod, state, health, agent, host, ports, .. } = container;
         let name = names.get(&agent).cloned().unwrap_or_else(|| "-".into());
         let dns = name_of(&AppId::new(pod.as_str()));
-        table.row(vec![id, pod, state, health.into(), name, host, ports, uptime, dns]);
+        let member = member(&id);
+        let ports = open_ports(&ports, member);
+        let row = vec![id, pod, state, health.into(), name, host, ports, uptime, dns];
+        table.row(with_networks(row, member));
     }
     table.sorted().print()?;
     if args.all {
         print(&format!("\n{}", exited_table(&exited).render()))?;
     }
     Ok(0)
+}
+
+/// Lists the host ports that accept connections.
+fn open_ports(ports: &[u16], member: Option<&MemberInstance>) -> String {
+    let is_open = |port: &u16| member.is_none_or(|it| !it.closed_host_ports.contains(port));
+    port_list(ports.iter().copied().filter(is_open))
+}
+
+fn with_networks(mut row: Vec<String>, member: Option<&MemberInstance>) -> Vec<String> {
+    row.extend(member.into_iter().flat_map(|it| [it.address.clone(), it.networks.join(",")]));
+    row
 }
 
 fn exited_table(exited: &[TaskExitView]) -> Table {

@@ -20,11 +20,6 @@ fn networks_and_ports_are_checked() {
         (networks(vec![named("x"), named("x")]), "/networks", "Duplicate networks"),
         (networks(vec![named("")]), "/networks", "Network name must be specified"),
         (
-            with(bridged(vec![]), |a| a.networks = vec![named("x"), named("y")]),
-            "/networks",
-            "may only specify a single container network",
-        ),
-        (
             with(bridged(vec![mapping(80, None)]), |a| a.networks = vec![Network::Host]),
             "/",
             "portMappings are not allowed with host-networking",

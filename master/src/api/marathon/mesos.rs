@@ -146,7 +146,7 @@ fn names(call: &RequestContext) -> DnsRecords {
         DnsRecords::of(ServiceTable {
             services: services::services(state, &BTreeMap::new(), now).0,
             nodes,
-            proof: None,
+            ..ServiceTable::default()
         })
     })
 }
@@ -347,13 +347,20 @@ impl View<'_> {
     fn task(&self, instance: &Instance, task: &Task) -> Option<Value> {
         let app = self.state.app_of(instance)?;
         let since = task.started_at.unwrap_or(task.staged_at);
-        let address = task.ip.as_ref().unwrap_or(&task.reach.ip);
+        let allocated = instance.address.map(|it| it.address.to_string());
+        let address = allocated.as_ref().or(task.ip.as_ref()).unwrap_or(&task.reach.ip);
         let protocol = if address.contains(':') { "IPv6" } else { "IPv4" };
         let network = json!({ "ip_addresses": [{ "ip_address": address, "protocol": protocol }] });
+        let named = |name: String| json!({ "name": name, "ip_addresses": network["ip_addresses"] });
+        let networks: Vec<Value> = match allocated.is_some() {
+            true => app.attachments().into_iter().map(|it| named(it.network)).collect(),
+            false => vec![network],
+        };
+        let closed = services::closed_host_ports(self.state, instance);
         let mut status = json!({
             "state": self.state.state_name(task),
             "timestamp": seconds(since),
-            "container_status": { "network_infos": [network] },
+            "container_status": { "network_infos": networks },
         });
         if let Some(healthy) = task.healthy {
             status["healthy"] = healthy.into();
@@ -373,7 +380,7 @@ impl View<'_> {
             "discovery": {
                 "visibility": "FRAMEWORK",
                 "name": app.id.task_name(),
-                "ports": { "ports": ports(app, task) },
+                "ports": { "ports": ports(app, task, &closed) },
             },
             "statuses": [status],
         }))
@@ -404,8 +411,8 @@ impl View<'_> {
     }
 }
 
-/// Returns a task's host ports with their names from the definition.
-fn ports(app: &App, task: &Task) -> Vec<Value> {
+/// Returns a task's open host ports with their names from the definition.
+fn ports(app: &App, task: &Task, closed: &[u16]) -> Vec<Value> {
     let defined: Vec<_> = match app.is_host_network() {
         true => app.port_definitions.iter().map(|p| (p.protocol, &p.name)).collect(),
         false => {
@@ -413,7 +420,7 @@ fn ports(app: &App, task: &Task) -> Vec<Value> {
             mapped.map(|m| (m.protocol, &m.name)).collect()
         }
     };
-    let pairs = task.ports.iter().zip(defined);
+    let pairs = task.ports.iter().zip(defined).filter(|(number, _)| !closed.contains(number));
     pairs
         .map(|(number, (protocol, name))| {
             let mut port = json!({ "number": number, "protocol": protocol.as_str() });

@@ -215,6 +215,7 @@ mod tests {
             attributes: [("rack".to_string(), "own".to_string())].into(),
             reachable: true,
             reach: <_>::default(),
+            tunnel: None,
         }
     }
 

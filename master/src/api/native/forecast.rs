@@ -5,16 +5,57 @@
 
 use crate::api::call::RequestContext;
 use crate::api::transport::reply::{self, Reply};
-use bramble_core::model::{AgentId, App, State};
+use bramble_core::model::{AgentId, App, Ineligibility, Offer, State};
 use bramble_core::scheduler::{Forecast, INSTANCES_CONSIDERED_MAX, Reason, forecast};
 use bramble_protocol::native::{ForecastView, ObstacleView, PlacementView, ReasonView};
 use http::StatusCode;
+use std::collections::BTreeMap;
 
 /// Responds with where a definition's tasks would be placed, without changing anything.
 pub(in crate::api) fn dry_run(call: &RequestContext, app: &App) -> Reply {
     let offers = call.api().offers.current();
-    let response = call.api().store.read(|state| view(state, app, forecast(state, offers, app)));
+    let lacking = if app.joins_networks() { without_addresses(call) } else { BTreeMap::new() };
+    let response = call.api().store.read(|state| {
+        view(state, app, excluding(&lacking, offers, |offers| forecast(state, offers, app)))
+    });
     reply::json(StatusCode::OK, &response)
+}
+
+/// Returns the agents that cannot run a task on a network. The tasks of all groups use up
+/// addresses, so this reads the unfiltered state.
+pub(super) fn without_addresses(call: &RequestContext) -> BTreeMap<AgentId, Reason> {
+    call.shared.api.store.read(|state| {
+        let reason = |(id, lack): (AgentId, Ineligibility)| match lack {
+            Ineligibility::NetworksUnsupported if state.overlay.since.is_some() => {
+                let host = state.agents.get(&id)?.name.clone();
+                Some((id, Reason::NetworksUnsupported { host }))
+            }
+            // No node has a subnet until the first network is created.
+            Ineligibility::AddressesExhausted { subnet } if state.overlay.range.is_some() => {
+                Some((id, Reason::AddressesExhausted { subnet }))
+            }
+            _ => None,
+        };
+        state.agents_without_addresses().into_iter().filter_map(reason).collect()
+    })
+}
+
+/// Computes a forecast without the offers of some agents, and adds the reasons for leaving them out.
+pub(super) fn excluding(
+    reasons: &BTreeMap<AgentId, Reason>,
+    offers: Vec<Offer>,
+    compute: impl FnOnce(Vec<Offer>) -> Forecast,
+) -> Forecast {
+    let (excluded, usable): (Vec<_>, Vec<_>) =
+        offers.into_iter().partition(|offer| reasons.contains_key(&offer.agent_id));
+    let mut forecast = compute(usable);
+    for Offer { agent_id, .. } in excluded {
+        forecast.without_offer.retain(|id| *id != agent_id);
+        if let Some(reason) = reasons.get(&agent_id).filter(|_| forecast.unplaced > 0) {
+            forecast.blockers.push((agent_id, vec![reason.clone()]));
+        }
+    }
+    forecast
 }
 
 pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView {

@@ -1,5 +1,9 @@
 //! Reads and changes cluster-wide settings.
 
+use super::network_settings::{
+    check_address, check_range, parse_address, parse_proxies, parse_range, parse_transport,
+    transport_name,
+};
 use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
@@ -9,48 +13,131 @@ use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::labels::duration_ms;
 use bramble_core::level;
+use bramble_core::model::{ClusterSettings, State};
 use bramble_protocol::rest::error::FieldError;
 use http::StatusCode;
 use serde_json::json;
+use std::net::{IpAddr, SocketAddr};
 
 const DROPOUT_TOLERANCE: &str = "dropout-tolerance";
+const NETWORK_RANGE: &str = "network-range";
+const NETWORK_TRANSPORT: &str = "network-transport";
+const CLUSTER_ADDRESS: &str = "cluster-address";
+const TRUSTED_PROXIES: &str = "trusted-proxies";
+/// The settings that require [`level::NETWORKS`].
+const NETWORK_SETTINGS: [&str; 4] =
+    [NETWORK_RANGE, NETWORK_TRANSPORT, CLUSTER_ADDRESS, TRUSTED_PROXIES];
 const AUTO: &str = "auto";
+const NONE: &str = "none";
 
 /// `GET settings`.
 pub(in crate::api) fn get(call: &RequestContext) -> Reply {
-    let tolerance = call.api().store.read(|state| state.settings.dropout_tolerance_ms);
-    let tolerance = tolerance.map_or(AUTO.into(), |ms| format!("{}s", ms / 1000));
-    reply::json(StatusCode::OK, &json!({ DROPOUT_TOLERANCE: tolerance }))
+    let settings = call.api().store.read(|state| state.settings.clone());
+    let proxies = settings.trusted_proxies.join(",");
+    let response = json!({
+        DROPOUT_TOLERANCE: settings.dropout_tolerance_ms.map_or(AUTO.into(), |ms| format!("{}s", ms / 1000)),
+        NETWORK_RANGE: settings.network_range.map_or(AUTO.into(), |range| range.to_string()),
+        NETWORK_TRANSPORT: transport_name(settings.network_transport.unwrap_or_default()),
+        CLUSTER_ADDRESS: settings.cluster_address.map_or(NONE.into(), |ip| ip.to_string()),
+        TRUSTED_PROXIES: if proxies.is_empty() { NONE } else { &proxies },
+    });
+    reply::json(StatusCode::OK, &response)
 }
 
-/// `PATCH settings`: settings that the body omits stay unchanged.
+/// `PATCH settings`: settings that the body omits stay unchanged. One invalid value rejects all.
 pub(in crate::api) async fn patch(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let invalid = |name: &str, message: String| ApiError::NotValid {
-        details: vec![FieldError::new(format!("/{name}"), message)],
-    };
     let body = body::any_json(&call.headers, body).await?;
     let changes = body.as_object().ok_or_else(|| invalid("", "must be an object".into()))?;
+    // The command replaces all settings, so concurrent requests would undo each other's changes.
+    let _guard = call.shared.edit_locks.lock_all().await;
     let (mut settings, level) =
         call.api().store.read(|state| (state.settings.clone(), state.level));
     for (name, value) in changes {
-        match (name.as_str(), value.as_str().unwrap_or_default().trim()) {
-            (DROPOUT_TOLERANCE, AUTO) => settings.dropout_tolerance_ms = None,
-            (DROPOUT_TOLERANCE, time) => {
-                let ms = duration_ms(time)
-                    .map_err(|rule| invalid(name, format!("{rule}; or {AUTO}")))?;
-                settings.dropout_tolerance_ms = Some(ms);
-            }
-            _ => {
-                return Err(invalid(
-                    name,
-                    format!("is not a setting. Available settings: {DROPOUT_TOLERANCE}"),
-                ));
-            }
-        }
+        let value = value.as_str().unwrap_or_default().trim();
+        set(&mut settings, name, value).map_err(|message| invalid(name, message))?;
     }
     if level < level::SETTINGS {
         return Err(ApiError::UpgradeFirst("cluster settings"));
     }
+    if level < level::NETWORKS && NETWORK_SETTINGS.iter().any(|name| changes.contains_key(*name)) {
+        return Err(ApiError::UpgradeFirst("network settings"));
+    }
+    let (masters, force) = (master_addresses(call), call.query.flag("force", false));
+    call.api().store.read(|state| check(state, &settings, &masters, force))?;
     change::commit(call, Command::PutSettings { settings }).await?;
     Ok(get(call))
+}
+
+fn invalid(name: &str, message: String) -> ApiError {
+    ApiError::NotValid { details: vec![FieldError::new(format!("/{name}"), message)] }
+}
+
+fn set(settings: &mut ClusterSettings, name: &str, value: &str) -> Result<(), String> {
+    match (name, value) {
+        (DROPOUT_TOLERANCE, AUTO) => settings.dropout_tolerance_ms = None,
+        (DROPOUT_TOLERANCE, time) => {
+            let ms = duration_ms(time).map_err(|rule| format!("{rule}; or {AUTO}"))?;
+            settings.dropout_tolerance_ms = Some(ms);
+        }
+        (NETWORK_RANGE, AUTO) => settings.network_range = None,
+        (NETWORK_RANGE, range) => settings.network_range = Some(parse_range(range)?),
+        (NETWORK_TRANSPORT, transport) => settings.network_transport = parse_transport(transport)?,
+        (CLUSTER_ADDRESS, NONE) => settings.cluster_address = None,
+        (CLUSTER_ADDRESS, address) => settings.cluster_address = Some(parse_address(address)?),
+        (TRUSTED_PROXIES, NONE) => settings.trusted_proxies.clear(),
+        (TRUSTED_PROXIES, list) => settings.trusted_proxies = parse_proxies(list)?,
+        _ => {
+            let others = NETWORK_SETTINGS.join(", ");
+            return Err(format!(
+                "is not a setting. Available settings: {DROPOUT_TOLERANCE}, {others}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the changed settings against the cluster. Unchanged ones are not checked, so that a
+/// problem that arose later does not block other changes.
+fn check(
+    state: &State,
+    new: &ClusterSettings,
+    masters: &[(String, IpAddr)],
+    force: bool,
+) -> Result<(), ApiError> {
+    let (old, current) = (&state.settings, state.overlay.range);
+    let new_range = (new.network_range != old.network_range)
+        .then(|| new.network_range.unwrap_or_else(|| state.default_network_range()))
+        .filter(|range| current != Some(*range));
+    // A cluster that has no range yet chooses an automatic one only when it needs it.
+    if let Some(range) = new_range.filter(|_| new.network_range.is_some() || current.is_some()) {
+        check_range(state, range).map_err(|message| invalid(NETWORK_RANGE, message))?;
+    }
+    let new_address = new.cluster_address.filter(|_| new.cluster_address != old.cluster_address);
+    if let (Some(address), Some(range)) =
+        (new.cluster_address, new_range.or(current).or(new.network_range))
+        && (new_address.is_some() || new_range.is_some())
+        && range.contains(address)
+    {
+        let name = if new_address.is_some() { CLUSTER_ADDRESS } else { NETWORK_RANGE };
+        let message =
+            format!("the cluster address {address} must be outside the cluster range {range}");
+        return Err(invalid(name, message));
+    }
+    if let Some(address) = new_address {
+        check_address(state, masters, address)
+            .map_err(|message| invalid(CLUSTER_ADDRESS, message))?;
+    }
+    match state.task_addresses().len() {
+        tasks @ 1.. if new_range.is_some() && !force => Err(ApiError::RangeInUse { tasks }),
+        _ => Ok(()),
+    }
+}
+
+fn master_addresses(call: &RequestContext) -> Vec<(String, IpAddr)> {
+    let mut addresses = Vec::new();
+    for master in super::master_views(call).unwrap_or_default() {
+        let parsed = master.addresses.iter().filter_map(|text| text.parse::<SocketAddr>().ok());
+        addresses.extend(parsed.map(|address| (master.name.clone(), address.ip())));
+    }
+    addresses
 }

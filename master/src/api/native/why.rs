@@ -1,6 +1,6 @@
 //! Explains why an app is not running, based on its current state and recent task exits.
 
-use super::forecast::view;
+use super::forecast::{excluding, view, without_addresses};
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
@@ -11,14 +11,14 @@ use bramble_core::model::{
     TaskExit, TaskState, Time, Toleration, Unresizable,
 };
 use bramble_core::scaling::has_manual_override;
-use bramble_core::scheduler::forecast_pending;
+use bramble_core::scheduler::{Reason, forecast_pending};
 use bramble_core::services::{self, PortExposure};
 use bramble_protocol::native::{
     AvoidedView, PortConflictView, RollbackTargetView, RolledBackView, TaskExitView, Why,
 };
 use bramble_protocol::timestamp;
 use http::StatusCode;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Milliseconds in a second, for rounding up.
@@ -29,10 +29,12 @@ const PROGRESS_MAX: usize = 10;
 /// `GET /v1/bramble/why/{app}`.
 pub(in crate::api) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let offers = call.api().offers.current();
-    let response = {
-        let store = &call.api().store;
-        store.read(|state| explain(state, offers, id, store.now()))
+    let store = &call.api().store;
+    let lacking = match store.read(|state| is_on_networks(state, id)) {
+        true => without_addresses(call),
+        false => BTreeMap::new(),
     };
+    let response = store.read(|state| explain(state, (offers, &lacking), id, store.now()));
     let mut response = response.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
     response.outage = super::outage::outage(call).await;
     response.unread_metric = call.api().queue.metric_error(id);
@@ -56,10 +58,22 @@ pub(in crate::api) fn ended(call: &RequestContext) -> Reply {
     reply::json(StatusCode::OK, &all)
 }
 
-fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<Why> {
+fn is_on_networks(state: &State, id: &AppId) -> bool {
+    state.apps.get(id).is_some_and(|record| !state.attachments_of(&record.app).is_empty())
+}
+
+/// `lacking` has the agents on which the app cannot get an address.
+fn explain(
+    state: &State,
+    (offers, lacking): (Vec<Offer>, &BTreeMap<AgentId, Reason>),
+    id: &AppId,
+    now: Time,
+) -> Option<Why> {
     let record = state.apps.get(id)?;
     let lost_ports = lost_ports(state, &offers, id);
-    let unreached = unreachable_peers(state, &offers, id);
+    let mut unreached = unreachable_peers(state, &offers, id);
+    unreached.extend(overlay_problems(state, &offers, id));
+    let outlook = excluding(lacking, offers, |offers| forecast_pending(state, offers, &record.app));
     let mut why = Why {
         app: id.0.clone(),
         instances: record.app.instances,
@@ -75,7 +89,7 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
             .map(rollback_view),
         scaled: describe_scaling(record, now),
         way_back: rollback_target(record).map(rollback_target_view),
-        outlook: view(state, &record.app, forecast_pending(state, offers, &record.app)),
+        outlook: view(state, &record.app, outlook),
         lost_ports,
         unreached,
         ..Why::default()
@@ -170,6 +184,24 @@ fn unreachable_peers(state: &State, offers: &[Offer], id: &AppId) -> Vec<String>
         }
     }
     peers
+}
+
+/// Returns the overlay's problems on the nodes where the app has tasks on networks.
+fn overlay_problems(state: &State, offers: &[Offer], id: &AppId) -> Vec<String> {
+    let on_networks = state.instances_of(id).filter(|instance| instance.address.is_some());
+    let hosts: BTreeSet<_> =
+        on_networks.filter_map(|it| Some(&it.task.as_ref()?.agent_id)).collect();
+    let mut messages = Vec::new();
+    for offer in offers.iter().filter(|offer| hosts.contains(&offer.agent_id)) {
+        // Tasks work despite a black hole, because the node sends smaller packets.
+        let alerts =
+            offer.tunnels.problems.iter().filter(|it| it.kind != HostAlertKind::MtuBlackHole);
+        messages.extend(alerts.map(|alert| {
+            format!("{}: {}. Fix: {}", offer.hostname, alert.describe(), alert.remedy())
+        }));
+    }
+    messages.truncate(PROGRESS_MAX);
+    messages
 }
 
 /// Returns the app's service ports that nodes cannot serve because they are in use.

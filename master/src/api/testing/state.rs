@@ -101,6 +101,7 @@ pub(crate) fn add_agent(state: &mut State) {
         attributes: [("rack".to_string(), "r1".to_string())].into(),
         reachable: true,
         reach: <_>::default(),
+        tunnel: None,
     };
     state.agents.insert(agent.id.clone(), agent);
 }

@@ -29,6 +29,7 @@ fn other() -> Agent {
         attributes: <_>::default(),
         reachable: true,
         reach: <_>::default(),
+        tunnel: None,
     }
 }
 

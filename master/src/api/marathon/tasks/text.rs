@@ -1,6 +1,7 @@
 //! The text task list that haproxy-marathon-bridge reads (Marathon's contract, section 2.1.3).
 
-use bramble_core::model::{App, Network, PortMapping, State, Task, TaskState};
+use bramble_core::model::{App, PortMapping, State, Task, TaskState};
+use bramble_core::services::closed_host_ports;
 use std::fmt::Write;
 
 /// Renders one line per app and service port, with the name, the port and the addresses of running
@@ -14,10 +15,10 @@ pub(super) fn list<'a>(
     let mut out = String::new();
     for app in apps {
         let name = app.id.safe();
-        let running: Vec<&Task> = state
+        let running: Vec<(&Task, Vec<u16>)> = state
             .instances_of(&app.id)
-            .filter_map(|i| i.task.as_ref())
-            .filter(|t| t.state == TaskState::Running && !state.is_unreachable(t))
+            .filter_map(|i| Some((i.task.as_ref()?, closed_host_ports(state, i))))
+            .filter(|(t, _)| t.state == TaskState::Running && !state.is_unreachable(t))
             .collect();
         let ports = app.service_ports();
         if ports.is_empty() {
@@ -25,11 +26,13 @@ pub(super) fn list<'a>(
                 &mut out,
                 &name,
                 " ",
-                running.iter().map(|t| t.advertised_host().to_string()).collect(),
+                running.iter().map(|(t, _)| t.advertised_host().to_string()).collect(),
             );
         }
         for (index, port) in ports.iter().enumerate() {
-            let addresses = running.iter().filter_map(|task| address(app, task, index, networks));
+            let addresses = running
+                .iter()
+                .filter_map(|(task, closed)| address(app, (task, closed), index, networks));
             let addresses = addresses.collect();
             line(&mut out, &name, &port.to_string(), addresses);
         }
@@ -47,34 +50,35 @@ fn line(out: &mut String, name: &str, port: &str, mut addresses: Vec<String>) {
     out.push('\n');
 }
 
-/// Returns a task's address for the service port at `index`, if any.
-fn address(app: &App, task: &Task, index: usize, networks: &[&str]) -> Option<String> {
-    let mappings = app.port_mappings();
+/// Returns a task's address for the service port at `index`, if any. A `closed` host port counts as
+/// absent.
+fn address(
+    app: &App,
+    (task, closed): (&Task, &[u16]),
+    index: usize,
+    networks: &[&str],
+) -> Option<String> {
+    let on_host = |at: usize| {
+        let port = task.ports.get(at).filter(|port| !closed.contains(port))?;
+        Some(format!("{}:{port}", task.advertised_host()))
+    };
     if app.is_host_network() {
-        return host_port(task, index);
+        return on_host(index);
     }
-    match mappings.get(index) {
-        Some(mapping) if mapping.host_port.is_none() => {
-            let ip = task.ip.as_deref().filter(|_| is_shown(app, mapping, networks))?;
-            Some(format!("{ip}:{}", mapping.container_port))
-        }
-        // The task's ports contain only mappings with a host port.
-        _ => host_port(task, mappings.iter().take(index).filter(|m| m.host_port.is_some()).count()),
-    }
+    let mappings = app.port_mappings();
+    let mapping = mappings.get(index)?;
+    // The task's ports contain only mappings with a host port.
+    let at = mappings.iter().take(index).filter(|m| m.host_port.is_some()).count();
+    mapping.host_port.and_then(|_| on_host(at)).or_else(|| {
+        let ip = task.ip.as_deref().filter(|_| is_shown(app, mapping, networks))?;
+        Some(format!("{ip}:{}", app.listen_ports(&task.ports).get(index)?))
+    })
 }
 
 fn is_shown(app: &App, mapping: &PortMapping, networks: &[&str]) -> bool {
-    let app_networks = app.networks.iter().filter_map(|network| match network {
-        Network::Container { name, .. } => name.as_deref(),
-        _ => None,
-    });
-    let network_names: Vec<&str> = match mapping.network_names.is_empty() {
-        true => app_networks.collect(),
-        false => mapping.network_names.iter().map(String::as_str).collect(),
-    };
-    network_names.iter().any(|name| networks.contains(&"*") || networks.contains(name))
-}
-
-fn host_port(task: &Task, index: usize) -> Option<String> {
-    Some(format!("{}:{}", task.advertised_host(), task.ports.get(index)?))
+    let is_selected = |name: &String| networks.contains(&"*") || networks.contains(&name.as_str());
+    match mapping.network_names.is_empty() {
+        true => app.attachments().iter().any(|attachment| is_selected(&attachment.network)),
+        false => mapping.network_names.iter().any(is_selected),
+    }
 }
