@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// A client that prints the server's reply; usage: ADDRESS PORT tcp|udp [SOURCE].
-const CLIENT: &str = r#"
+pub const CLIENT: &str = r#"
 import socket, sys
 address, port, kind, *source = sys.argv[1:]
 family = socket.AF_INET6 if ":" in address else socket.AF_INET
@@ -20,7 +20,7 @@ with socket.socket(family, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_S
     print(client.recv(1000).decode())
 "#;
 /// A server that replies with its name and the client's address.
-const SERVER: &str = r#"
+pub const SERVER: &str = r#"
 import os, socketserver, sys, threading
 class Answer(socketserver.BaseRequestHandler):
     def handle(self):
@@ -38,13 +38,13 @@ Tcp(("", port), Answer).serve_forever()
 "#;
 
 /// Returns the server's reply to a client on a host, or an empty string if the connection fails.
-fn server_reply(cluster: &Cluster, client: usize, arguments: &[&str]) -> String {
+pub fn server_reply(cluster: &Cluster, client: usize, arguments: &[&str]) -> String {
     let mut command = cluster.lab.node(client).inside("python3");
     let output = command.args(["-c", CLIENT]).args(arguments).output().expect("python runs");
     String::from_utf8_lossy(&output.stdout).trim().to_string()
 }
 
-fn app(id: &str, port: u16, labels: Value) -> Value {
+pub fn app(id: &str, port: u16, labels: Value) -> Value {
     let server = SERVER.replace('\'', "\"");
     json!({"id": id, "cmd": format!("exec python3 -c '{server}' $HOST $PORT0"), "cpus": 0.05, "mem": 32,
         "instances": 2, "constraints": [["hostname", "LIKE", "agent."], ["hostname", "UNIQUE"]],

@@ -4,8 +4,8 @@ use super::plan::{ResolvedBackend, Target};
 use bramble_core::model::AppId;
 use bramble_core::services::Balance;
 use rand::seq::SliceRandom;
-use std::collections::HashMap;
 use std::collections::hash_map::DefaultHasher;
+use std::collections::{HashMap, HashSet};
 use std::hash::{Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,6 +18,8 @@ pub(super) struct Connections(Arc<Mutex<ConnectionCounts>>);
 struct ConnectionCounts {
     servers: HashMap<SocketAddr, usize>,
     apps: HashMap<AppId, AppUsage>,
+    /// The apps that local clients reach at a VIP. They may have neither a port nor a route.
+    vip_apps: HashSet<AppId>,
 }
 
 /// Connection counts of an app.
@@ -55,10 +57,16 @@ impl Connections {
         state.apps.iter().map(|(app, usage)| (app.clone(), *usage)).collect()
     }
 
+    /// Sets the apps whose counts [`Connections::retain_apps`] always retains.
+    pub fn set_vip_apps(&self, apps: HashSet<AppId>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).vip_apps = apps;
+    }
+
     /// Drops the counts of deleted apps that have no open connections.
     pub fn retain_apps(&self, exists: impl Fn(&AppId) -> bool) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.apps.retain(|app, usage| usage.open > 0 || exists(app));
+        let ConnectionCounts { apps, vip_apps, .. } = &mut *state;
+        apps.retain(|app, usage| usage.open > 0 || exists(app) || vip_apps.contains(app));
     }
 
     /// Returns the backends of a target in order of preference for this client.
@@ -114,7 +122,6 @@ impl Drop for ConnectionGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::plan::PortKind;
     use bramble_core::services::PortOptions;
 
     fn target(balance: Balance) -> Target {
@@ -125,13 +132,7 @@ mod tests {
         };
         let servers = (1..=5).map(server).collect();
         let options = PortOptions { balance, ..PortOptions::default() };
-        Target {
-            app: Some(AppId::new("/web")),
-            options,
-            servers,
-            kind: PortKind::Any,
-            clients: Vec::new(),
-        }
+        Target { app: Some(AppId::new("/web")), options, servers, ..Target::default() }
     }
 
     #[test]
@@ -160,7 +161,10 @@ mod tests {
         assert_eq!(connections.usage(), [(web.clone(), AppUsage { open: 1, total: 2 })]);
         connections.retain_apps(|_| false);
         drop(guard);
+        connections.set_vip_apps([web.clone()].into());
+        connections.retain_apps(|_| false);
         assert_eq!(connections.usage(), [(web, AppUsage { open: 0, total: 2 })]);
+        connections.set_vip_apps(HashSet::new());
         connections.retain_apps(|_| false);
         assert_eq!(connections.usage(), []);
     }

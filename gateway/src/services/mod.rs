@@ -8,22 +8,23 @@ mod reachability;
 mod relay;
 mod ruleset;
 mod service_listeners;
+mod udp_flows;
 mod wake;
 
 pub use ruleset::self_test;
 
-use bramble_core::model::{HostAlert, HostAlertKind, Protocol};
+use bramble_core::model::{HostAlert, HostAlertKind, Ipv4Cidr};
 use bramble_core::services::Cidr;
 use bramble_core::services::ServiceTable;
-use bramble_net::{delete_flows, ports_in_use_of, remove_table};
-use bramble_protocol::gateway::{NodeNetwork, Traffic};
+use bramble_net::{Netlink, bound_addresses, delete_flows_where, remove_table};
+use bramble_protocol::gateway::{NodeNetwork, OverlayStatus, Traffic};
 use bramble_protocol::secret::Secret;
-use plan::{HostObservation, Plan};
+use plan::{Backends, HostObservation, Plan, Transport};
 use reachability::{UnreachableNodes, Watchlist};
 use relay::{Relay, RoutingState};
 use service_listeners::ServiceListeners;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +48,36 @@ pub(crate) struct Sources {
     /// The table's version, assigned by the leader.
     pub version: u64,
     pub node: NodeNetwork,
+    pub overlay: OverlayStatus,
+}
+
+impl Sources {
+    /// Returns the node's subnet of the cluster range. The table has it before the overlay is set
+    /// up, so the rules for running tasks do not change while a new gateway takes over.
+    fn overlay_subnet(&self) -> Option<Ipv4Cidr> {
+        let assigned = || {
+            let id =
+                &self.node.overlay.as_ref().filter(|_| self.overlay.failure.is_none())?.agent_id;
+            self.table.cluster.nodes.iter().find(|node| node.id == *id).map(|node| node.subnet)
+        };
+        self.overlay.subnet.or_else(assigned)
+    }
+
+    /// Returns the name of the nftables table. A node without service ports needs it for VIPs, and
+    /// uses the name under which the agent removes it.
+    fn nft_table(&self) -> Option<String> {
+        self.node.services.clone().or_else(|| {
+            let bridge = &self.node.overlay.as_ref()?.bridge;
+            let suffix = bridge.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+            Some(format!("inet bramble_services_{suffix}"))
+        })
+    }
+
+    /// Returns whether the node may have a service port or a VIP to serve.
+    fn has_ports(&self) -> bool {
+        let mut ports = self.table.services.values().flat_map(|service| &service.ports);
+        ports.any(|port| self.node.services.is_some() || !port.vips.is_empty())
+    }
 }
 
 /// Manages the service ports of this node.
@@ -73,12 +104,13 @@ impl Services {
         let (alert_tx, alert) = watch::channel(None);
         let (watchlist_tx, watchlist_rx) = watch::channel(Watchlist::new());
         let (unreachable_tx, unreachable_rx) = watch::channel(UnreachableNodes::default());
-        let relay = Arc::new(Relay::new(run_dir, unreachable_rx.clone()));
+        let (to_avoid, to_avoid_rx) = watch::channel(UnreachableNodes::default());
+        let relay = Arc::new(Relay::new(run_dir, to_avoid_rx));
         let (draining_tx, draining_rx) = watch::channel(false);
         let (mut tasks, loop_relay) = (JoinSet::new(), relay.clone());
         let listeners = ServiceListeners::new(run_dir);
         tasks.spawn(reachability::watch_nodes(watchlist_rx, unreachable_tx));
-        let peers = PeerNodes { watchlist: watchlist_tx, unreachable: unreachable_rx };
+        let peers = PeerNodes { watchlist: watchlist_tx, unreachable: unreachable_rx, to_avoid };
         let reports =
             Reports { occupied: occupied_tx, applied_version: applied_tx, alert: alert_tx };
         tasks.spawn(async move {
@@ -117,7 +149,7 @@ impl Services {
     /// Stops serving all service ports.
     pub async fn close(mut self) {
         self.tasks.shutdown().await;
-        let table = self.sources.borrow().node.services.clone();
+        let table = self.sources.borrow().nft_table();
         if let Some(table) = table {
             remove_table(&table).await;
         }
@@ -127,32 +159,31 @@ impl Services {
 /// The other nodes that run tasks.
 struct PeerNodes {
     watchlist: watch::Sender<Watchlist>,
-    /// The nodes that do not respond.
+    /// The nodes that do not respond at their advertised address.
     unreachable: watch::Receiver<UnreachableNodes>,
+    /// The backend addresses on which the proxies should not wait.
+    to_avoid: watch::Sender<UnreachableNodes>,
 }
 
 impl PeerNodes {
-    /// Updates the watchlist to the nodes that currently run tasks.
-    fn watch(&self, sources: &Sources) {
-        let mut watchlist = Watchlist::new();
-        for service in sources.table.services.values() {
-            let tcp = service.ports.iter().position(|port| port.protocol != Protocol::Udp);
-            for task in service.backends.iter().filter(|task| Some(task.ip) != sources.node.reach) {
-                if let IpAddr::V4(ip) = task.ip
-                    && !ip.is_loopback()
-                {
-                    let port =
-                        tcp.and_then(|at| task.ports.get(at)).copied().filter(|port| *port != 0);
-                    let entry = watchlist.entry(ip).or_default();
-                    *entry = entry.or(port);
-                }
-            }
-        }
-        self.watchlist.send_if_modified(|entry| {
-            let changed = *entry != watchlist;
-            *entry = watchlist;
-            changed
-        });
+    /// Updates the watchlist to the nodes that currently run tasks, and returns the unreachable
+    /// ones. A node whose tasks are reached through the overlay does not count as never reached.
+    fn update(&mut self, sources: &Sources) -> UnreachableNodes {
+        let UnreachableNodes { all, mut never_reached } =
+            self.unreachable.borrow_and_update().clone();
+        let backends = Backends::new(sources, &all);
+        publish(&self.watchlist, backends.watchlist());
+        never_reached.retain(|node| backends.depends_on(*node));
+        let addresses = backends.behind_failed_tunnels().chain(all.iter().copied()).collect();
+        let unreachable = UnreachableNodes { all: addresses, never_reached };
+        publish(&self.to_avoid, unreachable.clone());
+        unreachable
+    }
+}
+
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    if *sender.borrow() != value {
+        sender.send_replace(value);
     }
 }
 
@@ -174,22 +205,19 @@ async fn reconcile_loop(
     let (mut known_unreachable, mut last_check) = (BTreeSet::new(), Instant::now());
     loop {
         let snapshot = sources.borrow_and_update().clone();
-        let table = snapshot.node.services.as_deref();
-        let has_ports = table.is_some()
-            && snapshot.table.services.values().any(|service| !service.ports.is_empty());
-        peers.watch(&snapshot);
+        let table = snapshot.nft_table();
+        let has_ports = table.is_some() && snapshot.has_ports();
+        let UnreachableNodes { all: unreachable, never_reached } = peers.update(&snapshot);
         if listeners.lost_rules() {
             listeners.invalidate_rules();
             last_applied = None;
         }
-        let UnreachableNodes { all: unreachable, never_reached } =
-            peers.unreachable.borrow_and_update().clone();
         let observed = if has_ports {
-            observe_host(&listeners, unreachable.clone())
+            observe_host(&listeners, unreachable.clone()).await
         } else {
             HostObservation::default()
         };
-        let plan = Plan::of(&snapshot.table, &snapshot.node, &observed);
+        let plan = Plan::new(&snapshot, &observed);
         let networks = cluster_networks(&snapshot);
         if last_applied.as_ref() != Some(&(plan.clone(), networks.clone())) {
             relay
@@ -198,39 +226,21 @@ async fn reconcile_loop(
                 // The successor manages the rules.
                 Some(_) => Some(BTreeSet::new()),
                 None => {
-                    listeners.apply_plan(table.unwrap_or_default(), &plan, &networks, relay).await
+                    listeners.apply_plan(&table.unwrap_or_default(), &plan, &networks, relay).await
                 }
             };
             let failed = failed_ports.iter().flatten().copied();
-            let occupied_now: BTreeSet<u16> = plan.occupied.iter().copied().chain(failed).collect();
-            occupied.send_if_modified(|current| {
-                let changed = *current != occupied_now;
-                *current = occupied_now;
-                changed
-            });
+            publish(&occupied, plan.occupied.iter().copied().chain(failed).collect());
             // If a port could not be bound or the rules failed, retry on the next pass. The port
             // may be free by then.
             last_applied =
                 failed_ports.is_some_and(|all| all.is_empty()).then_some((plan, networks));
         }
-        let newly_unreachable: Vec<IpAddr> =
-            unreachable.difference(&known_unreachable).copied().collect();
-        if !newly_unreachable.is_empty() {
-            // Delete the conntrack entries, so that clients notice the broken connections
-            // immediately.
-            let _ =
-                spawn_blocking(move || newly_unreachable.into_iter().for_each(delete_node_flows))
-                    .await;
-        }
+        retry_pending_connections(&unreachable - &known_unreachable).await;
         known_unreachable = unreachable;
         relay.close_idle();
-        applied_version.send_if_modified(|current| {
-            std::mem::replace(current, snapshot.version) != snapshot.version
-        });
-        let new_alert = &listeners.alert.clone().or_else(|| unreachable_alert(&never_reached));
-        alert.send_if_modified(|current| {
-            std::mem::replace(current, new_alert.clone()) != *new_alert
-        });
+        publish(&applied_version, snapshot.version);
+        publish(&alert, listeners.alert.clone().or_else(|| unreachable_alert(&never_reached)));
         // Check the firewall last, so that reading its rules does not delay an update.
         if has_ports && last_check.elapsed() > FIREWALL_POLL_INTERVAL {
             last_check = Instant::now();
@@ -254,13 +264,28 @@ async fn reconcile_loop(
     }
 }
 
-/// Returns the ports that other processes use. If the kernel query fails, the sets are empty rather
-/// than filled from a stale earlier result.
-fn observe_host(listeners: &ServiceListeners, unreachable: BTreeSet<IpAddr>) -> HostObservation {
-    let used_ports = |tcp| ports_in_use_of(tcp).unwrap_or_default().into_iter();
-    let foreign_ports =
-        |tcp| used_ports(tcp).filter(move |port| !listeners.is_bound(tcp, *port)).collect();
-    HostObservation { tcp: foreign_ports(true), udp: foreign_ports(false), unreachable }
+/// Reads the host's addresses and the sockets of other processes. If a kernel query fails, its
+/// result is empty rather than stale.
+async fn observe_host(
+    listeners: &ServiceListeners,
+    unreachable: BTreeSet<IpAddr>,
+) -> HostObservation {
+    let mut listening = BTreeSet::new();
+    for transport in [Transport::Tcp, Transport::Udp] {
+        let bound = bound_addresses(transport == Transport::Tcp).unwrap_or_default().into_iter();
+        let foreign = bound.filter(|address| !listeners.is_bound(transport, *address));
+        listening.extend(foreign.map(|address| (transport, address.port(), address.ip())));
+    }
+    HostObservation {
+        listening,
+        addresses: host_addresses().await.unwrap_or_default(),
+        unreachable,
+    }
+}
+
+async fn host_addresses() -> Option<Vec<(Ipv4Addr, u8)>> {
+    let all = Netlink::open().ok()?.addresses().await.ok()?;
+    Some(all.into_iter().map(|at| (at.address, at.prefix)).collect())
 }
 
 fn unreachable_alert(never_reached: &BTreeSet<IpAddr>) -> Option<HostAlert> {
@@ -269,11 +294,21 @@ fn unreachable_alert(never_reached: &BTreeSet<IpAddr>) -> Option<HostAlert> {
     (!never_reached.is_empty()).then(|| HostAlert { kind, detail, command: String::new() })
 }
 
-fn delete_node_flows(ip: IpAddr) {
-    if let IpAddr::V4(ip) = ip {
-        // Without conntrack there are no entries to delete.
-        let _ = delete_flows(ip);
+/// Deletes the conntrack entries of connections that these addresses have not answered, so that
+/// their next packet picks another backend. Established connections are left alone: they continue
+/// if the node comes back.
+async fn retry_pending_connections(unreachable: BTreeSet<IpAddr>) {
+    if unreachable.is_empty() {
+        return;
     }
+    let delete = move || {
+        delete_flows_where(|flow| {
+            let is_pending = !flow.has_reply && flow.server != flow.destination;
+            is_pending && unreachable.contains(&(*flow.server.ip()).into())
+        })
+    };
+    // Without conntrack there are no entries to delete.
+    let _ = spawn_blocking(delete).await;
 }
 
 /// Returns the cluster-internal networks: all nodes, and this node's containers.
@@ -281,6 +316,8 @@ fn cluster_networks(sources: &Sources) -> Vec<Cidr> {
     let nodes = sources.table.nodes.iter().map(|node| Cidr::from(node.ip));
     let own_network = sources.node.reach.map(Cidr::from);
     let bridge = sources.node.bridge.and_then(|(ip, prefix)| Cidr::new(ip.into(), prefix));
-    let all: BTreeSet<Cidr> = nodes.chain(own_network).chain(bridge).collect();
+    let overlay =
+        sources.overlay_subnet().and_then(|it| Cidr::new(it.address().into(), it.prefix()));
+    let all: BTreeSet<Cidr> = nodes.chain(own_network).chain(bridge).chain(overlay).collect();
     all.into_iter().collect()
 }

@@ -1,22 +1,27 @@
 //! Computes the service ports that this node serves and their backends. Performs no I/O.
 
+mod addresses;
+mod backends;
+mod vips;
+
+pub(super) use addresses::LocalAddresses;
+pub(super) use backends::Backends;
+pub(super) use vips::{VipTargets, Vips};
+
+use super::Sources;
 use bramble_core::model::{AppId, Protocol};
 use bramble_core::services::{
-    AcmeChallenge, Backend, HttpRoutes, PortExposure, PortOptions, RouteEntry, Service,
-    ServiceTable, fingerprint,
+    AcmeChallenge, Cidr, HttpRoutes, PortExposure, PortOptions, RouteEntry, ServicePort,
 };
 use bramble_protocol::gateway::NodeNetwork;
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 
 /// The ports on which HTTP routes are served.
 const WEB_PORTS: [(u16, PortKind); 2] = [(80, PortKind::Http), (443, PortKind::Https)];
-
-/// Maximum weight of a task. The limit is needed because the nftables rule uses the sum of all
-/// weights.
-const WEIGHT_MAX: u32 = 100_000;
 
 /// The transport protocol of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,19 +30,43 @@ pub(crate) enum Transport {
     Udp,
 }
 
+impl fmt::Display for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Transport::Tcp => "tcp",
+            Transport::Udp => "udp",
+        })
+    }
+}
+
+/// The destination to which a client connects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Frontend {
+    /// A port on this host's addresses.
+    Port(u16),
+    Vip(SocketAddrV4),
+}
+
 /// The service ports of this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub ports: BTreeMap<(Transport, u16), Arc<Target>>,
     /// Service ports that other processes or tasks on this host use.
     pub occupied: BTreeSet<u16>,
+    /// The addresses at which other processes listen on a port of `ports`. They keep these
+    /// addresses, and the gateway serves the port on all others.
+    pub yielded: BTreeSet<(Transport, SocketAddr)>,
+    pub vips: Vips,
+    pub addresses: LocalAddresses,
     /// The HTTP routes.
     pub http_routes: HttpRoutes<Arc<Target>>,
     pub acme_challenge: Option<AcmeChallenge>,
+    /// The proxies whose `X-Forwarded-*` headers are trusted.
+    pub trusted_proxies: Vec<Cidr>,
 }
 
 /// The backends and options of a port.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Target {
     /// `None` if the port belongs to no app and only serves HTTP routes.
     pub app: Option<AppId>,
@@ -47,6 +76,9 @@ pub(crate) struct Target {
     pub kind: PortKind,
     /// The networks outside the cluster that may connect. An empty list allows all clients.
     pub clients: Vec<String>,
+    /// Whether only this host's processes are exempt from the restrictions. Containers and other
+    /// nodes, which masquerade theirs, could otherwise bypass the isolation of the app's networks.
+    pub is_isolated: bool,
 }
 
 impl Target {
@@ -81,29 +113,86 @@ pub(crate) struct ResolvedBackend {
 /// State that this gateway observes locally.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostObservation {
-    /// Ports on which processes of this host listen.
-    pub tcp: BTreeSet<u16>,
-    pub udp: BTreeSet<u16>,
-    /// Nodes that do not respond.
+    /// The sockets on which other processes of this host listen, as transport, port and address.
+    pub listening: BTreeSet<(Transport, u16, IpAddr)>,
+    /// The host's IPv4 addresses, with their prefix lengths.
+    pub addresses: Vec<(Ipv4Addr, u8)>,
+    /// Nodes that do not respond at their advertised address.
     pub unreachable: BTreeSet<IpAddr>,
 }
 
+impl HostObservation {
+    /// Returns the addresses at which other processes listen on a port.
+    fn listeners(&self, transport: Transport, port: u16) -> impl Iterator<Item = IpAddr> {
+        let from = self.listening.range((transport, port, Ipv4Addr::UNSPECIFIED.into())..);
+        from.take_while(move |it| (it.0, it.1) == (transport, port)).map(|(.., ip)| *ip)
+    }
+
+    /// Returns whether a task uses the port, or a process does at the node's address.
+    fn is_in_use(&self, node: &NodeNetwork, transport: Transport, port: u16) -> bool {
+        let covers_node = |ip: IpAddr| ip.is_unspecified() || Some(ip) == node.reach;
+        self.listeners(transport, port).any(covers_node)
+            || node.task_ports.contains(&port)
+            || backends::container(node, transport, port).is_some()
+    }
+}
+
 impl Plan {
+    pub fn new(sources: &Sources, observed: &HostObservation) -> Plan {
+        let backends = Backends::new(sources, &observed.unreachable);
+        let mut plan = Plan {
+            vips: Vips::of(sources, observed, &backends),
+            addresses: LocalAddresses::of(sources, observed),
+            ..Plan::default()
+        };
+        if sources.node.services.is_some() {
+            let table = &sources.table;
+            plan.acme_challenge.clone_from(&table.proof);
+            plan.trusted_proxies =
+                table.cluster.trusted_proxies.iter().filter_map(|text| Cidr::parse(text)).collect();
+            plan.add_ports(sources, observed, &backends);
+        }
+        plan
+    }
+
+    /// Returns the plan for a node that has no part in the overlay.
+    #[cfg(test)]
     pub fn of(
-        table: &ServiceTable,
-        node_network: &NodeNetwork,
+        table: &bramble_core::services::ServiceTable,
+        node: &NodeNetwork,
         observed: &HostObservation,
     ) -> Plan {
-        let mut plan = Plan::default();
-        if node_network.services.is_none() {
-            return plan;
+        Plan::new(&Sources { table: table.clone(), node: node.clone(), ..<_>::default() }, observed)
+    }
+
+    /// Returns the target for a client of a frontend. The caller must check a port's restrictions.
+    pub fn target(
+        &self,
+        transport: Transport,
+        frontend: Frontend,
+        client: IpAddr,
+    ) -> Option<&Arc<Target>> {
+        match frontend {
+            Frontend::Port(port) => self.ports.get(&(transport, port)),
+            Frontend::Vip(address) => {
+                let is_local =
+                    self.addresses.is_host(client) || self.addresses.is_container(client);
+                self.vips.target(transport, address, client).filter(|_| is_local)
+            }
         }
-        plan.acme_challenge.clone_from(&table.proof);
-        let node = LocalNode { network: node_network, observed };
+    }
+
+    fn add_ports(
+        &mut self,
+        sources: &Sources,
+        observed: &HostObservation,
+        backends: &Backends<'_>,
+    ) {
+        let node = &sources.node;
         let mut ports: BTreeMap<(Transport, u16), Target> = BTreeMap::new();
-        for (app, service) in &table.services {
+        for (app, service) in &sources.table.services {
             for (at, port) in service.ports.iter().enumerate() {
-                let open_to = port.options.open_to.max(node_network.open_to);
+                let open_to = port.options.open_to.max(node.open_to);
                 if open_to == PortExposure::Nobody {
                     continue;
                 }
@@ -112,127 +201,60 @@ impl Plan {
                 let target = |transport| Target {
                     app: Some(app.clone()),
                     options: PortOptions { open_to: port_open_to, ..port.options },
-                    servers: node.servers(service, at, transport),
+                    servers: backends.of_port(service, at, transport),
                     kind: PortKind::Any,
                     clients: port.clients.clone(),
+                    is_isolated: !port.networks.is_empty() && port.is_restricted(),
                 };
                 if let Some(route) = &port.http {
                     let options = PortOptions { open_to, ..port.options };
-                    let target = Target { options, ..target(Transport::Tcp) }.into();
-                    plan.http_routes.add(&RouteEntry {
-                        route: route.clone(),
-                        app: app.clone(),
-                        target,
-                    });
+                    let is_isolated = is_route_isolated(port);
+                    let target = Target { options, is_isolated, ..target(Transport::Tcp) }.into();
+                    let (route, app) = (route.clone(), app.clone());
+                    self.http_routes.add(&RouteEntry { route, app, target });
                 }
                 for number in port.numbers().filter(|number| !port.conflicts.contains_key(number)) {
                     for transport in transports(port.protocol) {
-                        if node.uses_port(transport, number) {
-                            // A task of the same app already listens there, so this is not a
-                            // conflict.
-                            if !node.has_local_task_on(service, at, number) {
-                                plan.occupied.insert(number);
-                            }
-                            continue;
-                        }
-                        match ports.entry((transport, number)) {
-                            Entry::Vacant(entry) => _ = entry.insert(target(transport)),
-                            Entry::Occupied(mut shared) => {
-                                shared.get_mut().servers.extend(target(transport).servers);
-                            }
+                        if !observed.is_in_use(node, transport, number) {
+                            add_target(ports.entry((transport, number)), target(transport));
+                        } else if !backends.has_local_task_on(service, at, number) {
+                            // The app's own task on that port would not be a conflict.
+                            self.occupied.insert(number);
                         }
                     }
                 }
             }
         }
-        plan.http_routes.sort();
-        for (port, kind) in WEB_PORTS.into_iter().filter(|_| !plan.http_routes.is_empty()) {
-            if node.uses_port(Transport::Tcp, port) {
-                plan.occupied.insert(port);
-                continue;
+        self.http_routes.sort();
+        for (port, kind) in WEB_PORTS.into_iter().filter(|_| !self.http_routes.is_empty()) {
+            if observed.is_in_use(node, Transport::Tcp, port) {
+                self.occupied.insert(port);
+            } else {
+                ports.entry((Transport::Tcp, port)).or_default().kind = kind;
             }
-            let target = ports.entry((Transport::Tcp, port)).or_insert_with(|| Target {
-                app: None,
-                options: PortOptions::default(),
-                servers: Vec::new(),
-                kind,
-                clients: Vec::new(),
-            });
-            target.kind = kind;
         }
-        plan.ports = ports.into_iter().map(|(port, target)| (port, target.into())).collect();
-        plan
-    }
-}
-
-/// The node on which this gateway runs.
-struct LocalNode<'a> {
-    network: &'a NodeNetwork,
-    observed: &'a HostObservation,
-}
-
-impl LocalNode<'_> {
-    /// Returns whether a process or a task on this host uses the port.
-    fn uses_port(&self, transport: Transport, number: u16) -> bool {
-        let process_ports = match transport {
-            Transport::Tcp => &self.observed.tcp,
-            Transport::Udp => &self.observed.udp,
-        };
-        process_ports.contains(&number)
-            || self.network.task_ports.contains(&number)
-            || self.container(transport, number).is_some()
-    }
-
-    fn container(&self, transport: Transport, number: u16) -> Option<SocketAddr> {
-        let udp = transport == Transport::Udp;
-        let published = self.network.published.iter();
-        let mut published =
-            published.filter(|mapping| mapping.udp == udp && mapping.port == number);
-        published.next().map(|mapping| mapping.to.into())
-    }
-
-    /// Returns whether a task of the service runs on this node with `number` as its port at index
-    /// `at`.
-    fn has_local_task_on(&self, service: &Service, at: usize, number: u16) -> bool {
-        let has_port = |task: &Backend| task.ports.get(at) == Some(&number);
-        service.backends.iter().any(|task| is_local(task, self.network) && has_port(task))
-    }
-
-    fn servers(&self, service: &Service, at: usize, transport: Transport) -> Vec<ResolvedBackend> {
-        let server = |task: &Backend| {
-            let address = self.address(task, at, transport)?;
-            let (id, weight) =
-                (fingerprint(task.task_id.as_str()), task.weight.clamp(1, WEIGHT_MAX));
-            Some(ResolvedBackend { address, task: id, weight })
-        };
-        let reachable = |task: &Backend| !self.observed.unreachable.contains(&task.ip);
-        let servers: Vec<ResolvedBackend> =
-            service.serving_among(reachable).filter_map(server).collect();
-        // If no backend is reachable, fall back to the unreachable backends.
-        if servers.is_empty() { service.serving().filter_map(server).collect() } else { servers }
-    }
-
-    /// Returns the address at which this node reaches a task's port.
-    fn address(&self, task: &Backend, at: usize, transport: Transport) -> Option<SocketAddr> {
-        let port = *task.ports.get(at).filter(|port| **port != 0)?;
-        let node_network = self.network;
-        if !is_local(task, node_network) {
-            let is_routable = !task.ip.is_loopback() && !task.ip.is_unspecified();
-            return is_routable.then(|| SocketAddr::new(task.ip, port));
+        for &(transport, port) in ports.keys() {
+            let listeners = observed.listeners(transport, port);
+            self.yielded.extend(listeners.map(|ip| (transport, SocketAddr::new(ip, port))));
         }
-        // Only route to ports that tasks hold. Other processes on this host may trust local
-        // connections.
-        let local_ip = node_network.reach.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let on_host =
-            || node_network.task_ports.contains(&port).then(|| SocketAddr::new(local_ip, port));
-        self.container(transport, port).or_else(on_host)
+        self.ports = ports.into_iter().map(|(port, target)| (port, target.into())).collect();
     }
 }
 
-/// Returns whether a task runs on this node. Only a node without a network registers its tasks with
-/// the loopback address.
-fn is_local(task: &Backend, node_network: &NodeNetwork) -> bool {
-    node_network.reach == Some(task.ip) || (node_network.reach.is_none() && task.ip.is_loopback())
+/// Sets a port's target. Apps with the same VIP share the port, with the options of the first.
+fn add_target(entry: Entry<'_, (Transport, u16), Target>, target: Target) {
+    match entry {
+        Entry::Vacant(entry) => _ = entry.insert(target),
+        // The other app's options would expose these tasks.
+        Entry::Occupied(_) if target.is_isolated => {}
+        Entry::Occupied(mut shared) => shared.get_mut().servers.extend(target.servers),
+    }
+}
+
+/// Returns [`Target::is_isolated`] for a port's HTTP route, which `route_only` leaves open.
+fn is_route_isolated(port: &ServicePort) -> bool {
+    !port.networks.is_empty()
+        && (port.options.open_to == PortExposure::Cluster || !port.clients.is_empty())
 }
 
 fn transports(protocol: Protocol) -> impl Iterator<Item = Transport> {

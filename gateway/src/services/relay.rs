@@ -2,10 +2,10 @@
 
 use super::balancer::Connections;
 use super::http::{ClientInfo, HttpProxy};
-use super::plan::{Plan, PortKind, Target, Transport};
+use super::plan::{Frontend, Plan, PortKind, Target, Transport};
 use super::reachability::UnreachableNodes;
 use super::wake::{CONNECT_RETRY_DELAY, LISTEN_TIMEOUT, Waker};
-use bramble_core::services::{Cidr, PortExposure};
+use bramble_core::services::{Cidr, PortExposure, VIP_RANGE};
 use bramble_net::forward_tcp;
 use bramble_protocol::gateway::Traffic;
 use bramble_protocol::secret::Secret;
@@ -52,12 +52,29 @@ pub(super) struct RoutingState {
 }
 
 impl RoutingState {
+    /// Returns whether the restrictions of a target admit a client.
     pub fn accepts(&self, target: &Target, client: IpAddr) -> bool {
-        let is_internal =
-            || client.is_loopback() || self.cluster_networks.iter().any(|net| net.contains(client));
+        let client = client.to_canonical();
         let is_exposed = target.options.open_to == PortExposure::Network;
-        (is_exposed && Cidr::allow_list_permits(&target.clients, client.to_canonical()))
-            || is_internal()
+        let is_in_cluster = || self.cluster_networks.iter().any(|net| net.contains(client));
+        (is_exposed && Cidr::allow_list_permits(&target.clients, client))
+            || self.plan.addresses.is_host(client)
+            || (!target.is_isolated && is_in_cluster())
+    }
+
+    /// Returns the frontend for a connection's original destination.
+    fn frontend(&self, destination: SocketAddr) -> Frontend {
+        let SocketAddr::V4(address) = destination else {
+            return Frontend::Port(destination.port());
+        };
+        // The rules may still redirect a VIP that was just removed. Its clients must not get the
+        // app that has the same port on the node.
+        let was_vip =
+            VIP_RANGE.contains(*address.ip()) && !self.plan.addresses.is_host(destination.ip());
+        match was_vip || self.plan.vips.addresses.contains(address.ip()) {
+            true => Frontend::Vip(address),
+            false => Frontend::Port(address.port()),
+        }
     }
 }
 
@@ -74,6 +91,8 @@ impl Relay {
     }
 
     pub fn set_state(&self, routing: RoutingState) {
+        let vip_targets = routing.plan.vips.ports.values().flat_map(|targets| targets.all());
+        self.connections.set_vip_apps(vip_targets.filter_map(|it| it.app.clone()).collect());
         self.http.prune(&routing.plan);
         *self.state.write().unwrap_or_else(PoisonError::into_inner) = routing.into();
         self.waker.notify();
@@ -117,10 +136,11 @@ impl Relay {
             None => original_destination(&client)?,
         };
         let routing = self.state();
-        let target = routing.plan.ports.get(&(Transport::Tcp, destination.port()));
         // A connection to a loopback address comes from this host, whatever its source address.
         let is_loopback = client.local_addr()?.ip().to_canonical().is_loopback();
         let client_ip = if is_loopback { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { from.ip() };
+        let frontend = routing.frontend(destination);
+        let target = routing.plan.target(Transport::Tcp, frontend, client_ip);
         let is_allowed =
             |target: &Target| !target.is_internal() || routing.accepts(target, client_ip);
         let Some(target) = target.filter(|target| is_allowed(target)) else {
@@ -149,7 +169,7 @@ impl Relay {
         let mut target = target.clone();
         drop(routing);
         if target.options.wakes && target.servers.is_empty() {
-            let Some(woken_target) = self.wake_target(&target, destination.port()).await else {
+            let Some(woken_target) = self.wake_target(&target, frontend, client_ip).await else {
                 return refuse(&client);
             };
             target = woken_target;
@@ -166,7 +186,7 @@ impl Relay {
                 }
                 sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(current_target) = self.wake_target(&target, destination.port()).await
+                let Some(current_target) = self.wake_target(&target, frontend, client_ip).await
                 else {
                     break;
                 };
@@ -192,11 +212,16 @@ impl Relay {
         refuse(&client)
     }
 
-    /// Wakes the app and returns the port's target once a task is running.
-    async fn wake_target(&self, target: &Target, port: u16) -> Option<Arc<Target>> {
+    /// Wakes the app and returns the client's target once a task is running.
+    async fn wake_target(
+        &self,
+        target: &Target,
+        frontend: Frontend,
+        client: IpAddr,
+    ) -> Option<Arc<Target>> {
         let lookup = |routing: &RoutingState| {
-            let port_target = routing.plan.ports.get(&(Transport::Tcp, port))?;
-            (!port_target.servers.is_empty()).then(|| port_target.clone())
+            let current = routing.plan.target(Transport::Tcp, frontend, client)?;
+            (!current.servers.is_empty()).then(|| current.clone())
         };
         self.waker.wake(target.app.as_ref()?, || self.state(), lookup).await
     }
@@ -215,23 +240,24 @@ impl Relay {
         self.http.set_certificates(&certificates);
     }
 
-    /// Selects the backend for a UDP client of a service port. The client stays with its previous
+    /// Selects the backend for a UDP client of a frontend. The client stays with its previous
     /// backend while that backend is still serving.
     pub fn udp_backend(
         &self,
-        port: u16,
+        frontend: Frontend,
         client: IpAddr,
         previous: Option<SocketAddr>,
     ) -> Option<SocketAddr> {
         let routing = self.state();
-        let target = routing.plan.ports.get(&(Transport::Udp, port))?;
+        let target = routing.plan.target(Transport::Udp, frontend, client);
+        let target = target.filter(|target| routing.accepts(target, client))?;
         if previous.is_some_and(|previous| {
             target.servers.iter().any(|backend| backend.address == previous)
         }) {
             return previous;
         }
         let servers = self.connections.ranked(target, client);
-        servers.first().map(|server| server.address).filter(|_| routing.accepts(target, client))
+        servers.first().map(|server| server.address)
     }
 
     /// Waits for all connections to close, up to the given timeout.
@@ -294,6 +320,29 @@ mod tests {
         assert!(contains("10.0.0.1", 0, "192.0.2.1") && !contains("10.0.0.1", 0, "::1"));
         assert!(["10.0.0.1/33", "10.0/8", "a", ""].iter().all(|bad| Cidr::parse(bad).is_none()));
         assert!(contains("fd00::1", 128, "fd00::1") && !contains("fd00::1", 128, "fd00::2"));
+    }
+
+    #[test]
+    fn only_the_host_is_exempt_from_the_restrictions_of_an_isolated_port() {
+        let networks = ["10.0.0.1", "10.0.0.2", "10.228.0.0/22", "10.176.0.0/22"];
+        let cluster_networks = networks.into_iter().filter_map(Cidr::parse).collect();
+        let mut routing = RoutingState { plan: Plan::default(), cluster_networks };
+        routing.plan.addresses.host.insert([10, 0, 0, 1].into());
+        let clients =
+            ["::1", "10.0.0.1", "10.0.0.2", "10.228.0.2", "10.176.0.2", "10.9.0.1", "10.8.0.1"];
+        let accepted = |is_isolated| {
+            let target =
+                Target { is_isolated, clients: vec!["10.9.0.0/16".into()], ..<_>::default() };
+            clients.map(|client| routing.accepts(&target, client.parse().expect("an address")))
+        };
+        assert_eq!(accepted(false), [true, true, true, true, true, true, false]);
+        assert_eq!(accepted(true), [true, true, false, false, false, true, false]);
+    }
+
+    #[test]
+    fn a_removed_vip_does_not_become_a_port_of_the_node() {
+        let address = std::net::SocketAddrV4::new([240, 0, 0, 1].into(), 80);
+        assert_eq!(RoutingState::default().frontend(address.into()), Frontend::Vip(address));
     }
 
     #[test]

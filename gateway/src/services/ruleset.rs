@@ -4,35 +4,52 @@
 //! userspace proxy handles the rest: connections from local processes, IPv6 connections, and
 //! connections to apps whose labels require a feature that nftables lacks. No socket is bound to a
 //! service port, so another process can still bind the port later.
+//!
+//! VIPs work the same way, except that only this host and its containers can use them.
 
-use super::plan::{Plan, PortKind, ResolvedBackend, Target, Transport};
+use super::plan::{Frontend, Plan, PortKind, ResolvedBackend, Target, Transport, VipTargets};
+use bramble_core::model::Ipv4Cidr;
 use bramble_core::services::{Balance, PortExposure, PortOptions};
 use bramble_net::NftError;
 use bramble_net::nft;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::sync::Arc;
 
 /// The table's sets and maps.
 const SETS: &str = "\
   set inside { type ipv4_addr; flags interval; auto-merge; }
+  set containers { type ipv4_addr; flags interval; auto-merge; }
+  set internal_tasks { type ipv4_addr; }
   set remote { type ipv4_addr . inet_service; }
+  set yielded { type ipv4_addr . inet_proto . inet_service; }
+  set yielded6 { type ipv6_addr . inet_proto . inet_service; }
+  set vip_addresses { type ipv4_addr; }
   map tcp_ports { type inet_service : inet_service; }
   map udp_ports { type inet_service : inet_service; }
   map tcp_services { type inet_service : verdict; }
   map udp_services { type inet_service : verdict; }
+  map vips { type ipv4_addr . inet_proto . inet_service : verdict; }
 ";
 /// The base chains. They run after the rules for published container ports, which take precedence.
 ///
-/// Packets forwarded to another node are masqueraded, so that replies return through this node.
+/// Packets forwarded to another node are masqueraded, so that replies return through this node. The
+/// filter chains run after NAT, so a packet that still has a VIP's address there has no target.
 const HOOKS: &str = "\
   chain local {
     type nat hook output priority -99; policy accept;
+    ip daddr . meta l4proto . th dport vmap @vips
+    ip daddr . meta l4proto . th dport @yielded return
+    ip6 daddr . meta l4proto . th dport @yielded6 return
     fib daddr type local meta l4proto tcp redirect to :tcp dport map @tcp_ports
     fib daddr type local meta l4proto udp redirect to :udp dport map @udp_ports
   }
   chain incoming {
     type nat hook prerouting priority -99; policy accept;
+    ip saddr @containers ip daddr . meta l4proto . th dport vmap @vips
+    ip daddr . meta l4proto . th dport @yielded return
+    ip6 daddr . meta l4proto . th dport @yielded6 return
     fib daddr type local tcp dport vmap @tcp_services
     fib daddr type local udp dport vmap @udp_services
   }
@@ -41,23 +58,50 @@ const HOOKS: &str = "\
     ct status dnat ip daddr . th dport @remote masquerade
   }
 ";
+/// These chains see every packet, so the table has them only if there are VIPs. NAT skips a stray
+/// packet of an open connection, and a reset in response would end that connection.
+const VIP_HOOKS: &str = "\
+  chain refuse {
+    ct state invalid drop
+    meta l4proto tcp reject with tcp reset
+    reject
+  }
+  chain vip_from_host {
+    type filter hook output priority -2; policy accept;
+    ip daddr @vip_addresses goto refuse
+  }
+  chain vip_forwarded {
+    type filter hook forward priority -2; policy accept;
+    ip daddr @vip_addresses goto refuse
+  }
+";
 
 /// The ports on which the userspace proxy accepts traffic that the kernel does not route to a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RelayPorts {
     pub tcp: u16,
-    /// Maps each UDP service port to the port of its relay socket.
-    pub udp: BTreeMap<u16, u16>,
+    /// Each UDP frontend has its own relay socket.
+    pub udp: BTreeMap<Frontend, u16>,
 }
 
 impl RelayPorts {
-    /// Returns whether this is one of the proxy's ports.
-    pub fn contains(&self, (transport, port): (Transport, u16)) -> bool {
+    fn of(&self, transport: Transport, frontend: Frontend) -> Option<u16> {
         match transport {
-            Transport::Tcp => self.tcp == port,
-            Transport::Udp => self.udp.values().any(|relay_port| *relay_port == port),
+            Transport::Tcp => Some(self.tcp),
+            Transport::Udp => self.udp.get(&frontend).copied(),
         }
     }
+}
+
+/// The properties of the host that the rules depend on.
+pub(super) struct Environment<'a> {
+    pub relays: &'a RelayPorts,
+    /// The cluster-internal networks.
+    pub internal_networks: &'a [String],
+    /// Whether the kernel may forward packets.
+    pub forwards: bool,
+    /// Whether the rules handle service ports. If not, they handle only VIPs.
+    pub with_ports: bool,
 }
 
 /// The dynamic part of the table.
@@ -65,48 +109,135 @@ impl RelayPorts {
 pub(super) struct Ruleset {
     chains: BTreeMap<String, String>,
     elements: BTreeSet<(&'static str, String)>,
+    has_vips: bool,
+    /// The UDP frontends whose datagrams the rules translate.
+    pub udp_frontends: BTreeSet<Frontend>,
 }
 
 impl Ruleset {
-    /// Builds the rules for a plan. `internal_networks` lists the cluster-internal networks, and
-    /// `forwards` is whether the kernel may forward packets.
-    pub fn of(
-        plan: &Plan,
-        relays: &RelayPorts,
-        internal_networks: &[String],
-        forwards: bool,
-    ) -> Ruleset {
-        let mut rules = Ruleset::default();
-        let mut element = |set, element: String| rules.elements.insert((set, element));
-        internal_networks.iter().for_each(|network| _ = element("inside", network.clone()));
-        for ((transport, port), target) in &plan.ports {
-            let (kind, relay) = match transport {
-                Transport::Tcp => ("tcp", Some(relays.tcp)),
-                Transport::Udp => ("udp", relays.udp.get(port).copied()),
-            };
-            let Some(relay) = relay else { continue };
-            // Without a rule, clients are refused as if nothing listened on the port.
-            if target.servers.is_empty() && target.kind == PortKind::Any && !target.options.wakes {
-                continue;
+    pub fn of(plan: &Plan, host: &Environment<'_>) -> Ruleset {
+        let mut rules = Ruleset { has_vips: !plan.vips.addresses.is_empty(), ..Ruleset::default() };
+        if host.with_ports {
+            rules.add_elements("inside", host.internal_networks);
+            for (transport, address) in &plan.yielded {
+                let set = if address.is_ipv4() { "yielded" } else { "yielded6" };
+                rules.add_elements(set, [set_key(*transport, *address)]);
             }
-            let (ports, services) = match transport {
-                Transport::Tcp => ("tcp_ports", "tcp_services"),
-                Transport::Udp => ("udp_ports", "udp_services"),
-            };
-            element(ports, format!("{port} : {relay}"));
-            let servers = dnat_targets(target).filter(|_| forwards).unwrap_or_default();
-            for server in &servers {
-                element("remote", format!("{} . {}", server.ip, server.port));
+            for (&(transport, port), target) in &plan.ports {
+                rules.add_port(plan, host, (transport, port), target);
             }
-            // Services that only use the relay share its chain.
-            let chain = match servers.is_empty() && !target.is_internal() {
-                true => format!("{kind}_relay_{relay}"),
-                false => format!("{kind}_{port}"),
-            };
-            element(services, format!("{port} : goto {chain}"));
-            rules.chains.insert(chain, chain_text(kind, relay, target, &servers));
+        }
+        if rules.has_vips {
+            rules.add_elements("vip_addresses", &plan.vips.addresses);
+            rules.add_elements("containers", plan.addresses.container_subnets());
+            rules.add_elements("internal_tasks", &plan.vips.internal_tasks);
+            for (&(transport, address), targets) in &plan.vips.ports {
+                rules.add_vip(plan, host, (transport, address), targets);
+            }
         }
         rules
+    }
+
+    fn add_elements(&mut self, set: &'static str, all: impl IntoIterator<Item = impl ToString>) {
+        self.elements.extend(all.into_iter().map(|element| (set, element.to_string())));
+    }
+
+    fn add_port(
+        &mut self,
+        plan: &Plan,
+        host: &Environment<'_>,
+        (transport, port): (Transport, u16),
+        target: &Target,
+    ) {
+        let Some(relay) = host.relays.of(transport, Frontend::Port(port)) else { return };
+        // Without a rule, clients are refused as if nothing listened on the port.
+        if !is_served(target) {
+            return;
+        }
+        let (ports, services) = match transport {
+            Transport::Tcp => ("tcp_ports", "tcp_services"),
+            Transport::Udp => ("udp_ports", "udp_services"),
+        };
+        self.add_elements(ports, [format!("{port} : {relay}")]);
+        self.udp_frontends.extend((transport == Transport::Udp).then_some(Frontend::Port(port)));
+        if target.is_isolated && target.is_internal() {
+            return;
+        }
+        let mut rules = Vec::new();
+        if target.is_internal() {
+            rules.push("meta nfproto ipv4 ip saddr != @inside return".to_string());
+        }
+        rules.extend(self.dnat_rule(plan, host, transport, target));
+        // Services that only use the relay share its chain.
+        let chain = match rules.is_empty() {
+            true => format!("{transport}_relay_{relay}"),
+            false => format!("{transport}_{port}"),
+        };
+        rules.extend(relay_rules(plan, transport, relay));
+        self.add_elements(services, [format!("{port} : goto {chain}")]);
+        self.chains.insert(chain, rules.join("\n"));
+    }
+
+    fn add_vip(
+        &mut self,
+        plan: &Plan,
+        host: &Environment<'_>,
+        (transport, address): (Transport, SocketAddrV4),
+        targets: &VipTargets,
+    ) {
+        let Some(relay) = host.relays.of(transport, Frontend::Vip(address)) else { return };
+        let mut route = |target: &Target| match is_served(target) {
+            true => self
+                .dnat_rule(plan, host, transport, target)
+                .map_or_else(|| relay_rules(plan, transport, relay), |rule| vec![rule]),
+            false => vec!["return".to_string()],
+        };
+        let mut rules = Vec::new();
+        for (clients, target) in &targets.scoped {
+            let clients = clients.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
+            rules.extend(
+                route(target).iter().map(|rule| format!("ip saddr {{ {clients} }} {rule}")),
+            );
+        }
+        if let Some(target) = &targets.open {
+            rules.push("ip saddr @internal_tasks return".to_string());
+            rules.extend(route(target));
+        }
+        let chain = format!("vip_{transport}_{:08x}_{}", address.ip().to_bits(), address.port());
+        self.add_elements(
+            "vips",
+            [format!("{} : goto {chain}", set_key(transport, address.into()))],
+        );
+        self.udp_frontends.extend((transport == Transport::Udp).then_some(Frontend::Vip(address)));
+        self.chains.insert(chain, rules.join("\n"));
+    }
+
+    /// Returns the rule that picks a backend in the kernel, or `None` if the target needs the
+    /// relay. Also registers the backends that need masquerading.
+    fn dnat_rule(
+        &mut self,
+        plan: &Plan,
+        host: &Environment<'_>,
+        transport: Transport,
+        target: &Target,
+    ) -> Option<String> {
+        let servers = dnat_targets(target).filter(|all| host.forwards && !all.is_empty())?;
+        // Each backend gets a range of random numbers whose size is its weight.
+        let (mut count, mut parts) = (0, Vec::new());
+        for DnatTarget { ip, port, weight } in servers {
+            let (first, last) = (count, count + weight - 1);
+            let numbers = if first == last { first.to_string() } else { format!("{first}-{last}") };
+            parts.push(format!("{numbers} : {ip} . {port}"));
+            count += weight;
+            // Replies from a local task pass through this node anyway, so it can see its clients.
+            if !plan.addresses.is_container(ip.into()) && !plan.addresses.is_host(ip.into()) {
+                self.add_elements("remote", [format!("{ip} . {port}")]);
+            }
+        }
+        let servers = parts.join(", ");
+        Some(format!(
+            "meta nfproto ipv4 meta l4proto {transport} dnat ip to numgen random mod {count} map {{ {servers} }}"
+        ))
     }
 
     /// Returns the nft commands that update a table from `before` to this ruleset. If `before` is
@@ -114,10 +245,12 @@ impl Ruleset {
     pub fn script(&self, table: &str, before: Option<&Ruleset>) -> String {
         let mut text = String::new();
         let empty = Ruleset::default();
+        let before = before.filter(|before| before.has_vips == self.has_vips);
         if before.is_none() {
+            let vip_hooks = if self.has_vips { VIP_HOOKS } else { "" };
             let _ = write!(
                 text,
-                "table {table} {{}}\ndelete table {table}\ntable {table} {{\n{SETS}{HOOKS}}}\n"
+                "table {table} {{}}\ndelete table {table}\ntable {table} {{\n{SETS}{HOOKS}{vip_hooks}}}\n"
             );
         }
         let before = before.unwrap_or(&empty);
@@ -151,8 +284,8 @@ impl Ruleset {
     }
 }
 
-/// Writes a table with every kind of rule for service ports, and does not remove it. The caller
-/// must be in a separate network namespace.
+/// Writes a table with every kind of rule for service ports and VIPs, and does not remove it. The
+/// caller must be in a separate network namespace.
 ///
 /// # Errors
 /// When nft is missing or the kernel rejects a rule.
@@ -160,22 +293,56 @@ pub async fn self_test() -> Result<(), NftError> {
     let server =
         |weight| ResolvedBackend { address: ([10, 0, 0, 2], 31_000).into(), task: 1, weight };
     let (mut plan, mut relays) = (Plan::default(), RelayPorts { tcp: 4000, udp: BTreeMap::new() });
+    let (subnet, vip) =
+        (Ipv4Cidr::new(Ipv4Addr::new(10, 176, 0, 0), 22), Ipv4Addr::new(240, 0, 0, 1));
+    plan.addresses.overlay = Some(subnet);
+    plan.vips.addresses.insert(vip);
+    plan.vips.internal_tasks.insert(subnet.nth(2));
     let variants = [
         PortOptions::default(),
         PortOptions { open_to: PortExposure::Cluster, ..PortOptions::default() },
         PortOptions { balance: Balance::LeastConnections, ..PortOptions::default() },
     ];
     for (port, options) in (80..).zip(variants) {
+        let servers = vec![server(1), server(3)];
+        let target = Arc::new(Target { options, servers, ..Target::default() });
+        let address = SocketAddrV4::new(vip, port);
         for transport in [Transport::Tcp, Transport::Udp] {
-            let servers = vec![server(1), server(3)];
-            let target =
-                Target { app: None, options, servers, kind: PortKind::Any, clients: Vec::new() };
-            plan.ports.insert((transport, port), target.into());
+            plan.ports.insert((transport, port), target.clone());
+            let scoped = vec![([subnet.nth(2), subnet.nth(3)].into(), target.clone())];
+            let targets = VipTargets { scoped, open: Some(target.clone()) };
+            plan.vips.ports.insert((transport, address), targets);
+            for ip in [IpAddr::from(Ipv4Addr::LOCALHOST), std::net::Ipv6Addr::LOCALHOST.into()] {
+                plan.yielded.insert((transport, SocketAddr::new(ip, port)));
+            }
         }
-        relays.udp.insert(port, 4000 + port);
+        relays
+            .udp
+            .extend([(Frontend::Port(port), 4000 + port), (Frontend::Vip(address), 5000 + port)]);
     }
-    nft(&Ruleset::of(&plan, &relays, &["10.0.0.0/24".into()], true).script("inet check", None))
-        .await
+    let internal_networks = &["10.0.0.0/24".into()];
+    let host = Environment { relays: &relays, internal_networks, forwards: true, with_ports: true };
+    nft(&Ruleset::of(&plan, &host).script("inet check", None)).await
+}
+
+/// Returns whether a connection to the target can succeed.
+fn is_served(target: &Target) -> bool {
+    !target.servers.is_empty() || target.kind != PortKind::Any || target.options.wakes
+}
+
+fn set_key(transport: Transport, address: SocketAddr) -> String {
+    format!("{} . {transport} . {}", address.ip(), address.port())
+}
+
+/// Returns the rules that hand a connection to the userspace proxy.
+fn relay_rules(plan: &Plan, transport: Transport, relay: u16) -> Vec<String> {
+    // `redirect` uses the address of the incoming interface, and that of an overlay task has none.
+    let from_overlay = plan.addresses.overlay.map(|subnet| {
+        let gateway = subnet.gateway();
+        format!("ip saddr {subnet} meta l4proto {transport} dnat ip to {gateway}:{relay}")
+    });
+    let from_others = format!("meta l4proto {transport} redirect to :{relay}");
+    from_overlay.into_iter().chain([from_others]).collect()
 }
 
 /// A backend to which the kernel routes connections.
@@ -204,124 +371,5 @@ fn dnat_targets(target: &Target) -> Option<Vec<DnatTarget>> {
     target.servers.iter().map(v4).collect()
 }
 
-fn chain_text(kind: &str, relay: u16, target: &Target, servers: &[DnatTarget]) -> String {
-    let mut rules = String::new();
-    if target.is_internal() {
-        rules.push_str("meta nfproto ipv4 ip saddr != @inside return\n");
-    }
-    if !servers.is_empty() {
-        // Each backend gets a range of random numbers whose size is its weight.
-        let mut count = 0;
-        let mut parts = Vec::new();
-        for DnatTarget { ip, port, weight } in servers {
-            let (first, last) = (count, count + weight - 1);
-            let numbers = if first == last { first.to_string() } else { format!("{first}-{last}") };
-            parts.push(format!("{numbers} : {ip} . {port}"));
-            count += weight;
-        }
-        let servers = parts.join(", ");
-        let _ = writeln!(
-            rules,
-            "meta nfproto ipv4 meta l4proto {kind} dnat ip to numgen random mod {count} map {{ {servers} }}"
-        );
-    }
-    let _ = writeln!(rules, "meta l4proto {kind} redirect to :{relay}");
-    rules
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use bramble_core::model::AppId;
-    use std::sync::Arc;
-
-    fn plan(ports: &[(u16, &[&str], PortOptions)]) -> Plan {
-        let target = |(port, servers, options): &(u16, &[&str], PortOptions)| {
-            let server = |address: &&str| ResolvedBackend {
-                address: address.parse().expect("an address"),
-                task: 1,
-                weight: 1,
-            };
-            let servers = servers.iter().map(server).collect();
-            let app = Some(AppId::new("/web"));
-            let target = Target {
-                app,
-                options: *options,
-                servers,
-                kind: PortKind::Any,
-                clients: Vec::new(),
-            };
-            ((Transport::Tcp, *port), target.into())
-        };
-        Plan { ports: ports.iter().map(target).collect(), ..Plan::default() }
-    }
-
-    fn rules(plan: &Plan, forwards: bool) -> Ruleset {
-        let relays = RelayPorts { tcp: 4000, udp: BTreeMap::new() };
-        Ruleset::of(plan, &relays, &["10.0.0.0/24".to_string()], forwards)
-    }
-
-    #[test]
-    fn the_kernel_routes_to_tasks_where_possible() {
-        let least_connections =
-            PortOptions { balance: Balance::LeastConnections, ..<_>::default() };
-        let cluster_only = PortOptions { open_to: PortExposure::Cluster, ..<_>::default() };
-        let plan = plan(&[
-            (80, &["10.0.0.2:31000", "10.0.0.3:31000"], <_>::default()),
-            (81, &["10.0.0.2:31001"], least_connections),
-            (82, &["[fd00::2]:31002"], <_>::default()),
-            (83, &["10.0.0.2:31003"], cluster_only),
-        ]);
-        let text = rules(&plan, true).script("inet t", None);
-        let rule = |text: &str, chain: &str| -> Vec<String> {
-            let start = format!("add rule inet t {chain} ");
-            text.lines().filter_map(|line| line.strip_prefix(&start)).map(str::to_string).collect()
-        };
-        let relayed = "meta l4proto tcp redirect to :4000";
-        let backends = "0 : 10.0.0.2 . 31000, 1 : 10.0.0.3 . 31000";
-        let dnat_rule = |count: u8, to: &str| {
-            format!(
-                "meta nfproto ipv4 meta l4proto tcp dnat ip to numgen random mod {count} map {{ {to} }}"
-            )
-        };
-        assert_eq!(rule(&text, "tcp_80"), [dnat_rule(2, backends), relayed.into()]);
-        assert_eq!(rule(&text, "tcp_relay_4000"), [relayed]);
-        let internal_only = "meta nfproto ipv4 ip saddr != @inside return".to_string();
-        assert_eq!(
-            rule(&text, "tcp_83"),
-            [internal_only, dnat_rule(1, "0 : 10.0.0.2 . 31003"), relayed.into()]
-        );
-        assert!(text.contains("81 : goto tcp_relay_4000, 82 : goto tcp_relay_4000"), "{text}");
-        // A firewall drops the packets that this host forwards.
-        let text = rules(&plan, false).script("inet t", None);
-        assert!(!text.contains("numgen") && text.contains("80 : goto tcp_relay_4000"), "{text}");
-    }
-
-    #[test]
-    fn an_internal_app_does_not_restrict_a_port_with_http_routes() {
-        let cluster_only = PortOptions { open_to: PortExposure::Cluster, ..<_>::default() };
-        let mut plan = plan(&[(80, &["10.0.0.2:31000"], cluster_only)]);
-        let is_restricted =
-            |plan: &Plan| rules(plan, true).script("inet t", None).contains("@inside return");
-        assert!(is_restricted(&plan));
-        for target in plan.ports.values_mut() {
-            Arc::make_mut(target).kind = PortKind::Http;
-        }
-        assert!(!is_restricted(&plan));
-    }
-
-    #[test]
-    fn updates_are_incremental() {
-        let before = rules(&plan(&[(80, &["10.0.0.2:31000"], <_>::default())]), true);
-        assert_eq!(before.script("inet t", Some(&before)), "");
-        let web = (80, &["10.0.0.3:31000"][..], <_>::default());
-        let extended = rules(&plan(&[web, (81, &["10.0.0.2:31001"], <_>::default())]), true);
-        let text = extended.script("inet t", Some(&before));
-        assert!(text.starts_with("flush chain inet t tcp_80\n"), "{text}");
-        assert!(text.contains("add chain inet t tcp_81\n"), "{text}");
-        assert!(text.contains("delete element inet t remote { 10.0.0.2 . 31000 }"), "{text}");
-        assert!(!text.contains("delete table"), "{text}");
-        let removal = before.script("inet t", Some(&extended));
-        assert!(removal.ends_with("delete chain inet t tcp_81\n"), "{removal}");
-    }
-}
+mod tests;

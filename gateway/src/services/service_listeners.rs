@@ -1,24 +1,26 @@
 //! Delivers connections on service ports to the gateway. Normally nftables rules redirect them. If
 //! nft is unusable or a firewall filters incoming traffic, the gateway binds the service ports
-//! directly.
+//! directly. VIPs always need the rules.
 
-use super::plan::{Plan, ResolvedBackend, Transport};
+use super::plan::{Frontend, Plan, Transport};
 use super::relay::Relay;
-use super::ruleset::{RelayPorts, Ruleset};
+use super::ruleset::{Environment, RelayPorts, Ruleset};
+use super::udp_flows::UdpFlows;
 use bramble_core::model::HostAlert;
 use bramble_core::services::Cidr;
 use bramble_net::nft;
 use bramble_net::{
-    Firewall, Hook, NftError, WildcardUdpSocket, delete_udp_flows, enable_forwarding, forward_udp,
-    has_table, listen_at, remove_table,
+    Firewall, Hook, NftError, WildcardUdpSocket, enable_forwarding, forward_udp, has_table,
+    listen_at, remove_table,
 };
+use bramble_protocol::gateway::DNS_PORT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Delay before nftables is retried after a failure.
@@ -28,16 +30,13 @@ const NFT_RETRY: Duration = Duration::from_secs(60);
 pub(super) struct ServiceListeners {
     run_dir: PathBuf,
     relays: RelayPorts,
-    /// The tokio tasks that accept connections and datagrams, keyed by bound port.
-    open: BTreeMap<(Transport, u16), JoinSet<()>>,
+    /// The tokio tasks that serve the relay sockets, by port.
+    relay_sockets: BTreeMap<(Transport, u16), JoinSet<()>>,
+    /// The tokio tasks that serve the directly bound service ports.
+    service_sockets: BTreeMap<(Transport, SocketAddr), JoinSet<()>>,
     /// The installed table name and rules.
     ruleset: Option<(String, Ruleset)>,
-    /// Backends to which the rules route UDP traffic.
-    udp_backends: BTreeSet<SocketAddrV4>,
-    /// Closed UDP relay ports whose conntrack entries are not deleted yet.
-    closed_udp_ports: BTreeSet<u16>,
-    /// UDP service ports that the rules cover.
-    udp_service_ports: BTreeSet<u16>,
+    udp_flows: UdpFlows,
     /// When nftables last failed, because the kernel rejected the rules or nft was missing.
     nft_failed_at: Option<Instant>,
     firewall: Firewall,
@@ -50,11 +49,10 @@ impl ServiceListeners {
         Self {
             run_dir: run_dir.into(),
             relays: RelayPorts::default(),
-            open: BTreeMap::new(),
+            relay_sockets: BTreeMap::new(),
+            service_sockets: BTreeMap::new(),
             ruleset: None,
-            udp_backends: BTreeSet::new(),
-            closed_udp_ports: BTreeSet::new(),
-            udp_service_ports: BTreeSet::new(),
+            udp_flows: UdpFlows::default(),
             nft_failed_at: None,
             firewall: Firewall::default(),
             alert: None,
@@ -63,15 +61,16 @@ impl ServiceListeners {
 
     /// Stops accepting. Established connections stay open.
     pub async fn close(&mut self) {
-        self.open.clear();
-        let relay_ports: BTreeSet<u16> =
-            std::mem::take(&mut self.relays.udp).into_values().collect();
-        delete_stale_flows(BTreeSet::new(), relay_ports, BTreeSet::new()).await;
+        self.service_sockets.clear();
+        self.relay_sockets.clear();
+        self.udp_flows.closed_relays.extend(std::mem::take(&mut self.relays.udp).into_values());
+        self.udp_flows.delete_closed().await;
     }
 
-    /// Returns whether this process has bound the port.
-    pub fn is_bound(&self, tcp: bool, port: u16) -> bool {
-        self.open.contains_key(&(if tcp { Transport::Tcp } else { Transport::Udp }, port))
+    /// Returns whether this process has bound the address.
+    pub fn is_bound(&self, transport: Transport, address: SocketAddr) -> bool {
+        self.relay_sockets.contains_key(&(transport, address.port()))
+            || self.service_sockets.contains_key(&(transport, address))
     }
 
     /// Routes the plan's ports to their tasks, using rules in `table`. Returns the ports that are
@@ -83,32 +82,31 @@ impl ServiceListeners {
         cluster_networks: &[Cidr],
         relay: &Arc<Relay>,
     ) -> Option<BTreeSet<u16>> {
-        if !plan.ports.is_empty() && !self.firewall.is_loaded() {
+        let is_empty = plan.ports.is_empty() && plan.vips.addresses.is_empty();
+        if !is_empty && !self.firewall.is_loaded() {
             self.firewall.refresh().await;
         }
-        if self.firewall.denies(Hook::Input) {
-            // After a redirect, the firewall would see the relay's port instead of the service port
-            // that the user opened.
-            if self.ruleset.take().is_some() || has_table(table).unwrap_or(false) {
-                remove_table(table).await;
-            }
-            self.alert = None;
-        } else if self.nft_failed_at.is_none_or(|since| since.elapsed() > NFT_RETRY) {
+        if self.nft_failed_at.is_none_or(|since| since.elapsed() > NFT_RETRY) {
             let result = self.apply_with_nftables(table, plan, cluster_networks, relay).await;
             self.alert = result.as_ref().err().map(NftError::alert);
             match result {
-                Ok(()) => {
-                    self.nft_failed_at = None;
-                    let relays = &self.relays;
-                    self.open.retain(|port, _| relays.contains(*port));
-                    return Some(BTreeSet::new());
-                }
+                Ok(()) => self.nft_failed_at = None,
                 // The previous rules remain in effect, and the next pass retries.
                 Err(_) if self.ruleset.is_some() => return None,
                 Err(_) => self.nft_failed_at = Some(Instant::now()),
             }
         }
-        Some(self.apply_with_sockets(plan, relay))
+        if self.nft_failed_at.is_none() && self.may_redirect_ports() {
+            self.service_sockets.clear();
+            return Some(BTreeSet::new());
+        }
+        Some(self.apply_with_sockets(plan, relay).await)
+    }
+
+    /// After a redirect, a firewall would see the relay's port instead of the service port that the
+    /// user opened.
+    fn may_redirect_ports(&self) -> bool {
+        !self.firewall.denies(Hook::Input)
     }
 
     /// Returns whether the host's firewall may have changed, so that the ports must be set up
@@ -128,6 +126,7 @@ impl ServiceListeners {
         if let Some((_, rules)) = &mut self.ruleset {
             *rules = Ruleset::default();
         }
+        self.udp_flows.forget_frontends();
     }
 
     async fn apply_with_nftables(
@@ -137,158 +136,174 @@ impl ServiceListeners {
         cluster_networks: &[Cidr],
         relay: &Arc<Relay>,
     ) -> Result<(), NftError> {
-        if plan.ports.is_empty() {
-            if let Some((table, _)) = self.ruleset.take() {
-                remove_table(&table).await;
+        let with_ports = self.may_redirect_ports() && !plan.ports.is_empty();
+        if !with_ports && plan.vips.addresses.is_empty() {
+            match self.ruleset.take() {
+                Some((table, _)) => remove_table(&table).await,
+                // A previous gateway may have left its rules.
+                None if has_table(table).unwrap_or(false) => remove_table(table).await,
+                None => {}
             }
+            self.close_udp_relays(&BTreeSet::new());
+            self.udp_flows.update(plan, &BTreeSet::new()).await;
             return Ok(());
         }
-        self.open_relays(plan, relay).map_err(NftError::Run)?;
-        let cluster_networks: Vec<String> = cluster_networks
-            .iter()
-            .filter(|network| network.is_ipv4())
-            .map(Cidr::to_string)
-            .collect();
-        let forwards =
-            !self.firewall.denies(Hook::Forward) && enable_forwarding(&self.run_dir).is_ok();
-        let rules = Ruleset::of(plan, &self.relays, &cluster_networks, forwards);
-        let changed = match &self.ruleset {
-            Some((applied_table, before)) if applied_table == table && *before == rules => {
-                return Ok(());
-            }
+        self.open_relays(plan, with_ports, relay).map_err(NftError::Run)?;
+        let ipv4_networks = cluster_networks.iter().filter(|network| network.is_ipv4());
+        let internal_networks = &ipv4_networks.map(Cidr::to_string).collect::<Vec<_>>();
+        let has_targets = with_ports || !plan.vips.ports.is_empty();
+        let forwards = has_targets
+            && !self.firewall.denies(Hook::Forward)
+            && enable_forwarding(&self.run_dir).is_ok();
+        let host = Environment { relays: &self.relays, internal_networks, forwards, with_ports };
+        let rules = Ruleset::of(plan, &host);
+        let is_applied = match &self.ruleset {
             Some((applied_table, before)) if applied_table == table => {
-                nft(&rules.script(table, Some(before))).await.is_ok()
+                *before == rules || nft(&rules.script(table, Some(before))).await.is_ok()
             }
             _ => false,
         };
         // An administrator may have removed the table, so recreate it.
-        if !changed {
+        if !is_applied {
             nft(&rules.script(table, None)).await?;
         }
+        self.udp_flows.update(plan, &rules.udp_frontends).await;
         self.ruleset = Some((table.to_string(), rules));
-        let service_ports: BTreeSet<u16> = self.relays.udp.keys().copied().collect();
-        let new = service_ports.difference(&self.udp_service_ports).copied().collect();
-        self.udp_service_ports = service_ports;
-        let backends = udp_backends(plan);
-        let removed: BTreeSet<SocketAddrV4> =
-            self.udp_backends.difference(&backends).copied().collect();
-        self.udp_backends = backends;
-        delete_stale_flows(removed, std::mem::take(&mut self.closed_udp_ports), new).await;
         Ok(())
     }
 
     /// Opens relay sockets on ephemeral ports. The kernel redirects traffic to them if it cannot
     /// route the traffic directly to a task.
-    fn open_relays(&mut self, plan: &Plan, relay: &Arc<Relay>) -> io::Result<()> {
+    fn open_relays(&mut self, plan: &Plan, with_ports: bool, relay: &Arc<Relay>) -> io::Result<()> {
         if self.relays.tcp == 0 {
-            let listener = listen_at(all_ipv4(0))?;
-            let port = listener.local_addr()?.port();
-            let mut serving = JoinSet::new();
-            serving.spawn(relay.clone().serve(listener, None));
-            // Binding fails on a host without IPv6, which has no IPv6 clients either.
-            if let Ok(listener) = listen_at(all_ipv6(port)) {
-                serving.spawn(relay.clone().serve(listener, None));
-            }
-            self.open.insert((Transport::Tcp, port), serving);
-            self.relays.tcp = port;
+            self.relays.tcp = self.open_relay(Listener::Tcp(None), relay)?;
         }
-        let is_desired = |port: &u16| plan.ports.contains_key(&(Transport::Udp, *port));
-        let removed: Vec<u16> =
-            self.relays.udp.keys().copied().filter(|port| !is_desired(port)).collect();
-        for port in removed {
-            if let Some(relay_port) = self.relays.udp.remove(&port) {
-                self.open.remove(&(Transport::Udp, relay_port));
-                self.closed_udp_ports.insert(relay_port);
-            }
-        }
-        for (_, port) in plan.ports.keys().filter(|(transport, _)| *transport == Transport::Udp) {
-            if !self.relays.udp.contains_key(port) {
-                let (serving, relay_port) = serve_udp(*port, 0, relay)?;
-                self.open.insert((Transport::Udp, relay_port), serving);
-                self.relays.udp.insert(*port, relay_port);
+        let ports = plan.ports.keys().filter(|_| with_ports);
+        let ports = ports.map(|&(transport, port)| (transport, Frontend::Port(port)));
+        let vips = plan.vips.ports.keys().map(|&(transport, at)| (transport, Frontend::Vip(at)));
+        let udp = ports.chain(vips).filter(|(transport, _)| *transport == Transport::Udp);
+        let desired: BTreeSet<Frontend> = udp.map(|(_, frontend)| frontend).collect();
+        self.close_udp_relays(&desired);
+        for frontend in desired {
+            if !self.relays.udp.contains_key(&frontend) {
+                let port = self.open_relay(Listener::Udp(frontend), relay)?;
+                self.relays.udp.insert(frontend, port);
             }
         }
         Ok(())
     }
 
-    fn apply_with_sockets(&mut self, plan: &Plan, relay: &Arc<Relay>) -> BTreeSet<u16> {
-        let relays = &self.relays;
-        self.open.retain(|port, _| plan.ports.contains_key(port) || relays.contains(*port));
+    fn open_relay(&mut self, listener: Listener, relay: &Arc<Relay>) -> io::Result<u16> {
+        let mut serving = JoinSet::new();
+        let port = listener.serve((Ipv4Addr::UNSPECIFIED, 0).into(), relay, &mut serving)?;
+        // Binding fails on a host without IPv6, which has no IPv6 clients either.
+        let _ = listener.serve((Ipv6Addr::UNSPECIFIED, port).into(), relay, &mut serving);
+        self.relay_sockets.insert((listener.transport(), port), serving);
+        Ok(port)
+    }
+
+    fn close_udp_relays(&mut self, except: &BTreeSet<Frontend>) {
+        self.relays.udp.retain(|frontend, port| {
+            if !except.contains(frontend) {
+                self.relay_sockets.remove(&(Transport::Udp, *port));
+                self.udp_flows.closed_relays.insert(*port);
+            }
+            except.contains(frontend)
+        });
+    }
+
+    async fn apply_with_sockets(&mut self, plan: &Plan, relay: &Arc<Relay>) -> BTreeSet<u16> {
+        let desired: BTreeSet<(Transport, SocketAddr)> =
+            plan.ports.keys().flat_map(|port| bind_addresses(plan, *port)).collect();
+        // Wait for each socket to close, because one that replaces it may overlap its address.
+        for (_, serving) in self.service_sockets.iter_mut().filter(|it| !desired.contains(it.0)) {
+            serving.shutdown().await;
+        }
+        self.service_sockets.retain(|key, _| desired.contains(key));
         let mut failed_ports = BTreeSet::new();
-        for (transport, port) in plan.ports.keys() {
-            if self.open.contains_key(&(*transport, *port)) {
+        for (transport, address) in desired {
+            if self.service_sockets.contains_key(&(transport, address)) {
                 continue;
             }
-            let opened = match transport {
-                Transport::Tcp => serve_tcp(*port, relay),
-                Transport::Udp => serve_udp(*port, *port, relay).map(|(serving, _)| serving),
+            let listener = match transport {
+                Transport::Tcp => Listener::Tcp(Some(address.port())),
+                Transport::Udp => Listener::Udp(Frontend::Port(address.port())),
             };
-            match opened {
-                Ok(serving) => _ = self.open.insert((*transport, *port), serving),
-                Err(_) => _ = failed_ports.insert(*port),
+            let mut serving = JoinSet::new();
+            match listener.serve(address, relay, &mut serving) {
+                Ok(_) => _ = self.service_sockets.insert((transport, address), serving),
+                Err(_) if address.is_ipv4() => _ = failed_ports.insert(address.port()),
+                // The host may have no IPv6.
+                Err(_) => {}
             }
         }
         failed_ports
     }
 }
 
-/// Deletes the UDP conntrack entries for removed backends, closed relay ports and new service
-/// ports. A client that always uses the same source port would otherwise keep its stale entry.
-async fn delete_stale_flows(
-    servers: BTreeSet<SocketAddrV4>,
-    relay_ports: BTreeSet<u16>,
-    new: BTreeSet<u16>,
-) {
-    if servers.is_empty() && relay_ports.is_empty() && new.is_empty() {
-        return;
+/// Returns the addresses to bind for a service port. If the port is shared with another listener,
+/// the wildcard address is not available, so the remaining addresses are bound one by one.
+fn bind_addresses(
+    plan: &Plan,
+    (transport, port): (Transport, u16),
+) -> Vec<(Transport, SocketAddr)> {
+    let yielded = plan.yielded.iter().filter(|it| (it.0, it.1.port()) == (transport, port));
+    let yielded: Vec<IpAddr> = yielded.map(|(_, it)| it.ip()).filter(IpAddr::is_ipv4).collect();
+    let mut ips = vec![IpAddr::from(Ipv6Addr::UNSPECIFIED)];
+    // The gateway's DNS server may not have bound loopback and the bridge yet.
+    let is_for_dns =
+        |ip: IpAddr| port == DNS_PORT && (ip.is_loopback() || plan.addresses.is_container(ip));
+    if yielded.is_empty() && port != DNS_PORT {
+        ips.push(Ipv4Addr::UNSPECIFIED.into());
+    } else {
+        let is_free = |ip: &&IpAddr| ip.is_ipv4() && !yielded.contains(ip) && !is_for_dns(**ip);
+        ips.extend(plan.addresses.host.iter().filter(is_free));
     }
-    let is_stale = move |service_port: u16, server: SocketAddrV4| {
-        servers.contains(&server)
-            || relay_ports.contains(&server.port())
-            || new.contains(&service_port)
-    };
-    // Without conntrack there are no entries to delete.
-    let _ = spawn_blocking(move || delete_udp_flows(is_stale)).await;
+    ips.into_iter().map(|ip| (transport, SocketAddr::new(ip, port))).collect()
 }
 
-fn udp_backends(plan: &Plan) -> BTreeSet<SocketAddrV4> {
-    let targets = plan.ports.iter().filter(|((transport, _), _)| *transport == Transport::Udp);
-    let servers = targets.flat_map(|(_, target)| &target.servers);
-    let v4 = |server: &ResolvedBackend| match server.address {
-        SocketAddr::V4(address) => Some(address),
-        SocketAddr::V6(_) => None,
-    };
-    servers.filter_map(v4).collect()
+/// The traffic that a socket receives.
+#[derive(Clone, Copy)]
+enum Listener {
+    /// Connections to one service port, or with `None` redirected connections to any frontend.
+    Tcp(Option<u16>),
+    Udp(Frontend),
 }
 
-fn all_ipv4(port: u16) -> SocketAddr {
-    (Ipv4Addr::UNSPECIFIED, port).into()
-}
-
-fn all_ipv6(port: u16) -> SocketAddr {
-    (Ipv6Addr::UNSPECIFIED, port).into()
-}
-
-fn serve_tcp(port: u16, relay: &Arc<Relay>) -> io::Result<JoinSet<()>> {
-    let mut serving = JoinSet::new();
-    serving.spawn(relay.clone().serve(listen_at(all_ipv4(port))?, Some(port)));
-    if let Ok(listener) = listen_at(all_ipv6(port)) {
-        serving.spawn(relay.clone().serve(listener, Some(port)));
+impl Listener {
+    fn transport(self) -> Transport {
+        match self {
+            Listener::Tcp(_) => Transport::Tcp,
+            Listener::Udp(_) => Transport::Udp,
+        }
     }
-    Ok(serving)
-}
 
-/// Serves a UDP service port on the local port `relay_port`; 0 selects an ephemeral port.
-fn serve_udp(service: u16, relay_port: u16, relay: &Arc<Relay>) -> io::Result<(JoinSet<()>, u16)> {
-    let socket = WildcardUdpSocket::bind(relay_port)?;
-    let port = socket.port()?;
-    let mut serving = JoinSet::new();
-    let pick = |relay: Arc<Relay>| {
-        move |client: SocketAddr, before| relay.udp_backend(service, client.ip(), before)
-    };
-    serving.spawn(forward_udp(socket, pick(relay.clone())));
-    if let Ok(socket) = WildcardUdpSocket::bind_ipv6(port) {
-        serving.spawn(forward_udp(socket, pick(relay.clone())));
+    /// Binds an address, serves it in a task of `serving`, and returns the bound port.
+    fn serve(
+        self,
+        at: SocketAddr,
+        relay: &Arc<Relay>,
+        serving: &mut JoinSet<()>,
+    ) -> io::Result<u16> {
+        let relay = relay.clone();
+        match self {
+            Listener::Tcp(service_port) => {
+                let listener = listen_at(at)?;
+                let port = listener.local_addr()?.port();
+                serving.spawn(relay.serve(listener, service_port));
+                Ok(port)
+            }
+            Listener::Udp(frontend) => {
+                let socket = match at {
+                    SocketAddr::V4(at) => WildcardUdpSocket::bind_ipv4(at)?,
+                    SocketAddr::V6(at) => WildcardUdpSocket::bind_ipv6(at.port())?,
+                };
+                let port = socket.port()?;
+                serving.spawn(forward_udp(socket, move |client, previous| {
+                    relay.udp_backend(frontend, client.ip(), previous)
+                }));
+                Ok(port)
+            }
+        }
     }
-    Ok((serving, port))
 }

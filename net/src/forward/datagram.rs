@@ -11,7 +11,7 @@ use nix::sys::socket::{
 };
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::AsRawFd;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
@@ -35,9 +35,17 @@ impl WildcardUdpSocket {
     /// # Errors
     /// When the port is in use.
     pub fn bind(port: u16) -> io::Result<WildcardUdpSocket> {
+        Self::bind_ipv4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port))
+    }
+
+    /// Binds one IPv4 address, or all of them if it is unspecified.
+    ///
+    /// # Errors
+    /// When the port is in use, or the host does not have the address.
+    pub fn bind_ipv4(address: SocketAddrV4) -> io::Result<WildcardUdpSocket> {
         let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
         setsockopt(&socket, Ipv4PacketInfo, &true)?;
-        Self::bind_nonblocking(&socket, (Ipv4Addr::UNSPECIFIED, port).into())?;
+        Self::bind_nonblocking(&socket, address.into())?;
         Ok(WildcardUdpSocket { socket: UdpSocket::from_std(socket.into())? })
     }
 

@@ -1,5 +1,5 @@
-//! Deletes conntrack entries for a container that has exited. Otherwise a client that keeps its
-//! source port would be sent to an address that is unused or now belongs to another container.
+//! Deletes stale conntrack entries. Otherwise a client that keeps its source port would be sent to
+//! an address that is unused or now belongs to another container.
 
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
@@ -19,12 +19,16 @@ const ERROR: u16 = 2;
 /// Attribute types: the two directions of a flow, and the fields within each direction.
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
+const STATUS: u16 = 3;
 const ADDRESSES: u16 = 1;
 const SOURCE: u16 = 1;
+const DESTINATION: u16 = 2;
 const PROTOCOL: u16 = 2;
 const PROTOCOL_NUMBER: u16 = 1;
 const SOURCE_PORT: u16 = 2;
 const DESTINATION_PORT: u16 = 3;
+/// The status bit of a flow that has had packets in both directions.
+const SEEN_REPLY: u32 = 1 << 1;
 /// Bits of an attribute's type field that hold its number.
 const TYPE_MASK: u16 = 0x3fff;
 const HEADER_BYTES: usize = 16;
@@ -37,33 +41,25 @@ const BUFFER_BYTES: usize = 64 * 1024;
 /// # Errors
 /// When the kernel has no conntrack support or the dump fails.
 pub fn delete_flows(address: Ipv4Addr) -> io::Result<usize> {
-    delete_matching(|endpoint| endpoint.ip == address)
+    delete_flows_where(|flow| *flow.server.ip() == address)
 }
 
-/// Deletes the UDP flows that match the predicate, which receives the original destination port and
-/// the reply address. Otherwise later datagrams from the same client port would follow the stale
-/// entry.
+/// A conntrack entry. The ports are 0 for a protocol that has none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Flow {
+    pub udp: bool,
+    /// The address that the client sent to.
+    pub destination: SocketAddrV4,
+    /// The destination after NAT, from which replies come.
+    pub server: SocketAddrV4,
+    pub has_reply: bool,
+}
+
+/// Deletes the IPv4 flows that match the predicate. Returns their number.
 ///
 /// # Errors
 /// As [`delete_flows`].
-pub fn delete_udp_flows(is_stale: impl Fn(u16, SocketAddrV4) -> bool) -> io::Result<usize> {
-    delete_matching(|endpoint| {
-        endpoint.udp
-            && is_stale(endpoint.original_port, SocketAddrV4::new(endpoint.ip, endpoint.port))
-    })
-}
-
-/// The source of a flow's reply direction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct FlowEndpoint {
-    ip: Ipv4Addr,
-    udp: bool,
-    port: u16,
-    /// The original destination port.
-    original_port: u16,
-}
-
-fn delete_matching(predicate: impl Fn(&FlowEndpoint) -> bool) -> io::Result<usize> {
+pub fn delete_flows_where(predicate: impl Fn(&Flow) -> bool) -> io::Result<usize> {
     let netlink = socket(
         AddressFamily::Netlink,
         SockType::Raw,
@@ -79,9 +75,8 @@ fn delete_matching(predicate: impl Fn(&FlowEndpoint) -> bool) -> io::Result<usiz
             match kind {
                 DONE => break 'reading,
                 ERROR => return Err(io::Error::other("failed to list conntrack entries")),
-                _ => found.extend(
-                    flow(body).filter(|(endpoint, _)| predicate(endpoint)).map(|(_, flow)| flow),
-                ),
+                _ => found
+                    .extend(flow(body).filter(|(flow, _)| predicate(flow)).map(|(_, tuple)| tuple)),
             }
         }
     }
@@ -137,29 +132,26 @@ fn aligned(length: usize) -> usize {
     length.next_multiple_of(4)
 }
 
-/// Returns the reply source of a flow, and the raw bytes of its original tuple.
-fn flow(message: &[u8]) -> Option<(FlowEndpoint, Vec<u8>)> {
+/// Returns a flow, and the raw bytes of its original tuple.
+fn flow(message: &[u8]) -> Option<(Flow, Vec<u8>)> {
     let all = message.get(FAMILY_BYTES..)?;
     let find = |bytes, target_kind| attributes(bytes).find(move |(kind, ..)| *kind == target_kind);
     let (_, reply, _) = find(all, REPLY)?;
-    let (_, addresses, _) = find(reply, ADDRESSES)?;
-    let (_, source, _) = find(addresses, SOURCE)?;
-    let (_, original_tuple, original) = find(all, ORIGINAL)?;
-    let part = |direction, target_kind| {
-        let (_, parts, _) = find(direction, PROTOCOL)?;
-        find(parts, target_kind).map(|(_, part, _)| part)
+    let (_, original, raw_original) = find(all, ORIGINAL)?;
+    let field = |direction, group, kind| Some(find(find(direction, group)?.1, kind)?.1);
+    let address = |direction, ip_kind, port_kind| {
+        let ip = <[u8; 4]>::try_from(field(direction, ADDRESSES, ip_kind)?).ok()?;
+        let port = field(direction, PROTOCOL, port_kind).and_then(|port| port.try_into().ok());
+        Some(SocketAddrV4::new(ip.into(), port.map_or(0, u16::from_be_bytes)))
     };
-    let port = |direction, target_kind| {
-        let port = part(direction, target_kind).and_then(|port| port.try_into().ok());
-        port.map(u16::from_be_bytes).unwrap_or_default()
+    let status = find(all, STATUS).and_then(|(_, status, _)| status.try_into().ok());
+    let flow = Flow {
+        udp: field(reply, PROTOCOL, PROTOCOL_NUMBER) == Some(&[nix::libc::IPPROTO_UDP as u8]),
+        destination: address(original, DESTINATION, DESTINATION_PORT)?,
+        server: address(reply, SOURCE, SOURCE_PORT)?,
+        has_reply: status.map_or(0, u32::from_be_bytes) & SEEN_REPLY != 0,
     };
-    let endpoint = FlowEndpoint {
-        ip: <[u8; 4]>::try_from(source).ok()?.into(),
-        udp: part(reply, PROTOCOL_NUMBER) == Some(&[nix::libc::IPPROTO_UDP as u8]),
-        port: port(reply, SOURCE_PORT),
-        original_port: port(original_tuple, DESTINATION_PORT),
-    };
-    Some((endpoint, original.to_vec()))
+    Some((flow, raw_original.to_vec()))
 }
 
 #[cfg(test)]
@@ -175,23 +167,30 @@ mod tests {
     }
 
     #[test]
-    fn flows_are_identified_by_their_reply_address() {
+    fn a_flow_has_its_destination_before_and_after_nat() {
         let nested = 0x8000;
-        let direction = |kind: u16, from: [u8; 4], port: u16, to: u16| {
-            let addresses = attribute(nested | ADDRESSES, &attribute(SOURCE, &from));
-            let number = attribute(PROTOCOL_NUMBER, &[17]);
-            let port = attribute(SOURCE_PORT, &port.to_be_bytes());
-            let to = attribute(DESTINATION_PORT, &to.to_be_bytes());
-            let protocol = attribute(nested | PROTOCOL, &[number, port, to].concat());
+        let direction = |kind: u16, from: SocketAddrV4, to: SocketAddrV4| {
+            let ips =
+                [attribute(SOURCE, &from.ip().octets()), attribute(DESTINATION, &to.ip().octets())];
+            let protocol = [
+                attribute(PROTOCOL_NUMBER, &[17]),
+                attribute(SOURCE_PORT, &from.port().to_be_bytes()),
+                attribute(DESTINATION_PORT, &to.port().to_be_bytes()),
+            ];
+            let addresses = attribute(nested | ADDRESSES, &ips.concat());
+            let protocol = attribute(nested | PROTOCOL, &protocol.concat());
             attribute(nested | kind, &[addresses, protocol].concat())
         };
-        let (client, container) = ([192, 0, 2, 1], [10, 228, 0, 2]);
-        let original = direction(ORIGINAL, client, 5000, 10_053);
-        let reply = direction(REPLY, container, 53, 5000);
-        let message = [vec![2, 0, 0, 0], original.clone(), reply].concat();
-        let endpoint =
-            FlowEndpoint { ip: container.into(), udp: true, port: 53, original_port: 10_053 };
-        assert_eq!(flow(&message), Some((endpoint, original)));
-        assert_eq!(flow(&message[..9]), None);
+        let [client, destination, server] =
+            ["192.0.2.1:5000", "192.0.2.2:10053", "10.228.0.2:53"].map(|it| it.parse().unwrap());
+        let original = direction(ORIGINAL, client, destination);
+        for (status, has_reply) in [(0x8_u32, false), (0xe, true)] {
+            let (reply, status) =
+                (direction(REPLY, server, client), attribute(STATUS, &status.to_be_bytes()));
+            let message = [vec![2, 0, 0, 0], original.clone(), reply, status].concat();
+            let expected = Flow { udp: true, destination, server, has_reply };
+            assert_eq!(flow(&message), Some((expected, original.clone())));
+            assert_eq!(flow(&message[..9]), None);
+        }
     }
 }

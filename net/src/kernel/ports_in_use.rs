@@ -10,9 +10,10 @@ use netlink_packet_core::{
 use netlink_packet_sock_diag::SockDiagMessage;
 use netlink_packet_sock_diag::constants::{AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP};
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_SOCK_DIAG};
+use netlink_sys::{Socket, protocols::NETLINK_SOCK_DIAG};
 use std::fs;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 
 /// One kind of socket, as identified over netlink and in `/proc`.
 struct Table {
@@ -65,8 +66,8 @@ const UDP: [Table; 2] = [
 /// # Errors
 /// When the kernel's socket tables cannot be read. A host without IPv6 is not an error.
 pub fn ports_in_use() -> io::Result<Vec<u16>> {
-    let mut ports = read_tables(&TCP)?;
-    ports.extend(read_tables(&UDP)?);
+    let mut ports = ports_in_use_of(true)?;
+    ports.extend(ports_in_use_of(false)?);
     ports.sort_unstable();
     ports.dedup();
     Ok(ports)
@@ -74,6 +75,11 @@ pub fn ports_in_use() -> io::Result<Vec<u16>> {
 
 /// Like [`ports_in_use`], for one transport and unsorted.
 pub fn ports_in_use_of(tcp: bool) -> io::Result<Vec<u16>> {
+    Ok(bound_addresses(tcp)?.iter().map(SocketAddr::port).collect())
+}
+
+/// Like [`ports_in_use_of`], with the address to which each socket is bound.
+pub fn bound_addresses(tcp: bool) -> io::Result<Vec<SocketAddr>> {
     read_tables(if tcp { &TCP } else { &UDP })
 }
 
@@ -85,7 +91,7 @@ pub fn check_socket_diagnostics() -> io::Result<()> {
     [&TCP[0], &UDP[0]].into_iter().try_for_each(|table| read_netlink(table).map(drop))
 }
 
-fn read_tables(tables: &[Table]) -> io::Result<Vec<u16>> {
+fn read_tables(tables: &[Table]) -> io::Result<Vec<SocketAddr>> {
     let mut ports = Vec::new();
     for table in tables {
         // Some kernels are built without `CONFIG_INET_DIAG`, or lack its module.
@@ -94,10 +100,10 @@ fn read_tables(tables: &[Table]) -> io::Result<Vec<u16>> {
     Ok(ports)
 }
 
-fn read_netlink(table: &Table) -> io::Result<Vec<u16>> {
+fn read_netlink(table: &Table) -> io::Result<Vec<SocketAddr>> {
     let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
     socket.bind_auto()?;
-    socket.connect(&SocketAddr::new(0, 0))?;
+    socket.connect(&netlink_sys::SocketAddr::new(0, 0))?;
     let mut header = NetlinkHeader::default();
     header.flags = NLM_F_REQUEST | NLM_F_DUMP;
     let request = InetRequest {
@@ -123,10 +129,11 @@ fn read_netlink(table: &Table) -> io::Result<Vec<u16>> {
             let message = message.map_err(io::Error::other)?;
             match message.payload {
                 NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(entry)) => {
-                    ports.push(entry.header.socket_id.source_port);
+                    let id = &entry.header.socket_id;
+                    ports.push(SocketAddr::new(id.source_address.to_canonical(), id.source_port));
                 }
                 NetlinkPayload::Done(_) => {
-                    ports.retain(|port| *port != 0);
+                    ports.retain(|address| address.port() != 0);
                     return Ok(ports);
                 }
                 NetlinkPayload::Error(error) => return Err(error.to_io()),
@@ -139,24 +146,36 @@ fn read_netlink(table: &Table) -> io::Result<Vec<u16>> {
     }
 }
 
-fn read_proc(table: &Table) -> io::Result<Vec<u16>> {
+fn read_proc(table: &Table) -> io::Result<Vec<SocketAddr>> {
     match fs::read_to_string(table.path) {
         Ok(text) => {
-            Ok(text.lines().filter_map(|line| port_of_line(line, table.proc_state)).collect())
+            Ok(text.lines().filter_map(|line| address_of_line(line, table.proc_state)).collect())
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", table.path))),
     }
 }
 
-/// Returns the local port from one line if its socket is in this state (proc(5), `/proc/net/tcp`).
-fn port_of_line(line: &str, state: &str) -> Option<u16> {
+/// Returns the local address from one line if its socket is in this state (proc(5),
+/// `/proc/net/tcp`).
+fn address_of_line(line: &str, state: &str) -> Option<SocketAddr> {
     let mut fields = line.split_whitespace();
     let local = fields.nth(1)?;
     if fields.nth(1)? != state {
         return None;
     }
-    u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok().filter(|port| *port != 0)
+    let (ip, port) = local.rsplit_once(':')?;
+    let port = u16::from_str_radix(port, 16).ok().filter(|port| *port != 0)?;
+    // The kernel prints the address as 32-bit words in host byte order.
+    let mut bytes = Vec::new();
+    for at in (0..ip.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(ip.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let ip = match <[u8; 4]>::try_from(&bytes[..]) {
+        Ok(v4) => IpAddr::from(v4),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
+    };
+    Some(SocketAddr::new(ip.to_canonical(), port))
 }
 
 #[cfg(test)]
@@ -170,7 +189,7 @@ mod tests {
         let listen = "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000";
         let established = "   1: 0100007F:1F91 0100007F:C0DE 01 00000000:00000000 00:00000000";
         let ipv6 = "   0: 00000000000000000000000000000000:0016 0000:0000 0A 0:0 00:0";
-        let ports = |line| port_of_line(line, TCP[0].proc_state);
+        let ports = |line| address_of_line(line, TCP[0].proc_state).map(|it| it.port());
         assert_eq!(
             [header, listen, established, ipv6, ""].map(ports),
             [None, Some(8080), None, Some(22), None]
@@ -185,19 +204,16 @@ mod tests {
             ["127.0.0.1:0", "[::1]:0"].map(|address| UdpSocket::bind(address).expect("binds"));
         let listening = tcp.each_ref().map(|socket| socket.local_addr().expect("bound"));
         let client = std::net::TcpStream::connect(listening[0]).expect("connects");
-        let connected = client.local_addr().expect("bound").port();
+        let connected = client.local_addr().expect("bound");
         for read in [read_netlink, read_proc] {
             for (table, local_addr) in TCP.iter().zip(listening) {
                 let ports = read(table).expect("the table is read");
-                assert!(ports.contains(&local_addr.port()), "{ports:?}");
+                assert!(ports.contains(&local_addr), "{ports:?}");
             }
             assert!(!read(&TCP[0]).expect("the table is read").contains(&connected));
             for (table, local_addr) in UDP.iter().zip(&udp) {
                 let ports = read(table).expect("the table is read");
-                assert!(
-                    ports.contains(&local_addr.local_addr().expect("bound").port()),
-                    "{ports:?}"
-                );
+                assert!(ports.contains(&local_addr.local_addr().expect("bound")), "{ports:?}");
             }
         }
         assert!(ports_in_use().expect("reads").is_sorted());
@@ -210,7 +226,7 @@ mod tests {
             (0..400).map(|_| TcpListener::bind("127.0.0.1:0").expect("binds")).collect();
         let ports = read_netlink(&TCP[0]).expect("the table is read");
         for listener in all {
-            assert!(ports.contains(&listener.local_addr().expect("bound").port()));
+            assert!(ports.contains(&listener.local_addr().expect("bound")));
         }
     }
 }

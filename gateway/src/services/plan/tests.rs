@@ -1,6 +1,8 @@
+mod overlay;
+
 use super::*;
 use bramble_core::model::TaskId;
-use bramble_core::services::{Readiness, ServicePort, Vip};
+use bramble_core::services::{Backend, Readiness, Service, ServiceTable, Vip};
 use bramble_protocol::gateway::PortForward;
 
 const LOCAL_IP: [u8; 4] = [10, 0, 0, 1];
@@ -24,15 +26,27 @@ fn service(port: ServicePort, tasks: &[([u8; 4], u16)]) -> Service {
         ports: vec![*port],
         readiness: Readiness::Ready,
         weight: 1,
+        overlay: None,
     };
     Service { ports: vec![port], backends: tasks.iter().map(backend).collect() }
 }
 
-fn plan(services: Vec<Service>, node_network: &NodeNetwork, in_use: &HostObservation) -> Plan {
+fn table(services: Vec<Service>) -> ServiceTable {
     let id = |at| AppId::new(format!("/{at}"));
     let services = services.into_iter().enumerate().map(|(at, service)| (id(at), service.into()));
-    let table = ServiceTable { services: services.collect(), ..<_>::default() };
-    Plan::of(&table, node_network, in_use)
+    ServiceTable { services: services.collect(), ..<_>::default() }
+}
+
+fn plan(services: Vec<Service>, node: &NodeNetwork, in_use: &HostObservation) -> Plan {
+    Plan::of(&table(services), node, in_use)
+}
+
+fn listening(sockets: &[(Transport, &str)]) -> HostObservation {
+    let socket = |(transport, address): &(Transport, &str)| {
+        let address: SocketAddr = address.parse().expect("an address");
+        (*transport, address.port(), address.ip())
+    };
+    HostObservation { listening: sockets.iter().map(socket).collect(), ..<_>::default() }
 }
 
 fn servers(plan: &Plan, port: u16) -> Option<Vec<String>> {
@@ -66,8 +80,7 @@ fn a_port_routes_only_to_task_ports_on_this_node() {
 
 #[test]
 fn host_ports_in_use_are_not_taken_over() {
-    let in_use =
-        HostObservation { tcp: [22].into(), udp: [10_001].into(), ..HostObservation::default() };
+    let in_use = listening(&[(Transport::Tcp, "[::]:22"), (Transport::Udp, "0.0.0.0:10001")]);
     let plan_for =
         |port, tasks: &[_]| plan(vec![service(tcp(port), tasks)], &local_node(), &in_use);
     let remote = [([10, 0, 0, 2], 31_005)];
@@ -83,7 +96,21 @@ fn host_ports_in_use_are_not_taken_over() {
     assert!(servers(&local, 8000).is_none() && local.occupied.is_empty());
     let disabled = NodeNetwork { services: None, ..local_node() };
     let plan = plan(vec![service(tcp(80), &remote)], &disabled, &in_use);
-    assert_eq!(plan, Plan::default());
+    assert!(plan.ports.is_empty());
+}
+
+#[test]
+fn a_process_on_another_address_keeps_only_that_address() {
+    let plan_with = |address| {
+        let services = vec![service(tcp(80), &[([10, 0, 0, 2], 31_005)])];
+        plan(services, &local_node(), &listening(&[(Transport::Tcp, address)]))
+    };
+    let shared = plan_with("127.0.0.1:80");
+    assert!(servers(&shared, 80).is_some() && shared.occupied.is_empty());
+    assert_eq!(shared.yielded, [(Transport::Tcp, ([127, 0, 0, 1], 80).into())].into());
+    for address in ["10.0.0.1:80", "0.0.0.0:80"] {
+        assert_eq!(plan_with(address).occupied, [80].into(), "{address}");
+    }
 }
 
 #[test]
