@@ -2,8 +2,10 @@
 
 use crate::health::Health;
 use crate::ids;
+use crate::networks::{Alias, Membership, NetworkMode};
 use crate::notes::Notes;
 use crate::ports::Port;
+use bramble_core::labels::LABEL_SERVICE;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,8 +39,10 @@ pub(crate) struct PortMapping {
     pub protocol: &'static str,
     pub host: Option<u16>,
     pub service: Option<u16>,
-    /// Whether only nodes and containers may connect to the service port.
+    /// Whether the service port is closed to clients outside the cluster.
     pub cluster: bool,
+    /// Whether the input publishes the port.
+    pub published: bool,
 }
 
 /// A resource's limit and reservation.
@@ -55,7 +59,7 @@ pub(crate) struct AppDraft {
     /// The path of the app's group, such as `/shop`. Empty for the root group.
     pub group: String,
     /// Additional hostnames by which other containers reach the app.
-    pub aliases: Vec<String>,
+    pub aliases: Vec<Alias>,
     /// Linked containers and their aliases.
     pub links: Vec<(String, String)>,
     pub image: String,
@@ -75,7 +79,13 @@ pub(crate) struct AppDraft {
     /// The Docker volume names and local directories that the volumes replace, used to detect
     /// sharing between apps.
     pub shared: Vec<String>,
-    pub host_network: bool,
+    pub network_mode: NetworkMode,
+    /// The networks from `--network` or `network_mode`, as written.
+    pub named_networks: Vec<String>,
+    /// The networks that the app joins, in the order in which its DNS queries search them.
+    pub memberships: Vec<Membership>,
+    /// Whether the app finds others as in Docker, instead of through service ports.
+    pub uses_networks: bool,
     pub published: Vec<Port>,
     /// Ports that only other containers use.
     pub exposed: Vec<Port>,
@@ -95,6 +105,15 @@ pub(crate) struct AppDraft {
 impl AppDraft {
     pub(crate) fn id(&self) -> String {
         id(&self.group, &self.name)
+    }
+
+    pub(crate) fn is_host_network(&self) -> bool {
+        self.network_mode == NetworkMode::Host
+    }
+
+    /// Returns the hostnames by which other containers reach this app.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.name).chain(self.aliases.iter().map(|alias| &alias.name))
     }
 
     /// Registers a secret for the value or file `name`, and returns its key and its name in the
@@ -154,7 +173,7 @@ impl AppDraft {
         let is_writable_host_path =
             |volume: &Volume| matches!(volume, Volume::Host { read_only: false, .. });
         let device = self.parameters.iter().any(|(name, _)| name == "device");
-        self.host_network
+        self.is_host_network()
             || has_fixed_port
             || device
             || self.volumes.values().any(is_writable_host_path)
@@ -175,8 +194,9 @@ impl AppDraft {
         let mut container = Map::new();
         container.insert("type".into(), "DOCKER".into());
         container.insert("docker".into(), docker.into());
-        if !self.host_network {
-            let mappings: Vec<Value> = self.port_mappings.iter().map(PortMapping::json).collect();
+        if !self.is_host_network() {
+            let mappings = self.port_mappings.iter().enumerate();
+            let mappings: Vec<Value> = mappings.map(|(at, it)| self.mapping_json(at, it)).collect();
             container.insert("portMappings".into(), mappings.into());
         }
         let volumes: Vec<Value> = self.volumes.iter().map(|(path, v)| v.json(path)).collect();
@@ -184,10 +204,32 @@ impl AppDraft {
         container.into()
     }
 
+    fn mapping_json(&self, index: usize, mapping: &PortMapping) -> Value {
+        let mut json = mapping.json();
+        let Some(network) = self.memberships.iter().find(|network| !network.internal) else {
+            return json;
+        };
+        if mapping.host.is_some() && self.memberships.len() > 1 {
+            json["networkNames"] = json!([network.name]);
+        }
+        // On a network, only a label publishes a port that has no host port.
+        let needs_label = mapping.published && mapping.host.is_none() && !mapping.cluster;
+        if needs_label && !self.labels.contains_key(LABEL_SERVICE) {
+            // An open service port would bypass the password of the port's route.
+            let has_password = self.labels.contains_key(&format!("HAPROXY_{index}_AUTH"));
+            json["labels"][LABEL_SERVICE] = if has_password { "route" } else { "network" }.into();
+        }
+        json
+    }
+
     fn network(&self, app: &mut Map<String, Value>) {
-        let mode = if self.host_network { "host" } else { "container/bridge" };
-        app.insert("networks".into(), json!([{ "mode": mode }]));
-        if self.host_network {
+        let mode = if self.is_host_network() { "host" } else { "container/bridge" };
+        let networks = match self.memberships.as_slice() {
+            [] => json!([{ "mode": mode }]),
+            memberships => memberships.iter().map(Membership::json).collect(),
+        };
+        app.insert("networks".into(), networks);
+        if self.is_host_network() {
             // List each port number once, with all of its protocols.
             let mut ports: BTreeMap<u16, BTreeSet<&str>> = BTreeMap::new();
             for mapping in &self.port_mappings {
@@ -253,6 +295,18 @@ impl Volume {
 }
 
 impl PortMapping {
+    /// Returns a mapping that the input does not publish.
+    pub(crate) fn unpublished(container_port: u16, protocol: &'static str) -> Self {
+        Self {
+            container_port,
+            protocol,
+            host: None,
+            service: None,
+            cluster: false,
+            published: false,
+        }
+    }
+
     fn json(&self) -> Value {
         let mut mapping = Map::new();
         mapping.insert("containerPort".into(), self.container_port.into());
@@ -266,7 +320,7 @@ impl PortMapping {
             mapping.insert("protocol".into(), self.protocol.into());
         }
         if self.cluster {
-            mapping.insert("labels".into(), json!({ "BRAMBLE_SERVICE": "cluster" }));
+            mapping.insert("labels".into(), json!({ LABEL_SERVICE: "cluster" }));
         }
         mapping.into()
     }

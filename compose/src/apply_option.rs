@@ -12,8 +12,6 @@ use crate::volumes::Mount;
 const PERIOD: f64 = 100_000.0;
 /// Maximum number of ports per container. More than this indicates a mistake.
 const PORTS_MAX: usize = 500;
-/// The default port of bramble's API on every node.
-const API_PORT: u16 = 8080;
 
 impl AppDraft {
     /// Applies the option `name`. `location` is the option as the user wrote it, for use in
@@ -57,8 +55,8 @@ impl AppDraft {
                 let (target, alias) = value.split_once(':').unwrap_or((value, value));
                 self.links.push((target.into(), alias.into()));
             }
-            "net" | "network" => self.join(value),
-            "net-alias" | "network-alias" => self.aliases.push(value.into()),
+            "net" | "network" => self.join(value, location)?,
+            "net-alias" | "network-alias" => self.add_alias(value, None),
             "entrypoint" => self.parameters.push(("entrypoint".into(), value.into())),
             _ => return self.apply_typed_option(name, value, location),
         }
@@ -157,53 +155,15 @@ impl AppDraft {
         location: &str,
     ) -> Result<Vec<Port>, TranslateError> {
         match parsed {
-            Ok(ports) => {
-                if ports.iter().any(|port| port.host == API_PORT) {
-                    self.notes.list(Topic::ApiPortConflict, location);
-                }
-                match self.published.len() + self.exposed.len() > PORTS_MAX {
-                    true => {
-                        Err(TranslateError::at(location, format!("more than {PORTS_MAX} ports")))
-                    }
-                    false => Ok(ports),
-                }
-            }
+            Ok(ports) => match self.published.len() + self.exposed.len() > PORTS_MAX {
+                true => Err(TranslateError::at(location, format!("more than {PORTS_MAX} ports"))),
+                false => Ok(ports),
+            },
             Err(PortError::Invalid(problem)) => Err(TranslateError::at(location, problem)),
             Err(PortError::Unsupported(reason)) => {
                 self.notes.add(format!("{location}: ignored: {reason}"));
                 Ok(Vec::new())
             }
-        }
-    }
-
-    /// Handles `--network`, whose value is a network name or `name=NAME,alias=OTHER`.
-    fn join(&mut self, value: &str) {
-        let mut name = value;
-        for (key, setting) in value.split(',').filter_map(|part| part.split_once('=')) {
-            match key {
-                "name" => name = setting,
-                "alias" => self.aliases.push(setting.into()),
-                _ => {}
-            }
-        }
-        match name {
-            "host" => self.host_network = true,
-            "bridge" | "default" | "" => {}
-            "none" => self.notes.add(format!(
-                "network none of {}: containers always have a network. A container without \
-                 ports accepts no connections, but can still open them",
-                self.name
-            )),
-            _ if name.starts_with("container:") || name.starts_with("service:") => {
-                // This is often a VPN container, and traffic must not bypass it.
-                self.instances = Some(0);
-                self.notes.add(format!(
-                    "network {name} of {}: apps cannot share a network namespace, so \
-                     instances is set to 0. Use a pod for containers that share one",
-                    self.name
-                ));
-            }
-            _ => self.notes.list(Topic::Networks, format!("network {name}")),
         }
     }
 

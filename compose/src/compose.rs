@@ -1,19 +1,20 @@
 //! Translates Compose files: selects the services and reads the top-level keys.
 
 use crate::app::AppDraft;
+use crate::declared_networks::ProjectNetworks;
 use crate::error::TranslateError;
 use crate::extends::extended;
 use crate::file::ComposeFile;
 use crate::ids;
+use crate::legacy;
 use crate::notes::{Notes, Topic};
 use crate::service;
 use crate::variables::Variables;
 use crate::yaml::{self, Node, Value};
-use crate::{Translation, finish};
+use crate::{Addressing, Translated, finish};
 use std::collections::BTreeSet;
 
-/// Maximum number of services in a file. The limit is needed because each app gets host entries for
-/// all the others.
+/// Maximum number of services in a file, each of which is compared with all the others.
 const SERVICES_MAX: usize = 100;
 /// Maximum total size of all services after `extends` is resolved, in bytes.
 const BYTES_MAX: usize = 8 << 20;
@@ -25,7 +26,8 @@ pub(crate) fn translate(
     text: &str,
     project: &str,
     variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Translation, TranslateError> {
+    addressing: Addressing<'_>,
+) -> Result<Translated, TranslateError> {
     let mut root = yaml::read(text)?;
     let mut notes = Notes::default();
     let mut variables = Variables::new(variable);
@@ -41,7 +43,8 @@ pub(crate) fn translate(
         return Err(TranslateError::at("services", problem));
     }
     let name = root.get("name").and_then(Node::text).unwrap_or("compose");
-    let group = ids::part(if project.is_empty() { name } else { project });
+    let project = if project.is_empty() { name } else { project };
+    let group = ids::part(project);
     let active = active(services, variable, &mut notes)?;
     let file = ComposeFile { group: format!("/{group}"), root: &root, variable, services: active };
     let mut drafts: Vec<AppDraft> = Vec::new();
@@ -53,14 +56,20 @@ pub(crate) fn translate(
             return Err(TranslateError::at("services", "too large after resolving `extends`"));
         }
         let draft = service::draft(name, &merged, &file);
-        let draft = draft.map_err(|error| with_unset_variables(error, &variables.unset))?;
+        let mut draft = draft.map_err(|error| with_unset_variables(error, &variables.unset))?;
+        if let Addressing::Networks(cluster) = addressing {
+            ProjectNetworks::new(project, &root, cluster).attach(&mut draft, &merged)?;
+        }
         if let Some(other) = drafts.iter().find(|other| other.id() == draft.id()) {
             let problem = format!("{} would have the same id: rename one of them", other.name);
             return Err(TranslateError::at(&format!("services.{name}"), problem));
         }
         drafts.push(draft);
     }
-    Ok(finish(drafts, notes))
+    if matches!(addressing, Addressing::ServicePorts) {
+        legacy::note_declared_networks(&root, &mut notes);
+    }
+    finish(drafts, notes)
 }
 
 /// Adds unset variables to an image name error, because they are the usual cause.
@@ -117,10 +126,6 @@ fn note_top_level_keys(root: &Node, notes: &mut Notes) {
         } else if !KNOWN_KEYS.contains(&key.as_str()) && !key.starts_with("x-") {
             notes.add(format!("line {}: unknown Compose key {key}: ignored", node.line));
         }
-    }
-    let networks = root.get("networks").and_then(Node::mapping).unwrap_or_default();
-    for (name, _) in networks.iter().filter(|(name, _)| name != "default") {
-        notes.list(Topic::Networks, format!("network {name}"));
     }
 }
 

@@ -52,6 +52,7 @@ fn merge(base: Node, overrides: Node) -> Node {
             for (name, value) in override_entries {
                 let existing = entries.iter().position(|(existing, _)| *existing == name);
                 let value = match existing.map(|at| entries.remove(at).1) {
+                    Some(base) if name == "networks" => merge(as_mapping(base), as_mapping(value)),
                     Some(base) if !REPLACED.contains(&name.as_str()) => merge(base, value),
                     _ => value,
                 };
@@ -75,6 +76,16 @@ fn merge(base: Node, overrides: Node) -> Node {
         (_, overrides) => overrides,
     };
     Node { line, value }
+}
+
+/// Converts a list of names into a mapping, so that it can be merged with one.
+fn as_mapping(node: Node) -> Node {
+    if !matches!(node.value, Value::List(_)) {
+        return node;
+    }
+    let line = node.line;
+    let entry = |name: &str| (name.to_string(), Node { line, value: Value::Null });
+    Node { line, value: Value::Mapping(node.texts().into_iter().map(entry).collect()) }
 }
 
 fn pair((name, value): (String, Node)) -> Node {

@@ -1,30 +1,37 @@
 //! Translates `docker run` commands and Compose files into Marathon app definitions.
 //!
 //! Every container becomes an `AppDraft`. The `run` and `compose` modules populate it by applying
-//! `docker run` options; Compose keys are mapped to the same options. `service_names` then lets the
-//! apps reach each other by their Docker names. This crate never reads files.
+//! `docker run` options; Compose keys are mapped to the same options. `networks` then lets the apps
+//! reach each other by their Docker names, or `legacy` does if they cannot use networks. `plan`
+//! chooses between the two. This crate never reads files or sends requests.
 
 mod amounts;
 mod app;
 mod apply_option;
+mod cluster;
 mod compose;
+mod declared_networks;
 mod env_file;
 mod error;
 mod extends;
 mod file;
 mod health;
 mod ids;
+mod legacy;
 mod long_syntax;
 mod mentions;
+mod migration;
+mod networks;
 mod notes;
 mod options;
 mod parameters;
+mod plan;
+mod port_checks;
 mod ports;
+mod published;
 mod routes;
 mod run;
 mod service;
-mod service_names;
-mod service_ports;
 mod traefik;
 mod variables;
 mod volumes;
@@ -32,9 +39,11 @@ mod words;
 mod yaml;
 mod yaml_limits;
 
+pub use cluster::Cluster;
 pub use env_file::parse_env_file;
 pub use error::TranslateError;
-pub use service_ports::{port_conflicts, service_ports};
+pub use migration::Migration;
+pub use plan::{Input, Plan, plan};
 
 use app::AppDraft;
 use notes::{Notes, Topic};
@@ -71,22 +80,6 @@ impl Translation {
             false => Value::Array(apps),
         }
     }
-}
-
-/// Translates text with one or more `docker run` commands. Other commands are skipped.
-///
-/// # Errors
-/// There is no such command, or Docker would reject it.
-pub fn run_line(line: &str) -> Result<Translation, TranslateError> {
-    run::lines(checked_input(line)?)
-}
-
-/// Translates the arguments of `docker run`, already split by a shell.
-///
-/// # Errors
-/// Docker would also reject the arguments.
-pub fn run_words(words: &[String]) -> Result<Translation, TranslateError> {
-    run::words(words)
 }
 
 /// The arguments of `docker run`, parsed but not translated.
@@ -129,17 +122,18 @@ pub fn project_id(name: &str) -> String {
     ids::part(name)
 }
 
-/// Translates a Compose file. `variable` looks up environment variables. If `project` is empty, the
-/// file's `name` is used.
+/// Returns the apps of a Compose file, from which callers can read the services and their images.
+/// Only [`plan`] produces definitions that suit a cluster.
 ///
 /// # Errors
 /// The file cannot be parsed or is invalid. The message gives the location.
-pub fn compose(
+pub fn services(
     text: &str,
     project: &str,
     variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Translation, TranslateError> {
-    compose::translate(checked_input(text)?, project, variable)
+) -> Result<Vec<Value>, TranslateError> {
+    let input = Input::Compose { text, project, variable };
+    Ok(input.translate(Addressing::ServicePorts)?.translation.apps)
 }
 
 /// Returns whether a text starts with `docker run`, optionally preceded by `sudo`, a shell prompt,
@@ -156,19 +150,37 @@ fn checked_input(text: &str) -> Result<&str, TranslateError> {
     Ok(text.trim_start_matches('\u{feff}'))
 }
 
+/// How the apps of an input reach each other.
+#[derive(Clone, Copy)]
+enum Addressing<'a> {
+    /// Through networks, on this cluster.
+    Networks(&'a Cluster),
+    /// Through service ports; see `legacy`.
+    ServicePorts,
+}
+
+/// A translation, with the facts that are checked against the cluster.
+struct Translated {
+    translation: Translation,
+    drafts: Vec<AppDraft>,
+}
+
 /// Runs the steps that need all apps at once, and builds the result.
-fn finish(mut drafts: Vec<AppDraft>, mut notes: Notes) -> Translation {
-    service_names::connect(&mut drafts, &mut notes);
+fn finish(mut drafts: Vec<AppDraft>, mut notes: Notes) -> Result<Translated, TranslateError> {
+    let mut used_ports = published::PortSet::new();
+    drafts.iter_mut().for_each(|draft| draft.add_published_mappings(&mut used_ports));
+    networks::connect(&mut drafts)?;
+    legacy::connect(&mut drafts, used_ports, &mut notes);
     volumes::note_volume_problems(&drafts, &mut notes);
     drafts.iter_mut().for_each(AppDraft::add_routes);
     let apps = drafts.iter().map(AppDraft::json).collect();
-    for draft in drafts {
+    for draft in &mut drafts {
         if draft.health.command.is_some() {
             notes.list(Topic::HealthChecks, format!("health check of {}", draft.name));
         }
-        notes.append(draft.notes);
+        notes.append(std::mem::take(&mut draft.notes));
     }
-    Translation { apps, notes: notes.sentences() }
+    Ok(Translated { translation: Translation { apps, notes: notes.sentences() }, drafts })
 }
 
 #[cfg(test)]

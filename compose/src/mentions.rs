@@ -75,6 +75,11 @@ impl AppDraft {
         settings.chain(args).map(String::as_str)
     }
 
+    /// Returns the `name:port` pairs in the settings.
+    pub(crate) fn mentioned_ports(&self) -> Ports {
+        ports(std::slice::from_ref(self))
+    }
+
     /// Returns the words in the settings that could be names of other containers.
     pub(crate) fn words(&self) -> BTreeSet<&str> {
         self.texts().flat_map(|text| text.split(|character| !is_name_char(character))).collect()

@@ -7,8 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) enum Topic {
     /// Databases without a volume.
     DataNotPersisted,
-    /// Ports that conflict with bramble's API port.
-    ApiPortConflict,
     /// Variables without a value.
     Unset,
     /// Other files that the input refers to.
@@ -23,8 +21,16 @@ pub(crate) enum Topic {
     Privileged,
     /// Mounts of the host's time zone files.
     TimeZone,
-    /// Custom Docker networks.
+    /// Networks that apps cannot join.
     Networks,
+    /// Network settings that have no effect.
+    NetworkSettings,
+    /// Published ports of apps without access to the outside.
+    NotPublished,
+    /// Ports that are bound to an address of one host.
+    BoundPorts,
+    /// Ports that are bound to a loopback address.
+    LocalPorts,
     /// The names and ports by which apps reach each other.
     ServiceNames,
     /// Apps that other apps depend on, but whose ports are unknown.
@@ -33,7 +39,7 @@ pub(crate) enum Topic {
     Shared,
     /// Hostnames that are routed to web apps.
     Routed,
-    /// Ports that are not exposed outside the cluster.
+    /// Ports of apps on the bridge that are meant to be private.
     InternalPorts,
     /// Containers that are meant to exit.
     OneOff,
@@ -48,10 +54,6 @@ impl Topic {
             Topic::DataNotPersisted => {
                 "data is lost when the task stops, including on reboot; Docker would keep \
                  it until the container is removed. Add a volume for the data"
-            }
-            Topic::ApiPortConflict => {
-                "port 8080 is used by bramble's API on every node, unless --http is \
-                 changed. Choose another hostPort and servicePort"
             }
             Topic::Unset => "these variables are not set: set them or use literal values",
             Topic::ExternalFiles => {
@@ -77,12 +79,25 @@ impl Topic {
                  option if the app does not need it"
             }
             Topic::TimeZone => "ignored: set the TZ variable instead, for example to Europe/Berlin",
-            Topic::Networks => {
-                "custom networks are not supported. All containers on a node share one \
-                 network, and bramble assigns their addresses"
+            Topic::Networks => "ignored: these apps share their node's bridge with other apps",
+            Topic::NetworkSettings => {
+                "ignored: bramble gives each task one IPv4 address from the cluster range, which \
+                 can change. Connect to services by name"
+            }
+            Topic::NotPublished => {
+                "not published, as in Docker, because the container has no network with access \
+                 to the outside"
+            }
+            Topic::BoundPorts => {
+                "the address is ignored, and the port is open on all addresses of every node. \
+                 Use 127.0.0.1 to admit only the nodes' own processes"
+            }
+            Topic::LocalPorts => {
+                "every node serves these ports only to its own processes, not to containers or \
+                 other hosts"
             }
             Topic::ServiceNames => {
-                "the other apps in this input reach these names as in Docker, through \
+                "the other apps in this input connect to these names through \
                  service ports on every node. Service ports are unique in the cluster: \
                  `bramble why APP` reports conflicts"
             }
@@ -98,8 +113,8 @@ impl Topic {
                  Traefik and nginx-proxy are not needed and would conflict on these ports"
             }
             Topic::InternalPorts => {
-                "these service ports are open on every node, but only to nodes and their \
-                 containers"
+                "these service ports admit only nodes and their containers, but each task also \
+                 has a host port that other hosts can reach. Only an app on a network is private"
             }
             Topic::OneOff => {
                 "bramble restarts a container whenever it exits, even on success. For a \

@@ -4,48 +4,128 @@
 use crate::app::{AppDraft, EnvValue, PortMapping};
 use crate::notes::Topic;
 use crate::ports::exposed;
-use crate::traefik::{self, Restrictions};
+use crate::traefik::{self, Restrictions, Router};
 
 const PRIVATE_NETWORKS: &str = "127.0.0.0/8 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16";
+/// Maximum number of Traefik routers per container, each of which is compared with all the others.
+const ROUTERS_MAX: usize = 32;
+
+struct Route {
+    hosts: Vec<String>,
+    paths: Vec<String>,
+    port: Option<u16>,
+    restrictions: Restrictions,
+}
 
 impl AppDraft {
     /// Adds marathon-lb labels for the app's hostnames and their access restrictions.
     pub(crate) fn add_routes(&mut self) {
         let traefik = traefik::Labels::of(&self.labels);
-        let (hosts, path) = match traefik.rule() {
-            Some(rule) => (arguments(rule, "Host("), arguments(rule, "PathPrefix(")),
-            None => match self.env.get("VIRTUAL_HOST") {
-                Some(EnvValue::Text(hosts)) => {
-                    (hosts.split(',').map(str::to_string).collect(), vec![])
-                }
-                _ => return,
-            },
-        };
-        if hosts.is_empty() || self.host_network {
-            return;
+        if let Some(label) = traefik.stream_router() {
+            let name = &self.name;
+            self.notes.add(format!("{name}: {label} is ignored: publish the port instead"));
         }
-        let restrictions = match traefik.rule() {
-            Some(_) => traefik.restrictions(),
-            None => Ok(self.nginx_restrictions()),
+        let routers = traefik.routers();
+        let routes = match routers.is_empty() {
+            true => Vec::from_iter(self.nginx_route()),
+            false => self.traefik_routes(&traefik, &routers),
         };
-        let Restrictions { auth, networks } = match restrictions {
-            Ok(restrictions) => restrictions,
-            Err(reason) => {
-                let (name, hosts) = (&self.name, hosts.join(","));
-                return self.notes.add(format!("{name}: {hosts} is not published: {reason}"));
+        for route in routes {
+            match self.is_host_network() {
+                true => self.note_unpublished(&route.hosts, "the app uses the host's network"),
+                false => self.add_route(route),
             }
-        };
-        let port = self.labels.iter().find(|(key, _)| key.ends_with(".loadbalancer.server.port"));
-        let port = port.map(|(_, port)| port.as_str()).or(match self.env.get("VIRTUAL_PORT") {
-            Some(EnvValue::Text(port)) => Some(port),
-            _ => None,
-        });
-        let port = port.and_then(|port| exposed(port).ok()?.pop()).map(|port| port.container_port);
-        let at = self.public_mapping_index(port);
+        }
+    }
+
+    fn traefik_routes(&mut self, labels: &traefik::Labels, routers: &[Router<'_>]) -> Vec<Route> {
+        let mut routes: Vec<Route> = Vec::new();
+        if routers.len() > ROUTERS_MAX {
+            let name = &self.name;
+            self.notes.add(format!("{name}: not routed: it has more than {ROUTERS_MAX} routers"));
+            return routes;
+        }
+        for (index, router) in routers.iter().enumerate() {
+            let Router { name, hosts, paths, .. } = router;
+            if hosts.is_empty() {
+                self.notes.add(format!(
+                    "{}: the router {name} is not published: its rule needs a Host matcher, such \
+                     as Host(`example.com`) or Host(`*.example.com`)",
+                    self.name
+                ));
+                continue;
+            }
+            let own_port = labels.port(router).filter(|_| self.uses_networks).and_then(port_number);
+            let is_repeated = |route: &&mut Route| (&route.hosts, &route.paths) == (hosts, paths);
+            if let Some(route) =
+                routes.iter_mut().find(is_repeated).filter(|_| router.is_supported())
+            {
+                if route.port.zip(own_port).is_some_and(|(port, own)| port != own) {
+                    self.notes.add(format!(
+                        "{}: the router {name} is ignored: another one has the same rule",
+                        self.name
+                    ));
+                }
+                route.port = route.port.or(own_port);
+                continue;
+            }
+            if index > 0 && !self.uses_networks {
+                let reason = format!("the router {name} is not the first, and needs a network");
+                self.note_unpublished(hosts, &reason);
+                continue;
+            }
+            // A request that another router guards must not pass through this route instead.
+            let is_separate = |name: &str| {
+                routers.iter().any(|other| other.name == name && !other.overlaps(router))
+            };
+            let included = |name: &str| !(self.uses_networks && is_separate(name));
+            match labels.restrictions(router, &included) {
+                Ok(restrictions) => {
+                    let own = labels.restrictions(router, &|other| other == *name);
+                    if own.is_ok_and(|own| own != restrictions) {
+                        self.notes.add(format!(
+                            "{}: the route for the router {name} also gets the access \
+                             restrictions of the service's other routers",
+                            self.name
+                        ));
+                    }
+                    let (hosts, paths) = (hosts.clone(), paths.clone());
+                    routes.push(Route { hosts, paths, port: own_port, restrictions });
+                }
+                Err(reason) => self.note_unpublished(hosts, &reason),
+            }
+        }
+        routes
+    }
+
+    /// Returns the nginx-proxy route. `NETWORK_ACCESS=internal` limits it to private networks.
+    fn nginx_route(&self) -> Option<Route> {
+        let hosts = self.variable_text("VIRTUAL_HOST")?.split(',').map(str::to_string).collect();
+        let internal = self.variable_text("NETWORK_ACCESS") == Some("internal");
+        let networks = internal.then(|| PRIVATE_NETWORKS.into());
+        let restrictions = Restrictions { auth: None, networks };
+        Some(Route { hosts, paths: Vec::new(), port: None, restrictions })
+    }
+
+    fn variable_text(&self, name: &str) -> Option<&str> {
+        match self.env.get(name)? {
+            EnvValue::Text(text) => Some(text),
+            EnvValue::Secret(_) => None,
+        }
+    }
+
+    fn note_unpublished(&mut self, hosts: &[String], reason: &str) {
+        self.notes.add(format!("{}: {} is not published: {reason}", self.name, hosts.join(",")));
+    }
+
+    fn add_route(&mut self, Route { hosts, paths, port, restrictions }: Route) {
+        let port = port.unwrap_or_else(|| self.default_route_port());
+        let at = self.route_mapping_index(port);
         let hosts = hosts.join(",");
         self.notes.list(Topic::Routed, format!("{hosts} ({})", self.name));
         self.labels.insert(format!("HAPROXY_{at}_VHOST"), hosts);
-        let path = (!path.is_empty()).then(|| path.join(" "));
+        let Restrictions { auth, networks } = restrictions;
+        let path = (!paths.is_empty()).then(|| paths.join(" "));
         for (name, value) in
             [("PATH", path), ("AUTH", auth), ("BACKEND_NETWORK_ALLOWED_ACL", networks)]
         {
@@ -53,55 +133,40 @@ impl AppDraft {
         }
     }
 
-    /// Returns the nginx-proxy restrictions: `NETWORK_ACCESS=internal` limits a host to private
-    /// networks.
-    fn nginx_restrictions(&self) -> Restrictions {
-        let access = self.env.get("NETWORK_ACCESS");
-        let internal = matches!(access, Some(EnvValue::Text(access)) if access == "internal");
-        Restrictions { auth: None, networks: internal.then(|| PRIVATE_NETWORKS.into()) }
+    /// Returns the port from the proxy's settings, or else the app's first port, or else 80, like
+    /// nginx-proxy.
+    fn default_route_port(&mut self) -> u16 {
+        let label = self.labels.iter().find(|(key, _)| key.ends_with(".loadbalancer.server.port"));
+        let configured =
+            label.map(|(_, port)| port.as_str()).or(self.variable_text("VIRTUAL_PORT"));
+        let mapped = self.port_mappings.first().map(|mapping| mapping.container_port);
+        let exposed = self.exposed.first().map(|port| port.container_port);
+        configured.and_then(port_number).or(mapped).or(exposed).unwrap_or_else(|| {
+            self.notes.add(format!(
+                "{}: no port is known for its hostname, so requests go to container port 80. Use \
+                 `expose` to choose another",
+                self.name
+            ));
+            80
+        })
     }
 
-    /// Returns the index of the mapping for `port`, defaulting to the first mapping's port and then
-    /// to 80, like nginx-proxy. Adds a public mapping if only a cluster-internal one exists.
-    fn public_mapping_index(&mut self, port: Option<u16>) -> usize {
-        let container_port = port
-            .or(self.port_mappings.first().map(|mapping| mapping.container_port))
-            .unwrap_or_else(|| {
-                self.notes.add(format!(
-                    "{}: no port is known for its hostname, so requests go to container port \
-                 80. Use `expose` to choose another",
-                    self.name
-                ));
-                80
-            });
+    /// Returns the index of the mapping that carries a route. On a network, each route gets its
+    /// own, because a route's restrictions would close a published port.
+    fn route_mapping_index(&mut self, container_port: u16) -> usize {
         let is_public = |mapping: &PortMapping| {
             mapping.container_port == container_port
                 && mapping.protocol == "tcp"
                 && !mapping.cluster
         };
-        if let Some(at) = self.port_mappings.iter().position(is_public) {
-            return at;
-        }
-        let protocol = "tcp";
-        self.port_mappings.push(PortMapping {
-            container_port,
-            protocol,
-            host: None,
-            service: None,
-            cluster: false,
-        });
-        self.port_mappings.len() - 1
+        let shared = self.port_mappings.iter().position(is_public).filter(|_| !self.uses_networks);
+        shared.unwrap_or_else(|| {
+            self.port_mappings.push(PortMapping::unpublished(container_port, "tcp"));
+            self.port_mappings.len() - 1
+        })
     }
 }
 
-/// Returns the arguments of a matcher in a Traefik rule, such as `a` and `b` in ``Host(`a`, `b`)``.
-fn arguments(rule: &str, function: &str) -> Vec<String> {
-    let calls = rule.split(function).skip(1);
-    let argument_lists = calls.filter_map(|call| call.split(')').next());
-    let quoted = argument_lists.flat_map(|list| list.split(','));
-    let mut texts: Vec<String> =
-        quoted.map(|text| text.trim_matches([' ', '`', '"', '\'']).to_string()).collect();
-    texts.retain(|text| !text.is_empty());
-    texts.dedup();
-    texts
+fn port_number(text: &str) -> Option<u16> {
+    Some(exposed(text).ok()?.pop()?.container_port)
 }

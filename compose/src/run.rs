@@ -6,7 +6,7 @@ use crate::ids;
 use crate::notes::{Notes, Topic};
 use crate::options::{handling, is_flag, long};
 use crate::words::{self, Command, Word};
-use crate::{ParsedRunArgs, Translation, finish};
+use crate::{Addressing, ParsedRunArgs, Translated, finish};
 
 const ENGINES: [&str; 3] = ["docker", "podman", "nerdctl"];
 /// Commands used to detect where a shell prompt ends.
@@ -26,7 +26,7 @@ const CONTAINERS_MAX: usize = 100;
 const NAME_PREFIX_MAX: usize = 50;
 
 /// Translates all `docker run` commands in a text.
-pub(crate) fn lines(text: &str) -> Result<Translation, TranslateError> {
+pub(crate) fn lines(text: &str, addressing: Addressing<'_>) -> Result<Translated, TranslateError> {
     let runs = find_runs(&without_prompts(text))?;
     if runs.is_empty() {
         return Err(TranslateError::NoRun);
@@ -45,16 +45,43 @@ pub(crate) fn lines(text: &str) -> Result<Translation, TranslateError> {
             let mut names = (2..=CONTAINERS_MAX + 1).map(|number| format!("{first}-{number}"));
             draft.name = names.find(|name| !is_used(name)).unwrap_or_default();
         }
+        draft.attach_named_networks(addressing)?;
         drafts.push(draft);
     }
-    Ok(finish(drafts, Notes::default()))
+    let mut notes = Notes::default();
+    let has_options = |line: &&str| {
+        let arguments = line.split_once("network create").map_or("", |(_, arguments)| arguments);
+        arguments.split(['&', ';']).next().is_some_and(|arguments| arguments.contains(" -"))
+    };
+    if let Some(line) = text.lines().find(has_options) {
+        notes.add(format!(
+            "{}: the options are ignored, because networks are created on first use. For an \
+             internal network, first run `bramble network create --internal NAME`",
+            line.trim()
+        ));
+    }
+    finish(drafts, notes)
 }
 
 /// Translates the arguments that follow `run`.
-pub(crate) fn words(words: &[String]) -> Result<Translation, TranslateError> {
+pub(crate) fn words(
+    words: &[String],
+    is_one_off: bool,
+    addressing: Addressing<'_>,
+) -> Result<Translated, TranslateError> {
     let word = |text: &String| Word { text: text.clone(), placeholder: None };
     let words: Vec<Word> = words.iter().map(word).collect();
-    Ok(finish(vec![draft(&words)?], Notes::default()))
+    let mut draft = draft(&words)?;
+    draft.attach_named_networks(addressing)?;
+    // A run gets a generated name. Its image's name must not resolve, because a client often has
+    // the same image as its server.
+    if is_one_off && draft.name != ids::of_image(&draft.image) {
+        let name = ids::part(&draft.name);
+        for network in &mut draft.memberships {
+            network.aliases.insert(name.clone());
+        }
+    }
+    finish(vec![draft], Notes::default())
 }
 
 /// Parses the options in the arguments of `run`, and removes a `--` that follows the image.

@@ -92,7 +92,7 @@ impl AppDraft {
             "image" => self.set_image(text(value, location)?, location),
             "build" => self.apply_build(location, file),
             "container_name" => {
-                self.aliases.push(text(value, location)?.into());
+                self.add_alias(text(value, location)?, None);
                 Ok(())
             }
             "command" => {
@@ -245,8 +245,9 @@ impl AppDraft {
     /// Adds the service's aliases from all of its networks.
     fn add_network_aliases(&mut self, value: &Node) {
         let networks = value.mapping().unwrap_or_default();
-        for aliases in networks.iter().filter_map(|(_, network)| network.get("aliases")) {
-            self.aliases.extend(aliases.texts().into_iter().map(str::to_string));
+        for (key, network) in networks {
+            let aliases = network.get("aliases").map(Node::texts).unwrap_or_default();
+            aliases.into_iter().for_each(|alias| self.add_alias(alias, Some(key)));
         }
     }
 

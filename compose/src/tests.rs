@@ -2,10 +2,46 @@
 
 mod compose;
 mod files;
+mod migration;
+mod networks;
 mod run;
 
-use crate::{TranslateError, Translation};
+use crate::{Addressing, Cluster, Input, Plan, TranslateError, Translation, plan};
 use serde_json::{Value, json};
+
+/// Translates a Compose file without networks.
+fn compose(
+    text: &str,
+    project: &str,
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> Result<Translation, TranslateError> {
+    without_networks(Input::Compose { text, project, variable })
+}
+
+fn run_line(line: &str) -> Result<Translation, TranslateError> {
+    without_networks(Input::RunLines(line))
+}
+
+fn without_networks(input: Input<'_>) -> Result<Translation, TranslateError> {
+    Ok(input.translate(Addressing::ServicePorts)?.translation)
+}
+
+/// Returns an empty cluster that supports networks.
+fn cluster() -> Cluster {
+    Cluster { api_port: Some(8080), supports_networks: true, ..Cluster::default() }
+}
+
+/// Plans an input that must not need a test of the tunnels.
+fn planned(input: Input<'_>, cluster: &Cluster) -> Result<Translation, TranslateError> {
+    match plan(input, cluster)? {
+        Plan::Ready(translation) => Ok(translation),
+        Plan::Migration(_) => panic!("the plan needs a test of the tunnels"),
+    }
+}
+
+fn file<'a>(text: &'a str, project: &'a str) -> Input<'a> {
+    Input::Compose { text, project, variable: &|_| None }
+}
 
 /// Builds an app with the common defaults. `overrides` is merged in recursively.
 fn app(id: &str, image: &str, overrides: Value) -> Value {

@@ -4,6 +4,8 @@
 use bramble_core::services::Cidr;
 use std::collections::BTreeMap;
 
+/// The prefix of the labels of HTTP routers.
+const ROUTERS: &str = "traefik.http.routers.";
 /// Middlewares that modify requests or responses but do not restrict access.
 const NON_RESTRICTING_MIDDLEWARES: [&str; 14] = [
     "addprefix",
@@ -26,10 +28,38 @@ const RESTRICTING_MATCHERS: [&str; 8] =
     ["!", "ClientIP(", "Header", "Method(", "Path(", "PathRegexp(", "Query", "HostRegexp("];
 
 /// The restrictions of a route, as values of marathon-lb's labels.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Restrictions {
     pub auth: Option<String>,
     pub networks: Option<String>,
+}
+
+/// An HTTP router, with the arguments of its `Host` and `PathPrefix` matchers.
+pub(super) struct Router<'a> {
+    pub name: &'a str,
+    pub rule: &'a str,
+    pub hosts: Vec<String>,
+    pub paths: Vec<String>,
+}
+
+impl Router<'_> {
+    /// Returns whether a route can match exactly the requests that the rule does.
+    pub fn is_supported(&self) -> bool {
+        !RESTRICTING_MATCHERS.iter().any(|matcher| self.rule.contains(matcher))
+    }
+
+    /// Returns whether one request may match both routers.
+    pub fn overlaps(&self, other: &Router<'_>) -> bool {
+        let is_open = |router: &Router<'_>| {
+            router.hosts.is_empty()
+                || router.hosts.iter().any(|host| host.contains('*'))
+                || ["!Host", "!(", "! ", "HostRegexp("]
+                    .iter()
+                    .any(|matcher| router.rule.contains(matcher))
+        };
+        let is_shared = |host: &String| other.hosts.iter().any(|it| it.eq_ignore_ascii_case(host));
+        is_open(self) || is_open(other) || self.hosts.iter().any(is_shared)
+    }
 }
 
 /// Traefik's labels, whose names are case-insensitive.
@@ -42,32 +72,60 @@ impl Labels {
         Self(labels.filter(|(key, _)| key.starts_with("traefik.")).collect())
     }
 
-    /// Returns the rule of the first router.
-    pub fn rule(&self) -> Option<&str> {
-        self.router_labels(".rule").next().map(|(_, rule)| rule)
+    /// Returns the routers that have a rule.
+    pub fn routers(&self) -> Vec<Router<'_>> {
+        let router = |(label, rule)| Router {
+            name: router_name(label),
+            hosts: arguments(rule, "Host("),
+            paths: arguments(rule, "PathPrefix("),
+            rule,
+        };
+        self.router_labels(".rule").map(router).collect()
     }
 
-    /// Returns the combined restrictions of all routers, because a single route replaces them.
+    /// Returns the label of a TCP or UDP router, if there is one.
+    pub fn stream_router(&self) -> Option<&String> {
+        let prefixes = ["traefik.tcp.routers.", "traefik.udp.routers."];
+        self.0.keys().find(|key| prefixes.iter().any(|prefix| key.starts_with(prefix)))
+    }
+
+    /// Returns the port of the service that a router names.
+    pub fn port(&self, router: &Router<'_>) -> Option<&str> {
+        let service = self.0.get(&format!("{ROUTERS}{}.service", router.name))?.to_lowercase();
+        let service = service.trim_end_matches("@docker");
+        let label = format!("traefik.http.services.{service}.loadbalancer.server.port");
+        self.0.get(&label).map(String::as_str)
+    }
+
+    /// Returns the combined restrictions of the routers that are `included`, for the route that
+    /// replaces `router`.
     ///
     /// # Errors
     /// The route must not be published. The message gives the reason and the label.
-    pub fn restrictions(&self) -> Result<Restrictions, String> {
+    pub fn restrictions(
+        &self,
+        router: &Router<'_>,
+        included: &dyn Fn(&str) -> bool,
+    ) -> Result<Restrictions, String> {
         let enabled = self.0.get("traefik.enable");
         if enabled.is_some_and(|value| !["true", "t", "1"].contains(&value.to_lowercase().as_str()))
         {
             return Err("traefik.enable is false".into());
         }
-        if let Some((label, _)) = self.router_labels(".tls.options").next() {
+        let labels = |suffix: &'static str| {
+            self.router_labels(suffix).filter(|(label, _)| included(router_name(label)))
+        };
+        if let Some((label, _)) = labels(".tls.options").next() {
             return Err(format!("{label} may require client certificates"));
         }
-        let rule = self.router_labels(".rule").next();
-        if let Some((label, _)) =
-            rule.filter(|(_, rule)| RESTRICTING_MATCHERS.iter().any(|m| rule.contains(m)))
-        {
-            return Err(format!("{label} has matchers other than Host and PathPrefix"));
+        if !router.is_supported() {
+            return Err(format!(
+                "{ROUTERS}{}.rule has a negation, or matchers other than Host and PathPrefix",
+                router.name
+            ));
         }
         let mut restrictions = Restrictions::default();
-        for (label, names) in self.router_labels(".middlewares") {
+        for (label, names) in labels(".middlewares") {
             for name in list(names) {
                 let added = self.add(&name.to_lowercase(), &mut restrictions, 0);
                 added.map_err(|problem| format!("{label} uses '{name}', which {problem}"))?;
@@ -78,9 +136,7 @@ impl Labels {
 
     fn router_labels(&self, suffix: &'static str) -> impl Iterator<Item = (&str, &str)> {
         let all = self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        all.filter(move |(key, _)| {
-            key.starts_with("traefik.http.routers.") && key.ends_with(suffix)
-        })
+        all.filter(move |(key, _)| key.starts_with(ROUTERS) && key.ends_with(suffix))
     }
 
     fn add(
@@ -120,6 +176,22 @@ impl Labels {
         }
         Ok(())
     }
+}
+
+fn router_name(label: &str) -> &str {
+    label.trim_start_matches(ROUTERS).split('.').next().unwrap_or_default()
+}
+
+/// Returns the arguments of a matcher in a Traefik rule, such as `a` and `b` in ``Host(`a`, `b`)``.
+fn arguments(rule: &str, function: &str) -> Vec<String> {
+    let calls = rule.split(function).skip(1);
+    let argument_lists = calls.filter_map(|call| call.split(')').next());
+    let quoted = argument_lists.flat_map(|list| list.split(','));
+    let mut texts: Vec<String> =
+        quoted.map(|text| text.trim_matches([' ', '`', '"', '\'']).to_string()).collect();
+    texts.retain(|text| !text.is_empty());
+    texts.dedup();
+    texts
 }
 
 fn list(text: &str) -> impl Iterator<Item = &str> {

@@ -115,18 +115,24 @@ fn a_project_of_the_previous_release_keeps_its_id_and_data() {
     let mut deploy = node.inside(&previous.display().to_string());
     deploy.arg("--run-dir").arg(node.run_dir()).args(["deploy", &photos, "--wait"]);
     succeed(deploy);
-    let task = node.running("docker/db", 1)[0]["id"].clone();
+    assert_eq!(data(&node, "docker/db"), "photos\n");
     node.stop(Signal::SIGTERM);
     node.set_program(&bramble_tests::bramble());
     node.set_env("BRAMBLE_UPDATE_GRACE", "1s");
     node.up();
-    eventually("the new feature level", || {
-        node.bramble(&["settings", "dropout-tolerance=auto"]).status.success().then_some(())
+    eventually("support for networks", || {
+        (node.get("/v1/bramble/tunnels")["supported"] == true).then_some(())
     });
 
+    // The project moves to its network, which restarts it once.
+    node.succeeds(&["deploy", &photos, "--wait"]);
+    let task = node.running("docker/db", 1)[0]["id"].clone();
     node.succeeds(&["deploy", &photos, "--wait"]);
     assert_eq!(node.running("docker/db", 1)[0]["id"], task, "an unchanged file restarts nothing");
     node.succeeds(&["deploy", &compose_file(&node, "papers", &["web"]), "--wait"]);
     assert_eq!(app_ids(&node), ["/docker/db", "/docker/web", "/papers/db", "/papers/web"]);
-    assert_eq!([data(&node, "docker/db"), data(&node, "papers/db")], ["photos\n", "papers\n"]);
+    assert_eq!(
+        [data(&node, "docker/db"), data(&node, "papers/db")],
+        ["photos\nphotos\n", "papers\n"]
+    );
 }

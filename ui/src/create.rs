@@ -65,7 +65,7 @@ pub fn view(request: Request<'_>) -> View {
 fn paste(texts: &Texts) -> String {
     format!(
         "<details id=\"paste\"><summary>{}</summary><textarea rows=\"6\" spellcheck=\"false\" aria-label=\"{}\" \
-        placeholder=\"docker run -d -p 8080:80 nginx\"></textarea><button type=\"button\">{}</button>\
+        placeholder=\"docker run -d -p 8000:80 nginx\"></textarea><button type=\"button\">{}</button>\
         <div role=\"status\"><ul></ul></div></details>",
         Text(texts.paste),
         Text(texts.paste),

@@ -1,7 +1,6 @@
 //! Tests of translating Compose services.
 
 use super::*;
-use crate::compose;
 
 fn value(name: &str) -> Option<String> {
     (name == "TAG").then(|| "2".to_string())
@@ -48,7 +47,8 @@ fn a_whole_file_becomes_a_group() {
     let web = with(web, json!({ "env": { "MYSQL_HOST": "db" }, "dependencies": ["/shop/db"] }));
     let apps = [app("/shop/db", "mariadb:lts", db), app("/shop/app", "nextcloud:2", web)];
     assert_eq!(translation.apps, apps);
-    assert_eq!(translation.notes.len(), 1, "{:?}", translation.notes);
+    assert_eq!(translation.notes.len(), 2, "{:?}", translation.notes);
+    noted(&translation, &["3306 of db", "host port that other hosts can reach"]);
     noted(&translation, &["db:3306", "Service ports are unique"]);
 }
 

@@ -1,7 +1,6 @@
 //! Tests of whole Compose files: format variants and errors.
 
 use super::*;
-use crate::compose;
 use std::time::{Duration, Instant};
 
 fn translate(text: &str) -> Result<Translation, TranslateError> {

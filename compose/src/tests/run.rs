@@ -1,7 +1,7 @@
 //! Tests of translating `docker run` commands.
 
 use super::*;
-use crate::{looks_like_run, run_line, run_words};
+use crate::looks_like_run;
 
 /// The only app of a line, and its notes.
 fn one(line: &str) -> (Value, Translation) {
@@ -183,7 +183,7 @@ fn shell_variables_and_local_paths_are_noted() {
 #[test]
 fn differences_from_docker_are_noted() {
     for (line, fragments) in [
-        ("docker run -d -p 8080:80 x", vec!["8080:80", "API", "--http"]),
+        ("docker run -d -p 192.168.1.2:81:80 x", vec!["81 of x", "all addresses"]),
         ("docker run -d -p 127.0.0.1:81:80 x", vec!["81 of x", "only"]),
         ("docker run -d -p 10000-20000:10000-20000/udp x", vec!["10000-20000", "host networking"]),
         ("docker run -d -v /var/run/docker.sock:/var/run/docker.sock x", vec!["no Docker daemon"]),
@@ -238,8 +238,8 @@ fn containers_in_one_input_reach_each_other() {
 fn split_arguments_are_not_expanded_again() {
     let args = ["--name", "a", "-e", "A=$B `c`", "x", "-p", "1"].map(str::to_string);
     let want = app("/a", "x", json!({ "env": { "A": "$B `c`" }, "args": ["-p", "1"] }));
-    assert_eq!(run_words(&args).unwrap().apps, [want]);
-    refused(run_words(&[]), "nothing", "has no image");
+    assert_eq!(without_networks(Input::RunArgs(&args)).unwrap().apps, [want]);
+    refused(without_networks(Input::RunArgs(&[])), "nothing", "has no image");
 }
 
 #[test]

@@ -1,19 +1,22 @@
 //! Docker input formats: Compose files for `deploy`, and `docker run` arguments for `run`.
 
 use super::project::{self, ProjectArgs};
+use super::translation::{cluster, translate};
 use crate::client::Client;
 use crate::client::marathon::Task;
 use crate::commands::args::GlobalArgs;
 use crate::commands::batch::runs;
 use crate::commands::wait::{self, WaitArgs};
 use crate::output::{note, print, print_json};
-use anyhow::{Context, Result, bail};
-use bramble_compose::{ParsedRunArgs, Translation};
+use anyhow::{Result, bail};
+use bramble_compose::{Cluster, Input, ParsedRunArgs, Translation};
 use clap::Args;
 use http::StatusCode;
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::path::Path;
+
+/// The names of the option that selects a network.
+const NETWORK: [&str; 2] = ["net", "network"];
 
 #[derive(Args, Clone, Debug)]
 pub struct RunArgs {
@@ -47,11 +50,9 @@ pub fn is_docker_format(file: &str, content: &str) -> bool {
 /// The text cannot be translated.
 pub async fn read(client: &Client, file: &str, content: &str, args: &ProjectArgs) -> Result<Value> {
     if bramble_compose::looks_like_run(content) {
-        return Ok(definition(
-            client,
-            bramble_compose::run_line(content).context("translation failed")?,
-        )
-        .await);
+        let cluster = cluster(client, client.apps().await?.json, true).await?;
+        let apps = translate(client, Input::RunLines(content), &cluster).await?;
+        return Ok(Translation::definition(apps));
     }
     let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
     let directory = path.parent().unwrap_or(Path::new("/"));
@@ -59,32 +60,13 @@ pub async fn read(client: &Client, file: &str, content: &str, args: &ProjectArgs
         &std::fs::read_to_string(directory.join(".env")).unwrap_or_default(),
     );
     let variable = |name: &str| std::env::var(name).ok().or_else(|| env_file.get(name).cloned());
-    let (definition, translation) =
-        project::translate(client, (content, directory), &variable, args).await?;
-    print_notes(client, &translation).await;
-    Ok(definition)
+    project::translate(client, (content, directory), &variable, args).await
 }
 
-async fn definition(client: &Client, translation: Translation) -> Value {
-    print_notes(client, &translation).await;
-    Translation::definition(translation.apps)
-}
-
-async fn print_notes(client: &Client, translation: &Translation) {
-    let mut used_ports = BTreeMap::new();
-    // If this request fails, the deployment reports the error.
-    if let Ok(response) = client.apps().await {
-        for app in response.parse().unwrap_or_default().apps {
-            let ports = app.service_ports().filter(|port| *port != 0);
-            used_ports.extend(ports.map(|port| (port, app.id.clone())));
-        }
-    }
-    for note in bramble_compose::port_conflicts(&translation.apps, &used_ports)
-        .iter()
-        .chain(&translation.notes)
-    {
-        note!("note: {note}");
-    }
+/// Returns the value of the last of these options.
+fn option<'a>(options: &'a [(String, String)], names: &[&str]) -> Option<&'a str> {
+    let found = options.iter().rfind(|(name, _)| names.contains(&name.as_str()));
+    found.map(|(_, value)| value.as_str())
 }
 
 /// Implements `bramble run IMAGE`, which starts a one-off run, or creates an app with `-d`.
@@ -105,15 +87,19 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
                  with -d, then use `bramble exec -t`"
             );
         }
-        return run_once(client, global, &arguments, has("rm")).await.or_else(|error| {
-            // Use `EXIT_NO_RUN`, because any other code could be mistaken for the command's exit
-            // code.
-            note!("bramble: {error:#}");
-            Ok(runs::EXIT_NO_RUN)
-        });
+        return run_once(client, global, (&arguments, &options), has("rm")).await.or_else(
+            |error| {
+                // Use `EXIT_NO_RUN`, because any other code could be mistaken for the command's exit
+                // code.
+                note!("bramble: {error:#}");
+                Ok(runs::EXIT_NO_RUN)
+            },
+        );
     }
-    let translation = bramble_compose::run_words(&arguments)?;
-    let app = definition(client, translation).await;
+    let has_network = option(&options, &NETWORK).is_some();
+    let cluster = cluster(client, client.apps().await?.json, has_network).await?;
+    let app = translate(client, Input::RunArgs(&arguments), &cluster).await?;
+    let app = Translation::definition(app);
     let id = app["id"].as_str().unwrap_or_default();
     let response = match client.create_app(&app).await {
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
@@ -140,12 +126,18 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
 async fn run_once(
     client: &Client,
     global: &GlobalArgs,
-    arguments: &[String],
+    (arguments, options): (&[String], &[(String, String)]),
     remove: bool,
 ) -> Result<u8> {
     // Add `-d`, because the notes on differences between apps and containers do not apply here.
     let arguments: Vec<String> = ["-d".to_string()].iter().chain(arguments).cloned().collect();
-    let app = definition(client, bramble_compose::run_words(&arguments)?).await;
+    let has_network = option(options, &NETWORK).is_some();
+    let cluster = match has_network || option(options, &["publish"]).is_some() {
+        true => cluster(client, Value::Null, has_network).await?,
+        false => Cluster::default(),
+    };
+    let app =
+        Translation::definition(translate(client, Input::OneOff(&arguments), &cluster).await?);
     let response = client.start_one_off_run(&app).await?;
     let started = response.parse()?;
     if global.json {

@@ -7,3 +7,4 @@ pub(super) mod docker;
 pub(super) mod project;
 pub(super) mod rollback;
 pub(super) mod rollouts;
+mod translation;

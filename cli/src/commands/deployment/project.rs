@@ -4,11 +4,12 @@
 //! Apps are labelled with their project. Earlier releases set no label and always named the group
 //! after the file's directory, so an unlabelled group is matched to a file by comparing services.
 
+use super::translation;
 use crate::client::Client;
 use crate::client::marathon::App;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
-use bramble_compose::{Translation, project_id};
+use bramble_compose::{Input, Translation, project_id};
 use bramble_core::labels::{LABEL_PROJECT, LABEL_WORKING_DIR};
 use clap::Args;
 use serde_json::{Value, json};
@@ -26,8 +27,7 @@ pub struct ProjectArgs {
     remove_orphans: bool,
 }
 
-/// Translates a Compose file in `directory`. Returns the definition to deploy and the translation
-/// notes.
+/// Translates a Compose file in `directory`. Prints the notes, and returns the definition to deploy.
 ///
 /// # Errors
 /// The file is invalid, or its group may belong to another project.
@@ -36,22 +36,23 @@ pub(crate) async fn translate(
     (content, path): (&str, &Path),
     variable: &dyn Fn(&str) -> Option<String>,
     args: &ProjectArgs,
-) -> Result<(Value, Translation)> {
+) -> Result<Value> {
     let project_name = match variable("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()) {
         None => bramble_compose::project_name(content, variable).context("translation failed")?,
         project_name => project_name,
     };
-    let translate_into = |group: &str| {
-        bramble_compose::compose(content, group, variable).context("translation failed")
-    };
     // For compatibility, a file in the root directory is deployed under its project name.
     let directory = path.file_name().unwrap_or_default().to_string_lossy();
     let directory = Some(&*directory).filter(|name| !name.is_empty()).or(project_name.as_deref());
-    let directory = project_id(directory.unwrap_or("compose"));
+    let directory = directory.unwrap_or("compose");
+    let spellings = [project_name.as_deref(), Some(directory), args.project_name.as_deref()];
+    let directory = project_id(directory);
     let project_name = project_name.as_deref().map(project_id);
     let explicit_name = args.project_name.as_deref().map(project_id);
-    let file = translate_into(&directory)?.apps;
-    let cluster = Cluster::read(client).await?;
+    let file =
+        bramble_compose::services(content, &directory, variable).context("translation failed")?;
+    let response = client.apps().await?;
+    let cluster = Cluster::read(client, response.parse()?.apps).await;
     let group = match &explicit_name {
         Some(group) => group.clone(),
         None => cluster.group_for(&file, project_name.as_deref(), &directory)?,
@@ -69,14 +70,18 @@ pub(crate) async fn translate(
     if project != group {
         note!("note: project {project} keeps its group /{group}, which has its data");
     }
-    let mut translation = translate_into(&group)?;
-    for app in &mut translation.apps {
+    // Network names keep the underscores that the group's name lacks.
+    let spelling = spellings.into_iter().flatten().find(|name| project_id(name) == group);
+    let input = Input::Compose { text: content, project: spelling.unwrap_or(&group), variable };
+    let facts = translation::cluster(client, response.json, true).await?;
+    let mut apps = translation::translate(client, input, &facts).await?;
+    for app in &mut apps {
         app["labels"][LABEL_PROJECT] = json!(project);
         if let Some(working_dir) = &working_dir {
             app["labels"][LABEL_WORKING_DIR] = json!(working_dir);
         }
     }
-    let (desired, deployed) = (services(&translation.apps), cluster.services_in(&group));
+    let (desired, deployed) = (services(&apps), cluster.services_in(&group));
     let orphans: Vec<_> = deployed.keys().filter(|name| !desired.contains_key(*name)).collect();
     for name in &orphans {
         match args.remove_orphans {
@@ -88,12 +93,11 @@ pub(crate) async fn translate(
         }
     }
     // Deploying a group replaces all of its apps; deploying an array replaces only those listed.
-    let definition = match (orphans.is_empty(), args.remove_orphans) {
-        (true, _) => Translation::definition(translation.apps.clone()),
-        (false, true) => json!({ "id": format!("/{group}"), "apps": translation.apps }),
-        (false, false) => json!(translation.apps),
-    };
-    Ok((definition, translation))
+    Ok(match (orphans.is_empty(), args.remove_orphans) {
+        (true, _) => Translation::definition(apps),
+        (false, true) => json!({ "id": format!("/{group}"), "apps": apps }),
+        (false, false) => json!(apps),
+    })
 }
 
 /// The deployed apps, and the IDs of all apps that have volumes, including removed apps.
@@ -103,8 +107,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    async fn read(client: &Client) -> Result<Self> {
-        let apps = client.apps().await?.parse()?.apps;
+    async fn read(client: &Client, apps: Vec<App>) -> Self {
         // Users who are limited to a group may not list volumes. Their deployed apps are still
         // checked for volumes.
         let volumes = client.volumes().await.ok().and_then(|response| response.parse().ok());
@@ -113,7 +116,7 @@ impl Cluster {
         let stateful = apps.iter().filter(is_stateful).map(|app| app.id.clone());
         let with_data =
             volumes.into_iter().flatten().filter_map(|volume| volume.app).chain(stateful).collect();
-        Ok(Self { apps, with_data })
+        Self { apps, with_data }
     }
 
     fn apps_in(&self, group: &str) -> Vec<&App> {

@@ -1,15 +1,19 @@
 //! Translates a `docker run` command or a Compose file into an app or group definition.
 
+use super::tunnels;
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
-use bramble_compose::{Translation, compose, looks_like_run, port_conflicts, run_line};
-use bramble_core::services;
-use bramble_protocol::native::TranslatedDefinition;
+use bramble_compose::{Cluster, Input, Plan, TranslateError, Translation, looks_like_run, plan};
+use bramble_core::labels::LABEL_PROJECT;
+use bramble_core::model::{App, GroupId, State};
+use bramble_protocol::native::{TranslatedDefinition, Tunnels};
+use bramble_protocol::rest::app::canonical;
 use http::StatusCode;
-use std::collections::BTreeMap;
+use serde_json::{Value, json};
+use std::sync::Arc;
 
 /// `POST translate?project=`: the body is a `docker run` line or a compose file.
 pub(in crate::api) async fn translate(
@@ -21,25 +25,69 @@ pub(in crate::api) async fn translate(
         ApiError::Argument("the text is not valid UTF-8. Save the file as UTF-8".into())
     })?;
     let project = call.query.get("project").unwrap_or_default().to_string();
-    let work = move || match looks_like_run(&text) {
-        true => run_line(&text),
-        // Do not leak this node's environment variables.
-        false => compose(&text, &project, &|_| None),
+    let is_project = !looks_like_run(&text);
+    let (apps, cluster) = cluster(call);
+    let work = move || {
+        let cluster =
+            Cluster { apps: apps.iter().map(|app| json!(canonical(app))).collect(), ..cluster };
+        match is_project {
+            // Do not leak this node's environment variables.
+            true => plan(
+                Input::Compose { text: &text, project: &project, variable: &|_| None },
+                &cluster,
+            ),
+            false => plan(Input::RunLines(&text), &cluster),
+        }
     };
+    let invalid = |error: TranslateError| ApiError::Argument(error.to_string());
     // Translating a large file is slow enough to block the async runtime.
     let result = tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::TooManyRequests)?;
-    let Translation { apps, mut notes } =
-        result.map_err(|error| ApiError::Argument(error.to_string()))?;
-    let used_ports: BTreeMap<u16, String> = call.api().store.read(|state| {
-        let ports = state.apps.keys().flat_map(|id| {
-            let app_ports = services::ports_of(state, id).into_iter();
-            app_ports
-                .flat_map(|port| port.numbers().collect::<Vec<_>>())
-                .map(|port| (port, id.to_string()))
-        });
-        ports.collect()
-    });
-    notes.splice(0..0, port_conflicts(&apps, &used_ports));
+    let Translation { mut apps, notes } = match result.map_err(invalid)? {
+        Plan::Ready(translation) => translation,
+        Plan::Migration(migration) => {
+            let problems = match tunnels::check(call).await {
+                Ok(tunnels) => problems(&tunnels),
+                Err(error) => vec![format!("the test failed: {error}")],
+            };
+            migration.decide(&problems).map_err(invalid)?
+        }
+    };
+    if is_project {
+        apps.iter_mut().for_each(label_with_project);
+    }
     let response = TranslatedDefinition { definition: Translation::definition(apps), notes };
     Ok(reply::json(StatusCode::OK, &response))
+}
+
+/// Returns the apps that the client may see, and the other facts that a translation depends on.
+fn cluster(call: &RequestContext) -> (Vec<Arc<App>>, Cluster) {
+    let tunnels = tunnels::status(call);
+    let read = |state: &State| {
+        let networks = state.overlay.networks.iter();
+        let cluster = Cluster {
+            apps: Vec::new(),
+            api_port: Some(call.shared.port),
+            supports_networks: tunnels.supported,
+            networks: networks.map(|(name, record)| (name.clone(), record.internal)).collect(),
+            tunnel_problems: problems(&tunnels),
+        };
+        (state.apps.values().map(|record| record.app.clone()).collect(), cluster)
+    };
+    let limited =
+        call.principal.user().filter(|login| !login.permissions.contains_key(&GroupId::root()));
+    call.api().store.read(|state| match limited {
+        Some(login) => read(&state.filtered_for_user(&login.name, &login.permissions)),
+        None => read(state),
+    })
+}
+
+fn problems(tunnels: &Tunnels) -> Vec<String> {
+    let problems = tunnels.problems.iter();
+    problems.map(|it| format!("{}: {} ({})", it.node, it.message, it.fix)).collect()
+}
+
+/// Sets the label through which a project's networks are removed with its last app.
+fn label_with_project(app: &mut Value) {
+    let group = app["id"].as_str().and_then(|id| id.split('/').nth(1)).map(str::to_string);
+    app["labels"][LABEL_PROJECT] = json!(group);
 }

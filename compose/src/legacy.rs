@@ -1,53 +1,60 @@
-//! Lets apps find each other by their Docker container names.
+//! Lets apps that are not on networks find each other by their Docker container names. It serves
+//! clusters without networks, projects that have not moved yet, and `docker run` without
+//! `--network`.
 //!
-//! In Docker, a container reaches another as `db:5432`. In bramble, the name resolves to the local
-//! node, which proxies service port 5432 to the app wherever its task runs.
+//! In Docker, a container reaches another as `db:5432`. Here, the name resolves to the local node,
+//! which proxies service port 5432 to the app wherever its task runs. A change to the output
+//! restarts deployed apps.
 
 use crate::app::{AppDraft, PortMapping};
 use crate::ids;
 use crate::mentions::{self, Ports, known_port};
+use crate::networks::NetworkMode;
 use crate::notes::{Notes, Topic};
+use crate::published::PortSet;
+use crate::yaml::Node;
 use std::collections::BTreeSet;
 
 /// Maximum number of names per container. More than this indicates a mistake and could exhaust
 /// memory.
 const NAMES_MAX: usize = 8;
 
-/// A set of service ports with their protocols, such as those already assigned to apps in this
-/// input.
-type PortSet = BTreeSet<(u16, &'static str)>;
-
-/// Adds port mappings to each app, and host entries for the other apps.
-pub(crate) fn connect(drafts: &mut [AppDraft], notes: &mut Notes) {
+/// Adds port mappings to each app that does not use networks, and host entries for the other apps.
+pub(crate) fn connect(drafts: &mut [AppDraft], mut used_ports: PortSet, notes: &mut Notes) {
     let mentioned = mentions::ports(drafts);
+    let mut drafts: Vec<_> = drafts.iter_mut().filter(|draft| !draft.uses_networks).collect();
     let multiple_apps = drafts.len() > 1;
     let dependency_ids: BTreeSet<String> =
         drafts.iter().flat_map(|d| d.dependencies.clone()).collect();
-    let mut used_ports = PortSet::new();
-    for draft in drafts.iter_mut() {
-        draft.add_published_mappings(&mut used_ports);
-    }
-    for draft in drafts.iter_mut() {
+    for draft in &mut drafts {
+        draft.note_ignored_networks();
         let is_dependency = dependency_ids.contains(&draft.id());
         let needed = draft.needed(&mentioned, multiple_apps, is_dependency);
         draft.add_internal_mappings(&needed, &mut used_ports, multiple_apps);
-        if is_dependency && draft.port_mappings.is_empty() && !draft.host_network {
+        if is_dependency && draft.port_mappings.is_empty() && !draft.is_host_network() {
             notes.list(Topic::Portless, &draft.name);
         }
     }
     if multiple_apps {
-        add_host_entries(drafts, notes);
+        add_host_entries(&mut drafts, notes);
     }
-    let names: BTreeSet<String> = drafts.iter().flat_map(AppDraft::names).cloned().collect();
-    for draft in drafts.iter_mut() {
+    let names: BTreeSet<String> = drafts.iter().flat_map(|draft| draft.names()).cloned().collect();
+    for draft in drafts {
         draft.add_links(&names);
     }
 }
 
+pub(crate) fn note_declared_networks(root: &Node, notes: &mut Notes) {
+    let networks = root.get("networks").and_then(Node::mapping).unwrap_or_default();
+    for (name, _) in networks.iter().filter(|(name, _)| name != "default") {
+        notes.list(Topic::Networks, format!("network {name}"));
+    }
+}
+
 /// Adds host entries to each app for the other apps that have a port.
-fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
+fn add_host_entries(drafts: &mut [&mut AppDraft], notes: &mut Notes) {
     let mut services = Vec::new();
-    for draft in drafts.iter().filter(|draft| !draft.host_network) {
+    for draft in drafts.iter().filter(|draft| !draft.is_host_network()) {
         let service_mappings = draft
             .port_mappings
             .iter()
@@ -59,7 +66,7 @@ fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
         }
     }
     let mut used = BTreeSet::new();
-    for draft in drafts.iter_mut().filter(|draft| !draft.host_network) {
+    for draft in drafts.iter_mut().filter(|draft| !draft.is_host_network()) {
         let app_id = draft.id();
         let is_known_server = known_port(ids::of_image(&draft.image)).is_some();
         let words: BTreeSet<String> = draft.words().into_iter().map(str::to_string).collect();
@@ -79,29 +86,16 @@ fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
 }
 
 impl AppDraft {
-    /// Returns the hostnames by which other containers reach this app.
-    fn names(&self) -> impl Iterator<Item = &String> {
-        std::iter::once(&self.name).chain(&self.aliases)
-    }
-
-    /// Adds public port mappings. Each is also a service port, so it is reachable on every node.
-    fn add_published_mappings(&mut self, used_ports: &mut PortSet) {
-        let replicated = self.instances.is_some_and(|instances| instances > 1);
-        for port in std::mem::take(&mut self.published) {
-            let service = Some(port.host).filter(|host| *host != 0);
-            let service = service.filter(|host| used_ports.insert((*host, port.protocol)));
-            let cluster = port.is_local();
-            if cluster {
-                self.notes.list(Topic::InternalPorts, format!("{} of {}", port.host, self.name));
-            }
-            // Omit the host port for replicated or loopback-only ports: it allows only one instance
-            // per node and is open to the whole network.
-            let host = Some(port.host).filter(|_| !replicated && !cluster);
-            let (container_port, protocol) = (port.container_port, port.protocol);
-            let mapping = PortMapping { container_port, protocol, host, service, cluster };
-            if !self.port_mappings.contains(&mapping) {
-                self.port_mappings.push(mapping);
-            }
+    fn note_ignored_networks(&mut self) {
+        for name in &self.named_networks {
+            self.notes.list(Topic::Networks, format!("network {name}"));
+        }
+        if self.network_mode == NetworkMode::None {
+            self.notes.add(format!(
+                "network none of {}: ignored: a container without ports accepts no \
+                 connections, but can still open them",
+                self.name
+            ));
         }
     }
 
@@ -137,7 +131,7 @@ impl AppDraft {
             let is_mapped = |mapping: &PortMapping| {
                 mapping.container_port == *port && mapping.service == Some(*port)
             };
-            if self.host_network || self.port_mappings.iter().any(is_mapped) {
+            if self.is_host_network() || self.port_mappings.iter().any(is_mapped) {
                 continue;
             }
             let free = used_ports.insert((*port, protocol));
@@ -171,13 +165,9 @@ impl AppDraft {
         match mappings.find(|mapping| mapping.service.is_none() || service.is_none()) {
             Some(mapping) => mapping.service = mapping.service.or(service),
             None => {
-                self.port_mappings.push(PortMapping {
-                    container_port,
-                    protocol,
-                    host: None,
-                    service,
-                    cluster: true,
-                });
+                let mapping = PortMapping::unpublished(container_port, protocol);
+                self.port_mappings.push(PortMapping { service, cluster: true, ..mapping });
+                self.notes.list(Topic::InternalPorts, format!("{container_port} of {}", self.name));
             }
         }
     }

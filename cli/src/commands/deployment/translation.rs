@@ -1,0 +1,70 @@
+//! Translates Docker's formats for the cluster that the client is connected to.
+
+use crate::client::{Client, ClientError};
+use crate::output::note;
+use anyhow::{Context, Result};
+use bramble_compose::{Cluster, Input, Plan, Translation};
+use bramble_protocol::native::Tunnels;
+use http::StatusCode;
+use serde_json::Value;
+
+/// Reads the facts that a translation depends on. `apps` is a response to `GET /v2/apps`.
+///
+/// # Errors
+/// A request fails. Guessing instead could deploy a private service without its network.
+pub(super) async fn cluster(client: &Client, mut apps: Value, networks: bool) -> Result<Cluster> {
+    let read_networks = async {
+        match networks {
+            true => tokio::try_join!(client.tunnels(), client.networks()).map(Some),
+            false => Ok(None),
+        }
+    };
+    let (info, responses) = tokio::join!(client.get("/v2/info"), read_networks);
+    let api_port = info?["http_config"]["http_port"].as_u64().and_then(|port| port.try_into().ok());
+    let apps = apps.get_mut("apps").and_then(Value::as_array_mut).map(std::mem::take);
+    let mut cluster = Cluster { apps: apps.unwrap_or_default(), api_port, ..Cluster::default() };
+    let is_missing = |error: &ClientError| error.status() == Some(StatusCode::NOT_FOUND);
+    match responses {
+        Ok(Some((tunnels, networks))) => {
+            let (tunnels, networks) = (tunnels.parse()?, networks.parse()?.networks);
+            cluster.supports_networks = tunnels.supported;
+            cluster.tunnel_problems = problems(&tunnels);
+            cluster.networks = networks.into_iter().map(|it| (it.name, it.internal)).collect();
+        }
+        // Masters of earlier versions lack these endpoints.
+        Err(error) if !is_missing(&error) => return Err(error.into()),
+        Ok(None) | Err(_) => {}
+    }
+    Ok(cluster)
+}
+
+/// Translates an input, and prints its differences from Docker to standard error.
+///
+/// # Errors
+/// The input is invalid, or cannot work on this cluster.
+pub(super) async fn translate(
+    client: &Client,
+    input: Input<'_>,
+    cluster: &Cluster,
+) -> Result<Vec<Value>> {
+    let translation = match bramble_compose::plan(input, cluster).context("translation failed")? {
+        Plan::Ready(translation) => translation,
+        Plan::Migration(migration) => {
+            let problems = match client.check_tunnels().await {
+                Ok(response) => problems(&response.parse()?),
+                Err(error) => vec![format!("the test failed: {error}")],
+            };
+            migration.decide(&problems).context("translation failed")?
+        }
+    };
+    let Translation { apps, notes } = translation;
+    for note in notes {
+        note!("note: {note}");
+    }
+    Ok(apps)
+}
+
+fn problems(tunnels: &Tunnels) -> Vec<String> {
+    let problems = tunnels.problems.iter();
+    problems.map(|it| format!("{}: {} ({})", it.node, it.message, it.fix)).collect()
+}

@@ -1,0 +1,93 @@
+//! The facts about a cluster that a translation depends on.
+
+use bramble_core::labels::LABEL_SERVICE;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The cluster that an input is deployed to.
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    /// The deployed apps, as Marathon's API returns them.
+    pub apps: Vec<Value>,
+    /// The port of the API, if it is known.
+    pub api_port: Option<u16>,
+    /// Whether all masters and agents support networks.
+    pub supports_networks: bool,
+    /// The existing networks, and whether each is internal.
+    pub networks: BTreeMap<String, bool>,
+    /// The known problems of the tunnels between nodes, each with its fix.
+    pub tunnel_problems: Vec<String>,
+}
+
+impl Cluster {
+    pub(crate) fn deployed(&self) -> impl Iterator<Item = DeployedApp<'_>> {
+        self.apps.iter().map(DeployedApp)
+    }
+}
+
+/// An app in Marathon JSON.
+#[derive(Clone, Copy)]
+pub(crate) struct DeployedApp<'a>(pub &'a Value);
+
+/// A service port that the nodes serve.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ServedPort<'a> {
+    pub number: u16,
+    pub container_port: u16,
+    protocols: &'a str,
+}
+
+impl ServedPort<'_> {
+    pub(crate) fn has_protocol(&self, protocol: &str) -> bool {
+        self.protocols.contains(protocol)
+    }
+}
+
+impl<'a> DeployedApp<'a> {
+    pub(crate) fn id(self) -> &'a str {
+        self.0["id"].as_str().unwrap_or_default()
+    }
+
+    /// Returns the path of the app's group, and the app's name within it.
+    pub(crate) fn group_and_name(self) -> (&'a str, &'a str) {
+        self.id().rsplit_once('/').unwrap_or_default()
+    }
+
+    fn list(self, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+        self.0.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
+    }
+
+    /// Returns the names of the networks in `networks`.
+    pub(crate) fn networks(self) -> impl Iterator<Item = &'a str> {
+        self.list("/networks").filter_map(|network| network["name"].as_str())
+    }
+
+    pub(crate) fn is_on_networks(self) -> bool {
+        self.networks().next().is_some()
+    }
+
+    pub(crate) fn is_on_bridge(self) -> bool {
+        self.list("/networks").any(|network| network["mode"] == "container/bridge")
+    }
+
+    /// Returns the service ports. On a network, a mapping needs a host port or a label to have one.
+    pub(crate) fn ports(self) -> impl Iterator<Item = ServedPort<'a>> {
+        let is_served = move |mapping: &&Value| {
+            !self.is_on_networks()
+                || !mapping["hostPort"].is_null()
+                || [*mapping, self.0].iter().any(|it| !it["labels"][LABEL_SERVICE].is_null())
+        };
+        let mappings = self.list("/container/portMappings").filter(is_served);
+        mappings.chain(self.list("/portDefinitions")).filter_map(|entry| {
+            let port = |key: &str| u16::try_from(entry[key].as_u64()?).ok().filter(|it| *it != 0);
+            let number = port("servicePort").or(port("port"))?;
+            let container_port = port("containerPort").unwrap_or(number);
+            let protocols = entry["protocol"].as_str().unwrap_or("tcp");
+            Some(ServedPort { number, container_port, protocols })
+        })
+    }
+
+    pub(crate) fn serves(self, number: u16, protocol: &str) -> bool {
+        self.ports().any(|port| port.number == number && port.has_protocol(protocol))
+    }
+}

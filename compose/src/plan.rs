@@ -1,0 +1,156 @@
+//! Decides whether an input uses networks on a given cluster, and checks the result against it.
+
+use crate::app::AppDraft;
+use crate::cluster::{Cluster, DeployedApp};
+use crate::error::TranslateError;
+use crate::migration::{self, Migration};
+use crate::networks::NetworkMode;
+use crate::{Addressing, Translated, Translation, checked_input, compose, ids, port_checks, run};
+use std::collections::BTreeSet;
+
+/// Why a cluster has no networks, and the fix.
+const UNSUPPORTED: &str = "not every node supports them. Upgrade all nodes, then deploy again";
+
+/// Text or arguments in one of Docker's formats.
+#[derive(Clone, Copy)]
+pub enum Input<'a> {
+    /// A Compose file. If `project` is empty, the file's `name` is used. `variable` looks up
+    /// environment variables.
+    Compose { text: &'a str, project: &'a str, variable: &'a dyn Fn(&str) -> Option<String> },
+    /// Text with one or more `docker run` commands. Other commands are skipped.
+    RunLines(&'a str),
+    /// The arguments of `docker run`, already split by a shell.
+    RunArgs(&'a [String]),
+    /// Like `RunArgs`, for a one-off run, which replaces no app and has no service ports.
+    OneOff(&'a [String]),
+}
+
+/// The outcome of [`plan`].
+pub enum Plan {
+    Ready(Translation),
+    /// The apps are deployed without networks. The caller must test the tunnels between nodes.
+    Migration(Migration),
+}
+
+/// Translates an input for a cluster.
+///
+/// # Errors
+/// The input is invalid, or cannot work on this cluster. The message gives the location.
+pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError> {
+    let on_bridge = input.translate(Addressing::ServicePorts)?;
+    if !on_bridge.drafts.iter().any(|draft| input.wants_networks(draft)) {
+        let translated = match input {
+            Input::Compose { .. } => input.translate(Addressing::Networks(cluster))?,
+            _ => on_bridge,
+        };
+        return input.checked(translated, cluster).map(Plan::Ready);
+    }
+    let deployed: Vec<_> =
+        cluster.deployed().filter(|app| input.owns(&on_bridge.drafts, *app)).collect();
+    let has_moved = deployed.iter().any(|app| app.is_on_networks());
+    if !has_moved && !cluster.supports_networks {
+        let staying = input.checked(on_bridge, cluster)?;
+        return Ok(Plan::Ready(migration::without_networks(staying, UNSUPPORTED)));
+    }
+    let on_networks = input.translate(Addressing::Networks(cluster));
+    if has_moved || !deployed.iter().any(|app| app.is_on_bridge()) {
+        let mut translation = input.checked(on_networks?, cluster)?;
+        if !cluster.tunnel_problems.is_empty() {
+            let problems = migration::summary(&cluster.tunnel_problems);
+            let note =
+                format!("containers on different nodes may not reach each other: {problems}");
+            translation.notes.insert(0, note);
+        }
+        return Ok(Plan::Ready(translation));
+    }
+    let staying = input.checked(on_bridge, cluster);
+    let moving = on_networks.and_then(|translated| {
+        let notes = migration::notes(&translated.drafts, cluster);
+        let mut translation = input.checked(translated, cluster)?;
+        translation.notes.splice(0..0, notes);
+        Ok(translation)
+    });
+    match (moving, staying) {
+        (Ok(moving), staying) => Ok(Plan::Migration(Migration { moving, staying })),
+        (Err(error), Ok(staying)) => {
+            Ok(Plan::Ready(migration::without_networks(staying, &error.to_string())))
+        }
+        (Err(error), Err(_)) => Err(error),
+    }
+}
+
+impl Input<'_> {
+    pub(crate) fn translate(
+        self,
+        addressing: Addressing<'_>,
+    ) -> Result<Translated, TranslateError> {
+        match self {
+            Input::Compose { text, project, variable } => {
+                compose::translate(checked_input(text)?, project, variable, addressing)
+            }
+            Input::RunLines(text) => run::lines(checked_input(text)?, addressing),
+            Input::RunArgs(words) => run::words(words, false, addressing),
+            Input::OneOff(words) => run::words(words, true, addressing),
+        }
+    }
+
+    fn is_project(self) -> bool {
+        matches!(self, Input::Compose { .. })
+    }
+
+    fn wants_networks(self, draft: &AppDraft) -> bool {
+        match self.is_project() {
+            true => draft.network_mode != NetworkMode::Host,
+            false => !draft.named_networks.is_empty() || draft.is_isolated(),
+        }
+    }
+
+    /// Returns whether a deployed app came from an earlier version of this input.
+    fn owns(self, drafts: &[AppDraft], app: DeployedApp<'_>) -> bool {
+        drafts.iter().any(|draft| match self {
+            Input::Compose { .. } => draft.group == app.group_and_name().0,
+            Input::OneOff(_) => false,
+            _ => self.wants_networks(draft) && draft.id() == app.id(),
+        })
+    }
+
+    fn checked(
+        self,
+        Translated { mut translation, drafts }: Translated,
+        cluster: &Cluster,
+    ) -> Result<Translation, TranslateError> {
+        let notes = match self {
+            Input::OneOff(_) => {
+                let without_apps = Cluster { api_port: cluster.api_port, ..Cluster::default() };
+                port_checks::check(&drafts, &without_apps, false)?
+            }
+            _ => {
+                let mut notes = port_checks::check(&drafts, cluster, self.is_project())?;
+                notes.extend(name_conflicts(&drafts, cluster));
+                notes
+            }
+        };
+        translation.notes.splice(0..0, notes);
+        Ok(translation)
+    }
+}
+
+/// Returns a note for each app of another input that has the same name on a common network.
+fn name_conflicts(drafts: &[AppDraft], cluster: &Cluster) -> BTreeSet<String> {
+    let mut notes = BTreeSet::new();
+    for draft in drafts {
+        let (id, name) = (draft.id(), ids::part(&draft.name));
+        let others = cluster.deployed().filter(|app| app.group_and_name().1 == name);
+        for other in others.filter(|other| other.id() != id) {
+            let is_common = |network: &&str| draft.memberships.iter().any(|it| it.name == *network);
+            notes.extend(other.networks().filter(is_common).map(|network| {
+                format!(
+                    "on the network {network}, {name} resolves to both {id} and {}. Rename one \
+                     of them, or connect to an alias",
+                    other.id()
+                )
+            }));
+        }
+    }
+    notes
+}

@@ -1,0 +1,99 @@
+//! Checks the ports of translated apps against those of the API and of existing apps.
+
+use crate::app::{AppDraft, PortMapping};
+use crate::cluster::Cluster;
+use crate::error::TranslateError;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The deployed apps that serve each port number and protocol.
+type Owners<'a> = BTreeMap<(u16, &'static str), Vec<&'a str>>;
+
+/// Returns a note for each port that is in use. `is_project` makes it an error if services would
+/// reach another app instead of each other.
+///
+/// # Errors
+/// An app cannot start, or would send its data to another project. A port that the app is already
+/// deployed with gets a note instead, so that the rest of its file can still be updated.
+pub(crate) fn check(
+    drafts: &[AppDraft],
+    cluster: &Cluster,
+    is_project: bool,
+) -> Result<Vec<String>, TranslateError> {
+    let mut owners = Owners::new();
+    for app in cluster.deployed() {
+        for port in app.ports() {
+            for protocol in ["tcp", "udp"].into_iter().filter(|it| port.has_protocol(it)) {
+                owners.entry((port.number, protocol)).or_default().push(app.id());
+            }
+        }
+    }
+    let ids: BTreeSet<String> = drafts.iter().map(AppDraft::id).collect();
+    let mut notes = Vec::new();
+    for draft in drafts {
+        let id = draft.id();
+        for mapping in &draft.port_mappings {
+            let Some(number) = draft.fixed_port(mapping) else { continue };
+            let users = owners.get(&(number, mapping.protocol)).map_or(&[][..], Vec::as_slice);
+            let other = users.iter().find(|user| !ids.contains(**user));
+            // Without networks, the other services connect to this service port by name.
+            let is_reached_by_name = is_project
+                && drafts.len() > 1
+                && !draft.uses_networks
+                && mapping.service == Some(mapping.container_port);
+            let is_api = cluster.api_port == Some(number)
+                && (mapping.protocol == "tcp" || mapping.host.is_some());
+            let (problem, is_fatal) = match other {
+                _ if is_api => {
+                    (api_conflict(draft, mapping, number), mapping.published || is_reached_by_name)
+                }
+                Some(other) if is_reached_by_name => (name_conflict(draft, number, other), true),
+                Some(other) => (app_conflict(number, other), false),
+                None => continue,
+            };
+            if is_fatal && !users.contains(&id.as_str()) {
+                return Err(TranslateError::at(&id, problem));
+            }
+            notes.push(format!("{id}: {problem}"));
+        }
+    }
+    Ok(notes)
+}
+
+fn api_conflict(draft: &AppDraft, mapping: &PortMapping, number: u16) -> String {
+    let fix = match mapping.published && !draft.is_host_network() {
+        true => format!(
+            "Publish another port, as in {}:{}",
+            number.checked_add(1).unwrap_or(number - 1),
+            mapping.container_port
+        ),
+        false => "Make the app listen on another port".into(),
+    };
+    format!(
+        "port {number} is used by bramble's API on every node. {fix}, or move the API with --http"
+    )
+}
+
+fn name_conflict(draft: &AppDraft, number: u16, other: &str) -> String {
+    format!(
+        "{name}:{number} could reach {other}, which has the same service port. Make {name} listen \
+         on another port, or use networks, on which ports need not be unique",
+        name = draft.name
+    )
+}
+
+fn app_conflict(number: u16, other: &str) -> String {
+    format!(
+        "service port {number} is also used by {other}, and only the older app gets its \
+         connections. Choose another port"
+    )
+}
+
+impl AppDraft {
+    /// Returns the port that a mapping takes on the nodes, unless bramble chooses it.
+    fn fixed_port(&self, mapping: &PortMapping) -> Option<u16> {
+        match self.is_host_network() {
+            true => Some(mapping.container_port),
+            false => mapping.service.or(mapping.host).filter(|port| *port != 0),
+        }
+    }
+}
