@@ -2,7 +2,7 @@
 
 use crate::timestamp;
 use bramble_core::model::{
-    BYTES_PER_MIB, JobRecord, MissedRunPolicy, RETRY_DELAY_MS, Time, Trigger,
+    App, BYTES_PER_MIB, JobRecord, MissedRunPolicy, Network, RETRY_DELAY_MS, Time, Trigger,
 };
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -60,6 +60,8 @@ pub struct JobView {
     pub retry_delay_seconds: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_disconnect_seconds: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub networks: Option<Value>,
 }
 
 /// The error for requests and files in the format of DC/OS's job scheduler.
@@ -133,7 +135,7 @@ impl JobView {
             container: submitted
                 .get("container")
                 .filter(|_| job.app.container.is_some())
-                .map(container),
+                .map(|source| container(source, &job.app)),
             constraints: or("constraints", json!([])),
             schedule: parents.is_none().then(|| schedule(record)),
             schedule_time_zone: parents.is_none().then_some(zone),
@@ -148,6 +150,7 @@ impl JobView {
             retry_delay_seconds: (retry_delay_ms != RETRY_DELAY_MS)
                 .then_some(retry_delay_ms / 1000),
             max_disconnect_seconds: submitted.get("maxDisconnectSeconds").cloned(),
+            networks: submitted.get("networks").cloned(),
         }
     }
 }
@@ -167,10 +170,16 @@ fn files(submitted: &Map<String, Value>) -> (Value, Value) {
 }
 
 /// Fills in a container with all fields that Chronos outputs.
-fn container(source: &Value) -> Value {
+fn container(source: &Value, app: &App) -> Value {
+    // A job that is sent back as displayed must stay on its networks.
+    let network = match app.networks.first() {
+        None | Some(Network::Host) => "HOST",
+        Some(Network::Bridge) => "BRIDGE",
+        Some(Network::Container { .. }) => "USER",
+    };
     let mut container = json!({
         "type": "DOCKER",
-        "network": "HOST",
+        "network": network,
         "networkInfos": [],
         "volumes": [],
         "forcePullImage": false,

@@ -2,6 +2,7 @@
 //! definition, so that the same validation applies.
 
 use super::job_fields::PASSTHROUGH_FIELDS;
+use super::job_networks;
 use super::job_reader::Reader;
 use super::normalize;
 use bramble_core::model::*;
@@ -217,8 +218,10 @@ fn app(
     ] {
         definition[key] = value;
     }
+    job_networks::apply(reader, &mut definition);
     let (app, errors) = checked(&definition, now);
-    reader.errors.extend(errors.into_iter().map(with_job_path));
+    let has_networks = reader.get("networks").is_some();
+    reader.errors.extend(errors.into_iter().map(|error| with_job_path(error, has_networks)));
     if app.is_resident() {
         reader
             .add_error("container/volumes", "jobs cannot have persistent volumes. Use a hostPath");
@@ -245,11 +248,14 @@ pub fn checked(definition: &Value, now: Time) -> (App, Vec<FieldError>) {
 }
 
 /// Maps an error's path from the app field to the corresponding job field.
-fn with_job_path(error: FieldError) -> FieldError {
+fn with_job_path(error: FieldError, has_networks: bool) -> FieldError {
     let path = match error.path.as_str() {
         "/cmd" | "/args" => "/command".to_string(),
         "/env" => "/environmentVariables".into(),
         "/user" => "/runAsUser".into(),
+        path if path.starts_with("/networks") && !has_networks => {
+            path.replacen("/networks", "/container/networkInfos", 1)
+        }
         path => path.replace("/container/docker/", "/container/"),
     };
     FieldError { path, ..error }
@@ -293,6 +299,7 @@ fn verbatim_fields(object: &Map<String, Value>) -> Map<String, Value> {
         "schedule",
         "scheduleTimeZone",
         "maxDisconnectSeconds",
+        "networks",
     ];
     let keys = field_names.iter().chain(&PASSTHROUGH_FIELDS);
     let present = keys.filter_map(|key| Some(((*key).to_string(), object.get(*key)?.clone())));

@@ -9,7 +9,7 @@ pub(super) const PASSTHROUGH_FIELDS: [&str; 5] =
     ["executor", "executorFlags", "taskInfoData", "highPriority", "dataProcessingJobType"];
 
 /// All other valid fields.
-const FIELDS: [&str; 37] = [
+const FIELDS: [&str; 38] = [
     "arguments",
     "async",
     "command",
@@ -33,6 +33,7 @@ const FIELDS: [&str; 37] = [
     "mem",
     "missed",
     "name",
+    "networks",
     "owner",
     "ownerName",
     "parents",
@@ -60,11 +61,12 @@ const APP_EQUIVALENTS: [(&str, &str); 6] = [
 ];
 
 /// Fields of a container, which may include those of Marathon's `docker` object.
-const CONTAINER: [&str; 8] = [
+const CONTAINER: [&str; 9] = [
     "type",
     "image",
     "network",
     "networkInfos",
+    "networkName",
     "volumes",
     "forcePullImage",
     "parameters",
@@ -72,7 +74,8 @@ const CONTAINER: [&str; 8] = [
 ];
 
 /// Lists in a job, with the fields of their items.
-const LISTS: [(&str, &[&str]); 6] = [
+const LISTS: [(&str, &[&str]); 7] = [
+    ("/networks", &["mode", "name", "labels"]),
     ("/environmentVariables", &["name", "value"]),
     ("/fetch", &["uri", "executable", "cache", "extract", "output_file", "destPath"]),
     ("/container/volumes", &VOLUME),

@@ -176,7 +176,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a list field.
-    fn items(&mut self, field: &str) -> &'a [Value] {
+    pub fn items(&mut self, field: &str) -> &'a [Value] {
         match self.get(field) {
             None => &[],
             Some(Value::Array(items)) => items,

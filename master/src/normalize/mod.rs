@@ -12,6 +12,7 @@ mod defaults;
 pub mod group;
 pub mod job;
 pub mod job_fields;
+mod job_networks;
 mod job_reader;
 mod network;
 mod pod;
