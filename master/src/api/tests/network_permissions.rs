@@ -113,7 +113,7 @@ async fn the_networks_of_other_groups_are_hidden() {
     let list = joe(&node, "GET", &format!("{NETWORKS}?members=true"), &Value::Null).await;
     assert!(list.text.contains("own") && !list.text.contains("vault"), "{list:?}");
     for (method, name, status) in
-        [("GET", "vault", 404), ("DELETE", "vault", 404), ("DELETE", "own", 200)]
+        [("GET", "vault", 404), ("DELETE", "vault", 403), ("DELETE", "own", 200)]
     {
         let response = joe(&node, method, &format!("{NETWORKS}/{name}"), &Value::Null).await;
         assert_eq!(response.status, status, "{method} {name}");
