@@ -43,7 +43,7 @@ impl Listeners {
         self.desired = desired;
         self.bind_missing();
         self.inherited.clear();
-        self.dns.set_own_addresses(self.open.keys().copied().collect());
+        self.report_own_addresses();
     }
 
     /// Tries to bind the missing addresses, since the process that held them may have exited.
@@ -60,9 +60,15 @@ impl Listeners {
             }
         }
         if self.open.len() != before {
-            self.dns.set_own_addresses(self.open.keys().copied().collect());
+            self.report_own_addresses();
         }
         self.open.len() != before
+    }
+
+    /// Where the gateway listens on another port, port 53 may be an upstream server's.
+    fn report_own_addresses(&self) {
+        let own = self.open.values().filter(|listener| listener.at.port == DNS_PORT);
+        self.dns.set_own_addresses(own.map(|listener| listener.at.ip).collect());
     }
 
     /// Returns whether any desired address is not bound.
@@ -80,15 +86,15 @@ impl Listeners {
     /// Stops serving and returns the sockets, with their queued requests intact.
     pub fn close(self) -> Vec<Sockets> {
         let sockets = self.open.into_iter().map(|(ip, listener)| {
-            let Listener { udp, tcp, .. } = listener;
-            Sockets { address: SocketAddr::new(ip, DNS_PORT), udp: udp.into(), tcp: tcp.into() }
+            let Listener { at, udp, tcp, .. } = listener;
+            Sockets { address: SocketAddr::new(ip, at.port), udp: udp.into(), tcp: tcp.into() }
         });
         sockets.collect()
     }
 }
 
 fn listener(at: DnsListener, dns: &Arc<Dns>, inherited: &mut Vec<Sockets>) -> io::Result<Listener> {
-    let address = SocketAddr::new(at.ip, DNS_PORT);
+    let address = SocketAddr::new(at.ip, at.port);
     let index = inherited.iter().position(|sockets| sockets.address == address);
     let (udp, tcp): (OwnedFd, OwnedFd) = match index.map(|index| inherited.swap_remove(index)) {
         Some(Sockets { udp, tcp, .. }) => (udp, tcp),

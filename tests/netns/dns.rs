@@ -1,6 +1,7 @@
 //! Every node resolves the DNS names of apps.
 
 use crate::cluster::Cluster;
+use bramble_tests::has_tools;
 use bramble_tests::lab::can_set_up_lab;
 use serde_json::json;
 use std::time::Instant;
@@ -56,4 +57,33 @@ fn every_node_resolves_app_names() {
     wait_resolves(&cluster, 2, &[1, 2]);
     cluster.lab.start([1]);
     wait_resolves(&cluster, 2, &[1, 2]);
+}
+
+#[test]
+fn a_dns_app_with_service_port_53_responds_on_every_node() {
+    if !can_set_up_lab("DNS app") || !has_tools("DNS app", &["dnsmasq"]) {
+        return;
+    }
+    let cluster = Cluster::form(1, 2);
+    let command = "exec /usr/sbin/dnsmasq --no-daemon --conf-file=/dev/null --no-resolv \
+        --address=/ads.test/192.0.2.1";
+    let mapping =
+        json!({"containerPort": 53, "hostPort": 53, "servicePort": 53, "protocol": "udp,tcp"});
+    let app = json!({"id": "/filter", "cmd": command, "cpus": 0.05, "mem": 32,
+        "networks": [{"mode": "container/bridge"}],
+        "container": {"type": "MESOS", "portMappings": [mapping]},
+        "constraints": [["hostname", "CLUSTER", "agent1"]]});
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    let wait_resolves = |server: usize, name: &str, expected: &str| {
+        cluster.wait_for(&format!("{name} at host {server}"), || {
+            (resolve(&cluster, 0, server, name) == [expected]).then_some(())
+        });
+    };
+    for server in [1, 2] {
+        wait_resolves(server, "ads.test", "192.0.2.1");
+    }
+    cluster.write(&[0], "DELETE", "/v2/apps/filter?force=true", "");
+    for server in [1, 2] {
+        wait_resolves(server, "leader.mesos", cluster.lab.address(0));
+    }
 }

@@ -56,6 +56,9 @@ pub(super) struct ResolvConf {
     search: Vec<String>,
     /// The node's DNS server, which replaces the host's servers.
     gateway: Option<Ipv4Addr>,
+    /// Whether the task is on networks. The node's DNS server then forwards to `servers`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    on_networks: bool,
     /// The text that bramble wrote last.
     written: String,
 }
@@ -74,6 +77,11 @@ impl ResolvConf {
     fn render(&self, host: &HostFiles) -> String {
         let bridged = || container_resolv_conf(&host.resolv_conf, || host.resolved_conf.clone());
         let mut text = match self.gateway {
+            // With `ndots:0`, a name such as `db` is looked up before `db.SEARCH-DOMAIN`. The last
+            // value of an option wins.
+            Some(gateway) if self.on_networks => {
+                with_nameserver(&bridged(), gateway) + "options ndots:0\n"
+            }
             _ if !self.servers.is_empty() => {
                 self.servers.iter().map(|server| format!("nameserver {server}\n")).collect()
             }
@@ -98,19 +106,28 @@ impl ResolvConf {
 }
 
 /// Rewrites a task's file if it is out of date. Tasks started before 0.2.0 have no record.
-fn update(dir: &Path, host: &HostFiles, gateway: Option<Ipv4Addr>) -> io::Result<()> {
+fn update(dir: &Path, host: &HostFiles, change: Option<NodeServer>) -> io::Result<()> {
     let Some(mut record) = read_file::<ResolvConf>(&dir.join(RECORD_FILE)) else { return Ok(()) };
-    record.gateway = gateway.or(record.gateway);
+    if let Some(NodeServer { address, on_networks }) = change {
+        (record.gateway, record.on_networks) = (Some(address), on_networks);
+    }
     let path = dir.join(FILE);
     // The length is compared first, because the container can make the file arbitrarily large.
     let unmodified = fs::metadata(&path)?.len() == record.written.len() as u64
         && fs::read(&path)? == record.written.as_bytes();
-    let changed = gateway.is_some() || record.render(host) != record.written;
+    let changed = change.is_some() || record.render(host) != record.written;
     if unmodified && changed { record.write(dir, host) } else { Ok(()) }
 }
 
-/// Points the task in `dir` at the node's DNS server, unless its app specifies its own.
-pub(super) fn set_dns_server(dir: &Path, server: Ipv4Addr) -> io::Result<()> {
+/// The node's DNS server, as a task uses it.
+#[derive(Clone, Copy)]
+pub(super) struct NodeServer {
+    pub address: Ipv4Addr,
+    pub on_networks: bool,
+}
+
+/// Points the task in `dir` at the node's DNS server. A bridge container keeps its app's servers.
+pub(super) fn set_dns_server(dir: &Path, server: NodeServer) -> io::Result<()> {
     let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
     update(dir, &HostFiles::read(), Some(server))
 }
@@ -199,6 +216,19 @@ mod tests {
         fs::write(&path, "nameserver 10.9.9.9\n").unwrap();
         update(dir, &host("nameserver 10.0.0.2"), None).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "nameserver 10.9.9.9\n");
+    }
+
+    #[test]
+    fn a_task_on_networks_uses_only_the_node_and_tries_short_names_first() {
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, path) = (dir.path(), dir.path().join(FILE));
+        let host = |text: &str| HostFiles { resolv_conf: text.into(), ..HostFiles::default() };
+        ResolvConf::new(true, vec!["192.0.2.53".into()], vec![]).write(dir, &host("")).unwrap();
+        let server = NodeServer { address: [10, 64, 0, 1].into(), on_networks: true };
+        update(dir, &host(""), Some(server)).unwrap();
+        update(dir, &host("nameserver 10.0.0.1\nsearch lan\noptions ndots:2\n"), None).unwrap();
+        let expected = "nameserver 10.64.0.1\nsearch lan\noptions ndots:2\noptions ndots:0\n";
+        assert_eq!(fs::read_to_string(&path).unwrap(), expected);
     }
 
     #[test]

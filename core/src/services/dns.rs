@@ -1,15 +1,22 @@
 //! DNS names of apps, tasks and nodes, as in mesos-dns: `web-prod.marathon.mesos` for the app
 //! `/prod/web`.
 
+mod lookup;
+mod networks;
+
+pub use lookup::{DnsAnswer, DnsClient, DnsQuery, NAME_SERVER};
+pub use networks::NetworkTask;
+
 use super::{Backend, NodeAddress, Service, ServiceTable};
 use crate::model::{AppId, Protocol, TaskId};
 use ::core::net::IpAddr;
+use lookup::VipNames;
+use networks::NetworkNames;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
-/// The DNS zone of all names.
+/// The DNS zone of the names of mesos-dns.
 pub const ZONE: &str = "mesos";
-/// The suffix of VIP names, as in DC/OS.
-const VIP_ZONE: &str = ".marathon.l4lb.thisdcos.directory";
 /// The name of the only framework.
 const FRAMEWORK: &str = "marathon";
 /// Maximum length of a DNS label in bytes.
@@ -31,6 +38,10 @@ pub struct DnsRecords {
     table: ServiceTable,
     /// Two apps may share a name (`/a/b` and `/b-a`), which then resolves to both.
     apps: BTreeMap<String, Vec<AppId>>,
+    /// The indexes are built on first use, because tables can change more often than they are
+    /// queried.
+    networks: OnceLock<NetworkNames>,
+    vips: OnceLock<VipNames>,
 }
 
 impl DnsRecords {
@@ -39,28 +50,12 @@ impl DnsRecords {
         for id in table.services.keys() {
             apps.entry(label_of(id)).or_default().push(id.clone());
         }
-        DnsRecords { table, apps }
+        DnsRecords { table, apps, networks: OnceLock::new(), vips: OnceLock::new() }
     }
 
     /// Returns the underlying service table.
     pub fn table(&self) -> &ServiceTable {
         &self.table
-    }
-
-    /// Returns whether a name is in [`ZONE`], which no upstream server knows.
-    pub fn is_ours(name: &str) -> bool {
-        parts(name).last().is_some_and(|last| last == ZONE)
-    }
-
-    /// Returns whether a name belongs to a VIP, which every node serves.
-    pub fn is_vip(&self, name: &str) -> bool {
-        let name = parts(name).join(".");
-        let Some(name) = name.strip_suffix(VIP_ZONE) else { return false };
-        let services = self.table.services.values();
-        services
-            .flat_map(|service| &service.ports)
-            .flat_map(|port| &port.vips)
-            .any(|vip| vip.name == name)
     }
 
     /// Resolves a name to its distinct addresses. Returns `None` if the name does not exist.
@@ -234,3 +229,6 @@ fn task_label(label: &str, id: &TaskId) -> String {
     let max_len = LABEL_MAX - HASH_CHARS - "--s0".len();
     format!("{}-{text}-s0", &label[..label.len().min(max_len)])
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,41 +1,34 @@
-//! Forwards queries to upstream DNS servers byte for byte, so that every record type works. Names
-//! under `.local` are resolved with multicast DNS.
+//! Forwards queries to upstream DNS servers byte for byte, so that every record type works.
 
-use super::upstream::Upstream;
-use hickory_proto::op::{Message, Query, ResponseCode};
-use hickory_proto::rr::RecordType;
-use nix::ifaddrs::getifaddrs;
-use nix::net::if_::InterfaceFlags;
-use socket2::SockRef;
-use std::collections::{BTreeMap, BTreeSet};
+use super::lock;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, timeout};
 
-/// Timeout for each upstream server.
-const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Delay before a query is retransmitted, because datagrams can be lost.
+/// Timeout for a query. It equals the default timeout of glibc and musl.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a server may stay silent before the next server is queried as well.
+const FAILOVER_DELAY: Duration = Duration::from_millis(1500);
+/// Delay before a query is first retransmitted, because datagrams can be lost. It then doubles.
 const RETRANSMIT_DELAY: Duration = Duration::from_millis(600);
-/// A server is skipped for a while after this many consecutive timeouts, so that clients on an
-/// offline host fail fast.
+/// A server that was slow this many times in a row is queried last for a while. It is never
+/// skipped, because the delays may be those of a single name.
 const TIMEOUTS_MAX: u32 = 3;
-const SKIP_DURATION: Duration = Duration::from_secs(10);
-/// Multicast DNS (RFC 6762).
-const LOCAL: &str = "local";
-const MULTICAST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(224, 0, 0, 251)), 5353);
-/// Timeout for a multicast query. Hosts normally respond in a fraction of this time.
-const MULTICAST_TIMEOUT: Duration = Duration::from_millis(700);
+const DEMOTION_DURATION: Duration = Duration::from_secs(10);
+/// Maximum number of servers whose timeouts are remembered.
+const TRACKED_SERVERS_MAX: usize = 64;
 /// Maximum size of a response.
-const RESPONSE_BYTES_MAX: usize = 65_535;
+pub(super) const RESPONSE_BYTES_MAX: usize = 65_535;
 
 #[derive(Default)]
 pub(super) struct Forwarder {
-    upstream: Mutex<Upstream>,
-    own_addresses: Mutex<Vec<IpAddr>>,
     timeouts: Mutex<BTreeMap<SocketAddr, Timeouts>>,
 }
 
@@ -46,62 +39,62 @@ struct Timeouts {
 }
 
 impl Forwarder {
-    /// Excludes the gateway's own addresses from the upstream servers.
-    pub fn set_own_addresses(&self, addresses: Vec<IpAddr>) {
-        *self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
-    }
-
     /// Returns the response of the first server that can answer the query.
-    pub async fn forward(&self, query: &Query, request: &[u8], tcp: bool) -> Option<Vec<u8>> {
-        let name = query.name().to_ascii().to_ascii_lowercase();
-        if name.trim_end_matches('.').rsplit('.').next() == Some(LOCAL) {
-            return multicast(query, request).await;
-        }
-        let own_addresses =
-            self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let servers =
-            self.upstream.lock().unwrap_or_else(PoisonError::into_inner).servers(&own_addresses);
-        let mut error_response = None;
-        for server in servers.into_iter().filter(|server| !self.is_unresponsive(*server)) {
-            let exchange = async {
-                match tcp {
-                    true => over_tcp(server, request).await,
-                    false => over_udp(server, request).await,
+    pub async fn forward(
+        &self,
+        servers: &[SocketAddr],
+        request: &[u8],
+        tcp: bool,
+    ) -> Option<Vec<u8>> {
+        let mut servers = servers.to_vec();
+        servers.sort_by_key(|server| self.is_unresponsive(*server));
+        let exchange = |server| async move {
+            match tcp {
+                true => (server, over_tcp(server, request).await),
+                false => (server, over_udp(server, request).await),
+            }
+        };
+        let (mut servers, mut pending) = (servers.into_iter(), FuturesUnordered::new());
+        let (deadline, mut error_response) = (Instant::now() + QUERY_TIMEOUT, None);
+        while Instant::now() < deadline {
+            let latest = servers.next();
+            pending.extend(latest.map(exchange));
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let wait = if latest.is_some() { FAILOVER_DELAY.min(remaining) } else { remaining };
+            match timeout(wait, pending.next()).await {
+                Ok(Some((server, Ok(response)))) => {
+                    self.record_result(server, true);
+                    if !is_server_failure(&response) {
+                        return Some(response);
+                    }
+                    // Another server may be able to answer.
+                    error_response = error_response.or(Some(response));
                 }
-            };
-            let result = timeout(UPSTREAM_TIMEOUT, exchange).await;
-            self.record_result(server, result.is_ok());
-            match result {
-                // Another server may be able to answer.
-                Ok(Ok(response)) if is_server_failure(&response) => {
-                    error_response = error_response.or(Some(response))
-                }
-                Ok(Ok(response)) => return Some(response),
-                // The server is unreachable, refused the connection or timed out.
-                Ok(Err(_)) | Err(_) => {}
+                // The server is unreachable or refused the connection.
+                Ok(Some((_, Err(_)))) => {}
+                Ok(None) => break,
+                Err(_) => latest.into_iter().for_each(|server| self.record_result(server, false)),
             }
         }
         error_response
     }
 
     fn is_unresponsive(&self, server: SocketAddr) -> bool {
-        let timeouts = self.timeouts.lock().unwrap_or_else(PoisonError::into_inner);
-        let should_skip = |timeouts: &Timeouts| {
-            timeouts.count >= TIMEOUTS_MAX && timeouts.last.elapsed() < SKIP_DURATION
-        };
-        timeouts.get(&server).is_some_and(should_skip)
+        lock(&self.timeouts).get(&server).is_some_and(|timeouts| {
+            timeouts.count >= TIMEOUTS_MAX && timeouts.last.elapsed() < DEMOTION_DURATION
+        })
     }
 
     fn record_result(&self, server: SocketAddr, responded: bool) {
-        let mut timeouts = self.timeouts.lock().unwrap_or_else(PoisonError::into_inner);
-        match responded {
-            true => drop(timeouts.remove(&server)),
-            false => {
-                let entry =
-                    timeouts.entry(server).or_insert(Timeouts { count: 0, last: Instant::now() });
-                *entry = Timeouts { count: entry.count + 1, last: Instant::now() };
-            }
+        let mut timeouts = lock(&self.timeouts);
+        let count = timeouts.remove(&server).map_or(0, |before| before.count);
+        if responded {
+            return;
         }
+        if timeouts.len() >= TRACKED_SERVERS_MAX {
+            timeouts.clear();
+        }
+        timeouts.insert(server, Timeouts { count: count.saturating_add(1), last: Instant::now() });
     }
 }
 
@@ -127,8 +120,10 @@ async fn over_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let (packet, id) = with_random_id(request);
     socket.send(&packet).await?;
     let mut bytes = vec![0; RESPONSE_BYTES_MAX];
+    let mut delay = RETRANSMIT_DELAY;
     loop {
-        let Ok(received) = timeout(RETRANSMIT_DELAY, socket.recv(&mut bytes)).await else {
+        let Ok(received) = timeout(delay, socket.recv(&mut bytes)).await else {
+            delay = delay.saturating_mul(2);
             socket.send(&packet).await?;
             continue;
         };
@@ -149,88 +144,14 @@ async fn over_tcp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 /// Gives the query a random ID to prevent spoofing. Returns the new query and the ID.
-fn with_random_id(request: &[u8]) -> (Vec<u8>, [u8; 2]) {
+pub(super) fn with_random_id(request: &[u8]) -> (Vec<u8>, [u8; 2]) {
     let id: [u8; 2] = rand::random();
     ([&id, request.get(2..).unwrap_or_default()].concat(), id)
 }
 
 /// Returns the response with the ID of the client's query.
-fn with_client_id(request: &[u8], response: &[u8]) -> Vec<u8> {
+pub(super) fn with_client_id(request: &[u8], response: &[u8]) -> Vec<u8> {
     [request.get(..2).unwrap_or_default(), response.get(2..).unwrap_or_default()].concat()
-}
-
-/// Sends the query to all local networks and returns the first response. No response means
-/// NXDOMAIN, except for AAAA queries: many hosts have no IPv6 address and stay silent.
-async fn multicast(query: &Query, request: &[u8]) -> Option<Vec<u8>> {
-    let (packet, id) = with_random_id(request);
-    let mut sockets = Vec::new();
-    for local_ip in multicast_interfaces() {
-        let Ok(socket) = UdpSocket::bind((local_ip, 0)).await else { continue };
-        let ready = SockRef::from(&socket).set_multicast_if_v4(&local_ip);
-        if ready.is_ok() && socket.send_to(&packet, MULTICAST).await.is_ok() {
-            sockets.push(socket);
-        }
-    }
-    let first = async {
-        let responses = sockets.iter().map(|socket| Box::pin(receive_response(socket, id)));
-        match sockets.is_empty() {
-            true => None,
-            false => Some(first_of(responses.collect()).await),
-        }
-    };
-    match timeout(MULTICAST_TIMEOUT, first).await {
-        Ok(Some(response)) => Some(with_client_id(request, &response)),
-        _ => {
-            let mut nxdomain = super::zone::empty_response(&Message::from_vec(request).ok()?);
-            if query.query_type() != RecordType::AAAA {
-                nxdomain.metadata.response_code = ResponseCode::NXDomain;
-            }
-            nxdomain.to_vec().ok()
-        }
-    }
-}
-
-async fn receive_response(socket: &UdpSocket, id: [u8; 2]) -> Vec<u8> {
-    let mut bytes = vec![0; RESPONSE_BYTES_MAX];
-    loop {
-        match socket.recv(&mut bytes).await {
-            Ok(count) if bytes[..count].starts_with(&id) => return bytes[..count].to_vec(),
-            Ok(_) => {}
-            Err(_) => std::future::pending().await,
-        }
-    }
-}
-
-/// Returns the output of the first future that completes.
-async fn first_of<F: Future + Unpin>(mut futures: Vec<F>) -> F::Output {
-    std::future::poll_fn(|context| {
-        for future in &mut futures {
-            if let std::task::Poll::Ready(output) = std::pin::Pin::new(future).poll(context) {
-                return std::task::Poll::Ready(output);
-            }
-        }
-        std::task::Poll::Pending
-    })
-    .await
-}
-
-/// Returns one IPv4 address per multicast interface of this host, excluding container interfaces.
-fn multicast_interfaces() -> Vec<Ipv4Addr> {
-    let mut seen = BTreeSet::new();
-    let all = getifaddrs().into_iter().flatten();
-    let usable = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_MULTICAST;
-    let containers = ["bramble", "veth", "docker", "br-"];
-    let all = all.filter(|interface| {
-        interface.flags.contains(usable) && !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK)
-    });
-    let all = all.filter(|interface| {
-        !containers.iter().any(|name| interface.interface_name.starts_with(name))
-    });
-    let first = all.filter_map(|interface| {
-        let ip = interface.address?.as_sockaddr_in()?.ip();
-        seen.insert(interface.interface_name).then_some(ip)
-    });
-    first.collect()
 }
 
 #[cfg(test)]
@@ -294,13 +215,44 @@ mod tests {
         assert!(!forwarder.is_unresponsive(address));
     }
 
+    /// Receives a query and responds to it.
+    async fn answer(server: &UdpSocket) {
+        let mut bytes = [0; 100];
+        let (_, client) = server.recv_from(&mut bytes).await.expect("a query");
+        server.send_to(&[&bytes[..2], b"\x80\0yes"].concat(), client).await.expect("sent");
+    }
+
+    #[tokio::test]
+    async fn a_server_that_ignored_some_names_is_still_queried() {
+        let server = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
+        let (servers, forwarder) = ([server.local_addr().expect("bound")], Forwarder::default());
+        (0..TIMEOUTS_MAX).for_each(|_| forwarder.record_result(servers[0], false));
+        let respond = timeout(QUERY_TIMEOUT, answer(&server));
+        let (response, _) = tokio::join!(forwarder.forward(&servers, QUERY, false), respond);
+        assert_eq!(response.expect("a response"), b"\x12\x34\x80\0yes");
+    }
+
+    #[tokio::test]
+    async fn a_slow_server_may_respond_after_the_next_server_was_queried() {
+        let slow = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
+        let silent = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
+        let servers = [&slow, &silent].map(|server| server.local_addr().expect("bound"));
+        let respond = async {
+            silent.recv_from(&mut [0; 100]).await.expect("a query");
+            answer(&slow).await;
+        };
+        let forwarder = Forwarder::default();
+        let (response, ()) = tokio::join!(forwarder.forward(&servers, QUERY, false), respond);
+        assert_eq!(response.expect("a response"), b"\x12\x34\x80\0yes");
+    }
+
     #[tokio::test]
     async fn a_closed_port_fails_immediately() {
         // A connected socket reserves the port, and the kernel refuses all other senders.
         let reserved = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
         let closed_address = reserved.local_addr().expect("bound");
         reserved.connect(closed_address).await.expect("connects");
-        let result = timeout(UPSTREAM_TIMEOUT, over_udp(closed_address, QUERY)).await;
+        let result = timeout(QUERY_TIMEOUT, over_udp(closed_address, QUERY)).await;
         assert!(result.expect("in time").is_err());
     }
 }

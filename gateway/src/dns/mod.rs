@@ -1,23 +1,26 @@
 //! DNS server: authoritative for the cluster's names, and forwards all other queries to the host's
-//! DNS servers.
+//! DNS servers. The source address of a query identifies the task, and thereby its networks.
 
 mod forward;
+mod multicast;
 mod upstream;
 mod zone;
 
-use bramble_core::services::{Cidr, DnsRecords, ServiceTable};
-use bramble_protocol::gateway::{DnsClients, DnsListener};
+use bramble_core::services::{Cidr, DnsAnswer, DnsClient, DnsQuery, DnsRecords, ServiceTable};
+use bramble_protocol::gateway::{DnsClients, DnsListener, PortForward};
 use forward::Forwarder;
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
-use hickory_proto::rr::DNSClass;
+use hickory_proto::rr::{DNSClass, Name};
+use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
+use upstream::{HostResolver, LocalNode};
 
 /// Maximum number of concurrent queries. Further queries are dropped, and clients retry.
 const QUERIES_MAX: usize = 256;
@@ -38,6 +41,10 @@ const ERROR_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Shared state of the DNS server.
 pub(crate) struct Dns {
     names: RwLock<Arc<DnsRecords>>,
+    node: Mutex<LocalNode>,
+    /// The service ports that other processes use.
+    occupied_ports: Mutex<BTreeSet<u16>>,
+    host_resolver: Mutex<HostResolver>,
     forwarder: Forwarder,
     queries: Arc<Semaphore>,
     forwarded: Semaphore,
@@ -53,12 +60,24 @@ struct QueryContext {
     tcp: bool,
     /// The gateway address that received the query.
     local_ip: IpAddr,
+    client_ip: IpAddr,
+}
+
+impl QueryContext {
+    /// Returns the context of a query, or `None` if the listener does not serve the client.
+    fn of(endpoint: DnsListener, client: SocketAddr, tcp: bool) -> Option<QueryContext> {
+        let recursive = allows_recursion(endpoint, client.ip())?;
+        Some(QueryContext { recursive, tcp, local_ip: endpoint.ip, client_ip: client.ip() })
+    }
 }
 
 impl Default for Dns {
     fn default() -> Self {
         Self {
             names: RwLock::default(),
+            node: Mutex::default(),
+            occupied_ports: Mutex::default(),
+            host_resolver: Mutex::default(),
             forwarder: Forwarder::default(),
             queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             forwarded: Semaphore::new(FORWARDED_MAX),
@@ -79,7 +98,17 @@ impl Dns {
 
     /// Records the gateway's own addresses, so that it never forwards queries to itself.
     pub fn set_own_addresses(&self, addresses: Vec<IpAddr>) {
-        self.forwarder.set_own_addresses(addresses);
+        lock(&self.node).own_addresses = addresses;
+    }
+
+    /// Records the published ports, which identify the bridge containers that are DNS servers.
+    pub fn set_published_ports(&self, published: &[PortForward]) {
+        lock(&self.node).set_published_ports(published);
+    }
+
+    /// Records the service ports that other processes use, so that VIP names do not lead to them.
+    pub fn set_occupied_ports(&self, ports: BTreeSet<u16>) {
+        *lock(&self.occupied_ports) = ports;
     }
 
     /// Waits for in-flight queries to complete, up to the given timeout.
@@ -108,23 +137,61 @@ impl Dns {
         if query.query_class() != DNSClass::IN {
             return refuse(ResponseCode::Refused);
         }
-        let (names, name) = (self.names(), query.name().to_ascii());
-        if DnsRecords::is_ours(&name) || names.is_vip(&name) {
-            return encode_or_truncate(
-                &zone::authoritative_response(&names, &request, context.local_ip),
-                &request,
-                context.tcp,
-            );
+        let (names, name) = (self.names(), name_text(query.name()));
+        let client = match context.recursive {
+            true => names.member(context.client_ip).map_or(DnsClient::Local, DnsClient::Member),
+            false => DnsClient::Remote,
+        };
+        let is_internal = matches!(client, DnsClient::Member(task) if task.group.is_internal());
+        let answer = {
+            let (server, occupied_ports) = (context.local_ip, &*lock(&self.occupied_ports));
+            names.lookup(&DnsQuery { name: &name, client, server, occupied_ports })
+        };
+        // Forwarding would give a task on internal networks a channel to the outside.
+        if let Some(answer) = answer.or_else(|| is_internal.then(DnsAnswer::default)) {
+            let response = zone::authoritative_response(answer, &request, context.local_ip);
+            return encode_or_truncate(&response, &request, context.tcp);
         }
         if !context.recursive {
             return refuse(ResponseCode::Refused);
         }
-        let response = match self.forwarded.try_acquire() {
-            Ok(_permit) => self.forwarder.forward(query, bytes, context.tcp).await,
-            Err(_) => None,
+        let Ok(_permit) = self.forwarded.try_acquire() else {
+            return refuse(ResponseCode::ServFail);
         };
-        response.or_else(|| refuse(ResponseCode::ServFail))
+        let is_member = matches!(client, DnsClient::Member(_));
+        let servers = {
+            let (node, mut host) = (lock(&self.node), lock(&self.host_resolver));
+            upstream::servers_for(context.client_ip, &names, &node, &mut host)
+        };
+        // A slow query must not keep an outdated table in memory.
+        drop(names);
+        let response = match multicast::is_local_name(&name) {
+            true => {
+                multicast::resolve(&self.forwarder, &servers, &request, bytes, context.tcp).await
+            }
+            false => self.forwarder.forward(servers.or_fallback(), bytes, context.tcp).await,
+        };
+        match response {
+            Some(response) if is_member => Some(zone::with_short_negative_ttl(response)),
+            Some(response) => Some(response),
+            None => refuse(ResponseCode::ServFail),
+        }
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns a name in lowercase, without a trailing dot. Bytes that no cluster name contains,
+/// including dots within a label, become `?`.
+fn name_text(name: &Name) -> String {
+    let character = |byte: &u8| match byte.is_ascii_alphanumeric() || b"-_".contains(byte) {
+        true => char::from(byte.to_ascii_lowercase()),
+        false => '?',
+    };
+    let labels = name.iter().map(|label| label.iter().map(character).collect());
+    labels.collect::<Vec<String>>().join(".")
 }
 
 /// Encodes a response. If it exceeds the client's UDP size limit, it is truncated so that the
@@ -167,14 +234,11 @@ pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, endpoint: DnsListener)
                 continue;
             }
         };
-        let Some(recursive) = allows_recursion(endpoint, client.ip()) else { continue };
+        let Some(context) = QueryContext::of(endpoint, client, false) else { continue };
         let Ok(permit) = dns.queries.clone().try_acquire_owned() else { continue };
         let (dns, socket, request) = (dns.clone(), socket.clone(), bytes[..count].to_vec());
         tokio::spawn(async move {
-            if let Some(response) = dns
-                .respond(&request, QueryContext { recursive, tcp: false, local_ip: endpoint.ip })
-                .await
-            {
+            if let Some(response) = dns.respond(&request, context).await {
                 // Send errors are ignored because the client may have gone.
                 let _ = socket.send_to(&response, client).await;
             }
@@ -189,8 +253,7 @@ pub(crate) async fn tcp(dns: Arc<Dns>, listener: TcpListener, endpoint: DnsListe
         let Ok(permit) = dns.connections.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, client)) => {
-                if let Some(recursive) = allows_recursion(endpoint, client.ip()) {
-                    let context = QueryContext { recursive, tcp: true, local_ip: endpoint.ip };
+                if let Some(context) = QueryContext::of(endpoint, client, true) {
                     tokio::spawn(serve_connection(dns.clone(), stream, context, permit));
                 }
             }
@@ -225,8 +288,8 @@ async fn serve_connection(
 #[cfg(fuzzing)]
 pub fn handle_fuzz_query(bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let context =
-        QueryContext { recursive: false, tcp: false, local_ip: IpAddr::from([127, 0, 0, 1]) };
+    let ip = IpAddr::from([127, 0, 0, 1]);
+    let context = QueryContext { recursive: false, tcp: false, local_ip: ip, client_ip: ip };
     let response = runtime.block_on(Dns::default().respond(bytes, context));
     assert!(response.is_none_or(|response| response.len() <= QUERY_BYTES_MAX));
 }

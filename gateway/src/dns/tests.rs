@@ -1,12 +1,48 @@
 use super::*;
-use bramble_core::model::{AppId, Protocol, TaskId};
-use bramble_core::services::{Backend, Readiness, Service, ServicePort, ServiceTable};
+use bramble_core::model::{AppId, Attachment, Ipv4Cidr, Protocol, TaskId};
+use bramble_core::services::{
+    Backend, ClusterNetwork, Member, MemberGroup, Readiness, Service, ServicePort,
+};
 use hickory_proto::op::{Edns, Query};
-use hickory_proto::rr::{Name, RecordType};
+use hickory_proto::rr::rdata::SOA;
+use hickory_proto::rr::{RData, Record, RecordType};
 use proptest::prelude::*;
 use std::net::Ipv4Addr;
 
 const LOCAL_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+/// The tasks of `web` and `db` on the network `front`, and of another `db` on the network `back`.
+pub(super) const MEMBER_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 64, 0, 2));
+pub(super) const PEER_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 64, 0, 3));
+pub(super) const STRANGER_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 64, 0, 4));
+const REMOTE: QueryContext =
+    QueryContext { recursive: false, tcp: false, local_ip: LOCAL_IP, client_ip: MEMBER_IP };
+
+/// Returns a table with the three tasks, after applying `change` to `web`.
+pub(super) fn network_table(change: impl FnOnce(&mut MemberGroup)) -> ServiceTable {
+    let group = |network: &str, name: &str, host: u8| MemberGroup {
+        attachments: vec![Attachment {
+            network: network.into(),
+            names: [name.to_string()].into(),
+            internal: false,
+        }],
+        tasks: vec![Member {
+            address: [10, 64, 0, host].into(),
+            hostname: format!("host{host}"),
+            readiness: Some(Readiness::Ready),
+        }],
+        ..MemberGroup::default()
+    };
+    let mut web = group("front", "web", 2);
+    change(&mut web);
+    let groups =
+        [("/web", web), ("/a/db", group("front", "db", 3)), ("/b/db", group("back", "db", 4))];
+    let range = Some(Ipv4Cidr::new([10, 64, 0, 0].into(), 16));
+    ServiceTable {
+        members: groups.map(|(id, group)| (AppId::new(id), Arc::new(vec![group]))).into(),
+        cluster: Arc::new(ClusterNetwork { range, ..ClusterNetwork::default() }),
+        ..ServiceTable::default()
+    }
+}
 
 /// Returns a DNS server that knows the app `web` with `tasks` tasks.
 fn dns(tasks: u8) -> Dns {
@@ -16,6 +52,7 @@ fn dns(tasks: u8) -> Dns {
         ports: vec![31_000 + u16::from(number)],
         readiness: Readiness::Ready,
         weight: 1,
+        overlay: None,
     };
     let ports = vec![ServicePort::new(None, Protocol::Tcp, 10_000)];
     let service = Service { ports, backends: (0..tasks).map(backend).collect() };
@@ -33,12 +70,11 @@ fn dns_query(name: &str, kind: RecordType) -> Message {
 }
 
 async fn send_query(dns: &Dns, request: &Message, tcp: bool) -> Message {
-    let response = dns
-        .respond(
-            &request.to_vec().expect("encodes"),
-            QueryContext { recursive: false, tcp, local_ip: LOCAL_IP },
-        )
-        .await;
+    exchange(dns, request, QueryContext { tcp, ..REMOTE }).await
+}
+
+async fn exchange(dns: &Dns, request: &Message, context: QueryContext) -> Message {
+    let response = dns.respond(&request.to_vec().expect("encodes"), context).await;
     let response = Message::from_vec(&response.expect("a response")).expect("decodes");
     assert_eq!((response.metadata.id, &response.queries), (request.metadata.id, &request.queries));
     response
@@ -46,7 +82,7 @@ async fn send_query(dns: &Dns, request: &Message, tcp: bool) -> Message {
 
 #[tokio::test]
 async fn only_cluster_names_are_resolved_for_any_client() {
-    use RecordType::{A, AAAA, ANY, MX, SRV};
+    use RecordType::{A, AAAA, ANY, MX, NS, SOA, SRV};
     use ResponseCode::{NXDomain, NoError, Refused};
     let dns = dns(3);
     let rows = [
@@ -57,6 +93,11 @@ async fn only_cluster_names_are_resolved_for_any_client() {
         ("_web._tcp.marathon.mesos.", SRV, NoError, 3, 3),
         ("_web._tcp.marathon.mesos.", A, NoError, 0, 0),
         ("other.marathon.mesos.", A, NXDomain, 0, 0),
+        ("_tcp.marathon.mesos.", A, NoError, 0, 0),
+        ("mesos.", SOA, NoError, 1, 0),
+        ("Mesos.", NS, NoError, 1, 0),
+        ("ns1.mesos.", A, NoError, 1, 0),
+        ("other.marathon.l4lb.thisdcos.directory.", A, NXDomain, 0, 0),
         ("example.org.", A, Refused, 0, 0),
         ("mesos.example.org.", A, Refused, 0, 0),
     ];
@@ -76,6 +117,51 @@ async fn only_cluster_names_are_resolved_for_any_client() {
             "{name} {kind}"
         );
     }
+}
+
+#[tokio::test]
+async fn the_source_address_selects_the_names() {
+    use RecordType::{A, AAAA, PTR, SRV};
+    use ResponseCode::{NXDomain, NoError, Refused};
+    let dns = Dns::default();
+    dns.set_table(network_table(|web| web.attachments[0].internal = true));
+    let rows = [
+        (MEMBER_IP, "DB.Front.", A, NoError, "10.64.0.3"),
+        (MEMBER_IP, "db.", A, NoError, "10.64.0.3"),
+        (STRANGER_IP, "db.", A, NoError, "10.64.0.4"),
+        // musl and nginx discard the A records if the AAAA query returns NXDOMAIN.
+        (MEMBER_IP, "db.", AAAA, NoError, ""),
+        (MEMBER_IP, "db.", SRV, NoError, ""),
+        (MEMBER_IP, "3.0.64.10.in-addr.arpa.", PTR, NoError, "host3.front."),
+        (STRANGER_IP, "3.0.64.10.in-addr.arpa.", PTR, NXDomain, ""),
+        // The task is on internal networks only, so nothing is forwarded.
+        (MEMBER_IP, "db.back.", A, NXDomain, ""),
+        (MEMBER_IP, "db\\.front.", A, NXDomain, ""),
+    ];
+    for (client_ip, name, kind, code, expected) in rows {
+        let context = QueryContext { recursive: true, client_ip, ..REMOTE };
+        let response = exchange(&dns, &dns_query(name, kind), context).await;
+        let data: String = response.answers.iter().map(|record| record.data.to_string()).collect();
+        assert_eq!((response.metadata.response_code, data.as_str()), (code, expected), "{name}");
+        // Go treats an empty response with neither flag as a lame referral.
+        assert!(response.metadata.authoritative && response.metadata.recursion_available);
+        assert!(response.answers.iter().chain(&response.authorities).all(|record| record.ttl == 1));
+    }
+    // Other hosts can forge a task's address.
+    let forged = exchange(&dns, &dns_query("db.", A), REMOTE).await;
+    assert_eq!(forged.metadata.response_code, Refused);
+}
+
+#[test]
+fn negative_responses_from_upstream_are_cached_only_briefly() {
+    let mut response = dns_query("db.", RecordType::A).into_response();
+    response.metadata.response_code = ResponseCode::NXDomain;
+    let soa = RData::SOA(SOA::new(Name::root(), Name::root(), 1, 1800, 900, 604_800, 86_400));
+    response.add_authority(Record::from_rdata(Name::root(), 86_400, soa));
+    let limited = zone::with_short_negative_ttl(response.to_vec().expect("encodes"));
+    let limited = Message::from_vec(&limited).expect("decodes");
+    assert_eq!(limited.metadata.response_code, ResponseCode::NXDomain);
+    assert_eq!(limited.authorities[0].ttl, 1);
 }
 
 #[tokio::test]
@@ -109,19 +195,12 @@ async fn invalid_queries_get_an_error_or_no_response() {
     notify.metadata.op_code = OpCode::Notify;
     assert_eq!(send_query(&dns, &notify, false).await.metadata.response_code, ResponseCode::NotImp);
     let response = dns_query("web.marathon.mesos.", RecordType::A).into_response();
-    assert_eq!(
-        dns.respond(
-            &response.to_vec().expect("encodes"),
-            QueryContext { recursive: true, tcp: false, local_ip: LOCAL_IP }
-        )
-        .await,
-        None
-    );
+    assert_eq!(dns.respond(&response.to_vec().expect("encodes"), REMOTE).await, None);
 }
 
 #[test]
 fn external_names_are_not_resolved_for_other_hosts() {
-    let at = |ip: [u8; 4], clients| DnsListener { ip: ip.into(), clients };
+    let at = |ip: [u8; 4], clients| DnsListener { ip: ip.into(), clients, port: 53 };
     let bridge = at([10, 228, 0, 1], DnsClients::Subnet(22));
     let rows = [
         (bridge, "10.228.3.9", Some(true)),
@@ -147,7 +226,7 @@ proptest! {
         let valid = dns_query("_web._tcp.marathon.mesos.", RecordType::SRV).to_vec().expect("encodes");
         let damaged = [&valid[..prefix_len.min(valid.len())], &bytes].concat();
         for bytes in [&bytes, &damaged] {
-            let response = runtime.block_on(dns.respond(bytes, QueryContext { recursive: false, tcp: false, local_ip: LOCAL_IP }));
+            let response = runtime.block_on(dns.respond(bytes, REMOTE));
             prop_assert!(response.is_none_or(|response| response.len() <= PLAIN_BYTES_MAX.max(4096)));
         }
     }

@@ -7,9 +7,13 @@ use super::{PortMaps, PublishError, Transport};
 use crate::network::address::Subnet;
 use bramble_net::nft;
 use bramble_net::{has_table, remove_table};
+use bramble_protocol::gateway::DNS_PORT;
 use std::fmt::Write;
 use std::fs;
 use std::net::Ipv4Addr;
+
+/// The addresses of systemd-resolved. The host keeps using it when a container publishes port 53.
+const RESOLVED_STUBS: &str = "127.0.0.53-127.0.0.54";
 
 /// Publishes ports with DNAT.
 #[derive(Debug)]
@@ -87,6 +91,7 @@ table ip {table} {{
   }}
   chain local {{
     type nat hook output priority -100; policy accept;
+    ip daddr {RESOLVED_STUBS} meta l4proto {{ tcp, udp }} th dport {DNS_PORT} return
     {dnat_rules}
   }}
   chain leaving {{
