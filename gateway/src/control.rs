@@ -1,9 +1,11 @@
 //! Gateway lifecycle: takes over from the previous gateway, then applies updates from the node's
 //! agent.
 
+use crate::cluster_address::ClusterAddress;
 use crate::dns::Dns;
 use crate::handover::{self, Inherited};
 use crate::listeners::Listeners;
+use crate::overlay::Overlay;
 use crate::services::{Services, Sources};
 use bramble_core::services::ServiceTable;
 use bramble_net::{read_frame, write_frame};
@@ -72,7 +74,7 @@ enum PeerEvent {
     /// The next gateway requests the sockets over this stream.
     HandOver(std::os::unix::net::UnixStream),
     /// The peer disconnected.
-    Disconnected,
+    Disconnected(Arc<Peer>),
 }
 
 /// The write half of a control connection to an agent or to the next gateway.
@@ -89,6 +91,8 @@ impl Peer {
 struct Gateway {
     dns: Arc<Dns>,
     services: Services,
+    overlay: Overlay,
+    cluster_address: ClusterAddress,
     /// The service table as last received from the agent.
     received_table: ServiceTable,
     assembler: ServiceUpdateAssembler,
@@ -102,11 +106,20 @@ impl Gateway {
         let (dns, services) = (Arc::new(Dns::default()), Services::new(run_dir));
         let (received_table, assembler) = <_>::default();
         let certificates = BTreeMap::new();
-        let mut gateway =
-            Self { dns, services, received_table, assembler, certificates, predecessor };
+        let overlay = Overlay::new(run_dir);
+        let mut gateway = Self {
+            dns,
+            services,
+            overlay,
+            cluster_address: ClusterAddress::new(),
+            received_table,
+            assembler,
+            certificates,
+            predecessor,
+        };
         if let Some(HandoverState { table, number, network: node, certificates }) = state {
             gateway.set_certificates(certificates);
-            gateway.services.sources.send_modify(|sources| sources.node = node);
+            gateway.set_node(node);
             gateway.set_table(table, number);
         }
         gateway
@@ -114,8 +127,22 @@ impl Gateway {
 
     fn set_table(&self, table: ServiceTable, number: u64) {
         self.dns.set_table(table.clone());
+        self.cluster_address.set_table(&table);
+        self.overlay.inputs.send_modify(|inputs| inputs.table = table.clone());
         self.services.sources.send_modify(|sources| {
             (sources.table, sources.version) = (table, number);
+        });
+    }
+
+    fn set_node(&self, node: NodeNetwork) {
+        self.cluster_address.set_node(&node);
+        self.dns.set_published_ports(&node.published);
+        self.overlay.inputs.send_modify(|inputs| inputs.identity.clone_from(&node.overlay));
+        self.services.sources.send_modify(|sources| {
+            // A newly started agent does not know the node's address yet, so retain the previous
+            // address.
+            let address = node.reach.or(sources.node.reach);
+            sources.node = NodeNetwork { reach: address, ..node };
         });
     }
 
@@ -125,7 +152,7 @@ impl Gateway {
     }
 
     fn snapshot(&self) -> HandoverState {
-        let Sources { table, version: number, node } = self.services.sources.borrow().clone();
+        let Sources { table, version: number, node, .. } = self.services.sources.borrow().clone();
         HandoverState { table, number, network: node, certificates: self.certificates.clone() }
     }
 
@@ -149,12 +176,7 @@ impl Gateway {
                 }
             }
             ToGateway::Certificates(all) if !all.is_empty() => self.set_certificates(all),
-            ToGateway::Network(node) => self.services.sources.send_modify(|sources| {
-                // A newly started agent does not know the node's address yet, so retain the
-                // previous address.
-                let address = node.reach.or(sources.node.reach);
-                sources.node = NodeNetwork { reach: address, ..node };
-            }),
+            ToGateway::Network(node) => self.set_node(node),
             _ => {}
         }
     }
@@ -188,7 +210,10 @@ async fn serve(run_dir: &Path, socket: &Path, inherited: Inherited) -> io::Resul
                 tokio::spawn(read_peer(stream, events_tx.clone()));
             }
             Some(event) = events.recv() => match event {
-                PeerEvent::Disconnected => {
+                PeerEvent::Disconnected(peer) => {
+                    if agent.take_if(|agent| Arc::ptr_eq(agent, &peer)).is_some() {
+                        gateway.cluster_address.set_agent_connected(false);
+                    }
                     peers -= 1;
                     last_disconnect = Instant::now();
                 }
@@ -203,9 +228,16 @@ async fn serve(run_dir: &Path, socket: &Path, inherited: Inherited) -> io::Resul
                     peer.send(&FromGateway::TableApplied(number)).await;
                     let alert = gateway.services.alert.borrow().clone();
                     peer.send(&FromGateway::Alert(alert)).await;
+                    let overlay = gateway.overlay.status.borrow().clone();
+                    peer.send(&FromGateway::Overlay(overlay)).await;
+                    let alert = gateway.cluster_address.status.borrow().alert.clone();
+                    peer.send(&FromGateway::ClusterAddressAlert(alert)).await;
+                    gateway.cluster_address.set_agent_connected(true);
                     agent = Some(peer);
                 }
                 PeerEvent::HandOver(stream) => {
+                    gateway.overlay.release().await;
+                    gateway.cluster_address.release().await;
                     // The successor opens any socket that it does not receive.
                     let _ = handover::hand_over(&stream, &listeners.close(), gateway.snapshot());
                     break Some(stream);
@@ -223,6 +255,7 @@ async fn serve(run_dir: &Path, socket: &Path, inherited: Inherited) -> io::Resul
             },
             Ok(()) = gateway.services.occupied.changed() => {
                 let occupied = gateway.services.occupied.borrow_and_update().clone();
+                gateway.dns.set_occupied_ports(occupied.clone());
                 if let Some(agent) = &agent {
                     agent.send(&FromGateway::Occupied(occupied.into_iter().collect())).await;
                 }
@@ -239,12 +272,28 @@ async fn serve(run_dir: &Path, socket: &Path, inherited: Inherited) -> io::Resul
                     agent.send(&FromGateway::Alert(alert)).await;
                 }
             }
+            Ok(()) = gateway.overlay.status.changed() => {
+                let status = gateway.overlay.status.borrow_and_update().clone();
+                gateway.services.sources.send_modify(|sources| sources.overlay = status.clone());
+                if let Some(agent) = &agent {
+                    agent.send(&FromGateway::Overlay(status)).await;
+                }
+            }
+            Ok(()) = gateway.cluster_address.status.changed() => {
+                let alert = gateway.cluster_address.status.borrow_and_update().alert.clone();
+                if let Some(agent) = &agent {
+                    agent.send(&FromGateway::ClusterAddressAlert(alert)).await;
+                }
+            }
             // Tick only when there is something to check, so an idle gateway does not wake the CPU.
             _ = ticks.tick(), if listeners.has_unbound() || peers == 0 => {
                 if listeners.bind_missing() && let Some(agent) = &agent {
                     agent.send(&listeners.status()).await;
                 }
-                if peers == 0 && last_disconnect.elapsed() > IDLE_EXIT_TIMEOUT && !has_tasks(run_dir) {
+                let is_needed = gateway.overlay.status.borrow().is_relay
+                    || gateway.cluster_address.status.borrow().is_holder
+                    || has_tasks(run_dir);
+                if peers == 0 && last_disconnect.elapsed() > IDLE_EXIT_TIMEOUT && !is_needed {
                     break None;
                 }
             }
@@ -258,7 +307,11 @@ async fn serve(run_dir: &Path, socket: &Path, inherited: Inherited) -> io::Resul
     let dns = gateway.dns.clone();
     match successor {
         Some(stream) => tokio::join!(drain(gateway, stream), dns.drain(DNS_DRAIN_TIMEOUT)).1,
-        None => tokio::join!(gateway.services.close(), dns.drain(DNS_DRAIN_TIMEOUT)).1,
+        None => {
+            let Gateway { services, overlay, cluster_address, .. } = gateway;
+            cluster_address.close().await;
+            tokio::join!(services.close(), overlay.close(), dns.drain(DNS_DRAIN_TIMEOUT));
+        }
     }
     Ok(())
 }
@@ -332,7 +385,7 @@ async fn read_peer(stream: UnixStream, events_tx: mpsc::Sender<PeerEvent>) {
             return;
         }
     }
-    let _ = events_tx.send(PeerEvent::Disconnected).await;
+    let _ = events_tx.send(PeerEvent::Disconnected(peer)).await;
 }
 
 /// Converts the stream to blocking mode, for writing without a runtime.

@@ -7,7 +7,7 @@ use bramble_net::{HttpsCa, HttpsCaError, web_server_with};
 use bramble_protocol::HTTPS_CA_SECRET;
 use nix::ifaddrs::getifaddrs;
 use rustls::ServerConfig;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 use thiserror::Error;
 
@@ -65,12 +65,12 @@ impl ApiTls {
     /// CA, which is created with the first user.
     pub fn config(&self) -> Option<Arc<ServerConfig>> {
         let now = self.store.now().0;
-        let (version, ca_secret) = self.store.read(|state| {
+        let (version, ca_secret, cluster_address) = self.store.read(|state| {
             let version = state.secrets.get(HTTPS_CA_SECRET)?.version;
-            Some((version, self.vault.open(state, HTTPS_CA_SECRET)))
+            Some((version, self.vault.open(state, HTTPS_CA_SECRET), state.settings.cluster_address))
         })?;
-        let cache_key =
-            (version, names_of(&self.name, local_addresses()), now / DAY_MS / RENEW_DAYS);
+        let names = names_of(&self.name, api_addresses(cluster_address));
+        let cache_key = (version, names, now / DAY_MS / RENEW_DAYS);
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(cached) = cached.as_ref().filter(|cached| cached.cache_key == cache_key) {
             return Some(cached.config.clone());
@@ -95,14 +95,15 @@ pub fn names_of(name: &str, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<
     names.chain(addresses.into_iter().map(|ip| ip.to_string())).collect()
 }
 
-fn local_addresses() -> Vec<IpAddr> {
+/// Returns this host's addresses and the cluster address, which the host may hold at any moment.
+fn api_addresses(cluster_address: Option<Ipv4Addr>) -> Vec<IpAddr> {
     let addresses = getifaddrs().into_iter().flatten().filter_map(|interface| {
         let address = interface.address?;
         let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
     });
     let addresses = addresses.filter(|ip| !matches!(ip, IpAddr::V6(ip) if is_link_local(*ip)));
-    let mut addresses: Vec<IpAddr> = addresses.collect();
+    let mut addresses: Vec<IpAddr> = addresses.chain(cluster_address.map(IpAddr::V4)).collect();
     addresses.sort_unstable();
     addresses.dedup();
     addresses

@@ -8,6 +8,7 @@ mod bootstrap_candidates;
 pub use bootstrap_candidates::{BootstrapCandidate, BootstrapCandidates};
 
 use super::kernel::address_watcher::AddressWatcher;
+use super::kernel::cluster_address;
 use super::pki::certificate::{role_from_text, role_text};
 use bramble_core::model::{NodeId, NodeRole};
 use mdns_sd::{
@@ -119,7 +120,8 @@ impl Discovery {
         skip: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Result<Discovery, DiscoveryError> {
         let daemon = ServiceDaemon::new().map_err(DiscoveryError::Start)?;
-        let skip = Arc::new(skip);
+        // The cluster address moves between nodes, so it identifies none of them.
+        let skip = Arc::new(move |name: &str| cluster_address::is_label(name) || skip(name));
         let skip_interface = skip.clone();
         match AddressWatcher::watch(move |name: &str| skip_interface(name)) {
             Ok(local_addr) => drop(tokio::spawn(watch_address_changes(local_addr, daemon.clone()))),

@@ -4,6 +4,7 @@
 //! address is retained for as long as the host has it, because service discovery depends on it.
 
 use bramble_core::model::AdvertisedAddress;
+use bramble_net::cluster_address;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
@@ -129,7 +130,8 @@ fn is_usable(ip: IpAddr) -> bool {
     !(link_local || ip.is_loopback() || ip.is_unspecified())
 }
 
-/// Returns this host's usable addresses, IPv4 first.
+/// Returns this host's usable addresses, IPv4 first. The cluster address is not among them, because
+/// it moves between nodes.
 fn addresses() -> Vec<LocalAddress> {
     let ip = |address: &SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
@@ -145,6 +147,7 @@ fn addresses() -> Vec<LocalAddress> {
         if let (Some(ip), Some(mask)) = (address, mask)
             && up
             && !is_virtual
+            && !cluster_address::is_label(&interface.interface_name)
             && is_usable(ip)
         {
             all.push(LocalAddress { ip, mask });

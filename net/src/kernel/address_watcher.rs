@@ -1,11 +1,14 @@
 //! Watches the host's addresses through netlink notifications. Polling would notice a change
 //! seconds later, and would wake the CPU on hosts whose addresses never change.
 
+use super::cluster_address::renewal_filter;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
+use rtnetlink::sys::AsyncSocket;
 use rtnetlink::{MulticastGroup, new_multicast_connection};
+use socket2::SockRef;
 use std::collections::BTreeSet;
 use std::io;
 use tokio_util::task::AbortOnDropHandle;
@@ -26,7 +29,12 @@ impl<S: Fn(&str) -> bool> AddressWatcher<S> {
     /// When the netlink socket cannot be opened.
     pub(crate) fn watch(skip: S) -> io::Result<Self> {
         let groups = [MulticastGroup::Ipv4Ifaddr, MulticastGroup::Ipv6Ifaddr, MulticastGroup::Link];
-        let (socket, _, messages) = new_multicast_connection(&groups)?;
+        let (mut socket, _, messages) = new_multicast_connection(&groups)?;
+        let filtered =
+            SockRef::from(socket.socket_mut().socket_ref()).attach_filter(&renewal_filter());
+        if let Err(error) = filtered {
+            tracing::debug!(%error, "failed to filter address notifications");
+        }
         let socket = AbortOnDropHandle::new(tokio::spawn(socket));
         let current = addresses(&skip);
         Ok(Self {
