@@ -37,7 +37,7 @@ class Echo(http.server.BaseHTTPRequestHandler):
 http.server.ThreadingHTTPServer(("", int(sys.argv[2])), Echo).serve_forever()
 "#;
 
-fn app(id: &str, instances: u32, labels: &Value) -> Value {
+pub fn app(id: &str, instances: u32, labels: &Value) -> Value {
     let server = SERVER.replace('\'', "\"");
     let name = id.trim_start_matches('/');
     json!({"id": id, "cmd": format!("exec python3 -c '{server}' {name} $PORT0"), "cpus": 0.05, "mem": 32,
@@ -49,7 +49,7 @@ fn curl(node: &Node, arguments: &[&str]) -> Output {
     curl.args(["-sS", "-i", "--max-time", "20"]).args(arguments).output().expect("curl runs")
 }
 
-fn curl_output(node: &Node, arguments: &[&str]) -> String {
+pub fn curl_output(node: &Node, arguments: &[&str]) -> String {
     let output = curl(node, arguments);
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).replace('\r', "")
 }

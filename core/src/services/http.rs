@@ -1,6 +1,6 @@
 //! HTTP routes, configured by marathon-lb labels.
 
-use crate::labels::LABEL_CERTIFICATE;
+use crate::labels::{LABEL_CERTIFICATE, LABEL_HTTP_TIMEOUT, duration_ms};
 use crate::model::AppId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HttpRoute {
-    /// Lowercase host names; never empty.
+    /// Lowercase host names; never empty. `*.example.com` matches one label in place of the `*`.
     pub hosts: Vec<String>,
     /// Path prefixes; empty matches any path.
     pub paths: Vec<String>,
@@ -27,7 +27,8 @@ pub struct HttpRoute {
     pub user: Option<HttpUser>,
     /// The prefix to strip from the request path.
     pub strip: Option<String>,
-    /// The path that replaces the task's root in its redirects.
+    /// The replacement for the task's redirects to its own host, in which `\1` is the original
+    /// scheme and host, `\2` the port and `\3` the path.
     pub location: Option<String>,
     /// The redirect target for requests to `/`.
     pub start: Option<String>,
@@ -35,6 +36,9 @@ pub struct HttpRoute {
     pub certificate: Option<String>,
     /// The allowed client networks, unparsed; empty allows all.
     pub clients: Vec<String>,
+    /// How long a request may make no progress before its response starts; `None` for the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
 }
 
 /// The data with which gateways respond to an ACME HTTP challenge (RFC 8555, section 8.3).
@@ -95,6 +99,9 @@ impl HttpRoute {
             start: text("HTTP_BACKEND_REDIR"),
             certificate: labels.get(LABEL_CERTIFICATE).map(|name| name.trim().to_string()),
             clients: allowed_networks(labels, index),
+            timeout_ms: labels
+                .get(LABEL_HTTP_TIMEOUT)
+                .and_then(|time| duration_ms(time.trim()).ok()),
         })
     }
 
@@ -161,24 +168,32 @@ pub struct RouteEntry<T> {
 
 /// The routes of a cluster by host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HttpRoutes<T>(BTreeMap<String, Vec<RouteEntry<T>>>);
+pub struct HttpRoutes<T> {
+    exact: BTreeMap<String, Vec<RouteEntry<T>>>,
+    /// The routes of wildcard hosts, keyed by the domain after `*.`.
+    wildcard: BTreeMap<String, Vec<RouteEntry<T>>>,
+}
 
 impl<T> Default for HttpRoutes<T> {
     fn default() -> Self {
-        Self(BTreeMap::new())
+        Self { exact: BTreeMap::new(), wildcard: BTreeMap::new() }
     }
 }
 
 impl<T: Clone> HttpRoutes<T> {
     pub fn add(&mut self, entry: &RouteEntry<T>) {
         for host in &entry.route.hosts {
-            self.0.entry(host.clone()).or_default().push(entry.clone());
+            let routes = match host.strip_prefix("*.") {
+                Some(domain) => self.wildcard.entry(domain.to_string()),
+                None => self.exact.entry(host.clone()),
+            };
+            routes.or_default().push(entry.clone());
         }
     }
 
     /// Sorts the routes by priority. Must be called after the last route is added.
     pub fn sort(&mut self) {
-        for routes in self.0.values_mut() {
+        for routes in self.exact.values_mut().chain(self.wildcard.values_mut()) {
             routes.sort_by(|first, other| {
                 (other.route.weight, &first.app).cmp(&(first.route.weight, &other.app))
             });
@@ -186,21 +201,33 @@ impl<T: Clone> HttpRoutes<T> {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.exact.is_empty() && self.wildcard.is_empty()
     }
 
     pub fn targets(&self) -> impl Iterator<Item = &T> {
-        self.0.values().flatten().map(|entry| &entry.target)
+        self.exact.values().chain(self.wildcard.values()).flatten().map(|entry| &entry.target)
     }
 
     pub fn has_host(&self, host: &str) -> bool {
-        self.0.contains_key(host)
+        self.exact.contains_key(host) || self.wildcard_routes(host).is_some()
     }
 
-    /// Finds the route for a request: the highest weight wins, then the longest path prefix.
+    /// Finds the route for a request. An exact host wins over a wildcard, then the highest weight,
+    /// then the longest path prefix.
     pub fn find(&self, host: &str, path: &str) -> Option<&RouteEntry<T>> {
+        let exact = self.exact.get(host).and_then(|routes| Self::best_match(routes, path));
+        exact.or_else(|| Self::best_match(self.wildcard_routes(host)?, path))
+    }
+
+    /// A wildcard stands for exactly one label, as it does in a certificate.
+    fn wildcard_routes(&self, host: &str) -> Option<&Vec<RouteEntry<T>>> {
+        let (_, domain) = host.split_once('.').filter(|(label, _)| !label.is_empty())?;
+        self.wildcard.get(domain)
+    }
+
+    fn best_match<'a>(routes: &'a [RouteEntry<T>], path: &str) -> Option<&'a RouteEntry<T>> {
         let mut best: Option<(&RouteEntry<T>, usize)> = None;
-        for entry in self.0.get(host)? {
+        for entry in routes {
             let Some(length) = entry.route.matches(path) else { continue };
             match best {
                 Some((current, _)) if current.route.weight > entry.route.weight => break,
@@ -279,5 +306,33 @@ mod tests {
             assert_eq!(app("a.com", path).as_deref(), Some(want), "{path}");
         }
         assert_eq!(app("b.com", "/"), None);
+    }
+
+    #[test]
+    fn a_wildcard_matches_one_label_and_loses_to_an_exact_host() {
+        let mut routes = HttpRoutes::default();
+        for (app, labels) in [
+            ("/any", &[("VHOST", "*.W.test"), ("BACKEND_WEIGHT", "9")][..]),
+            ("/exact", &[("VHOST", "a.w.test")]),
+            ("/api", &[("VHOST", "b.w.test"), ("PATH", "/api")]),
+        ] {
+            let route = route(labels).expect("a route").into();
+            routes.add(&RouteEntry { route, app: AppId::new(app), target: () });
+        }
+        routes.sort();
+        for (host, path, want) in [
+            ("x.w.test", "/", Some("/any")),
+            ("a.w.test", "/", Some("/exact")),
+            ("b.w.test", "/api", Some("/api")),
+            ("b.w.test", "/", Some("/any")),
+            ("w.test", "/", None),
+            (".w.test", "/", None),
+            ("x.y.w.test", "/", None),
+            ("xw.test", "/", None),
+        ] {
+            assert_eq!(routes.find(host, path).map(|entry| entry.app.as_str()), want, "{host}");
+            assert_eq!(routes.has_host(host), want.is_some(), "{host}");
+        }
+        assert_eq!(routes.targets().count(), 3);
     }
 }

@@ -1,35 +1,65 @@
 //! Proxies a request to a task and returns its response.
 
-use super::body::{self, ResponseBody};
-use super::pool::RequestBody;
-use super::{ClientInfo, HttpProxy, headers, pages};
+use super::body::{InFlightRequest, ResponseBody};
+use super::forwarded::Origin;
+use super::sticky::Session;
+use super::upload::{BodyConsumed, RequestBody, Upload, UploadState};
+use super::{HttpProxy, headers, pages};
 use crate::services::balancer::ConnectionGuard;
 use crate::services::plan::{ResolvedBackend, Target};
+use crate::services::reachability::UnreachableNodes;
 use crate::services::wake::{CONNECT_RETRY_DELAY, LISTEN_TIMEOUT};
 use bramble_core::services::HttpRoute;
-use http::header::{ACCEPT, CONTENT_TYPE, UPGRADE};
+use http::header::{ACCEPT, CONTENT_TYPE, EXPECT, UPGRADE};
 use http::request::Parts;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
-use http_body_util::{Either, Empty};
+use http::{Method, Request, Response, StatusCode, Version};
 use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// How long a task may take to send the response headers.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum number of attempts per request.
+/// How long a request may make no progress before its response starts, unless its route sets
+/// another limit.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of attempts per request while tasks refuse the connection.
 const ATTEMPTS_MAX: usize = 4;
+/// Maximum number of times that tasks receive one request. The request may be what crashes them.
+const DELIVERIES_MAX: usize = 2;
+/// How long a request that no other task can take waits for a node that does not respond.
+pub(super) const NODE_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Why a task did not respond.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Failure {
     /// The task did not receive the request, so another task can handle it.
-    Unsent(Option<RequestBody>),
+    Refused,
+    /// Like `Refused`, but the task's node did not respond at all.
+    Silent,
     /// The connection failed, and the task may have received the request.
     Broken,
     TimedOut,
+}
+
+/// A failure, with the request's body if none of it was sent.
+type Failed = (Failure, Option<RequestBody>);
+
+type SendResult =
+    Result<Response<Incoming>, hyper::client::conn::TrySendError<Request<RequestBody>>>;
+
+/// One attempt to send a request.
+struct Attempt<'a> {
+    target: &'a Target,
+    server: ResolvedBackend,
+    /// The tasks that could take over if this one fails.
+    fallbacks: &'a [ResolvedBackend],
+    parts: &'a Parts,
+    upload: Option<&'a Arc<Upload>>,
+    timeout: Duration,
+    /// A pooled connection may close while a request is in flight, so retries use a new one.
+    force_new: bool,
 }
 
 impl HttpProxy {
@@ -39,134 +69,203 @@ impl HttpProxy {
         mut target: Arc<Target>,
         request: Request<Incoming>,
         (host, path): (&str, &str),
-        client_info: ClientInfo,
+        origin: &Origin,
     ) -> Response<ResponseBody> {
         let (mut parts, body) = request.into_parts();
         let accept = parts.headers.get(ACCEPT).cloned();
-        let sticky_task = headers::take_cookie(&mut parts.headers).filter(|_| route.sticky);
+        let session = Session::take(&mut parts.headers, route, target.app.as_ref());
         let http2 = is_grpc(&parts);
         let upgrade = parts.extensions.remove::<OnUpgrade>();
-        if headers::rewrite_request(&mut parts, route, client_info, http2).is_none() {
+        if headers::rewrite_request(&mut parts, &body, route, origin, http2).is_none() {
             let text = "cannot forward the request: invalid URI";
             return pages::page(StatusCode::BAD_REQUEST, accept.as_ref(), text);
         }
-        let mut servers = self.connections.ranked(&target, client_info.client.ip());
-        if let Some(at) = servers.iter().position(|server| Some(server.task) == sticky_task) {
+        let mut servers = self.connections.ranked(&target, origin.client);
+        if let Some(task) = session.as_ref().and_then(Session::task)
+            && let Some(at) = servers.iter().position(|server| server.task == task)
+        {
             servers.swap(0, at);
         }
-        let app = target.app.as_ref().map(|app| app.0.clone()).unwrap_or_default();
+        let app =
+            |target: &Target| target.app.as_ref().map(|app| app.0.clone()).unwrap_or_default();
         let Some(first) = servers.first().copied() else {
-            let text = format!("{app} has no running instances");
+            let text = format!("{} has no running instances", app(&target));
             return pages::page(StatusCode::SERVICE_UNAVAILABLE, accept.as_ref(), &text);
         };
-        let retryable = body.is_end_stream() && is_idempotent(&parts.method);
-        let mut content = Some(match body.is_end_stream() {
-            true => Either::Right(Empty::new()),
-            false => Either::Left(body),
-        });
-        let mut failure = Failure::Unsent(None);
-        let started = Instant::now();
-        for attempt in 0.. {
-            if attempt >= ATTEMPTS_MAX {
+        let mut body = RequestBody::new(body, parts.headers.contains_key(EXPECT));
+        let upload = body.upload();
+        let is_repeatable = upload.is_none() && is_idempotent(&parts.method);
+        let mut deliveries_left = if is_repeatable { DELIVERIES_MAX } else { 1 };
+        let (mut failure, started) = (Failure::Refused, Instant::now());
+        for number in 0.. {
+            if number >= ATTEMPTS_MAX && target.options.wakes {
                 // A newly started task may not be listening yet.
-                let is_waking = target.options.wakes && matches!(failure, Failure::Unsent(_));
-                if !is_waking || started.elapsed() > LISTEN_TIMEOUT {
+                if started.elapsed() > LISTEN_TIMEOUT {
                     break;
                 }
                 sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(current_target) = self.wake_target((host, path), client_info).await else {
+                let Some(current) = self.wake_target((host, path), origin.connection).await else {
                     break;
                 };
-                target = current_target;
-                servers = self.connections.ranked(&target, client_info.client.ip());
+                target = current;
+                servers = self.connections.ranked(&target, origin.client);
+            } else if number >= ATTEMPTS_MAX
+                && (failure != Failure::Silent || started.elapsed() > NODE_SILENCE_MAX)
+            {
+                break;
             }
-            let Some(server) = servers.get(attempt % servers.len().max(1)).copied() else { break };
-            let Some(request_body) = content.take() else { break };
-            // A pooled connection may close while a request is in flight, so retries use a new
-            // connection.
-            let response = self
-                .send_request((&target, server), &parts, request_body, (http2, attempt > 0))
-                .await;
-            failure = match response {
-                Ok(response) => {
-                    let id =
-                        (route.sticky && sticky_task != Some(server.task)).then_some(server.task);
-                    let upgrade = upgrade
-                        .filter(|_| is_upgrade(&response))
-                        .map(|client| (client, self.connections.count(&target, server.address)));
-                    return finish_response(response, route, host, id, upgrade);
-                }
-                Err(Failure::Unsent(unsent)) => {
-                    content = unsent;
-                    Failure::Unsent(None)
-                }
-                Err(failure) => failure,
+            let Some(server) = servers.get(number % servers.len().max(1)).copied() else { break };
+            let attempt = Attempt {
+                target: &target,
+                server,
+                fallbacks: if deliveries_left > 1 { &servers } else { &[] },
+                parts: &parts,
+                upload: upload.as_ref(),
+                timeout: route.timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis),
+                force_new: number > 0,
             };
-            if content.is_none() && retryable && !matches!(failure, Failure::TimedOut) {
-                content = Some(Either::Right(Empty::new()));
+            let unsent;
+            (failure, unsent) = match self.send_request(&attempt, body).await {
+                Ok(mut response) => {
+                    let upgrades = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+                    if let Some(client) = upgrade.filter(|_| upgrades) {
+                        let guard = self.connections.count(&target, server.address);
+                        tokio::spawn(tunnel(client, hyper::upgrade::on(&mut response), guard));
+                    }
+                    headers::rewrite_response(
+                        response.headers_mut(),
+                        route,
+                        (host, origin),
+                        upgrades,
+                    );
+                    if let Some(session) = &session {
+                        session.pin(response.headers_mut(), server.task);
+                    }
+                    if upload.is_some_and(|upload| upload.state() == UploadState::Complete) {
+                        response.extensions_mut().insert(BodyConsumed);
+                    }
+                    *response.version_mut() = Version::HTTP_11;
+                    return response;
+                }
+                Err(failed) => failed,
+            };
+            deliveries_left -= usize::from(unsent.is_none());
+            if deliveries_left == 0 || failure == Failure::TimedOut {
+                break;
             }
+            body = unsent.unwrap_or_default();
         }
-        let (status, message) = match failure {
-            Failure::TimedOut => (StatusCode::GATEWAY_TIMEOUT, "did not respond in time"),
-            Failure::Unsent(_) => (StatusCode::SERVICE_UNAVAILABLE, "is not accepting connections"),
-            Failure::Broken => (StatusCode::BAD_GATEWAY, "closed the connection unexpectedly"),
-        };
-        let text = format!("{app} {message} (first tried: {})", first.address);
+        let (status, message) = describe(failure, upload.map(|upload| upload.state()));
+        let text = format!("{} {message} (first tried: {})", app(&target), first.address);
         pages::page(status, accept.as_ref(), &text)
     }
 
     /// Sends a request to one task.
     async fn send_request(
         &self,
-        (target, server): (&Target, ResolvedBackend),
-        parts: &Parts,
-        content: RequestBody,
-        (http2, force_new): (bool, bool),
-    ) -> Result<Response<ResponseBody>, Failure> {
-        let guard = self.connections.count(target, server.address);
-        let request = |content| Request::from_parts(parts.clone(), content);
-        if http2 {
-            let Ok(mut sender) = self.pool.connect_http2(server.address).await else {
-                return Err(Failure::Unsent(Some(content)));
+        attempt: &Attempt<'_>,
+        body: RequestBody,
+    ) -> Result<Response<ResponseBody>, Failed> {
+        let address = attempt.server.address;
+        let guard = self.connections.count(attempt.target, address);
+        let request = |body| Request::from_parts(attempt.parts.clone(), body);
+        let (response, lease) = if attempt.parts.version == Version::HTTP_2 {
+            let mut sender = match self.pool.connect_http2(address).await {
+                Ok(sender) => sender,
+                Err(error) => return Err((connect_failure(&error), Some(body))),
             };
-            let response =
-                self.await_response(server, sender.try_send_request(request(content))).await?;
-            return Ok(
-                response.map(|body| task_body(body, body::InFlightRequest { lease: None, guard }))
-            );
-        }
-        let Ok(mut lease) = self.pool.connect(server.address, force_new).await else {
-            return Err(Failure::Unsent(Some(content)));
+            (self.await_response(attempt, sender.try_send_request(request(body))).await?, None)
+        } else {
+            let mut lease = match self.pool.connect(address, attempt.force_new).await {
+                Ok(lease) => lease,
+                Err(error) => return Err((connect_failure(&error), Some(body))),
+            };
+            let mut request = request(body);
+            RequestBody::release_on_continue(&mut request);
+            let response = lease.sender.try_send_request(request);
+            (self.await_response(attempt, response).await?, Some(lease))
         };
-        let response =
-            self.await_response(server, lease.sender.try_send_request(request(content))).await?;
-        let request = body::InFlightRequest { lease: Some(lease), guard };
+        let request = InFlightRequest { lease, guard, upload: attempt.upload.cloned() };
         Ok(response.map(|body| task_body(body, request)))
     }
 
-    /// Waits for a task's response until it times out or its node becomes unreachable.
+    /// Waits for a task's response until the request stalls or the task's node is lost.
     async fn await_response(
         &self,
-        server: ResolvedBackend,
+        attempt: &Attempt<'_>,
         response: impl Future<Output = SendResult>,
-    ) -> Result<Response<Incoming>, Failure> {
-        let (ip, mut unreachable) = (server.address.ip(), self.unreachable.clone());
-        let node_lost = async {
-            unreachable.wait_for(|unreachable| unreachable.all.contains(&ip)).await.is_ok()
-        };
+    ) -> Result<Response<Incoming>, Failed> {
         let response = tokio::select! {
-            response = timeout(RESPONSE_TIMEOUT, response) => response.map_err(|_| Failure::TimedOut)?,
-            true = node_lost => return Err(Failure::Broken),
+            biased;
+            response = response => response,
+            () = stalled(attempt) => return Err((Failure::TimedOut, None)),
+            Some(()) = self.node_lost(attempt) => return Err((Failure::Broken, None)),
         };
         response.map_err(|mut error| match error.take_message() {
-            Some(request) => Failure::Unsent(Some(request.into_body())),
-            None => Failure::Broken,
+            Some(request) => (Failure::Refused, Some(request.into_body())),
+            None => (Failure::Broken, None),
         })
+    }
+
+    /// Completes when waiting for the task's node is no longer the best option: at once if a
+    /// reachable task can take over, and otherwise only if the node stays unreachable.
+    async fn node_lost(&self, attempt: &Attempt<'_>) -> Option<()> {
+        let is_down = |nodes: &UnreachableNodes, server: &ResolvedBackend| {
+            nodes.all.contains(&server.address.ip())
+        };
+        let mut nodes = self.unreachable.clone();
+        loop {
+            let can_fail_over = {
+                let nodes = nodes.wait_for(|nodes| is_down(nodes, &attempt.server)).await.ok()?;
+                attempt.fallbacks.iter().any(|server| !is_down(&nodes, server))
+            };
+            let is_back =
+                async { nodes.wait_for(|nodes| !is_down(nodes, &attempt.server)).await.is_ok() };
+            if can_fail_over || timeout(NODE_SILENCE_MAX, is_back).await != Ok(true) {
+                return Some(());
+            }
+        }
     }
 }
 
-fn task_body(body: Incoming, request: body::InFlightRequest) -> ResponseBody {
+/// Completes when no byte of the request has moved for its timeout.
+async fn stalled(attempt: &Attempt<'_>) {
+    let mut last_moved = Instant::now();
+    while let Some(deadline) = last_moved.checked_add(attempt.timeout) {
+        sleep_until(deadline).await;
+        match attempt.upload.map(|upload| upload.last_moved()) {
+            Some(moved) if moved > last_moved => last_moved = moved,
+            _ => return,
+        }
+    }
+}
+
+fn connect_failure(error: &io::Error) -> Failure {
+    if error.kind() == io::ErrorKind::TimedOut { Failure::Silent } else { Failure::Refused }
+}
+
+/// Returns the status for a failure, and a message that follows the app's ID.
+fn describe(failure: Failure, upload: Option<UploadState>) -> (StatusCode, &'static str) {
+    match (failure, upload) {
+        (_, Some(UploadState::Failed)) => {
+            (StatusCode::BAD_REQUEST, "received an incomplete or malformed request body")
+        }
+        (Failure::TimedOut, Some(UploadState::WaitingForClient)) => {
+            (StatusCode::REQUEST_TIMEOUT, "did not receive the rest of the request body in time")
+        }
+        (Failure::TimedOut, _) => (
+            StatusCode::GATEWAY_TIMEOUT,
+            "did not respond in time; set the label BRAMBLE_HTTP_TIMEOUT to wait longer",
+        ),
+        (Failure::Refused | Failure::Silent, _) => {
+            (StatusCode::SERVICE_UNAVAILABLE, "is not accepting connections")
+        }
+        (Failure::Broken, _) => (StatusCode::BAD_GATEWAY, "closed the connection unexpectedly"),
+    }
+}
+
+fn task_body(body: Incoming, request: InFlightRequest) -> ResponseBody {
     if body.is_end_stream() {
         request.finish();
         return ResponseBody::Task(body, None);
@@ -174,48 +273,21 @@ fn task_body(body: Incoming, request: body::InFlightRequest) -> ResponseBody {
     ResponseBody::Task(body, Some(request))
 }
 
-type SendResult =
-    Result<Response<Incoming>, hyper::client::conn::TrySendError<Request<RequestBody>>>;
-
-/// Prepares a task's response for the client. After a protocol upgrade, also starts copying data
-/// between the two connections.
-fn finish_response(
-    mut response: Response<ResponseBody>,
-    route: &HttpRoute,
-    host: &str,
-    sticky: Option<u64>,
-    client: Option<(OnUpgrade, ConnectionGuard)>,
-) -> Response<ResponseBody> {
-    let upgrades = is_upgrade(&response);
-    if upgrades && let Some((client, guard)) = client {
-        let server = hyper::upgrade::on(&mut response);
-        tokio::spawn(async move {
-            if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
-                let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
-                // Errors are ignored because each peer detects a disconnect by itself.
-                let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
-                drop(guard);
-            }
-        });
+/// Copies data between the two connections after a protocol upgrade.
+async fn tunnel(client: OnUpgrade, server: OnUpgrade, _guard: ConnectionGuard) {
+    if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
+        let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
+        // Errors are ignored because each peer detects a disconnect by itself.
+        let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
     }
-    headers::rewrite_response(response.headers_mut(), route, host, upgrades, sticky);
-    *response.version_mut() = Version::HTTP_11;
-    response
 }
 
-fn is_upgrade(response: &Response<ResponseBody>) -> bool {
-    response.status() == StatusCode::SWITCHING_PROTOCOLS
-}
-
-/// Returns whether this is a gRPC request, which needs HTTP/2 all the way to the task.
+/// Returns whether this is a gRPC request, which needs HTTP/2 all the way to the task. gRPC-Web
+/// (`application/grpc-web`) is ordinary HTTP.
 fn is_grpc(parts: &Parts) -> bool {
-    let has_grpc_type = |headers: &HeaderMap| {
-        headers
-            .get(CONTENT_TYPE)
-            .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
-    };
+    let suffix = || parts.headers.get(CONTENT_TYPE)?.as_bytes().strip_prefix(b"application/grpc");
     parts.version == Version::HTTP_2
-        && has_grpc_type(&parts.headers)
+        && matches!(suffix(), Some([] | [b'+' | b';' | b' ', ..]))
         && !parts.headers.contains_key(UPGRADE)
 }
 

@@ -1,20 +1,17 @@
 //! Rewrites request and response headers.
 
-use super::ClientInfo;
+use super::forwarded::Origin;
+use super::location;
 use bramble_core::services::HttpRoute;
 use http::header::{
-    CONNECTION, COOKIE, EXPECT, HOST, LOCATION, SET_COOKIE, STRICT_TRANSPORT_SECURITY, TE,
+    CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, LOCATION, STRICT_TRANSPORT_SECURITY, TE,
     TRANSFER_ENCODING, UPGRADE,
 };
 use http::request::Parts;
 use http::uri::{Authority, PathAndQuery, Scheme, Uri};
 use http::{HeaderMap, HeaderName, HeaderValue, Version};
+use hyper::body::Body;
 
-/// marathon-lb's sticky session cookie, which identifies the client's task.
-const COOKIE_NAME: &str = "mesosphere_server_id";
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// Hop-by-hop headers, in addition to those listed in `Connection`.
 const HOP_BY_HOP: [HeaderName; 4] = [
     CONNECTION,
@@ -35,11 +32,25 @@ pub(super) fn host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
     (!host.is_empty()).then(|| host.to_ascii_lowercase())
 }
 
+/// Returns why the `Host` header makes a request invalid (RFC 9112, section 3.2). `host` is the
+/// result of [`host`], or empty.
+pub(super) fn host_problem(headers: &HeaderMap, host: &str) -> Option<&'static str> {
+    let mut lines = headers.get_all(HOST).into_iter();
+    let first = lines.next()?;
+    if lines.next().is_some() {
+        return Some("it has more than one Host header");
+    }
+    // A task could take the part before the `@` for the host.
+    let is_invalid = (host.is_empty() && !first.is_empty()) || first.as_bytes().contains(&b'@');
+    is_invalid.then_some("its Host header is invalid")
+}
+
 /// Rewrites a client's request head for a task. Returns `None` if the URI cannot be forwarded.
 pub(super) fn rewrite_request(
     parts: &mut Parts,
+    body: &impl Body,
     route: &HttpRoute,
-    client_info: ClientInfo,
+    origin: &Origin,
     http2: bool,
 ) -> Option<()> {
     let authority = parts.uri.authority().cloned();
@@ -51,7 +62,18 @@ pub(super) fn rewrite_request(
         };
     let upgrade = parts.headers.get(UPGRADE).cloned().filter(|_| parts.version < Version::HTTP_2);
     drop_connection_headers(&mut parts.headers);
-    parts.headers.remove(EXPECT);
+    // Only an HTTP/1.1 client can be sent the task's `100 Continue`.
+    if let Some(expect) = parts.headers.remove(EXPECT)
+        && expect.as_bytes().eq_ignore_ascii_case(b"100-continue")
+        && parts.version == Version::HTTP_11
+        && !body.is_end_stream()
+    {
+        parts.headers.insert(EXPECT, expect);
+    }
+    // Without this header, hyper omits a body of unknown length from a GET request.
+    if !http2 && !body.is_end_stream() && body.size_hint().exact().is_none() {
+        parts.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
     if let Some(upgrade) = upgrade {
         parts.headers.insert(UPGRADE, upgrade);
         parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
@@ -62,12 +84,7 @@ pub(super) fn rewrite_request(
     if parts.version == Version::HTTP_2 && !http2 {
         join_cookies(&mut parts.headers);
     }
-    let text = |text: String| HeaderValue::from_str(&text).ok();
-    let client = text(client_info.client.ip().to_canonical().to_string())?;
-    parts.headers.append(FORWARDED_FOR, client);
-    parts.headers.insert(FORWARDED_PORT, text(client_info.port.to_string())?);
-    let protocol = if client_info.tls { "https" } else { "http" };
-    parts.headers.insert(FORWARDED_PROTO, HeaderValue::from_static(protocol));
+    origin.write_headers(&mut parts.headers)?;
     let mut uri = http::uri::Parts::default();
     uri.path_and_query = Some(path);
     if http2 {
@@ -108,72 +125,39 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes the gateway's sticky session cookie and returns the task that it identifies.
-pub(super) fn take_cookie(headers: &mut HeaderMap) -> Option<u64> {
-    let mut found = None;
-    let mut others = Vec::new();
-    for value in headers.get_all(COOKIE) {
-        let Ok(text) = value.to_str() else { continue };
-        for cookie in text.split(';').map(str::trim).filter(|cookie| !cookie.is_empty()) {
-            match cookie.split_once('=') {
-                Some((COOKIE_NAME, id)) => found = u64::from_str_radix(id, 16).ok(),
-                _ => others.push(cookie.to_string()),
-            }
-        }
-    }
-    if found.is_some() {
-        headers.remove(COOKIE);
-        if let Ok(rest) = HeaderValue::from_str(&others.join("; "))
-            && !others.is_empty()
-        {
-            headers.insert(COOKIE, rest);
-        }
-    }
-    found
-}
-
-/// Rewrites a task's response headers for the client. `sticky` is the task to pin the client to.
+/// Rewrites a task's response headers for the client.
 pub(super) fn rewrite_response(
     headers: &mut HeaderMap,
     route: &HttpRoute,
-    host: &str,
+    (host, origin): (&str, &Origin),
     upgrade: bool,
-    sticky: Option<u64>,
 ) {
+    // The transfer coding decides where the body ends (RFC 9112, section 6.3).
+    if headers.contains_key(TRANSFER_ENCODING) {
+        headers.remove(CONTENT_LENGTH);
+    }
     if !upgrade {
         drop_connection_headers(headers);
     }
     if route.hsts {
         headers.insert(STRICT_TRANSPORT_SECURITY, HSTS);
     }
-    if let Some(id) = sticky
-        && let Ok(cookie) = HeaderValue::from_str(&format!("{COOKIE_NAME}={id:x}; path=/"))
+    let is_own_host = |other: &str| {
+        origin.forwarded_host().into_iter().chain([host]).any(|own| own.eq_ignore_ascii_case(other))
+    };
+    if let Some(template) = &route.location
+        && let Some(Ok(location)) = headers.get(LOCATION).map(|at| str::from_utf8(at.as_bytes()))
+        && let Some(rewritten) = location::rewrite(location, template, is_own_host)
+        && let Ok(rewritten) = HeaderValue::try_from(rewritten)
     {
-        headers.append(SET_COOKIE, cookie);
+        headers.insert(LOCATION, rewritten);
     }
-    if let Some(to) = &route.location
-        && headers
-            .get(LOCATION)
-            .and_then(|at| at.to_str().ok())
-            .is_some_and(|at| is_same_host(at, host))
-        && let Ok(to) = HeaderValue::from_str(to)
-    {
-        headers.insert(LOCATION, to);
-    }
-}
-
-/// Returns whether a redirect points to the same host.
-fn is_same_host(location: &str, host: &str) -> bool {
-    if location.starts_with('/') {
-        return true;
-    }
-    let Ok(uri) = location.parse::<Uri>() else { return false };
-    uri.host().is_some_and(|other| other.eq_ignore_ascii_case(host))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::services::http::ClientInfo;
     use http::Request;
 
     fn parts(uri: &str, headers: &[(&str, &str)]) -> Parts {
@@ -218,7 +202,9 @@ mod tests {
             ],
         );
         let route = HttpRoute { strip: Some("/shop".into()), ..HttpRoute::default() };
-        rewrite_request(&mut head, &route, sample_client(), false).expect("a plain address");
+        let origin = Origin::of(&head.headers, sample_client(), &[]);
+        rewrite_request(&mut head, &String::new(), &route, &origin, false)
+            .expect("a plain address");
         assert_eq!(head.uri, "/cart?a=1");
         let mut lines: Vec<String> = head
             .headers
@@ -229,35 +215,9 @@ mod tests {
         let want = [
             "host: a.com",
             "x-forwarded-for: 192.0.2.1",
-            "x-forwarded-for: 198.51.100.7",
             "x-forwarded-port: 80",
             "x-forwarded-proto: http",
         ];
         assert_eq!(lines, want);
-    }
-
-    #[test]
-    fn the_sticky_cookie_is_not_forwarded() {
-        let cookie = "a=1; mesosphere_server_id=ff; b=2";
-        let mut headers = parts("/", &[("cookie", cookie)]).headers;
-        assert_eq!(take_cookie(&mut headers), Some(255));
-        assert_eq!(headers[COOKIE], "a=1; b=2");
-        assert_eq!(take_cookie(&mut headers), None);
-        let mut headers = parts("/", &[("cookie", "mesosphere_server_id=1")]).headers;
-        assert_eq!((take_cookie(&mut headers), headers.get(COOKIE)), (Some(1), None));
-    }
-
-    #[test]
-    fn same_host_redirects_are_rewritten() {
-        let route = HttpRoute { location: Some("/shop".into()), ..HttpRoute::default() };
-        for (from, want) in [
-            ("/", "/shop"),
-            ("https://A.com:8443/x", "/shop"),
-            ("https://b.com/x", "https://b.com/x"),
-        ] {
-            let mut headers = parts("/", &[("location", from)]).headers;
-            rewrite_response(&mut headers, &route, "a.com", false, None);
-            assert_eq!(headers[LOCATION], want, "{from}");
-        }
     }
 }

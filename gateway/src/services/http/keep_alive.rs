@@ -1,26 +1,27 @@
 //! HTTP/1 client connections that release their buffers while they are idle.
 
 use super::body::ResponseBody;
-use bytes::{Buf, Bytes};
-use http::{Request, Response};
+use super::client_stream::{Activity, ClientStream, IDLE_AFTER, IDLE_TIMEOUT};
+use super::upload::BodyConsumed;
+use bytes::Bytes;
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1::{Builder, Parts};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
-use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::task::{Context, Poll, ready};
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::time::{sleep, timeout};
 
-/// Time without a request after which a connection is considered idle.
-const IDLE_AFTER: Duration = Duration::from_millis(500);
-/// How long a connection may be idle before it is closed.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the rest of a refused request body is discarded. Closing the connection with unread
+/// data resets it, and a client that is still sending would never read the response.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves requests until the connection closes. The `serve_active` callback serves each period of
 /// activity and returns when the connection becomes idle.
@@ -62,62 +63,63 @@ where
     F: Future<Output = Response<ResponseBody>>,
 {
     let activity = Arc::new(Activity::default());
-    let service = service_fn(|request| {
-        let guard = RequestGuard::begin(&activity);
-        let respond = respond(request);
-        async move {
-            Ok::<_, Infallible>(
-                respond.await.map(|respond| GuardedBody { body: respond, _guard: guard }),
-            )
-        }
+    let service = service_fn(|request: Request<Incoming>| {
+        let guard = RequestGuard::begin(&activity, !request.body().is_end_stream());
+        let response = respond(request);
+        async move { Ok::<_, Infallible>(guard.attach(response.await)) }
     });
-    let stream = PrefixedStream { stream, prefix, activity: activity.clone() };
+    let stream = ClientStream::new(stream, prefix, activity.clone());
     let mut connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
-    loop {
+    let is_closed = loop {
         let before = activity.started.load(Relaxed);
         tokio::select! {
-            // Connection errors are ignored because both peers detect them.
-            _ = &mut connection => return None,
+            result = &mut connection => {
+                // Connection errors are ignored because both peers detect them.
+                if result.is_err() || !activity.has_unread_body.load(Relaxed) {
+                    return None;
+                }
+                break true;
+            }
             () = sleep(IDLE_AFTER) => {}
         }
         if activity.is_idle_since(before) {
-            break;
+            break false;
         }
-    }
+    };
     let Parts { io, read_buf, .. } = connection.into_parts()?;
     // Copy the bytes: a slice would pin the whole buffer.
-    Some((io.into_inner().stream, Bytes::copy_from_slice(&read_buf)))
-}
-
-/// Tracks the activity on a connection.
-#[derive(Default)]
-struct Activity {
-    /// Number of requests received so far.
-    started: AtomicUsize,
-    /// Number of requests whose response is complete.
-    completed: AtomicUsize,
-    /// Whether a write is pending.
-    blocked: AtomicBool,
-}
-
-impl Activity {
-    /// Returns whether all responses are complete and the request count is still `before`.
-    fn is_idle_since(&self, before: usize) -> bool {
-        let started = self.started.load(Relaxed);
-        started > 0
-            && started == before
-            && started == self.completed.load(Relaxed)
-            && !self.blocked.load(Relaxed)
+    let (mut stream, unread) = io.into_inner().into_inner(&read_buf);
+    if is_closed {
+        let _ = timeout(LINGER_TIMEOUT, copy(&mut stream, &mut sink())).await;
+        return None;
     }
+    Some((stream, unread))
 }
 
 /// Marks a request as in flight until the guard is dropped.
 struct RequestGuard(Arc<Activity>);
 
 impl RequestGuard {
-    fn begin(activity: &Arc<Activity>) -> RequestGuard {
+    fn begin(activity: &Arc<Activity>, has_body: bool) -> RequestGuard {
         activity.started.fetch_add(1, Relaxed);
+        activity.has_unread_body.store(has_body, Relaxed);
         RequestGuard(activity.clone())
+    }
+
+    /// Moves the guard into the response, and decides whether another request can follow it.
+    fn attach(self, mut response: Response<ResponseBody>) -> Response<GuardedBody> {
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            self.0.is_upgraded.store(true, Relaxed);
+            self.0.has_unread_body.store(false, Relaxed);
+        } else if self.0.has_unread_body.load(Relaxed) {
+            if response.extensions().get::<BodyConsumed>().is_some() {
+                self.0.has_unread_body.store(false, Relaxed);
+            } else {
+                // The rest of the body must never be taken for the next request.
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+        }
+        response.map(|body| GuardedBody { body, _guard: self })
     }
 }
 
@@ -150,69 +152,5 @@ impl Body for GuardedBody {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-/// A stream that first replays bytes that were already read.
-struct PrefixedStream<S> {
-    stream: S,
-    prefix: Bytes,
-    activity: Arc<Activity>,
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for PrefixedStream<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.prefix.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
-        }
-        let count = self.prefix.len().min(buffer.remaining());
-        buffer.put_slice(&self.prefix[..count]);
-        self.prefix.advance(count);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> PrefixedStream<S> {
-    /// Records whether the write is pending.
-    fn track_write<T>(&self, written: Poll<T>) -> Poll<T> {
-        self.activity.blocked.store(written.is_pending(), Relaxed);
-        Poll::Ready(ready!(written))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for PrefixedStream<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.track_write(written)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
-        self.track_write(written)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let flushed = Pin::new(&mut self.stream).poll_flush(context);
-        self.track_write(flushed)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -3,14 +3,21 @@
 
 mod basic_auth;
 mod body;
+mod client_stream;
 mod forward;
+mod forwarded;
 mod headers;
 mod keep_alive;
+mod location;
 mod pages;
 mod pool;
+mod request_line;
 mod route;
+mod sticky;
+mod task_stream;
 mod tls;
 mod traffic;
+mod upload;
 
 use super::balancer::Connections;
 use super::plan::Plan;
@@ -24,8 +31,9 @@ use bramble_host::trim_memory;
 use bramble_protocol::gateway::Traffic;
 use bramble_protocol::secret::Secret;
 use bytes::Bytes;
+use forwarded::Origin;
 use http::header::CONNECTION;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -146,12 +154,14 @@ impl HttpProxy {
         // Copy the path: a clone of the URI would pin the buffer that the next request needs.
         let (method, path) = (request.method().clone(), request.uri().path().to_string());
         let host = headers::host(request.uri(), request.headers()).unwrap_or_default();
-        let mut response = self.handle_request(request, &host, client_info).await;
+        let routing = self.state();
+        let origin = Origin::of(request.headers(), client_info, &routing.plan.trusted_proxies);
+        let mut response = self.handle_request(routing, request, &host, &origin).await;
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let app = response.extensions_mut().remove::<AppId>();
         self.counters.record(&CompletedRequest {
             unix_ms: since_epoch.as_millis() as u64,
-            client: client_info.client.ip().to_canonical(),
+            client: origin.client,
             method: method.as_str(),
             host: &host,
             path: &path,
@@ -232,7 +242,7 @@ impl HttpProxy {
     {
         let response = |request| async move {
             let mut response = self.handle_and_record(request, client_info).await;
-            if *self.draining.borrow() {
+            if *self.draining.borrow() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             response
@@ -240,6 +250,7 @@ impl HttpProxy {
         let mut builder = http1::Builder::new();
         builder
             .timer(TokioTimer::new())
+            .half_close(true)
             .header_read_timeout(HEADER_READ_TIMEOUT)
             .max_buf_size(HEADER_BYTES_MAX);
         keep_alive::serve_until_idle(stream, first, &builder, response).await
@@ -270,3 +281,6 @@ impl HttpProxy {
         };
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,8 +1,7 @@
 //! Pool of keep-alive connections to tasks.
 
-use bytes::Bytes;
-use http_body_util::{Either, Empty};
-use hyper::body::Incoming;
+use super::task_stream::TaskStream;
+use super::upload::RequestBody;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use std::collections::HashMap;
@@ -10,19 +9,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-/// How long a task may take to accept a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of idle connections per task.
 const IDLE_MAX: usize = 64;
 /// Idle time after which a connection is not reused. Many servers close idle connections after 5
 /// seconds, and a request must not race with that close.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The request body for a task: the client's body, or empty.
-pub(super) type RequestBody = Either<Incoming, Empty<Bytes>>;
 pub(super) type Sender = http1::SendRequest<RequestBody>;
 
 /// Reusable connections, by backend address.
@@ -68,8 +62,13 @@ impl Pool {
         if !force_new && let Some(sender) = self.take_idle(server).await {
             return Ok(Lease { sender, server, pool: self.clone() });
         }
-        let stream = TokioIo::new(connect_tcp(server).await?);
-        let (mut sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
+        let stream = TokioIo::new(TaskStream::connect(server).await?);
+        // A proxy must repair these two defects of a response (RFC 9112, sections 5.1 and 5.2).
+        let handshake = http1::Builder::new()
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .handshake(stream);
+        let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
         tokio::spawn(connection.with_upgrades());
         sender.ready().await.map_err(io::Error::other)?;
         Ok(Lease { sender, server, pool: self.clone() })
@@ -95,7 +94,7 @@ impl Pool {
         {
             return Ok(sender);
         }
-        let stream = TokioIo::new(connect_tcp(server).await?);
+        let stream = TokioIo::new(TaskStream::connect(server).await?);
         let builder = http2::Builder::new(TokioExecutor::new()).timer(TokioTimer::new()).clone();
         let (mut sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         tokio::spawn(connection);
@@ -118,10 +117,4 @@ impl Pool {
         state.shared.retain(|server, sender| keep(server) && !sender.is_closed());
         had_idle && state.idle.is_empty()
     }
-}
-
-async fn connect_tcp(server: SocketAddr) -> io::Result<TcpStream> {
-    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await??;
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }

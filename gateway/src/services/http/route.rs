@@ -1,7 +1,8 @@
 //! Matches a request to a route and checks that the client may use it.
 
 use super::body::ResponseBody;
-use super::{ClientInfo, HttpProxy, pages};
+use super::forwarded::Origin;
+use super::{ClientInfo, HttpProxy, headers, pages};
 use crate::services::plan::{Target, Transport};
 use crate::services::relay::RoutingState;
 use bramble_core::services::{Cidr, HttpRoute};
@@ -18,12 +19,19 @@ static DEFAULT_ROUTE: LazyLock<Arc<HttpRoute>> = LazyLock::new(Arc::default);
 impl HttpProxy {
     pub(super) async fn handle_request(
         &self,
+        routing: Arc<RoutingState>,
         request: Request<Incoming>,
         host: &str,
-        client_info: ClientInfo,
+        origin: &Origin,
     ) -> Response<ResponseBody> {
-        let (parts, body) = request.into_parts();
-        let routing = self.state();
+        let ((parts, body), client_info) = (request.into_parts(), origin.connection);
+        let reject = |problem| {
+            let text = format!("cannot route the request: {problem}");
+            pages::page(StatusCode::BAD_REQUEST, parts.headers.get(ACCEPT), &text)
+        };
+        if let Some(problem) = headers::host_problem(&parts.headers, host) {
+            return reject(problem);
+        }
         let challenge = routing.plan.acme_challenge.as_ref();
         if let Some(token) =
             challenge.and_then(|challenge| challenge.respond(host, parts.uri.path()))
@@ -31,13 +39,13 @@ impl HttpProxy {
             return pages::text(token);
         }
         let Some((route, target)) = find(&routing, host, parts.uri.path(), client_info) else {
-            let text = match host.is_empty() {
-                true => "cannot route the request: it has no Host header".to_string(),
-                false => format!("no app is configured for {host}{}", parts.uri.path()),
-            };
+            if host.is_empty() {
+                return reject("it has no Host header");
+            }
+            let text = format!("no app is configured for {host}{}", parts.uri.path());
             return pages::page(StatusCode::NOT_FOUND, parts.headers.get(ACCEPT), &text);
         };
-        if let Some(response) = intercept(&routing, route, target, &parts, host, client_info) {
+        if let Some(response) = intercept(&routing, route, target, &parts, host, origin) {
             return response;
         }
         if let Some(user) = &route.user
@@ -63,7 +71,7 @@ impl HttpProxy {
             target = woken_target;
         }
         let request = Request::from_parts(parts, body);
-        let mut response = self.forward(&route, target, request, (host, &path), client_info).await;
+        let mut response = self.forward(&route, target, request, (host, &path), origin).await;
         drop(in_flight);
         // Attach the app ID for the metrics and the access log.
         app.into_iter().for_each(|app| _ = response.extensions_mut().insert(app));
@@ -106,15 +114,16 @@ fn intercept(
     target: &Target,
     parts: &Parts,
     host: &str,
-    client_info: ClientInfo,
+    origin: &Origin,
 ) -> Option<Response<ResponseBody>> {
-    let client = client_info.client.ip().to_canonical();
+    let client = origin.client;
     if !routing.accepts(target, client) || !Cidr::allow_list_permits(&route.clients, client) {
         let text = "your IP address is not allowed to access this app";
         return Some(pages::page(StatusCode::FORBIDDEN, parts.headers.get(ACCEPT), text));
     }
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-    if route.to_https && !client_info.tls {
+    if route.to_https && !origin.https {
+        let host = origin.forwarded_host().unwrap_or(host);
         return pages::redirect(&format!("https://{host}{path}"));
     }
     None

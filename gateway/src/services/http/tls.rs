@@ -21,11 +21,14 @@ pub(super) struct Tls {
 struct Keys(RwLock<BTreeMap<String, Arc<CertifiedKey>>>);
 
 impl ResolvesServerCert for Keys {
-    /// Falls back to an arbitrary certificate if the client sends no SNI or an unknown host, since
-    /// the client may still accept it.
+    /// Prefers the host's own certificate to that of its wildcard. Falls back to an arbitrary
+    /// certificate if the client sends no SNI or an unknown host, since the client may accept it.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        let by_sni = hello.server_name().and_then(|host| keys.get(&host.to_ascii_lowercase()));
+        let by_sni = hello.server_name().and_then(|host| {
+            let host = host.trim_end_matches('.').to_ascii_lowercase();
+            keys.get(&host).or_else(|| keys.get(&format!("*.{}", host.split_once('.')?.1)))
+        });
         by_sni.or_else(|| keys.values().next()).cloned()
     }
 }
