@@ -253,7 +253,11 @@ impl<P: Driver> TaskRunner<P> {
                     let request = stop_requests.borrow_and_update().clone();
                     if let Some(request) = request {
                         monitor.end();
-                        container.stop(request.grace_ms).await;
+                        // Draining the connections may take longer than the lease lasts.
+                        tokio::select! {
+                            () = container.stop(request.grace_ms) => {}
+                            () = self.keep_lease(&container, &mut lease), if leased => {}
+                        }
                     }
                 }
                 event = monitor.next() => self.send_event(event).await,
@@ -271,6 +275,15 @@ impl<P: Driver> TaskRunner<P> {
         };
         let reason = self.stop_request().and_then(|request| request.reason);
         terminal_status(&exit, &applied.spec, reason.as_ref())
+    }
+
+    /// Passes each lease renewal on to the container. Never returns.
+    async fn keep_lease(&self, container: &P::Container, lease: &mut watch::Receiver<u64>) {
+        while lease.changed().await.is_ok() {
+            let until_ms = *lease.borrow_and_update();
+            container.renew(self.assignment.spec.disconnect.deadline(until_ms)).await;
+        }
+        std::future::pending().await
     }
 
     /// Applies the assigned size to a running container, and reports the result once per app

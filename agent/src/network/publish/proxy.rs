@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// Maximum concurrent connections per published TCP port.
@@ -33,7 +33,8 @@ pub struct ProxyPublisher {
     served: Mutex<BTreeMap<(Transport, u16), ProxiedPort>>,
 }
 
-/// One published port; dropping it closes the port and all its connections.
+/// One published port; dropping it closes the port. Open TCP connections continue, so that a
+/// stopping task can drain them.
 #[derive(Debug)]
 struct ProxiedPort {
     to: SocketAddrV4,
@@ -141,7 +142,6 @@ fn in_use(error: &io::Error) -> bool {
 
 async fn serve_tcp(listener: TcpListener, to: SocketAddrV4) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let mut connections = JoinSet::new();
     let backend =
         Arc::new(Backend { address: to, published: Instant::now(), has_accepted: false.into() });
     loop {
@@ -156,13 +156,12 @@ async fn serve_tcp(listener: TcpListener, to: SocketAddrV4) {
             }
         };
         let backend = backend.clone();
-        connections.spawn(async move {
+        tokio::spawn(async move {
             if let Err(error) = proxy_connection(client, &backend).await {
                 tracing::debug!(%error, %to, "proxied connection failed");
             }
             drop(permit);
         });
-        while connections.try_join_next().is_some() {}
     }
 }
 
