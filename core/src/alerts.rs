@@ -263,6 +263,7 @@ mod tests {
                 attributes: BTreeMap::new(),
                 reachable: name != "pi-1",
                 reach: Default::default(),
+                tunnel: None,
             };
             state.agents.insert(agent.id.clone(), agent);
         }

@@ -199,6 +199,12 @@ pub enum Command {
     /// Record a network dropout: an agent was unreachable from every node, then reconnected without
     /// restarting.
     RecordDropout { agent_id: AgentId },
+    /// Create a network. Requires [`crate::level::NETWORKS`], as do the next two commands.
+    CreateNetwork { name: String, internal: bool, labels: BTreeMap<String, String> },
+    /// Remove a network that no app, pod or job uses.
+    RemoveNetwork { name: String },
+    /// Make the nodes set up and probe tunnels to each other for a short time.
+    CheckTunnels,
 }
 
 /// How a command is treated while the leader's disk is full.
@@ -251,6 +257,7 @@ impl Command {
             Command::AdmitNode { .. }
             | Command::AddCallback { .. }
             | Command::PutSecret { .. }
+            | Command::CreateNetwork { .. }
             | Command::RunJob { .. } => DiskPriority::Adds,
             Command::Assign { .. } | Command::StartRuns { .. } | Command::Scale { .. } => {
                 DiskPriority::Launches
@@ -473,6 +480,25 @@ pub enum Rejection {
     TokensFull { max: u32 },
     #[error("an agent can have at most {max} custom attributes and at most {max} roles")]
     AgentSettingsFull { max: u32 },
+    #[error("network '{0}' already exists")]
+    NetworkExists(String),
+    #[error("network '{0}' does not exist")]
+    NetworkUnknown(String),
+    #[error("network '{name}' is in use by {}. Remove or change them first", user_list(users))]
+    NetworkInUse { name: String, users: Vec<AppId> },
+    #[error("too many networks (limit {max}). Remove an unused network")]
+    NetworksFull { max: u32 },
+}
+
+/// Lists the first few apps, pods and jobs.
+fn user_list(users: &[AppId]) -> String {
+    const LISTED_MAX: usize = 5;
+    let name = |id: &AppId| id.job_name().map_or(id.to_string(), |job| format!("job {job}"));
+    let listed = users.iter().take(LISTED_MAX).map(name).collect::<Vec<_>>().join(", ");
+    match users.len().saturating_sub(LISTED_MAX) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
 }
 
 fn not_ready(apps: &[AppId]) -> String {

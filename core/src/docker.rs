@@ -58,7 +58,7 @@ const ALTERNATIVES: [(&str, &str); 28] = [
     ("ip", "remove it; bramble assigns IP addresses"),
     ("ipc", "remove it; use a volume or a pod to share memory between containers"),
     ("label-file", "set the labels in labels"),
-    ("link", "put the other app's address into env"),
+    ("link", "put both apps on one network, and set network-alias in the other app"),
     ("mount", "use container.volumes"),
     ("p", "use portMappings"),
     ("pid", "remove it; each container has its own PID namespace"),
@@ -72,6 +72,8 @@ const ALTERNATIVES: [(&str, &str); 28] = [
     ("uts", "remove it, or set hostname"),
     ("volumes-from", "add the volume to each app"),
 ];
+/// Values of the `network` option that select a mode instead of a network.
+pub const NETWORK_MODES: [&str; 4] = ["host", "bridge", "none", "default"];
 /// Placeholder for the address at which a container reaches its host.
 pub const HOST_GATEWAY: &str = "host-gateway";
 #[derive(Debug, PartialEq, Eq, Error)]
@@ -132,8 +134,39 @@ pub struct Parameters {
     pub no_new_privileges: bool,
     /// Disable the seccomp filter.
     pub unconfined: bool,
-    /// The value of the `network` option.
-    pub network: Option<String>,
+    /// The values of the `network` option.
+    pub networks: Vec<NetworkOption>,
+    /// DNS names on all of the networks.
+    pub network_aliases: Vec<String>,
+}
+
+/// A value of the `network` option: `NAME`, or `name=NAME,alias=ALIAS,...`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NetworkOption {
+    pub name: String,
+    pub aliases: Vec<String>,
+}
+
+impl NetworkOption {
+    fn parse(value: &str) -> Option<NetworkOption> {
+        if !value.contains('=') {
+            return Some(NetworkOption { name: value.into(), aliases: Vec::new() });
+        }
+        let mut option = NetworkOption::default();
+        for field in value.split(',') {
+            match field.trim().split_once('=')? {
+                ("name", name) => option.name = name.into(),
+                ("alias", alias) => option.aliases.push(alias.into()),
+                _ => return None,
+            }
+        }
+        Some(option).filter(|option| !option.name.is_empty())
+    }
+
+    /// Returns whether the value names a network instead of selecting a mode.
+    pub fn is_named(&self) -> bool {
+        !NETWORK_MODES.contains(&self.name.as_str())
+    }
 }
 
 /// A host device passed to a task.
@@ -291,7 +324,11 @@ impl Parameters {
             "security-opt" => self.apply_security_opt(value).ok_or_else(|| {
                 invalid("use no-new-privileges, seccomp=unconfined or apparmor=unconfined")
             })?,
-            "net" | "network" => self.network = Some(value.to_string()),
+            "net" | "network" => self.networks.push(
+                NetworkOption::parse(value)
+                    .ok_or_else(|| invalid("use NAME, or name=NAME,alias=ALIAS"))?,
+            ),
+            "net-alias" | "network-alias" => self.network_aliases.push(value.to_string()),
             _ => return Err(ParameterError::Unknown { key: key.to_string() }),
         }
         Ok(())
@@ -395,7 +432,7 @@ mod tests {
             access: access.into(),
         };
         assert_eq!(got.devices, [device("/dev/ttyUSB0", "rwm"), device("/dev/zigbee", "rw")]);
-        assert_eq!(got.network.as_deref(), Some("host"));
+        assert_eq!(got.networks, [NetworkOption { name: "host".into(), aliases: vec![] }]);
         assert!(got.read_only);
         assert_eq!(got.entrypoint, Some(vec![]));
     }

@@ -195,6 +195,8 @@ pub enum RefusedAssignment {
     Unsuitable,
     /// A secret that the app needs does not exist.
     SecretMissing,
+    /// The app joins a network, and the agent has no free address.
+    NoAddress,
     /// The instance's volumes are on another agent.
     NotReserved,
     /// The agent is draining.

@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::model::{AgentId, State};
 
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = 6;
+pub const LEVEL: u32 = 7;
 
 /// Data of removed apps is retained for a while.
 pub(crate) const RETAINED_DATA: u32 = 1;
@@ -48,6 +48,8 @@ pub(crate) const PROJECT_LABEL: u32 = 5;
 pub const EXIT_REASONS: u32 = 6;
 /// Changing the label with a Compose project's directory does not restart its tasks.
 pub(crate) const WORKING_DIR_LABEL: u32 = 6;
+/// Networks, and the settings for them and for gateways.
+pub const NETWORKS: u32 = 7;
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
 /// it could not read the log.
@@ -57,6 +59,9 @@ pub(crate) fn raise(state: &mut State, level: u32) -> Result<Vec<Event>, Rejecti
     if before < SUBNETS && state.level >= SUBNETS {
         let agents: Vec<AgentId> = state.agents.keys().cloned().collect();
         agents.iter().for_each(|agent_id| state.allocate_subnet(agent_id));
+    }
+    if before < NETWORKS && state.level >= NETWORKS {
+        state.overlay.since = Some(state.now);
     }
     Ok(Vec::new())
 }

@@ -7,21 +7,20 @@
 mod job;
 mod pod;
 
+use crate::labels::{LABEL_DRAIN_TIMEOUT, duration_ms};
 use crate::model::{
     AgentId, App, AppId, Assignment, BYTES_PER_MIB, ContainerKind, DeviceRequest, DisconnectPolicy,
     EnvValue, ExitPolicy, Goal, GroupId, HeldDevice, Instance, Limit, LinuxInfo, PortDefinition,
     PortMapping, Protocol, PublishedPort, ReadinessCheck, ReadinessProbe, Resources, State, Task,
     TaskCommand, TaskDevice, TaskId, TaskImage, TaskNetwork, TaskSpec,
 };
+use crate::services::restricted_host_ports;
 use std::collections::BTreeMap;
 
 /// Time between SIGTERM and SIGKILL if an app sets none (Mesos' executor default).
 pub const KILL_GRACE_DEFAULT_MS: u64 = 3000;
 /// The variable that tells a task whether its group enforces its role.
 const ENFORCES_ROLE: &str = "MARATHON_APP_ENFORCE_GROUP_ROLE";
-/// The first container port used for mappings that have neither a fixed container port nor a host
-/// port.
-const ANY_PORT_BEGIN: u16 = 31_000;
 /// Labels whose key has more characters than this are omitted from the environment, as in Marathon.
 const LABEL_KEY_CHARS_MAX: usize = 492;
 /// Labels whose value has more characters than this are omitted too.
@@ -148,18 +147,12 @@ fn ports<'a>(app: &'a App, task: &Task) -> Vec<TaskPort<'a>> {
         };
         return app.port_definitions.iter().zip(host_ports).map(to_port).collect();
     }
-    let to_port = |(fallback, mapping): (u16, &'a PortMapping)| {
+    let to_port = |(listen_port, mapping): (u16, &'a PortMapping)| {
         let host = mapping.host_port.and_then(|_| host_ports.next());
-        let container_port = match mapping.container_port {
-            0 => host.unwrap_or(fallback),
-            port => port,
-        };
         let (name, requested) = (mapping.name.as_deref(), mapping.container_port);
-        TaskPort { name, requested, host, listen_port: container_port }
+        TaskPort { name, requested, host, listen_port }
     };
-    // Nothing else listens in a container's network namespace, so any port is free if none is
-    // requested.
-    (ANY_PORT_BEGIN..).zip(app.port_mappings()).map(to_port).collect()
+    app.listen_ports(&task.ports).into_iter().zip(app.port_mappings()).map(to_port).collect()
 }
 
 /// Resolves each readiness check's port name. A check with an unknown name (which validation
@@ -214,12 +207,21 @@ fn decimal(value: u64, unit: u64) -> String {
 /// from [`State::assigned_app`].
 pub fn assignment(app: &App, instance: &Instance) -> Option<Assignment> {
     let task = instance.task.as_ref()?;
+    let drain_ms =
+        app.labels.get(LABEL_DRAIN_TIMEOUT).and_then(|time| duration_ms(time.trim()).ok());
+    let mut spec = TaskSpec { overlay: instance.address, drain_ms, ..spec(app, instance, task) };
+    if let (Some(_), TaskNetwork::Bridge(published)) = (instance.address, &mut spec.network) {
+        // An open host port would bypass the restriction. Gateways use the overlay instead.
+        for (port, _) in published.iter_mut().zip(restricted_host_ports(app)).filter(|it| it.1) {
+            (port.tcp, port.udp) = (false, false);
+        }
+    }
     Some(Assignment {
         task_id: task.id.clone(),
         instance_id: instance.id.clone(),
         app_id: instance.app_id.clone(),
         app_version: instance.assigned_version(),
-        spec: spec(app, instance, task),
+        spec,
         run: instance.goal == Goal::Running,
     })
 }
@@ -308,6 +310,8 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         check_ports: ports(app, task).into_iter().map(|port| port.listen_port).collect(),
         probe_early: crate::labels::policy(app).0.is_some(),
         subnet: None,
+        overlay: None,
+        drain_ms: None,
     }
 }
 

@@ -16,10 +16,11 @@ use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::model::{State, Time};
 use bramble_net::validity;
+use bramble_protocol::ACME_ORDERS;
 use bramble_protocol::native::HostCertificate;
 use bramble_protocol::{API_HOST, acme_certificate_secret, timestamp};
 use certificate::{Need, StoredCertificate};
-use history::{HISTORY_SECRET, History};
+use history::History;
 use order::{ORDER_TIMEOUT, OrderError, Orderer};
 use problems::Orders;
 use std::collections::BTreeMap;
@@ -136,7 +137,7 @@ impl Acme {
     async fn order_loop(&self, server: &AcmeServer) {
         let mut certificates = self.dispatcher.certificates().subscribe();
         let mut changes = self.store.watch();
-        let history_version = |state: &State| Some(state.secrets.get(HISTORY_SECRET)?.version);
+        let history_version = |state: &State| Some(state.secrets.get(ACME_ORDERS)?.version);
         loop {
             let hosts = certificates.borrow_and_update().clone();
             let version = self.store.read(history_version);
@@ -200,7 +201,7 @@ impl Acme {
     }
 
     fn history(&self, state: &State) -> History {
-        let secret = self.vault.open(state, HISTORY_SECRET).ok().flatten();
+        let secret = self.vault.open(state, ACME_ORDERS).ok().flatten();
         secret.map(|secret| History::decode(&secret)).unwrap_or_default()
     }
 
@@ -210,13 +211,15 @@ impl Acme {
     ) -> Result<(), VaultError> {
         let (mut history, now) = (self.store.read(|state| self.history(state)), self.store.now());
         change(&mut history, now);
-        self.vault.put(HISTORY_SECRET, &history.encode(now)).await
+        self.vault.put(ACME_ORDERS, &history.encode(now)).await
     }
 
     fn set_storage_error(&self, error: Option<&VaultError>) {
         let error = error.map(|error| {
             tracing::warn!(%error, "failed to store the history of ACME orders");
-            format!("ACME orders are paused, because the secret {HISTORY_SECRET} cannot be stored: {error}")
+            format!(
+                "ACME orders are paused, because the secret {ACME_ORDERS} cannot be stored: {error}"
+            )
         });
         *self.storage_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
     }

@@ -149,6 +149,7 @@ mod tests {
             occupied_ports: vec![],
             denied: <_>::default(),
             supports_jobs: true,
+            tunnels: <_>::default(),
         }
     }
 

@@ -4,16 +4,19 @@
 use crate::message::ServiceUpdate;
 use crate::secret::Secret;
 pub use crate::usage::AppTraffic;
-use bramble_core::model::{AppId, HostAlert};
+use bramble_core::model::{AgentId, AppId, HostAlert, Ipv4Cidr, TunnelReport};
 use bramble_core::services::{PortExposure, ServiceTable};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 /// The gateway's socket in the run directory.
 pub const GATEWAY_SOCKET: &str = "gateway.sock";
 /// The port for DNS.
 pub const DNS_PORT: u16 = 53;
+/// The port on which the gateway serves DNS to tasks on networks. nftables redirects their queries
+/// to it, so that another DNS server can have port 53 on all of the host's addresses.
+pub const REDIRECTED_DNS_PORT: u16 = 7453;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToGateway {
@@ -52,6 +55,41 @@ pub struct NodeNetwork {
     /// Host ports used by tasks on this node.
     #[serde(rename = "held")]
     pub task_ports: Vec<u16>,
+    /// `None` from an older agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlay: Option<OverlayIdentity>,
+}
+
+/// The data with which a gateway takes part in the overlay.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OverlayIdentity {
+    pub agent_id: AgentId,
+    /// The node's WireGuard private key.
+    pub private_key: Secret,
+    pub port: u16,
+    /// The name of the container bridge.
+    pub bridge: String,
+    /// The addresses at which the agent has seen other nodes, latest first. Unlike those in the
+    /// service table, they are updated without a master.
+    pub discovered: BTreeMap<AgentId, Vec<IpAddr>>,
+}
+
+/// The state of a node's part of the overlay.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OverlayStatus {
+    /// The node's subnet, while it has its address there.
+    pub subnet: Option<Ipv4Cidr>,
+    /// The addresses of the local tasks whose isolation rules are in place.
+    pub admitted: BTreeSet<Ipv4Addr>,
+    /// The problem that keeps tasks from being admitted.
+    pub failure: Option<HostAlert>,
+    /// The host's own networks inside the cluster range. Their addresses belong to other hosts.
+    pub shadowed: Vec<Ipv4Cidr>,
+    /// The MTU for the interfaces of new tasks.
+    pub mtu: u32,
+    pub tunnels: TunnelReport,
+    /// Whether other nodes may depend on this node to reach each other.
+    pub is_relay: bool,
 }
 
 /// A host port that is forwarded to a container.
@@ -67,6 +105,12 @@ pub struct PortForward {
 pub struct DnsListener {
     pub ip: IpAddr,
     pub clients: DnsClients,
+    #[serde(default = "dns_port")]
+    pub port: u16,
+}
+
+fn dns_port() -> u16 {
+    DNS_PORT
 }
 
 /// The clients whose DNS queries the gateway serves on an address.
@@ -106,6 +150,9 @@ pub enum FromGateway {
     HandoverState(Box<HandoverState>),
     /// Why the gateway cannot write its nftables rules; `None` when it can.
     Alert(Option<HostAlert>),
+    Overlay(OverlayStatus),
+    /// The problem with the floating cluster address, if there is one.
+    ClusterAddressAlert(Option<HostAlert>),
 }
 
 /// Statistics of the requests that a gateway has served.

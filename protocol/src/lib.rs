@@ -28,9 +28,12 @@ pub const API_HOST: &str = "";
 /// Name of the secret with the key of the ACME account.
 pub const ACME_ACCOUNT: &str = "acme-account";
 
+/// Name of the secret with the history of ACME orders.
+pub const ACME_ORDERS: &str = "acme-orders";
+
 /// Whether a secret belongs to the cluster itself. Only administrators may change or mount one.
 pub fn is_cluster_secret(name: &str) -> bool {
-    [HTTPS_CA_SECRET, FIRST_USER_CODE, ACME_ACCOUNT].contains(&name)
+    [HTTPS_CA_SECRET, FIRST_USER_CODE, ACME_ACCOUNT, ACME_ORDERS].contains(&name)
 }
 
 /// Returns the name of the secret that holds a host's ACME certificate.

@@ -10,7 +10,9 @@ use crate::usage::Span;
 use bramble_core::model::{
     Agent, AppId, Assignment, NodeId, NodeRole, Offer, TaskId, TaskStatus, VolumeId,
 };
-use bramble_core::services::{AcmeChallenge, NodeAddress, Service, ServiceTable};
+use bramble_core::services::{
+    AcmeChallenge, ClusterNetwork, Members, NodeAddress, Service, ServiceTable,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -147,6 +149,12 @@ pub struct ServiceUpdate {
     /// The table's ACME challenge data after this update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<AcmeChallenge>,
+    /// Changed network members. An empty list removes the entry.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub members: Members,
+    /// `None` means unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<Arc<ClusterNetwork>>,
 }
 
 /// Changes to the HTTPS certificates, by host. Each value is a PEM chain and private key.
@@ -237,22 +245,31 @@ impl ServiceUpdate {
                 .cloned()
                 .collect(),
             nodes: (is_full || before.nodes != after.nodes).then(|| after.nodes.clone()),
-            put: BTreeMap::new(),
+            members: (before.members.keys().filter(|id| !after.members.contains_key(*id)))
+                .map(|id| (id.clone(), Arc::default()))
+                .collect(),
+            cluster: (before.cluster != after.cluster).then(|| after.cluster.clone()),
             ..ServiceUpdate::default()
         }];
         let mut tasks = 0;
-        for (id, service) in
-            after.services.iter().filter(|(id, service)| !is_unchanged(id, service))
-        {
+        let mut add = |count: usize, change: &dyn Fn(&mut ServiceUpdate)| {
             if tasks > UPDATE_TASKS_MAX {
-                (tasks, updates) = (0, [updates, vec![ServiceUpdate::default()]].concat());
+                updates.push(ServiceUpdate::default());
+                tasks = 0;
             }
-            tasks += 1 + service.backends.len();
-            updates
-                .last_mut()
-                .expect("updates is never empty")
-                .put
-                .insert(id.clone(), service.clone());
+            tasks += 1 + count;
+            updates.last_mut().into_iter().for_each(change);
+        };
+        for (id, service) in after.services.iter().filter(|(id, it)| !is_unchanged(id, it)) {
+            add(service.backends.len(), &|update| {
+                _ = update.put.insert(id.clone(), service.clone())
+            });
+        }
+        for (id, groups) in
+            after.members.iter().filter(|(id, it)| before.members.get(id) != Some(it))
+        {
+            let count = groups.iter().map(|group| group.tasks.len()).sum();
+            add(count, &|update| _ = update.members.insert(id.clone(), groups.clone()));
         }
         updates.retain(|update| *update != ServiceUpdate::default());
         if updates.is_empty() && before.proof != after.proof {
@@ -275,6 +292,11 @@ impl ServiceUpdate {
             table.nodes = nodes;
         }
         table.proof = self.proof;
+        table.members.extend(self.members);
+        table.members.retain(|_, groups| !groups.is_empty());
+        if let Some(cluster) = self.cluster {
+            table.cluster = cluster;
+        }
     }
 }
 
@@ -493,6 +515,7 @@ mod tests {
             ports: vec![number],
             readiness: Ready,
             weight: 1,
+            overlay: None,
         };
         let service =
             Arc::new(Service { ports: vec![], backends: (0..tasks).map(backend).collect() });

@@ -106,7 +106,9 @@
     if (app.container?.docker) ['portMappings', 'network'].forEach((key) => delete app.container.docker[key]);
     if (!isHost()) {
       app.networks = networks ?? [{ mode: network.value }];
-      if (rows.length) (app.container ??= {}).portMappings = rows.map((row) => ({ hostPort: 0, ...row }));
+      // On a network, a host port would publish a private port.
+      const defaults = network.value === 'container' ? {} : { hostPort: 0 };
+      if (rows.length) (app.container ??= {}).portMappings = rows.map((row) => ({ ...defaults, ...row }));
       return;
     }
     if (networks) app.networks = networks;

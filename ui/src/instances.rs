@@ -61,7 +61,8 @@ fn row(
         UrlPart(task.agent_id.as_str()),
         Text(&task.host)
     );
-    for port in &task.ports {
+    let closed = bramble_core::services::closed_host_ports(snapshot.state, instance);
+    for port in task.ports.iter().filter(|port| !closed.contains(port)) {
         let at = format!("{}:{port}", task.advertised_host());
         add!(html, "<a href=\"http://{}/\" rel=\"noreferrer\">{}</a> ", Text(&at), Text(&at));
     }

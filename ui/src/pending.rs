@@ -69,6 +69,8 @@ fn describe_reason(texts: &Texts, reason: &Reason) -> String {
         | Reason::Forbidden { .. }
         | Reason::TaskMigrating
         | Reason::JobsUnsupported { .. }
+        | Reason::NetworksUnsupported { .. }
+        | Reason::AddressesExhausted { .. }
         | Reason::DeclinedScarceResources => reason.describe(),
     }
 }

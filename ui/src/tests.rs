@@ -26,6 +26,7 @@ fn state(name: &str) -> State {
             attributes: [(name.to_string(), name.to_string())].into(),
             reachable: node_name == "pi-1",
             reach: Default::default(),
+            tunnel: None,
         };
         state.agents.insert(agent.id.clone(), agent);
     }

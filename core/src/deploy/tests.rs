@@ -162,6 +162,7 @@ fn state_with(app: App, rows: &[Row]) -> State {
             attributes: [("rack".to_string(), rack.to_string())].into_iter().collect(),
             reachable: true,
             reach: <_>::default(),
+            tunnel: None,
         };
         state.agents.insert(agent.id.clone(), agent);
     }

@@ -3,7 +3,8 @@
 mod autoscale;
 mod rollout;
 
-pub use autoscale::{LABEL_AUTOSCALE_IDLE, is_autoscale_label, policy};
+pub use crate::model::LABEL_PROJECT;
+pub use autoscale::{LABEL_AUTOSCALE_IDLE, LABEL_AUTOSCALE_METRIC, is_autoscale_label, policy};
 pub use rollout::duration_ms;
 pub(crate) use rollout::ready_after_ms;
 pub use rollout::{BadLabel, RolloutOptions, rollout_options};
@@ -15,12 +16,10 @@ use crate::model::{
 use crate::typo::closest_match;
 use autoscale::{
     LABEL_AUTOSCALE_CONCURRENCY, LABEL_AUTOSCALE_CPU, LABEL_AUTOSCALE_LATENCY, LABEL_AUTOSCALE_MAX,
-    LABEL_AUTOSCALE_MEM, LABEL_AUTOSCALE_METRIC, LABEL_AUTOSCALE_MIN, LABEL_AUTOSCALE_RPS,
+    LABEL_AUTOSCALE_MEM, LABEL_AUTOSCALE_MIN, LABEL_AUTOSCALE_RPS,
 };
 
 const PREFIX: &str = "BRAMBLE_";
-/// The Compose project that an app was deployed from, as Docker Compose labels its containers.
-pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 /// The directory that a Compose project without a name was deployed from.
 pub const LABEL_WORKING_DIR: &str = "com.docker.compose.project.working_dir";
 
@@ -34,7 +33,12 @@ pub const LABEL_PROXY_PROTOCOL: &str = "BRAMBLE_PROXY_PROTOCOL";
 /// The secret that holds an app's HTTPS certificate and private key, in PEM format.
 pub const LABEL_CERTIFICATE: &str = "BRAMBLE_CERTIFICATE";
 
-const KNOWN: [&str; 21] = [
+/// How long a route waits for the next byte from a task or a client.
+pub const LABEL_HTTP_TIMEOUT: &str = "BRAMBLE_HTTP_TIMEOUT";
+/// How long open connections may delay a task's stop signal.
+pub const LABEL_DRAIN_TIMEOUT: &str = "BRAMBLE_DRAIN_TIMEOUT";
+
+const KNOWN: [&str; 23] = [
     LABEL_AUTOSCALE_CONCURRENCY,
     LABEL_AUTOSCALE_CPU,
     LABEL_AUTOSCALE_IDLE,
@@ -49,6 +53,8 @@ const KNOWN: [&str; 21] = [
     LABEL_CANARY,
     LABEL_CERTIFICATE,
     LABEL_DEVICES,
+    LABEL_DRAIN_TIMEOUT,
+    LABEL_HTTP_TIMEOUT,
     LABEL_ON_PARTITION,
     LABEL_PROXY_PROTOCOL,
     LABEL_READY_AFTER,

@@ -128,6 +128,13 @@ impl InstanceId {
         format!("{}.instance-", app.safe())
     }
 
+    /// Returns the hostname of a container with its own network namespace: the first 12 characters
+    /// of the UUID, which is the length that Docker uses.
+    pub fn hostname(&self) -> String {
+        let uuid = self.0.rsplit_once(".instance-").map_or(self.as_str(), |(_, uuid)| uuid);
+        uuid.chars().filter(char::is_ascii_alphanumeric).take(12).collect()
+    }
+
     /// Returns the id of this instance's task number `incarnation` (1-based).
     pub fn task(&self, incarnation: u32) -> TaskId {
         TaskId(format!("{}._app.{incarnation}", self.0))
@@ -168,6 +175,13 @@ impl NodeId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hostnames_are_short() {
+        let id = InstanceId::new("web.instance-01234567-89ab-cdef-0123-456789abcdef");
+        assert_eq!(id.hostname(), "0123456789ab");
+        assert_eq!(InstanceId::new("odd").hostname(), "odd");
+    }
 
     #[test]
     fn task_ids_name_their_instance() {

@@ -71,6 +71,11 @@ impl AppId {
     pub fn is_job(&self) -> bool {
         self.0.starts_with(PATH)
     }
+
+    /// Returns the name of the job that has this path.
+    pub fn job_name(&self) -> Option<&str> {
+        self.0.strip_prefix(PATH)
+    }
 }
 
 /// A job's definition.

@@ -1,6 +1,7 @@
 //! Read-only state queries that several modules share.
 
 use super::*;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -282,6 +283,14 @@ impl State {
         let same_config = |app_id: &AppId, first: Time, other: Time| {
             self.apps.get(app_id).is_some_and(|record| record.same_config(first, other))
         };
+        let without_addresses = LazyCell::new(|| self.agents_without_addresses());
+        let ineligible_for = |app: &App| {
+            let mut agents = ineligible.get(&app.id).cloned().unwrap_or_default();
+            if !self.attachments_of(app).is_empty() {
+                agents.extend(without_addresses.clone());
+            }
+            agents
+        };
         waiting
             .into_iter()
             .map(|(instance, app)| Demand {
@@ -290,7 +299,7 @@ impl State {
                 reservation: instance.reservation.as_ref(),
                 missing_secrets: self.missing_secrets(app),
                 avoided: avoided.get(&instance.app_id).cloned().unwrap_or_default(),
-                ineligible: ineligible.get(&instance.app_id).cloned().unwrap_or_default(),
+                ineligible: ineligible_for(app),
                 placed: placements
                     .get(&instance.app_id)
                     .into_iter()

@@ -1,6 +1,7 @@
 //! Cluster-wide settings, and the network dropout tolerance derived from them.
 
-use super::{AgentId, State, Time};
+use super::{AgentId, Ipv4Cidr, OverlayTransport, State, Time};
+use ::core::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 /// The attribute name and value that an agent reports if its only uplink is Wi-Fi.
@@ -16,6 +17,18 @@ const DROPOUT_MEMORY_MS: u64 = 24 * 3_600_000;
 pub struct ClusterSettings {
     /// How long any node may be silent before its tasks are replaced; `None`: automatic.
     pub dropout_tolerance_ms: Option<u64>,
+    /// The range from which tasks on networks get their addresses; `None`: automatic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub network_range: Option<Ipv4Cidr>,
+    /// `None`: WireGuard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub network_transport: Option<OverlayTransport>,
+    /// A LAN address that one healthy node holds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_address: Option<Ipv4Addr>,
+    /// The networks, in CIDR notation, of proxies whose `X-Forwarded-*` headers gateways accept.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub trusted_proxies: Vec<String>,
 }
 
 impl ClusterSettings {

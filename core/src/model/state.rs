@@ -83,7 +83,7 @@ pub struct State {
     #[serde(default)]
     #[serde(rename = "kept")]
     pub retained_data: BTreeMap<InstanceId, RetainedData>,
-    /// Each agent's part of the address range for containers.
+    /// Each agent's part of the address range for bridged containers.
     #[serde(default)]
     pub subnets: BTreeMap<AgentId, u16>,
     /// Users of the API by name.
@@ -99,6 +99,8 @@ pub struct State {
     /// When each agent last returned from a network dropout.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub dropouts: BTreeMap<AgentId, Time>,
+    #[serde(default, skip_serializing_if = "super::Overlay::is_default")]
+    pub overlay: super::Overlay,
     /// The feature level of all masters: see [`crate::level`].
     #[serde(default)]
     pub level: u32,

@@ -164,13 +164,17 @@ fn extra_demand<'a>(state: &'a State, app: &'a App, excluded: Option<&InstanceId
     let tasks = state.instances_of(&app.id).filter(remains).filter_map(|i| i.task.as_ref());
     let mut tasks: Vec<&Task> = tasks.filter(|task| task.misplaced.is_none()).collect();
     tasks.sort_by_key(|task| task.staged_at);
+    let mut ineligible = state.ineligible_agents(&app.id);
+    if !state.attachments_of(app).is_empty() {
+        ineligible.extend(state.agents_without_addresses());
+    }
     Demand {
         instance_id: InstanceId::compose(&app.id, "paper"),
         app,
         reservation: None,
         placed: tasks.into_iter().map(|task| state.place_of(task)).collect(),
         missing_secrets: state.missing_secrets(app),
-        ineligible: state.ineligible_agents(&app.id),
+        ineligible,
         avoided: BTreeMap::new(),
     }
 }
@@ -229,6 +233,7 @@ fn offers_from_state(state: &State) -> Vec<Offer> {
             occupied_ports: vec![],
             denied: <_>::default(),
             supports_jobs: true,
+            tunnels: <_>::default(),
         }
     };
     reachable.map(offer).collect()

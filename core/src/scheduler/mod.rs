@@ -225,6 +225,12 @@ fn rejection_reasons(
             reasons.push(Reason::AgentMaintenance { host: candidate.offer.hostname.clone() });
         }
         Some(Ineligibility::Leaving) => reasons.push(Reason::TaskMigrating),
+        Some(Ineligibility::NetworksUnsupported) => {
+            reasons.push(Reason::NetworksUnsupported { host: candidate.offer.hostname.clone() });
+        }
+        Some(Ineligibility::AddressesExhausted { subnet }) => {
+            reasons.push(Reason::AddressesExhausted { subnet: *subnet });
+        }
         None => {}
     }
     let (required, free) = (demand.need(), &candidate.free);

@@ -1,6 +1,6 @@
 //! The reasons for declining an offer, based on the list in Marathon's contract, section 2.5.
 
-use crate::model::{BYTES_PER_MIB, Permission, ROLE_ANY};
+use crate::model::{BYTES_PER_MIB, Ipv4Cidr, Permission, ROLE_ANY};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
@@ -68,6 +68,14 @@ pub enum Reason {
     JobsUnsupported {
         host: String,
     },
+    /// The agent runs an older version, which cannot isolate networks.
+    NetworksUnsupported {
+        host: String,
+    },
+    /// The agent's subnet is full. `None` means that the cluster range has no subnet left for it.
+    AddressesExhausted {
+        subnet: Option<Ipv4Cidr>,
+    },
     DeclinedScarceResources,
 }
 
@@ -95,6 +103,8 @@ impl Reason {
             | Reason::SecretMissing { .. }
             | Reason::DeviceMissing { .. }
             | Reason::JobsUnsupported { .. }
+            | Reason::NetworksUnsupported { .. }
+            | Reason::AddressesExhausted { .. }
             | Reason::TaskMigrating => "UnfulfilledConstraint",
             Reason::NoCorrespondingReservationFound { .. } => "NoCorrespondingReservationFound",
             Reason::AgentMaintenance { .. } => "AgentMaintenance",
@@ -157,6 +167,16 @@ impl Reason {
             Reason::JobsUnsupported { .. } => {
                 "this version of bramble does not support jobs".to_string()
             }
+            Reason::NetworksUnsupported { .. } => {
+                "this version of bramble does not support networks".to_string()
+            }
+            Reason::AddressesExhausted { subnet: Some(subnet) } => {
+                let count = subnet.task_addresses();
+                format!("all {count} addresses of the node's subnet {subnet} are in use")
+            }
+            Reason::AddressesExhausted { subnet: None } => {
+                "the cluster range has no subnet left for this node".to_string()
+            }
             Reason::DeclinedScarceResources => {
                 "the agent reserves its scarce resources".to_string()
             }
@@ -216,7 +236,14 @@ impl Reason {
             Reason::DeviceMissing { .. } => {
                 "connect another device, or stop the task that uses it".to_string()
             }
-            Reason::JobsUnsupported { host } => format!("update bramble on {host}"),
+            Reason::JobsUnsupported { host } | Reason::NetworksUnsupported { host } => {
+                format!("update bramble on {host}")
+            }
+            Reason::AddressesExhausted { .. } => {
+                "run fewer tasks on networks, or set a larger range with `bramble settings \
+                 network-range=CIDR`"
+                    .to_string()
+            }
             Reason::DeclinedScarceResources => "request the scarce resource".to_string(),
         }
     }

@@ -228,6 +228,7 @@ fn offer(name: &str, cpus_milli: u64, mem_bytes: u64) -> Offer {
         occupied_ports: vec![],
         denied: <_>::default(),
         supports_jobs: true,
+        tunnels: <_>::default(),
     }
 }
 
@@ -372,6 +373,7 @@ fn fixed_ports_outside_the_range_are_available_unless_a_task_holds_them() {
         attributes: BTreeMap::new(),
         reachable: true,
         reach: <_>::default(),
+        tunnel: None,
     };
     state.agents.insert(agent.id.clone(), agent);
     let demands = demands(&[out_of_range]);

@@ -2,21 +2,30 @@
 //! it serves DNS. No IO happens here.
 
 mod cidr;
+mod cluster_network;
 mod dns;
+mod exposure;
 mod http;
+mod members;
 mod ports;
+mod topology;
 mod traffic_split;
 
 pub use cidr::Cidr;
+pub use cluster_network::{ClusterNetwork, OverlayNode, cluster_network};
+pub use dns::{DnsAnswer, DnsClient, DnsQuery, NAME_SERVER, NetworkTask};
 pub use dns::{DnsRecords, SrvTarget, ZONE, fingerprint, label_of, name_of};
+pub use exposure::{closed_host_ports, published_service_ports};
 pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
-pub use ports::{Balance, PortExposure, PortOptions, Vip};
-pub(crate) use ports::{can_be_woken, options};
+pub use members::{Member, MemberGroup, Members, members};
+pub use ports::{Balance, PortExposure, PortOptions, VIP_RANGE, Vip};
+pub(crate) use ports::{can_be_woken, options, restricted_host_ports};
+pub use topology::{ServedPort, Topology};
 
 use crate::model::{
-    AgentId, AppId, AppRecord, Goal, Instance, Protocol, State, Task, TaskId, TaskState, Time,
+    AgentId, App, AppId, Goal, Instance, Protocol, State, Task, TaskId, TaskState, Time,
 };
-use ::core::net::{IpAddr, Ipv4Addr};
+use ::core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use ports::PortOwners;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,6 +40,11 @@ pub struct ServiceTable {
     /// Set while a certificate order is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<AcmeChallenge>,
+    /// The apps, pods and jobs that are on networks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub members: Members,
+    #[serde(default)]
+    pub cluster: Arc<ClusterNetwork>,
 }
 
 /// A node whose address is known.
@@ -74,6 +88,10 @@ pub struct ServicePort {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "taken")]
     pub conflicts: BTreeMap<u16, AppId>,
+    /// The networks that the app joins. If there are any, only their members can use its VIPs, and
+    /// a restricted port does not accept containers or other nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub networks: Vec<String>,
 }
 
 fn is_default(options: &PortOptions) -> bool {
@@ -86,12 +104,23 @@ pub struct Backend {
     pub task_id: TaskId,
     /// The address of the task's node.
     pub ip: IpAddr,
-    /// The task's host ports, in definition order.
+    /// The task's host port for each port of the service; 0 if it has none or it is closed.
     pub ports: Vec<u16>,
     pub readiness: Readiness,
     /// The task's share of connections, relative to the app's other tasks.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub weight: u32,
+    /// Set if the task is on a network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlay: Option<OverlayBackend>,
+}
+
+/// Where gateways reach a task through the overlay.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OverlayBackend {
+    pub address: Ipv4Addr,
+    /// The task's own port for each port of the service; 0 if it has none.
+    pub ports: Vec<u16>,
 }
 
 fn one() -> u32 {
@@ -164,8 +193,7 @@ pub fn services(
             }
         }
     }
-    let ports_entry = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
-    let ports: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(ports_entry).collect();
+    let ports = all_ports(state);
     let owners = PortOwners::of(state, &ports);
     let mut table = BTreeMap::new();
     for (id, app_ports) in &ports {
@@ -181,12 +209,21 @@ pub fn services(
 
 /// Returns an app's ports, with the apps that won any port conflicts.
 pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
-    let app_ports = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
-    let all: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(app_ports).collect();
+    let all = all_ports(state);
     let mut ports = all.get(id).cloned().unwrap_or_default();
     let owners = PortOwners::of(state, &all);
     ports.iter_mut().for_each(|port| port.conflicts = owners.taken(id, port));
     ports
+}
+
+fn all_ports(state: &State) -> BTreeMap<&AppId, Vec<ServicePort>> {
+    let apps = state.apps.iter();
+    apps.map(|(id, record)| (id, ports::ports(&record.app, &networks(state, &record.app))))
+        .collect()
+}
+
+fn networks(state: &State, app: &App) -> Vec<String> {
+    state.attachments_of(app).into_iter().map(|attachment| attachment.network).collect()
 }
 
 /// Returns the backend for a running task and, if it is only waiting out its minimum run time, the
@@ -199,34 +236,54 @@ fn backend(state: &State, instance: &Instance, now: Time) -> Option<(Backend, Op
     // A node without a network is disconnected, and reaches its tasks on loopback.
     let ip = address(state, &task.agent_id).unwrap_or(Ipv4Addr::LOCALHOST.into());
     let (readiness, ready_at) = readiness(state, instance, task, now);
-    let ports = backend_ports(state, instance, task);
-    Some((Backend { task_id: task.id.clone(), ip, ports, readiness, weight: 1 }, ready_at))
+    let (ports, own_ports) = backend_ports(state, instance, task);
+    let overlay =
+        instance.address.map(|it| OverlayBackend { address: it.address, ports: own_ports });
+    Some((Backend { task_id: task.id.clone(), ip, ports, readiness, weight: 1, overlay }, ready_at))
 }
 
-/// Returns a task's ports in the order of the current definition, with 0 for ports that the task
-/// was started without.
-fn backend_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
-    let (Some(record), Some(instance_app)) =
-        (state.apps.get(&instance.app_id), state.app_of(instance))
+/// Returns a task's host ports and, if it is on a network, its own ports. Both are in the order of
+/// the current definition, with 0 for ports that the task was started without.
+fn backend_ports(state: &State, instance: &Instance, task: &Task) -> (Vec<u16>, Vec<u16>) {
+    let (Some(record), Some(app)) = (state.apps.get(&instance.app_id), state.app_of(instance))
     else {
-        return task.ports.clone();
+        return (task.ports.clone(), Vec::new());
     };
-    if record.app.version == instance_app.version {
-        return task.ports.clone();
+    let (is_current, on_overlay) = (record.app.version == app.version, instance.address.is_some());
+    if is_current && !on_overlay {
+        return (task.ports.clone(), Vec::new());
     }
-    let (current_ports, instance_ports) = (ports::ports(&record.app), ports::ports(instance_app));
-    let is_same_port = |port: &ServicePort, other: &ServicePort| {
-        (port.number != 0 && port.number == other.number)
-            || (port.name.is_some() && port.name == other.name)
+    let started = ports::indexed_ports(app, &networks(state, app));
+    let positions: Vec<Option<usize>> = if is_current {
+        (0..started.len()).map(Some).collect()
+    } else {
+        let current = ports::ports(&record.app, &networks(state, &record.app));
+        let position = |port: &ServicePort| {
+            let is_same = |(_, other): &(usize, ServicePort)| {
+                (port.number != 0 && port.number == other.number)
+                    || (port.name.is_some() && port.name == other.name)
+                    || port.vips.iter().any(|vip| other.vips.contains(vip))
+            };
+            // The app has a single port, whose number has changed.
+            let only = (current.len() == 1 && started.len() == 1).then_some(0);
+            started.iter().position(is_same).or(only)
+        };
+        current.iter().map(position).collect()
     };
-    let port_index = |(at, port): (usize, &ServicePort)| {
-        let matched = instance_ports.iter().position(|other| is_same_port(port, other));
-        // The app has a single port, whose number has changed.
-        let port_index =
-            matched.or((current_ports.len() == 1 && instance_ports.len() == 1).then_some(at));
-        port_index.and_then(|port_index| task.ports.get(port_index)).copied().unwrap_or(0)
+    let listen_ports = app.listen_ports(&task.ports);
+    let port_pair = |at: usize| {
+        let (index, port) = started.get(at)?;
+        let host_port = task.ports.get(at).filter(|_| !(on_overlay && port.is_restricted()));
+        Some((host_port.copied().unwrap_or(0), listen_ports.get(*index).copied().unwrap_or(0)))
     };
-    current_ports.iter().enumerate().map(port_index).collect()
+    positions.into_iter().map(|at| at.and_then(port_pair).unwrap_or_default()).unzip()
+}
+
+/// Returns the overlay address of a task's first port, if it has no open host port for it.
+pub fn private_first_port(state: &State, instance: &Instance, task: &Task) -> Option<SocketAddr> {
+    let address = instance.address?.address;
+    let (host_ports, own_ports) = backend_ports(state, instance, task);
+    (*host_ports.first()? == 0).then_some((address, *own_ports.first()?).into())
 }
 
 /// Returns the advertised IP address of an agent, if it has reported one.

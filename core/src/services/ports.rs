@@ -1,10 +1,12 @@
 //! Service ports, and the labels that configure them.
 
-use super::{HttpRoute, ServicePort, http};
+use super::{HttpRoute, ServicePort, fingerprint, http};
 use crate::labels::{
-    BadLabel, LABEL_AUTOSCALE_IDLE, LABEL_BALANCE, LABEL_PROXY_PROTOCOL, LABEL_SERVICE,
+    BadLabel, LABEL_AUTOSCALE_IDLE, LABEL_AUTOSCALE_METRIC, LABEL_BALANCE, LABEL_PROXY_PROTOCOL,
+    LABEL_SERVICE,
 };
-use crate::model::{App, AppId, Endpoint, PortDefinition, PortMapping, Protocol, State, Time};
+use crate::model::{App, AppId, Ipv4Cidr, Protocol, State, Time};
+use ::core::net::Ipv4Addr;
 use ::core::str::FromStr;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -12,6 +14,10 @@ use std::sync::Arc;
 
 /// The prefix of DC/OS port labels such as `VIP_0`.
 const VIP_PREFIX: &str = "VIP_";
+
+/// Addresses of named VIPs. No network uses this reserved range, and its 27 bits make a collision
+/// of two names unlikely enough to need no allocation.
+pub const VIP_RANGE: Ipv4Cidr = Ipv4Cidr::new(Ipv4Addr::new(240, 0, 0, 0), 5);
 
 type Labels = BTreeMap<String, String>;
 
@@ -33,6 +39,9 @@ pub struct PortOptions {
     /// Clients outside the cluster can use only the HTTP route, not the service port.
     #[serde(skip_serializing_if = "is_false")]
     pub route_only: bool,
+    /// The leader reads the app's autoscaling metric from this port, through the overlay.
+    #[serde(skip_serializing_if = "is_false")]
+    pub scraped: bool,
 }
 
 fn is_false(value: &bool) -> bool {
@@ -80,6 +89,25 @@ pub struct Vip {
 }
 
 impl Vip {
+    /// Returns the address at which tasks reach the VIP: the one that the label gives, or else a
+    /// hash of the name in [`VIP_RANGE`]. Every node computes the same address.
+    pub fn address(&self) -> Ipv4Addr {
+        let is_usable = |ip: &Ipv4Addr| {
+            !(ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() || ip.is_broadcast())
+        };
+        let literal = self.name.parse().ok().filter(is_usable);
+        // Some clients mistake an address that ends in 0 or 255 for a network or a broadcast.
+        let hash = fingerprint(&self.name);
+        let (network, host) = ((hash >> 32) % (1 << (24 - VIP_RANGE.prefix())), 1 + hash % 254);
+        literal.unwrap_or(VIP_RANGE.nth((network << 8 | host) as u32))
+    }
+
+    /// Returns the name of the VIP through which the members of a network reach an app that scales
+    /// to zero. It cannot collide with a label, because labels lose their slashes.
+    pub(super) fn name_for_waking(app: &AppId) -> String {
+        app.to_string()
+    }
+
     fn parse(text: &str) -> Option<Vip> {
         let (name, port) = text.trim().rsplit_once(':')?;
         let name: String = name.chars().filter(|c| *c != '/').collect();
@@ -102,6 +130,7 @@ impl ServicePort {
             http: None,
             clients: Vec::new(),
             conflicts: BTreeMap::new(),
+            networks: Vec::new(),
         }
     }
 
@@ -124,8 +153,27 @@ impl ServicePort {
 
     /// Returns the distinct port numbers on which nodes serve this port.
     pub fn numbers(&self) -> impl Iterator<Item = u16> {
-        let vips = self.vips.iter().map(|vip| vip.port).filter(|port| *port != self.number);
+        // The VIPs of an app on networks exist only within those networks.
+        let vips = self.vips.iter().filter(|_| self.networks.is_empty());
+        let vips = vips.map(|vip| vip.port).filter(|port| *port != self.number);
         (self.number != 0).then_some(self.number).into_iter().chain(vips)
+    }
+
+    /// Returns whether labels close the port to some clients that can reach a node.
+    pub fn is_restricted(&self) -> bool {
+        self.options.open_to == PortExposure::Cluster
+            || self.options.route_only
+            || !self.clients.is_empty()
+    }
+
+    /// Returns whether any node may have to connect to the port's tasks.
+    pub fn is_used_by_nodes(&self) -> bool {
+        self.is_published() || self.options.scraped
+    }
+
+    /// Returns whether the gateways of all nodes route clients to this port.
+    pub fn is_published(&self) -> bool {
+        self.options.open_to != PortExposure::Nobody && (self.number != 0 || self.http.is_some())
     }
 }
 
@@ -162,52 +210,106 @@ pub(crate) fn options(app: &Labels, port: &Labels) -> (PortOptions, Vec<BadLabel
     (options, errors)
 }
 
-/// Returns the ports of an app or a pod, in the order of its tasks' ports.
-pub(super) fn ports(app: &App) -> Vec<ServicePort> {
-    let mut ports = labelled_ports(app);
-    for port in &mut ports {
-        port.options.awaits_checks = port.options.wakes && app.is_checked();
+/// A port of a definition, in any of its forms.
+struct DeclaredPort<'a> {
+    name: Option<&'a str>,
+    protocol: Protocol,
+    service_port: u16,
+    /// 0 if it is not fixed.
+    container_port: u16,
+    has_host_port: bool,
+    labels: &'a Labels,
+}
+
+fn declared_ports(app: &App) -> Vec<DeclaredPort<'_>> {
+    if let Some(pod) = &app.pod {
+        let ports = pod.endpoints().map(|(_, endpoint)| DeclaredPort {
+            name: Some(&endpoint.name),
+            protocol: endpoint.protocol,
+            service_port: 0,
+            container_port: endpoint.container_port.unwrap_or(0),
+            has_host_port: endpoint.host_port.is_some(),
+            labels: &endpoint.labels,
+        });
+        return ports.collect();
     }
-    ports
+    if app.is_host_network() {
+        let ports = app.port_definitions.iter().map(|definition| DeclaredPort {
+            name: definition.name.as_deref(),
+            protocol: definition.protocol,
+            service_port: definition.port,
+            container_port: 0,
+            has_host_port: true,
+            labels: &definition.labels,
+        });
+        return ports.collect();
+    }
+    let ports = app.port_mappings().iter().map(|mapping| DeclaredPort {
+        name: mapping.name.as_deref(),
+        protocol: mapping.protocol,
+        service_port: mapping.service_port,
+        container_port: mapping.container_port,
+        has_host_port: mapping.host_port.is_some(),
+        labels: &mapping.labels,
+    });
+    ports.collect()
+}
+
+/// Returns the ports of an app or a pod that joins `networks`, each with its index in the
+/// definition, which marathon-lb's labels use too.
+///
+/// Ports with a host port come first, in the order of the tasks' host ports. A port without one is
+/// listed only if the app is on a network and a label asks for a route, a VIP or a service port.
+pub(super) fn indexed_ports(app: &App, networks: &[String]) -> Vec<(usize, ServicePort)> {
+    let (mut on_host, mut on_overlay) = (Vec::new(), Vec::new());
+    let all = declared_ports(app);
+    let is_scraped = !networks.is_empty() && app.labels.contains_key(LABEL_AUTOSCALE_METRIC);
+    let scraped = is_scraped.then(|| all.iter().position(|port| port.has_host_port).unwrap_or(0));
+    for (index, declared) in all.into_iter().enumerate() {
+        let mut port = ServicePort::new(declared.name, declared.protocol, declared.service_port)
+            .with_labels(index, &app.labels, declared.labels);
+        port.networks = networks.to_vec();
+        port.options.awaits_checks = port.options.wakes && app.is_checked();
+        let is_tcp = declared.protocol != Protocol::Udp;
+        if port.options.wakes && !networks.is_empty() && is_tcp && declared.container_port != 0 {
+            port.vips
+                .push(Vip { name: Vip::name_for_waking(&app.id), port: declared.container_port });
+        }
+        port.options.scraped = Some(index) == scraped;
+        if declared.has_host_port {
+            on_host.push((index, port));
+            continue;
+        }
+        // Every mapping gets a service port, so having one does not show that the user wants it.
+        if [declared.labels, &app.labels].iter().all(|labels| !labels.contains_key(LABEL_SERVICE)) {
+            port.number = 0;
+        }
+        if !networks.is_empty() && (port.is_used_by_nodes() || !port.vips.is_empty()) {
+            on_overlay.push((index, port));
+        }
+    }
+    on_host.append(&mut on_overlay);
+    on_host
+}
+
+/// Like [`indexed_ports`], without the indexes.
+pub(super) fn ports(app: &App, networks: &[String]) -> Vec<ServicePort> {
+    indexed_ports(app, networks).into_iter().map(|(_, port)| port).collect()
+}
+
+/// Returns for each host port of an app whether labels restrict its clients.
+pub(crate) fn restricted_host_ports(app: &App) -> impl Iterator<Item = bool> {
+    ports(app, &[]).into_iter().map(|port| port.is_restricted())
 }
 
 /// Returns whether any traffic to the app passes through a gateway, which can wake it.
 pub(crate) fn can_be_woken(app: &App) -> bool {
-    ports(app).iter().any(|port| {
+    let networks: Vec<String> = app.attachments().into_iter().map(|it| it.network).collect();
+    ports(app, &networks).iter().any(|port| {
         // An app gets its service ports after validation; a pod has none.
         let is_proxied = app.pod.is_none() || port.http.is_some() || !port.vips.is_empty();
         is_proxied && port.protocol != Protocol::Udp && port.options.open_to != PortExposure::Nobody
     })
-}
-
-fn labelled_ports(app: &App) -> Vec<ServicePort> {
-    // marathon-lb indexes all ports of an app, including those without a host port.
-    if let Some(pod) = &app.pod {
-        let endpoints = pod.containers.iter().flat_map(|container| &container.endpoints);
-        let on_host = endpoints.enumerate().filter(|(_, endpoint)| endpoint.host_port.is_some());
-        let port =
-            |endpoint: &Endpoint| ServicePort::new(Some(&endpoint.name), endpoint.protocol, 0);
-        return on_host
-            .map(|(n, definition)| port(definition).with_labels(n, &app.labels, &definition.labels))
-            .collect();
-    }
-    if app.is_host_network() {
-        let ports = app.port_definitions.iter().enumerate();
-        let port = |definition: &PortDefinition| {
-            ServicePort::new(definition.name.as_deref(), definition.protocol, definition.port)
-        };
-        return ports
-            .map(|(n, definition)| port(definition).with_labels(n, &app.labels, &definition.labels))
-            .collect();
-    }
-    let mappings = app.port_mappings().iter().enumerate();
-    let published = mappings.filter(|(_, mapping)| mapping.host_port.is_some());
-    let port = |definition: &PortMapping| {
-        ServicePort::new(definition.name.as_deref(), definition.protocol, definition.service_port)
-    };
-    published
-        .map(|(n, definition)| port(definition).with_labels(n, &app.labels, &definition.labels))
-        .collect()
 }
 
 /// The owner of each service port, for resolving conflicts.

@@ -3,7 +3,14 @@ use crate::model::{AppId, TaskId};
 
 fn backend(task: &str, ip: &str, ports: &[u16], readiness: Readiness) -> Backend {
     let ip = ip.parse().expect("an address");
-    Backend { task_id: TaskId::new(task), ip, ports: ports.to_vec(), readiness, weight: 1 }
+    Backend {
+        task_id: TaskId::new(task),
+        ip,
+        ports: ports.to_vec(),
+        readiness,
+        weight: 1,
+        overlay: None,
+    }
 }
 
 fn port(name: Option<&str>, protocol: Protocol) -> ServicePort {

@@ -3,23 +3,26 @@
 //! Offers are not in the log, so each placement is revalidated against the replicated state. This
 //! prevents overcommitting even if the scheduler had stale data.
 
+use super::networks;
 use crate::command::InstancePlacement;
 use crate::event::{Event, RefusedAssignment};
 use crate::model::{
-    Agent, AgentId, App, Goal, HeldDevice, Protocol, Reservation, State, Task, TaskContainer,
-    TaskId, Usage,
+    Agent, AgentId, App, Goal, HeldDevice, OverlayAddress, Protocol, Reservation, State, Task,
+    TaskContainer, TaskId, Usage,
 };
 use crate::scheduler;
-use std::collections::BTreeMap;
+use ::core::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn assign(state: &mut State, assignments: &[InstancePlacement]) -> Vec<Event> {
     let mut usage: BTreeMap<AgentId, Usage> = BTreeMap::new();
-    let mut events = Vec::new();
+    let (mut events, mut addresses) = (Vec::new(), None);
     for placed in assignments {
         let agent_id = placed.agent_id.clone();
         let used = usage.entry(agent_id.clone()).or_insert_with(|| state.used_on(&agent_id));
-        match check(state, placed, used) {
-            Ok((task, reservation)) => {
+        let checked = check(state, placed, used);
+        match checked.and_then(|task| Ok((task, address(state, placed, &mut addresses)?))) {
+            Ok(((task, reservation), address)) => {
                 used.resources = used.resources.plus(&task.resources);
                 let volumes = reservation.as_ref().map(Reservation::resources);
                 used.resources = used.resources.plus(&volumes.unwrap_or_default());
@@ -27,7 +30,7 @@ pub(super) fn assign(state: &mut State, assignments: &[InstancePlacement]) -> Ve
                 used.devices.extend(task.devices.iter().cloned());
                 let task_id = task.id.clone();
                 if let Some(instance) = state.instances.get_mut(&placed.instance_id) {
-                    instance.task = Some(task);
+                    (instance.task, instance.address) = (Some(task), address);
                     instance.reservation = reservation.or(instance.reservation.take());
                     let instance = Box::new(instance.clone());
                     events.push(Event::TaskAssigned { task_id, agent_id, instance });
@@ -41,6 +44,23 @@ pub(super) fn assign(state: &mut State, assignments: &[InstancePlacement]) -> Ve
         }
     }
     events
+}
+
+/// Allocates the task's address if its app joins networks. `in_use` caches the addresses of all
+/// tasks.
+fn address(
+    state: &mut State,
+    placed: &InstancePlacement,
+    in_use: &mut Option<BTreeSet<Ipv4Addr>>,
+) -> Result<Option<OverlayAddress>, RefusedAssignment> {
+    let Some(instance) = state.instances.get(&placed.instance_id) else { return Ok(None) };
+    if state.app_to_place(instance).is_none_or(|app| state.attachments_of(app).is_empty()) {
+        return Ok(None);
+    }
+    let (previous, in_use) =
+        (instance.address, in_use.get_or_insert_with(|| state.task_addresses()));
+    let allocated = networks::allocate_address(state, &placed.agent_id, previous, in_use);
+    allocated.map(Some).ok_or(RefusedAssignment::NoAddress)
 }
 
 /// Validates a placement and returns the new task, plus the reservation if this is the instance's

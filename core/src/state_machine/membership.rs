@@ -1,6 +1,6 @@
 //! Cluster membership: bootstrap, nodes, the join token and agents.
 
-use super::{agents, drain, unreachable};
+use super::{agents, drain, networks, unreachable};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::level;
@@ -84,7 +84,11 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
     if state.level < level::REACH {
         record.reach = AdvertisedAddress::default();
     }
+    if state.level < level::NETWORKS {
+        record.tunnel = None;
+    }
     let previous = state.agents.insert(agent.id.clone(), record);
+    networks::allocate_subnets(state);
     if state.level >= level::SUBNETS {
         state.allocate_subnet(&agent.id);
     }

@@ -17,6 +17,7 @@ mod images;
 mod instances;
 mod jobs;
 mod membership;
+mod networks;
 mod removal;
 mod resize;
 mod retention;
@@ -54,6 +55,7 @@ pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> 
     state.now = state.now.max(entry.now);
     state.applied_index = entry.index;
     let mut events = dispatch(state, &entry.command)?;
+    networks::follow(state, &entry.command);
     if let Some(requester) = &entry.requester {
         audit::record_request(state, &entry.command, requester, &events);
     }
@@ -149,10 +151,12 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::SucceedJob { name } => jobs::succeed(state, name),
         Command::StopRuns { ids, overdue } => Ok(runs::stop(state, ids, *overdue)),
         Command::ReportRun { name, task_id, report } => runs::report(state, name, task_id, *report),
-        Command::PutSettings { settings } => {
-            state.settings = settings.clone();
-            Ok(Vec::new())
+        Command::PutSettings { settings } => Ok(networks::put_settings(state, settings)),
+        Command::CreateNetwork { name, internal, labels } => {
+            networks::create(state, name, *internal, labels)
         }
+        Command::RemoveNetwork { name } => networks::remove(state, name),
+        Command::CheckTunnels => Ok(networks::check_tunnels(state)),
         Command::RecordDropout { agent_id } => {
             if state.agents.contains_key(agent_id) {
                 state.dropouts.insert(agent_id.clone(), state.now);

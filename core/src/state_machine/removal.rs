@@ -1,7 +1,7 @@
 //! Removes nodes, and replaces the keys that a removed node knew.
 
 use super::membership::rotate_token;
-use super::{instances, runs};
+use super::{instances, networks, runs};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{
@@ -59,6 +59,7 @@ pub(super) fn remove_node(
     state.draining.remove(&agent_id);
     state.arrived.remove(&agent_id);
     state.subnets.remove(&agent_id);
+    networks::allocate_subnets(state);
     // The agent that could delete or restore the data is gone.
     state.released_volumes.remove(&agent_id);
     state.retained_data.retain(|_, data| data.reservation.agent_id != agent_id);

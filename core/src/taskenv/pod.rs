@@ -65,6 +65,8 @@ fn blank() -> TaskSpec {
         check_ports: Vec::new(),
         probe_early: false,
         subnet: None,
+        overlay: None,
+        drain_ms: None,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The container: its image, volumes and Linux settings.
 
-use super::{Violations, all_unique, volume};
+use super::{Violations, all_unique, network, volume};
 use crate::docker::{self, Parameters};
 use crate::model::{App, Container, ContainerKind, DockerImage, LinuxInfo, Volume};
 
@@ -53,19 +53,7 @@ fn parameters(app: &App, image: &DockerImage, violations: &mut Violations) {
         }
         match Parameters::parse(core::slice::from_ref(parameter)) {
             Err(error) => violations.add(path, error.to_string()),
-            Ok(Parameters { network: Some(network), .. }) => {
-                let app_network = if app.is_host_network() { "host" } else { "bridge" };
-                let same_network = network == app_network || network == "default";
-                violations.require(
-                    same_network,
-                    path,
-                    format!(
-                        "the app is on the {app_network} network. Set the network in networks \
-                         instead, as in [{{\"mode\": \"host\"}}]"
-                    ),
-                );
-            }
-            Ok(_) => {}
+            Ok(parsed) => network::parameter(app, &parsed, &path, violations),
         }
     }
 }

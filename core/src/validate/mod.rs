@@ -80,6 +80,7 @@ pub fn validate_new(old: Option<&App>, new: &App) -> Vec<Violation> {
     container::new_options(old, new, &mut violations);
     exec_size::check(old, new, &mut violations);
     service::new_routes(old, new, &mut violations);
+    network::new_networks(old, new, &mut violations);
     violations.0
 }
 

@@ -1,7 +1,11 @@
 //! Validates networks and the settings that each network mode allows.
 
 use super::{Violations, all_unique};
-use crate::model::{App, ContainerKind, Network};
+use crate::docker::Parameters;
+use crate::model::{
+    ATTACHMENTS_MAX, App, NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, Network,
+    check_network_alias, check_network_name, network_aliases,
+};
 
 pub(super) fn check(app: &App, violations: &mut Violations) {
     let count =
@@ -32,12 +36,6 @@ pub(super) fn check(app: &App, violations: &mut Violations) {
         "Network name must be specified when container network is selected.",
     );
     violations.require(all_unique(names), "/networks", "Duplicate networks are not allowed");
-    let is_docker = app.container.as_ref().is_some_and(|c| c.kind == ContainerKind::Docker);
-    violations.require(
-        !(is_docker && containers > 1),
-        "/networks",
-        "may only specify a single container network when using the Docker container engine",
-    );
     violations.require(
         hosts == 0 || app.port_mappings().is_empty(),
         "/",
@@ -75,5 +73,64 @@ pub(super) fn named(
         path,
         "networkNames must be a single item list when hostPort is specified and more than 1 \
          container network is defined",
+    );
+}
+
+/// Checks a Docker parameter that selects a network or sets an alias.
+pub(super) fn parameter(app: &App, parsed: &Parameters, path: &str, violations: &mut Violations) {
+    let mode = if app.is_host_network() { "host" } else { "bridge" };
+    for option in &parsed.networks {
+        let name = &option.name;
+        if !option.is_named() {
+            let message = format!(
+                "the app is on the {mode} network. Set the network in networks instead, as in \
+                 [{{\"mode\": \"host\"}}]"
+            );
+            violations.require(name == mode || name == "default", path, message);
+        } else if let Err(rule) = check_network_name(name) {
+            violations.add(path, format!("the network name {name:?} {rule}"));
+        } else if app.is_host_network() {
+            let message = format!(
+                "the host network cannot be combined with the network '{name}'. Use BRIDGE mode"
+            );
+            violations.add(path, message);
+        }
+    }
+    let aliases = parsed.networks.iter().flat_map(|option| &option.aliases);
+    for alias in aliases.chain(&parsed.network_aliases) {
+        if let Err(message) = check_network_alias(alias) {
+            violations.add(path, message);
+        } else if !app.joins_networks() {
+            let message = "an alias needs a network. Add the parameter network=NAME";
+            violations.add(path, message);
+        }
+    }
+}
+
+/// Checks the entries of `networks` that the app did not have before.
+pub(super) fn new_networks(old: Option<&App>, new: &App, violations: &mut Violations) {
+    for (at, network) in new.networks.iter().enumerate() {
+        let Network::Container { name: Some(name), labels } = network else { continue };
+        if name.is_empty() || old.is_some_and(|old| old.networks.contains(network)) {
+            continue;
+        }
+        let path = format!("/networks({at})");
+        if let Err(rule) = check_network_name(name) {
+            violations.add(format!("{path}/name"), rule);
+        }
+        for message in network_aliases(labels).iter().filter_map(|it| check_network_alias(it).err())
+        {
+            violations.add(format!("{path}/labels/{NETWORK_LABEL_ALIASES}"), message);
+        }
+        violations.require(
+            labels.get(NETWORK_LABEL_INTERNAL).is_none_or(|it| it == "true" || it == "false"),
+            format!("{path}/labels/{NETWORK_LABEL_INTERNAL}"),
+            "must be true or false",
+        );
+    }
+    violations.require(
+        new.networks.len() + new.docker_parameters().networks.len() <= ATTACHMENTS_MAX,
+        "/networks",
+        format!("must have at most {ATTACHMENTS_MAX} networks"),
     );
 }

@@ -149,6 +149,7 @@ pub fn agent(name: &str, cpus_milli: u64, mem_mib: u64) -> Agent {
         attributes: BTreeMap::new(),
         reachable: true,
         reach: <_>::default(),
+        tunnel: None,
     }
 }
 
@@ -327,6 +328,7 @@ impl TestCluster {
                     occupied_ports: vec![],
                     denied: <_>::default(),
                     supports_jobs: true,
+                    tunnels: <_>::default(),
                 };
                 offer.mark_devices(&allocated, true);
                 offer

@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Name of the secret that holds the history.
-pub(super) const HISTORY_SECRET: &str = "acme-orders";
-
 const MINUTE_MS: u64 = 60 * 1000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 /// Backoff after the first failure for a host; each consecutive failure multiplies it by five.

@@ -1,11 +1,11 @@
 //! Explains what is wrong with the certificate of a host, and how to fix it.
 
 use super::certificate::{covers, time};
-use super::history::HISTORY_SECRET;
 use crate::dispatcher::{Origin, ServedCertificate};
 use bramble_core::labels::LABEL_CERTIFICATE;
 use bramble_core::model::Time;
 use bramble_net::{certificate_pem, certified_key, validity};
+use bramble_protocol::ACME_ORDERS;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::{HTTPS_CA_SECRET, acme_certificate_secret, timestamp};
 use rustls::pki_types::ServerName;
@@ -65,7 +65,7 @@ pub(super) fn find(
             };
             let remedy = format!(
                 "check the acme settings, and that the ACME server reaches port 80 of {host}. To \
-                 retry now, run `bramble secret rm {HISTORY_SECRET}`"
+                 retry now, run `bramble secret rm {ACME_ORDERS}`"
             );
             problem(what, remedy)
         }),

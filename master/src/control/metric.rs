@@ -3,7 +3,7 @@
 use super::Control;
 use bramble_core::model::{AppId, TaskState};
 use bramble_core::scaling::Metric;
-use bramble_core::services::address;
+use bramble_core::services::{address, private_first_port};
 use bramble_net::{Trust, http_client};
 use futures_util::future::join_all;
 use reqwest::{Client, Response, redirect::Policy};
@@ -33,10 +33,13 @@ static CLIENT: LazyLock<Option<Client>> = LazyLock::new(|| {
 /// Aggregates a metric over all running instances. The error names the first instance that failed.
 pub(super) async fn read(control: &Control, app: &AppId, metric: &Metric) -> Result<f64, String> {
     let urls: Vec<Result<String, String>> = control.store.read(|state| {
-        let tasks = state.instances_of(app).filter_map(|instance| instance.task.as_ref());
-        let running = tasks.filter(|task| task.state == TaskState::Running);
+        let tasks = state.instances_of(app).filter_map(|it| Some((it, it.task.as_ref()?)));
+        let running = tasks.filter(|(_, task)| task.state == TaskState::Running);
         running
-            .map(|task| {
+            .map(|(instance, task)| {
+                if let Some(address) = private_first_port(state, instance, task) {
+                    return Ok(format!("http://{address}{}", metric.path));
+                }
                 // Use IP addresses, because host names may not resolve on every node.
                 let host = match address(state, &task.agent_id) {
                     Some(IpAddr::V6(ip)) => format!("[{ip}]"),

@@ -91,8 +91,13 @@ impl ServiceFeed {
         let nodes = nodes(state, masters, local_id);
         let nodes = if nodes == *before.nodes { before.nodes.clone() } else { nodes.into() };
         let (services, next) = services::services(state, &before.services, time);
+        let members = services::members(state, &before.members, time);
+        let (cluster, check_ends) = services::cluster_network(state, time);
+        let cluster =
+            if cluster == *before.cluster { before.cluster.clone() } else { cluster.into() };
+        let next = next.into_iter().chain(check_ends).min();
         let due = next.map(|next| now + Duration::from_millis(next.since_ms(time)));
-        let table = ServiceTable { services, nodes, proof: challenge };
+        let table = ServiceTable { services, nodes, proof: challenge, members, cluster };
         // Reuse the same allocation, so that callers can compare pointers.
         let (table, number) = match table == *before && last != 0 {
             true => (before, last),

@@ -13,6 +13,7 @@ use bramble_protocol::message::{CertificateUpdate, ServiceUpdate, ToAgent, ToMas
 use bramble_protocol::secret::Secret;
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -101,7 +102,20 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     opened: Opened<S, R>,
     cancel: CancellationToken,
 ) -> Result<(), DispatchError> {
-    let Opened { mut send, receive, agent, gateway } = opened;
+    let Opened { mut send, receive, mut agent, gateway } = opened;
+    let advertised_ip = agent.reach.ip.parse::<IpAddr>().ok();
+    if let Some(tunnel) = &mut agent.tunnel {
+        let seen = link.connection().map(|it| it.remote_address().ip().to_canonical());
+        let is_routable = |ip: &IpAddr| match ip {
+            IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
+            IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),
+        };
+        // A dual-stack node may connect over the other address family without being behind NAT.
+        let differs = |ip: &IpAddr| {
+            advertised_ip.is_none_or(|other| other != *ip && other.is_ipv4() == ip.is_ipv4())
+        };
+        tunnel.observed_ip = seen.filter(is_routable).filter(differs);
+    }
     let level = dispatcher.store.read(|state| state.level);
     tracing::info!(%agent_id, name = %agent.name, "agent connected");
     let register = Command::RegisterAgent { agent: agent.clone() };

@@ -2,6 +2,7 @@
 //! contract, section 4).
 
 use super::container;
+use bramble_core::docker::{NetworkOption, Parameters};
 use bramble_core::model::*;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::update::{AppUpdate, DockerNetwork, NetworkMode, NetworkUpdate};
@@ -140,9 +141,17 @@ fn requested_networks(
         }
         (None, Some(ip)) if ip.network_name.as_deref() == Some(BRIDGE_NAME) => Network::Bridge,
         (None, Some(_)) => container(),
+        (None, None) if names_network(update) => Network::Bridge,
         (None, None) => return (NetworkSyntax::Unspecified, None),
     };
     (NetworkSyntax::Legacy, Some(vec![network]))
+}
+
+/// Returns whether a Docker parameter names a network, which rules out the default host mode.
+fn names_network(update: &AppUpdate) -> bool {
+    let docker = update.container.given().and_then(|c| c.docker.as_ref());
+    let parsed = docker.and_then(|docker| Parameters::parse(&docker.parameters).ok());
+    parsed.is_some_and(|parsed| parsed.networks.iter().any(NetworkOption::is_named))
 }
 
 fn canonical(index: usize, network: &NetworkUpdate, errors: &mut Vec<FieldError>) -> Network {

@@ -18,6 +18,9 @@ pub struct Status {
     pub leader: Option<String>,
     /// Whether the responding node is the leader.
     pub elected: bool,
+    /// The floating cluster address, if one is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_address: Option<String>,
     pub uptime_seconds: u64,
     pub agents: Vec<AgentView>,
     pub apps: u64,

@@ -1,6 +1,6 @@
 //! Agents as the state stores them. Values that change every second are in offers instead.
 
-use crate::model::{AgentId, PortRange, Resources};
+use crate::model::{AgentId, PortRange, Resources, TunnelEndpoint};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,9 @@ pub struct Agent {
     /// The address at which other nodes reach this agent.
     #[serde(default)]
     pub reach: AdvertisedAddress,
+    /// `None` if the agent's version does not support networks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<TunnelEndpoint>,
 }
 
 /// The address at which clients on other hosts reach an agent's tasks. Both fields are empty while

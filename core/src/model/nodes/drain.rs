@@ -20,6 +20,10 @@ pub enum Ineligibility {
     Draining,
     /// A task of the app is being rebalanced off the agent, so its replacement must go elsewhere.
     Leaving,
+    /// The app joins a network, which the agent's version does not support.
+    NetworksUnsupported,
+    /// The app joins a network, and the agent's subnet is full, or no subnet was left for it.
+    AddressesExhausted { subnet: Option<crate::model::Ipv4Cidr> },
 }
 
 impl State {

@@ -29,6 +29,22 @@ pub enum HostAlertKind {
     VolumeMissing,
     /// The agent's ledger was damaged, and no master has sent the assignments since.
     LedgerLost,
+    /// The host has a route to a network inside the cluster range. The detail names both.
+    RangeOverlap,
+    /// The tunnels to other nodes carry no traffic. The detail lists the nodes and their ports.
+    TunnelDown,
+    /// Like `TunnelDown`, with plain routing.
+    RouteDown,
+    /// The path to the nodes in the detail silently drops full-size packets.
+    MtuBlackHole,
+    /// The node cannot set up its part of the overlay. The detail is the error.
+    OverlayFailed,
+    /// Another process uses the UDP port in the detail, which WireGuard needs.
+    WireguardPortInUse,
+    /// Another host uses the floating cluster address. The detail names the address and the host.
+    ClusterAddressInUse,
+    /// The node cannot hold the floating cluster address. The detail is the reason.
+    ClusterAddressFailed,
     /// A kind introduced by a newer version.
     #[serde(other)]
     Unknown,
@@ -58,8 +74,8 @@ impl HostAlert {
                  {detail}"
             ),
             HostAlertKind::ForwardBlocked => format!(
-                "the firewall ({detail}) drops forwarded packets, so bridged containers cannot \
-                 reach other hosts"
+                "the firewall ({detail}) drops forwarded packets, so containers cannot reach \
+                 other hosts"
             ),
             HostAlertKind::InputBlocked => format!(
                 "the firewall ({detail}) drops packets from containers, so they cannot use DNS or \
@@ -80,6 +96,29 @@ impl HostAlert {
                 "its task ledger was damaged and moved to {detail}, so it does not know which tasks \
                  to run"
             ),
+            HostAlertKind::RangeOverlap => {
+                format!("{detail}, so tasks on networks may not start or be unreachable there")
+            }
+            HostAlertKind::TunnelDown => format!(
+                "its WireGuard tunnel to {detail} is down, so its tasks cannot reach the tasks there"
+            ),
+            HostAlertKind::RouteDown => format!(
+                "plain routing to {detail} does not work, so its tasks cannot reach the tasks there"
+            ),
+            HostAlertKind::MtuBlackHole => format!(
+                "the path to {detail} drops full-size packets, so it sends smaller packets there"
+            ),
+            HostAlertKind::OverlayFailed => format!("it cannot set up cluster networks: {detail}"),
+            HostAlertKind::WireguardPortInUse => format!(
+                "another process uses UDP port {detail}, so its tasks cannot reach tasks on other \
+                 nodes"
+            ),
+            HostAlertKind::ClusterAddressInUse => {
+                format!("the cluster address is in use by another host: {detail}")
+            }
+            HostAlertKind::ClusterAddressFailed => {
+                format!("it cannot hold the cluster address: {detail}")
+            }
             HostAlertKind::Unknown => detail.clone(),
         }
     }
@@ -91,9 +130,9 @@ impl HostAlert {
             HostAlertKind::RulesetRejected => {
                 "find the missing kernel module; after a kernel upgrade, reboot"
             }
-            HostAlertKind::ForwardBlocked => "allow traffic from the container bridge",
+            HostAlertKind::ForwardBlocked => "allow traffic from the containers' interfaces",
             HostAlertKind::InputBlocked => {
-                "open UDP ports 7443 and 5353 and the task ports to other nodes, and allow traffic \
+                "open UDP ports 7443, 7444 and 5353 and the task ports to other nodes, and allow traffic \
                  from the container bridge"
             }
             HostAlertKind::PeerUnreachable => {
@@ -107,6 +146,29 @@ impl HostAlert {
                  --volumes`"
             }
             HostAlertKind::LedgerLost => "it recovers when it reaches a leader; check its disk",
+            HostAlertKind::RangeOverlap => {
+                "remove the route, or choose a free range with `bramble settings \
+                 network-range=CIDR`"
+            }
+            HostAlertKind::TunnelDown => {
+                "check that the other node is running, and allow that UDP port in the firewalls \
+                 between the nodes"
+            }
+            HostAlertKind::RouteDown => {
+                "plain routing needs all nodes on one link, with no filter on source addresses; \
+                 otherwise run `bramble settings network-transport=wireguard`"
+            }
+            HostAlertKind::MtuBlackHole => {
+                "lower the MTU of the nodes' network interfaces to that of the path"
+            }
+            HostAlertKind::OverlayFailed => "run `bramble check-kernel` on that node",
+            HostAlertKind::WireguardPortInUse => {
+                "stop that process, or set wireguard-port to a free port on that node"
+            }
+            HostAlertKind::ClusterAddressInUse | HostAlertKind::ClusterAddressFailed => {
+                "choose a free address of the nodes' LAN, outside its DHCP range, with `bramble \
+                 settings cluster-address=ADDRESS`"
+            }
             HostAlertKind::Unknown => "upgrade the masters for details",
         };
         match self.command.as_str() {

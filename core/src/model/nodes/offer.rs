@@ -3,7 +3,7 @@
 
 use crate::model::{
     AgentId, App, HeldDevice, Ineligibility, InstanceId, OfferedDevice, Permission, PortRange,
-    Reservation, Resources, Vitals,
+    Reservation, Resources, TunnelReport, Vitals,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +47,8 @@ pub struct Offer {
     #[serde(default)]
     #[serde(rename = "knows_jobs")]
     pub supports_jobs: bool,
+    #[serde(default)]
+    pub tunnels: TunnelReport,
 }
 
 impl Offer {

@@ -7,6 +7,8 @@ use crate::model::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The Compose project that an app was deployed from, as Docker Compose labels its containers.
+pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 /// Label that makes an app a singleton (Marathon).
 pub const LABEL_SINGLE_INSTANCE: &str = "MARATHON_SINGLE_INSTANCE_APP";
 

@@ -3,6 +3,10 @@
 
 use crate::model::{App, Protocol};
 
+/// The first container port used for mappings that have neither a fixed container port nor a host
+/// port.
+const ANY_PORT_BEGIN: u16 = 31_000;
+
 /// One host port a task needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PortRequest {
@@ -19,6 +23,29 @@ impl Protocol {
 }
 
 impl App {
+    /// Returns the ports on which a task with these host ports listens, for all ports of the
+    /// definition in order.
+    pub fn listen_ports(&self, host_ports: &[u16]) -> Vec<u16> {
+        if self.is_host_network() {
+            return host_ports.to_vec();
+        }
+        if let Some(pod) = &self.pod {
+            let ports = pod.allocated(host_ports).map(|(_, endpoint, host_port)| {
+                endpoint.container_port.filter(|port| *port != 0).or(host_port).unwrap_or(0)
+            });
+            return ports.collect();
+        }
+        // Nothing else listens in a container's network namespace, so any port is free if none is
+        // requested.
+        let mut host_ports = host_ports.iter().copied();
+        let ports = (ANY_PORT_BEGIN..=u16::MAX).zip(self.port_mappings());
+        let ports = ports.map(|(fallback, mapping)| {
+            let host_port = mapping.host_port.and_then(|_| host_ports.next());
+            Some(mapping.container_port).filter(|port| *port != 0).or(host_port).unwrap_or(fallback)
+        });
+        ports.collect()
+    }
+
     /// Host ports each task takes, in the order of [`super::Task::ports`].
     ///
     /// On the host network, the number in a definition fixes the host port only with

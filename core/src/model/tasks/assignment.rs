@@ -2,8 +2,8 @@
 
 use crate::model::{
     AppId, BACKOFF_DEFAULT, BackoffStrategy, Check, Fetch, HealthCheck, InstanceId, LocalVolume,
-    ReadinessCheck, Resources, SubnetAssignment, TaskDevice, TaskId, TaskSecret, Time, Volume,
-    VolumeId, VolumeMode,
+    OverlayAddress, ReadinessCheck, Resources, SubnetAssignment, TaskDevice, TaskId, TaskSecret,
+    Time, Volume, VolumeId, VolumeMode,
 };
 use serde::{Deserialize, Serialize};
 
@@ -76,6 +76,12 @@ pub struct TaskSpec {
     /// The address range of the containers on the agent.
     #[serde(default)]
     pub subnet: Option<SubnetAssignment>,
+    /// Set if the task joins networks. It then gets this address instead of one on the bridge.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlay: Option<OverlayAddress>,
+    /// How long open connections may delay the stop signal; `None` = the agent's default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_ms: Option<u64>,
 }
 
 impl TaskSpec {
@@ -215,10 +221,11 @@ pub struct TaskImage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskNetwork {
     Host,
-    /// The agent's bridge, with these ports published.
+    /// The task's own network namespace, with these ports published.
     Bridge(Vec<PublishedPort>),
 }
 
+/// A host port. With neither protocol, the port is reserved but stays closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishedPort {
     pub host_port: u16,

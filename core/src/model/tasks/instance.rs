@@ -1,8 +1,8 @@
 //! Instances and their tasks.
 
 use crate::model::{
-    AdvertisedAddress, AgentId, AppId, HeldDevice, InstanceId, Owner, ProbeReport, Reservation,
-    Resize, Resources, SizeReport, TaskId, TaskProbes, Time,
+    AdvertisedAddress, AgentId, AppId, HeldDevice, InstanceId, OverlayAddress, Owner, ProbeReport,
+    Reservation, Resize, Resources, SizeReport, TaskId, TaskProbes, Time,
 };
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,10 @@ pub struct Instance {
     pub wiped: bool,
     #[serde(default, skip_serializing_if = "Owner::is_app")]
     pub owner: Owner,
+    /// The address of the current or last task, if it joined a network. The next task on the same
+    /// agent gets it again, because many clients resolve a name only once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<OverlayAddress>,
 }
 
 impl Instance {
@@ -47,6 +51,7 @@ impl Instance {
             reservation: None,
             wiped: false,
             owner: Owner::App,
+            address: None,
         }
     }
 }

@@ -14,6 +14,7 @@ fn state(agents: &[&str]) -> State {
             attributes: BTreeMap::new(),
             reachable: true,
             reach: <_>::default(),
+            tunnel: None,
         };
         state.agents.insert(agent.id.clone(), agent);
     }
@@ -36,6 +37,7 @@ fn offer(agent: &str, cpus_milli: u64) -> Offer {
         occupied_ports: vec![],
         denied: <_>::default(),
         supports_jobs: true,
+        tunnels: <_>::default(),
     }
 }
 

@@ -97,6 +97,7 @@ fn removing_a_node_deletes_its_agent_state() {
         attributes: BTreeMap::new(),
         reachable: false,
         reach: <_>::default(),
+        tunnel: None,
     };
     state.agents.insert(agent_id.clone(), agent);
     state.unreachable_since.insert(agent_id.clone(), Time(1));

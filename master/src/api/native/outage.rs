@@ -1,6 +1,7 @@
 //! Alerts that only a master can raise, because they are not in the replicated state.
 
 use crate::api::call::RequestContext;
+use bramble_core::model::{Agent, State};
 use bramble_protocol::native::AlertView;
 
 /// Returns the alert for a request that is served without a leader, or `None` on the leader.
@@ -38,4 +39,21 @@ pub(super) fn data_at_risk(call: &RequestContext) -> Vec<AlertView> {
         remedy: "free disk space on another node, or load the image for its architecture".into(),
     });
     logs.chain(images).collect()
+}
+
+/// Returns an alert if the cluster address is set, but no reachable node is on its network.
+pub(super) fn unheld_address(state: &State) -> Option<AlertView> {
+    let address = state.settings.cluster_address?;
+    let can_hold = |agent: &Agent| {
+        let mut networks = agent.tunnel.iter().flat_map(|tunnel| &tunnel.host_networks);
+        agent.reachable && networks.any(|network| network.contains(address))
+    };
+    (!state.agents.values().any(can_hold)).then(|| AlertView {
+        kind: "cluster-address".into(),
+        subject: "cluster".into(),
+        what: format!("no reachable node is on the network of the cluster address {address}"),
+        remedy: "choose a free address of the nodes' LAN with `bramble settings \
+                 cluster-address=ADDRESS`, or remove it with `cluster-address=none`"
+            .into(),
+    })
 }

@@ -23,6 +23,7 @@ pub(in crate::api) async fn status(call: &RequestContext) -> Result<Reply, ApiEr
         version: env!("CARGO_PKG_VERSION").to_string(),
         leader: elected.then(|| shared.address()),
         elected,
+        cluster_address: state.settings.cluster_address.map(|ip| ip.to_string()),
         uptime_seconds: shared.started.elapsed().as_secs(),
         agents: super::agents::views(state, &live),
         apps: state.only_apps().count() as u64,
@@ -34,6 +35,7 @@ pub(in crate::api) async fn status(call: &RequestContext) -> Result<Reply, ApiEr
         attention: active_alerts(state, &vitals, now).iter().map(AlertView::from).collect(),
     });
     response.attention.extend(super::outage::data_at_risk(call));
+    response.attention.extend(call.api().store.read(super::outage::unheld_address));
     if let Some(outage) = outage {
         // The other alerts are derived from a state that is out of date.
         response.attention = vec![outage];

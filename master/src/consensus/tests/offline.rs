@@ -36,6 +36,7 @@ fn register_agent(n: u64) -> Command {
         attributes: BTreeMap::new(),
         reachable: true,
         reach: <_>::default(),
+        tunnel: None,
     };
     Command::RegisterAgent { agent }
 }

@@ -1,0 +1,123 @@
+//! The members of networks: the tasks that have an address in the cluster range, and their names.
+
+use super::{Readiness, Vip, label_of, readiness};
+use crate::labels::LABEL_AUTOSCALE_IDLE;
+use crate::model::{App, AppId, Attachment, Goal, State, TaskState, Time};
+use ::core::net::{IpAddr, Ipv4Addr};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The groups of each app, pod and job that is on a network.
+pub type Members = BTreeMap<AppId, Arc<Vec<MemberGroup>>>;
+
+/// The tasks of an app that have the same networks and names. An app has several groups only while
+/// a deployment changes these.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberGroup {
+    /// In definition order. The names include the app's short name.
+    pub attachments: Vec<Attachment>,
+    /// The servers from the app's `dns` parameters, which resolve all other names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dns_servers: Vec<IpAddr>,
+    /// Set if the app scales to zero. Its names then resolve to this VIP, so that gateways see its
+    /// connections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vip: Option<Ipv4Addr>,
+    pub tasks: Vec<Member>,
+}
+
+/// A task on a network. It is listed from the moment it is scheduled, so that its first packet
+/// passes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub address: Ipv4Addr,
+    /// The container's generated hostname.
+    pub hostname: String,
+    /// `None` while the task is not running yet, or its node is unreachable.
+    pub readiness: Option<Readiness>,
+}
+
+impl MemberGroup {
+    /// Returns whether the tasks can reach only the members of their networks.
+    pub fn is_internal(&self) -> bool {
+        self.attachments.iter().all(|attachment| attachment.internal)
+    }
+
+    /// Returns the group for a definition, without tasks, or `None` if it joins no network.
+    fn of(state: &State, app: &App) -> Option<MemberGroup> {
+        let mut attachments = state.attachments_of(app);
+        if attachments.is_empty() {
+            return None;
+        }
+        let names = match app.id.job_name() {
+            Some(job) => vec![job.to_ascii_lowercase()],
+            None => {
+                let short = app.id.segments().next_back().unwrap_or_default();
+                vec![short.to_ascii_lowercase(), label_of(&app.id)]
+            }
+        };
+        attachments.iter_mut().for_each(|attachment| attachment.names.extend(names.clone()));
+        let dns = app.docker_parameters().dns;
+        let vip = Vip { name: Vip::name_for_waking(&app.id), port: 0 };
+        Some(MemberGroup {
+            attachments,
+            dns_servers: dns.iter().filter_map(|server| server.parse().ok()).collect(),
+            vip: app.labels.contains_key(LABEL_AUTOSCALE_IDLE).then(|| vip.address()),
+            tasks: Vec::new(),
+        })
+    }
+
+    fn has_settings_of(&self, other: &MemberGroup) -> bool {
+        (&self.attachments, &self.dns_servers, self.vip)
+            == (&other.attachments, &other.dns_servers, other.vip)
+    }
+}
+
+/// Builds the members of a state at `now`, sharing unchanged entries with `before`. An app without
+/// tasks is listed too, so that its names never fall through to another DNS server.
+pub fn members(state: &State, before: &Members, now: Time) -> Members {
+    if state.overlay.range.is_none() {
+        return Members::new();
+    }
+    let mut groups: BTreeMap<&AppId, Vec<MemberGroup>> = BTreeMap::new();
+    // Parsing a definition is the expensive part, so it is done once per version.
+    let mut positions: BTreeMap<(&AppId, Time), usize> = BTreeMap::new();
+    for (id, record) in &state.apps {
+        if let Some(group) = MemberGroup::of(state, &record.app) {
+            groups.insert(id, vec![group]);
+            positions.insert((id, record.app.version), 0);
+        }
+    }
+    for instance in state.instances.values() {
+        let (Some(held), Some(task), Some(app)) =
+            (instance.address, &instance.task, state.app_of(instance))
+        else {
+            continue;
+        };
+        let all = groups.entry(&instance.app_id).or_default();
+        // A job run may override its job's definition, so its version does not identify it.
+        let known = positions.get(&(&instance.app_id, app.version));
+        let position = known.copied().filter(|_| instance.owner.is_app()).or_else(|| {
+            let group = MemberGroup::of(state, app)?;
+            all.iter().position(|other| other.has_settings_of(&group)).or_else(|| {
+                all.push(group);
+                Some(all.len() - 1)
+            })
+        });
+        let Some(position) = position else { continue };
+        positions.insert((&instance.app_id, app.version), position);
+        let is_up = task.state == TaskState::Running && !state.is_unreachable(task);
+        let readiness = is_up.then(|| match (instance.owner.is_app(), instance.goal) {
+            (false, Goal::Running) => Readiness::Ready,
+            _ => readiness(state, instance, task, now).0,
+        });
+        let hostname = instance.id.hostname();
+        all[position].tasks.push(Member { address: held.address, hostname, readiness });
+    }
+    let shared = |(id, groups): (&AppId, Vec<MemberGroup>)| {
+        let cached = before.get(id).filter(|cached| ***cached == groups);
+        (id.clone(), cached.cloned().unwrap_or_else(|| groups.into()))
+    };
+    groups.into_iter().map(shared).collect()
+}
