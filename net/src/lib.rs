@@ -41,11 +41,18 @@ pub use join::{
     serve_join,
 };
 pub use keepalive::keep_alive;
-pub use kernel::conntrack::{delete_flows, delete_udp_flows};
+pub use kernel::cluster_address;
+pub use kernel::conntrack::{Flow, delete_flows, delete_flows_where};
 pub use kernel::firewall::{Firewall, Hook};
 pub use kernel::forwarding::{enable_forwarding, restore_forwarding};
+pub use kernel::netlink::{
+    InterfaceAddress, Netlink, NetlinkError, Route, disable_ipv6, hardware_address,
+};
 pub use kernel::nft::{NftError, has_table, nft, remove_table};
-pub use kernel::ports_in_use::{check_socket_diagnostics, ports_in_use, ports_in_use_of};
+pub use kernel::overlay;
+pub use kernel::ports_in_use::{
+    bound_addresses, check_socket_diagnostics, ports_in_use, ports_in_use_of,
+};
 pub use links::{LinkError, Links, consume_end};
 pub use pki::authority::{CaError, ClusterCa};
 pub use pki::certificate::{CertificateError, Peer, cluster_id_of, peer_of};

@@ -4,6 +4,7 @@
 //! provides for overriding its own FORWARD policy.
 
 use crate::kernel::nft::{generation, output_of};
+use crate::kernel::overlay::ALL_INTERFACES;
 use bramble_core::model::{HostAlert, HostAlertKind};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -142,10 +143,12 @@ impl Firewall {
 }
 
 fn docker_rules(bridge: &str) -> [String; 2] {
-    [
-        format!("-o {bridge} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"),
-        format!("-i {bridge} -j ACCEPT"),
-    ]
+    // The overlay's own table filters new connections to its interfaces.
+    let state = match bridge == ALL_INTERFACES {
+        true => "",
+        false => " -m conntrack --ctstate RELATED,ESTABLISHED",
+    };
+    [format!("-o {bridge}{state} -j ACCEPT"), format!("-i {bridge} -j ACCEPT")]
 }
 
 /// Runs an iptables action on `DOCKER-USER` and returns whether it succeeded. nft is not used
@@ -162,20 +165,28 @@ fn allow_command(chain: &Chain, hook: Hook, bridge: &str) -> String {
     let ufw = chain.jumps.iter().any(|target| target.starts_with("ufw-"));
     let iptables = ["ip filter", LEGACY_TABLE].contains(&table.as_str())
         && ["INPUT", "FORWARD"].contains(&name.as_str());
+    let (nft_name, state) = match bridge.strip_suffix('+') {
+        Some(prefix) => (format!("'\"{prefix}*\"'"), ""),
+        None => (bridge.to_string(), " ct state established,related"),
+    };
     match hook {
         _ if table == "inet firewalld" => format!(
             "firewall-cmd --permanent --zone=trusted --add-interface={bridge} && firewall-cmd --reload"
         ),
         Hook::Input if ufw => format!("ufw allow in on {bridge}"),
+        // With plain routing, packets from other nodes arrive on the host's own interface.
+        Hook::Forward if ufw && bridge == ALL_INTERFACES => {
+            format!("ufw route allow in on {bridge} && ufw route allow out on {bridge}")
+        }
         Hook::Forward if ufw => format!("ufw route allow in on {bridge}"),
         Hook::Input if iptables => format!("iptables -I INPUT -i {bridge} -j ACCEPT"),
         Hook::Forward if iptables => {
             docker_rules(bridge).map(|rule| format!("iptables -I FORWARD {rule}")).join(" && ")
         }
-        Hook::Input => format!("nft insert rule {table} {name} iifname {bridge} accept"),
+        Hook::Input => format!("nft insert rule {table} {name} iifname {nft_name} accept"),
         Hook::Forward => format!(
-            "nft insert rule {table} {name} oifname {bridge} ct state established,related accept && \
-             nft insert rule {table} {name} iifname {bridge} accept"
+            "nft insert rule {table} {name} oifname {nft_name}{state} accept && \
+             nft insert rule {table} {name} iifname {nft_name} accept"
         ),
     }
 }

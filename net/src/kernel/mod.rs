@@ -1,8 +1,11 @@
 //! Kernel networking: nftables, conntrack, socket diagnostics and interface addresses.
 
 pub(super) mod address_watcher;
+pub mod cluster_address;
 pub(super) mod conntrack;
 pub(super) mod firewall;
 pub(super) mod forwarding;
+pub(super) mod netlink;
 pub(super) mod nft;
+pub mod overlay;
 pub(super) mod ports_in_use;

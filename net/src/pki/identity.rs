@@ -105,6 +105,17 @@ impl NodeKey {
         SealingKey::derive(self.pkcs8(), NODE_KEY_SALT, purpose)
     }
 
+    /// Derives the node's WireGuard key pair, as private and public key.
+    pub fn wireguard_keys(&self) -> ([u8; 32], [u8; 32]) {
+        use ring::hkdf::{HKDF_SHA256, Salt};
+        let mut private = [0; 32];
+        let derived = Salt::new(HKDF_SHA256, NODE_KEY_SALT).extract(self.pkcs8());
+        let filled =
+            derived.expand(&[b"wireguard"], HKDF_SHA256).and_then(|it| it.fill(&mut private));
+        filled.expect("SHA-256 yields 32 bytes");
+        (private, x25519_dalek::x25519(private, x25519_dalek::X25519_BASEPOINT_BYTES))
+    }
+
     /// Reads the key at `path`, or generates and saves one if the file does not exist.
     ///
     /// # Errors
