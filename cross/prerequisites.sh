@@ -104,6 +104,7 @@ test)
     need xz xz-utils "compressed archives"
     need zip zip "compressed archives"
     need setpriv util-linux "stops servers when their test exits"
+    need faketime faketime "a node that boots with a wrong clock"
     need haproxy haproxy "a load balancer fed from the task list"
     need nghttpd nghttp2-server "an HTTP/2-only server, like gRPC servers"
     need nghttp nghttp2-client "a client that shows response trailers"

@@ -134,6 +134,11 @@ impl AgentHandle {
         self.gateway.stop().await;
     }
 
+    /// Returns whether other nodes may depend on this node's gateway to reach each other.
+    pub fn relays_traffic(&self) -> bool {
+        self.gateway.overlay_status().borrow().is_relay
+    }
+
     /// Serves a connection from another node until it closes.
     pub async fn serve_peer(&self, link: Link) {
         self.peers.serve(link).await;
@@ -305,6 +310,7 @@ impl Agent {
                 allocated: reconciling.allocated.clone(),
                 published: network.published(),
                 runtime: streams.runtime.clone(),
+                directory: Arc::clone(links.directory()),
             },
         );
         let (gateway_task, gateway_to_save) = (tokio::spawn(gateway_task), gateway.clone());
@@ -462,6 +468,7 @@ fn record(config: &AgentConfig, node_id: &NodeId) -> Result<(AgentRecord, bool),
         attributes,
         reachable: true,
         reach: <_>::default(),
+        tunnel: None,
     };
     Ok((record, detected.memory_cgroup))
 }

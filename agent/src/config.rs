@@ -59,6 +59,8 @@ pub struct AgentConfig {
     pub bridge: String,
     /// The bridge subnet. `None` selects the first subnet that does not overlap with any in use.
     pub subnet: Option<Subnet>,
+    /// The UDP port of the overlay's tunnels.
+    pub wireguard_port: u16,
     /// Registries accessed over plain HTTP, in addition to registries on this node.
     pub insecure_registries: Vec<String>,
     /// Registry credentials in Docker's format.

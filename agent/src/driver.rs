@@ -4,6 +4,7 @@
 //! Owns the order of the steps that create and remove a task. The reconciler decides which tasks
 //! should exist.
 
+mod connect;
 mod image_check;
 mod pod;
 mod recover;
@@ -26,7 +27,6 @@ use crate::runtime::{
 use crate::sandboxes::{LogError, LogReader, Sandboxes};
 use crate::secrets::{SecretStore, SecretsError};
 use crate::volumes::Volumes;
-use bramble_core::docker::HOST_GATEWAY;
 use bramble_core::model::{
     Assignment, ExitReason, HealthCheck, PublishedPort, TaskId, TaskImage, TaskNetwork, TaskSpec,
     VolumeId,
@@ -40,9 +40,6 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
-
-/// Length of a bridge container's host name, the same as in Docker.
-const HOSTNAME_CHARS: usize = 12;
 
 /// Maximum lines and bytes of stderr reported for a failed task. They are stored in the cluster
 /// state.
@@ -76,8 +73,28 @@ pub struct ManagedContainer {
     network: Arc<Network>,
     ip: Option<Ipv4Addr>,
     image_check: Option<HealthCheck>,
+    drain: Drain,
+}
+
+/// How a container's connections are drained before it is stopped.
+#[derive(Default)]
+struct Drain {
+    /// Whether clients may connect to the container.
+    has_clients: bool,
     /// The host ports on which clients reach the container.
     host_ports: Vec<u16>,
+    timeout_ms: Option<u64>,
+}
+
+impl Drain {
+    fn of(spec: &TaskSpec) -> Drain {
+        let serves_network = spec.overlay.is_some() && !spec.check_ports.is_empty();
+        Drain {
+            has_clients: !spec.host_ports.is_empty() || serves_network || spec.drain_ms.is_some(),
+            host_ports: spec.host_ports.clone(),
+            timeout_ms: spec.drain_ms,
+        }
+    }
 }
 
 impl Container for ManagedContainer {
@@ -103,9 +120,9 @@ impl Container for ManagedContainer {
             let error: &dyn Error = &error;
             tracing::debug!(task_id = %self.task_id, error, "failed to unpublish the ports of a stopping task");
         }
-        if grace_ms > 0 && !self.host_ports.is_empty() {
-            let ports = self.ip.is_none().then_some(&self.host_ports[..]);
-            drain_connections(self.handle.init().pid, ports).await;
+        if grace_ms > 0 && self.drain.has_clients {
+            let ports = self.ip.is_none().then_some(&self.drain.host_ports[..]);
+            drain_connections(self.handle.init().pid, ports, self.drain.timeout_ms).await;
         }
         if let Err(error) = self.handle.stop(grace_ms).await {
             // An executor that rejects a request is already exiting; `wait` reports the exit.
@@ -203,9 +220,9 @@ impl Driver for ContainerDriver {
                 }
             },
         };
-        let gateway = self.network.gateway().await;
+        let gateway = self.host_address(assignment).await;
         if ip.is_some() {
-            self.configure_dns(assignment).await;
+            self.configure_dns(assignment, assignment).await;
         }
         Ok(TaskContainers::One(self.with_address(container, ip, gateway)))
     }
@@ -325,7 +342,7 @@ impl ContainerDriver {
             sandbox,
             work_dir,
             volumes,
-            hostname: if bridged { bridge_hostname(assignment) } else { self.name.clone() },
+            hostname: if bridged { assignment.instance_id.hostname() } else { self.name.clone() },
             secrets,
             devices,
             allow_host_volumes: self.allow_host_volumes,
@@ -372,7 +389,7 @@ impl ContainerDriver {
                 if let (Some(check), Ok(dir)) = (check, self.runtime.task_dir(task_id.as_str())) {
                     image_check::save(&dir, &check);
                 }
-                Ok(self.wrap_container(task_id, handle, assignment.spec.host_ports.clone()))
+                Ok(self.wrap_container(task_id, handle, Drain::of(spec)))
             }
             Err(failure) => {
                 self.remove_work(task_id);
@@ -386,80 +403,13 @@ impl ContainerDriver {
         &self,
         task_id: &TaskId,
         handle: TaskHandle,
-        host_ports: Vec<u16>,
+        drain: Drain,
     ) -> ManagedContainer {
         let (runtime, network) = (self.runtime.clone(), Arc::clone(&self.network));
         let dir = self.runtime.task_dir(task_id.as_str()).ok();
         let image_check = dir.and_then(|dir| image_check::load(&dir));
         let task_id = task_id.clone();
-        ManagedContainer { task_id, runtime, handle, network, ip: None, image_check, host_ports }
-    }
-
-    /// Writes a container's IP address to its hosts file, if the container has its own address.
-    fn with_address(
-        &self,
-        container: ManagedContainer,
-        ip: Option<Ipv4Addr>,
-        gateway: Option<Ipv4Addr>,
-    ) -> ManagedContainer {
-        let task_id = &container.task_id;
-        if let Some(Err(error)) = ip.map(|ip| self.update_hosts_file(task_id, ip, gateway)) {
-            // The container's own name then resolves to loopback, which most programs never notice.
-            let error: &dyn Error = &error;
-            tracing::warn!(%task_id, error, "failed to add the container's address to its hosts file");
-        }
-        ManagedContainer { ip, ..container }
-    }
-
-    /// Points a bridge container at this node's DNS server, unless its app sets its own DNS
-    /// servers.
-    async fn configure_dns(&self, container: &Assignment) {
-        let parameters = container.spec.image.iter().flat_map(|image| &image.parameters);
-        let mut names = parameters.map(|(name, _)| name.trim_start_matches('-'));
-        if names.any(|name| name == "dns") {
-            return;
-        }
-        let Some(bridge) = self.network.subnet().await else { return };
-        let task_id = &container.task_id;
-        let Some(server) = self.gateway.dns_server(bridge.gateway(), bridge.prefix()).await else {
-            return;
-        };
-        if let Err(error) = self.runtime.set_dns_server(task_id.as_str(), server) {
-            tracing::warn!(%task_id, %error, "failed to configure cluster DNS for container");
-        }
-    }
-
-    async fn connect(
-        &self,
-        owner: &Assignment,
-        handle: &TaskHandle,
-        ports: &[PublishedPort],
-    ) -> Result<Ipv4Addr, TerminalStatus> {
-        let (task_id, subnet_assignment) = (&owner.task_id, owner.spec.subnet);
-        let attached =
-            self.network.attach(task_id, handle.init().pid, ports, subnet_assignment).await;
-        Ok(attached.map_err(|error| TerminalStatus::failed(chain(&error)))?.ip)
-    }
-
-    /// Adds the container's address to its hosts file. The address is not known at creation time.
-    fn update_hosts_file(
-        &self,
-        task_id: &TaskId,
-        ip: Ipv4Addr,
-        gateway: Option<Ipv4Addr>,
-    ) -> Result<(), RuntimeError> {
-        let path = self.runtime.hosts_file(task_id.as_str())?;
-        let failed = |source| RuntimeError::File { path: path.clone(), source };
-        let hosts = std::fs::read_to_string(&path).map_err(failed)?;
-        let mut updated = hosts.replace("127.0.1.1\t", &format!("{ip}\t"));
-        if let Some(gateway) = gateway {
-            updated = updated.replace(&format!("{HOST_GATEWAY}\t"), &format!("{gateway}\t"));
-        }
-        if updated == hosts {
-            return Ok(());
-        }
-        // Overwrite the file in place, because the bind mount refers to its inode.
-        std::fs::write(&path, updated).map_err(failed)
+        ManagedContainer { task_id, runtime, handle, network, ip: None, image_check, drain }
     }
 
     fn remove_work(&self, task_id: &TaskId) {
@@ -488,13 +438,6 @@ fn bridge_ports(assignment: &Assignment) -> Option<&[PublishedPort]> {
         TaskNetwork::Host => None,
         TaskNetwork::Bridge(ports) => Some(ports),
     }
-}
-
-/// Returns the first characters of the instance's UUID, without dashes.
-fn bridge_hostname(assignment: &Assignment) -> String {
-    let id = assignment.instance_id.as_str();
-    let uuid = id.rsplit_once(".instance-").map_or(id, |(_, uuid)| uuid);
-    uuid.chars().filter(char::is_ascii_alphanumeric).take(HOSTNAME_CHARS).collect()
 }
 
 fn launch_image(image: ImageOnDisk) -> LaunchImage {
@@ -568,17 +511,7 @@ pub(crate) fn chain(error: &dyn Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bramble_core::model::{InstanceId, TaskState};
-
-    #[test]
-    fn bridge_containers_have_short_names() {
-        let name_of = |id: &str| {
-            let task = crate::samples::assignment("a", true);
-            bridge_hostname(&Assignment { instance_id: InstanceId::new(id), ..task })
-        };
-        assert_eq!(name_of("web.instance-01234567-89ab-cdef-0123-456789abcdef"), "0123456789ab");
-        assert_eq!(name_of("odd"), "odd");
-    }
+    use bramble_core::model::TaskState;
 
     #[test]
     fn forbidden_config_is_task_error_and_the_rest_is_task_failed() {

@@ -5,22 +5,25 @@
 //! different binary is replaced and hands over its sockets.
 
 mod cache;
+mod dns;
+mod overlay;
 
 use crate::config::{AgentConfig, DnsAccess};
 use crate::network::{PortMaps, Transport};
 use crate::reconciler::Allocated;
 use crate::runtime::Runtime;
-use bramble_core::model::{AdvertisedAddress, HostAlert};
+use bramble_core::model::{AdvertisedAddress, HostAlert, TunnelEndpoint};
 use bramble_core::services::{PortExposure, ServiceTable};
-use bramble_net::{NodeKey, read_frame, remove_table, write_frame};
+use bramble_net::{Directory, NodeKey, read_frame, remove_table, write_frame};
 use bramble_protocol::API_HOST;
 use bramble_protocol::gateway::{
-    DNS_PORT, DnsClients, DnsListener, FromGateway, GATEWAY_SOCKET, NodeNetwork, PortForward,
+    FromGateway, GATEWAY_SOCKET, NodeNetwork, OverlayIdentity, OverlayStatus, PortForward,
     ToGateway,
 };
 use bramble_protocol::message::{CertificateUpdate, ServiceUpdate, ServiceUpdateAssembler};
 use bramble_protocol::secret::Secret;
 use cache::GatewayCache;
+use dns::{Redirect, overlay_listener};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
 use std::io;
@@ -35,17 +38,16 @@ use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// All of 127.0.0.0/8 is loopback.
-const LOOPBACK_PREFIX: u8 = 8;
 /// Minimum interval between writes of the on-disk cache.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval while the addresses of apps on networks differ from the cache. A node that boots
+/// without a master can attach only the tasks that its cache lists.
+const MEMBERS_SAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum wait for a gateway to start.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between attempts to start the gateway.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum time a container start waits for the gateway to listen on the bridge.
-const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The gateway's desired configuration and reported status. Clones share the same state.
 #[derive(Clone)]
@@ -62,8 +64,7 @@ pub struct Gateway {
     /// The bridge address, which containers use as their DNS server, and the subnet's prefix
     /// length.
     bridge: watch::Sender<Option<(Ipv4Addr, u8)>>,
-    /// Whether a task holds the DNS port. If so, the gateway releases that port on all addresses.
-    yields_dns_port: watch::Sender<bool>,
+    dns_redirect: watch::Sender<Redirect>,
     dns_listeners: watch::Sender<DnsListeners>,
     /// Service ports in use by other processes on this host.
     occupied: watch::Sender<Vec<u16>>,
@@ -73,6 +74,10 @@ pub struct Gateway {
     /// acknowledgement.
     numbered: watch::Sender<bool>,
     alert: watch::Sender<Option<HostAlert>>,
+    cluster_address_alert: watch::Sender<Option<HostAlert>>,
+    identity: OverlayIdentity,
+    endpoint: TunnelEndpoint,
+    overlay: watch::Sender<OverlayStatus>,
 }
 
 /// A service table and the sequence number that the leader assigned to it.
@@ -90,6 +95,7 @@ pub struct HostState {
     pub allocated: watch::Receiver<Allocated>,
     pub published: watch::Receiver<PortMaps>,
     pub runtime: Runtime,
+    pub directory: Arc<Directory>,
 }
 
 /// The addresses on which the gateway serves DNS, and those on which another process holds the
@@ -110,6 +116,7 @@ impl Gateway {
             (dns_access, services),
             nft_table,
             GatewayCache::new(data, node),
+            overlay::identity(node, config.wireguard_port, &config.bridge),
         )
     }
 
@@ -118,6 +125,7 @@ impl Gateway {
         (dns_access, services): (DnsAccess, PortExposure),
         nft_table: String,
         cache: GatewayCache,
+        (identity, endpoint): (OverlayIdentity, TunnelEndpoint),
     ) -> Gateway {
         Gateway {
             run_dir,
@@ -129,12 +137,16 @@ impl Gateway {
             cache: Arc::new(cache),
             assembler: Arc::default(),
             bridge: watch::Sender::default(),
-            yields_dns_port: watch::Sender::default(),
+            dns_redirect: watch::Sender::default(),
             dns_listeners: watch::Sender::default(),
             occupied: watch::Sender::default(),
             applied_table: watch::Sender::default(),
             numbered: watch::Sender::default(),
             alert: watch::Sender::default(),
+            cluster_address_alert: watch::Sender::default(),
+            identity,
+            endpoint,
+            overlay: watch::Sender::default(),
         }
     }
 
@@ -186,37 +198,34 @@ impl Gateway {
         self.bridge.send_if_modified(|current| current.replace(bridge) != Some(bridge));
     }
 
-    /// Returns the DNS server for containers on a bridge with this address, or `None` if the
-    /// gateway does not listen there, for example because another process holds the port.
-    pub async fn dns_server(&self, address: Ipv4Addr, prefix: u8) -> Option<Ipv4Addr> {
-        if self.dns_access == DnsAccess::Off || *self.yields_dns_port.borrow() {
-            return None;
-        }
-        self.serve_bridge(address, prefix);
-        let (mut dns, ip) = (self.dns_listeners.subscribe(), IpAddr::from(address));
-        let settled = dns.wait_for(|dns| dns.at.contains(&ip) || dns.in_use.contains(&ip));
-        let settled = timeout(READY_TIMEOUT, settled).await;
-        let listening = settled.is_ok_and(|settled| settled.is_ok_and(|dns| dns.at.contains(&ip)));
-        listening.then_some(address)
-    }
-
     /// Returns the service ports in use by other processes on this host.
     pub fn occupied(&self) -> watch::Receiver<Vec<u16>> {
         self.occupied.subscribe()
     }
 
-    /// Returns an alert if the gateway cannot write its nftables rules.
-    pub fn alert(&self) -> Option<HostAlert> {
-        self.alert.borrow().clone()
+    /// Returns the problems that the gateway has reported.
+    pub fn alerts(&self) -> Vec<HostAlert> {
+        let mut alerts = self.overlay.borrow().tunnels.problems.clone();
+        alerts.extend(self.alert.borrow().clone());
+        alerts.extend(self.cluster_address_alert.borrow().clone());
+        alerts
     }
 
     /// Keeps the gateway running from `executable`, and saves the service table to disk.
     pub async fn supervise(self, executable: PathBuf, host: HostState) {
         if self.dns_access == DnsAccess::Off && self.services == PortExposure::Nobody {
-            // Stop a gateway that was started under a previous configuration.
-            return self.stop().await;
+            let has_work = |latest: &NumberedTable| {
+                let cluster = &latest.table.cluster;
+                cluster.range.is_some() || cluster.cluster_address.is_some()
+            };
+            if !has_work(&self.table.borrow()) {
+                // Stop a gateway that was started under a previous configuration.
+                self.stop().await;
+                let _never_closed = self.table.subscribe().wait_for(has_work).await.is_ok();
+            }
         }
-        tokio::join!(self.keep_running(&executable, host), self.save_periodically());
+        let redirect = self.maintain_dns_redirect(host.allocated.clone());
+        tokio::join!(redirect, self.keep_running(&executable, host), self.save_periodically());
     }
 
     async fn keep_running(&self, executable: &Path, mut host: HostState) {
@@ -226,6 +235,7 @@ impl Gateway {
                 Err(error) => Err(error),
             };
             self.dns_listeners.send_replace(DnsListeners::default());
+            self.overlay.send_replace(OverlayStatus::default());
             if let Err(error) = result {
                 tracing::warn!(%error, "gateway exited or is not responding, restarting it");
             }
@@ -274,7 +284,9 @@ impl Gateway {
 
     /// Sends every configuration change to the gateway until it exits.
     async fn send_updates(&self, stream: UnixStream, host: &mut HostState) -> io::Result<()> {
-        let HostState { reach: advertised_address, allocated, published, runtime } = host;
+        let HostState { reach: advertised_address, allocated, published, runtime, directory } =
+            host;
+        let mut discoveries = directory.changes();
         if let Some(pid) = stream.peer_cred()?.pid() {
             runtime.detach_from_service(pid);
         }
@@ -282,6 +294,7 @@ impl Gateway {
         let (mut table, mut bridge) = (self.table.subscribe(), self.bridge.subscribe());
         let (mut sent_table, mut sent_listeners, mut sent_host_config) = (None, None, None);
         let (mut sent_number, mut certificates) = (0, self.certificates.subscribe());
+        let mut dns_redirect = self.dns_redirect.subscribe();
         certificates.mark_changed();
         let read_messages = async {
             let mut last_in_use = Vec::new();
@@ -298,6 +311,14 @@ impl Gateway {
                     }
                     FromGateway::Alert(alert) => {
                         self.alert.send_replace(alert);
+                        continue;
+                    }
+                    FromGateway::ClusterAddressAlert(alert) => {
+                        self.cluster_address_alert.send_replace(alert);
+                        continue;
+                    }
+                    FromGateway::Overlay(status) => {
+                        self.overlay.send_replace(status);
                         continue;
                     }
                     FromGateway::HandoverSockets(_)
@@ -332,11 +353,22 @@ impl Gateway {
                     .await
                     .map_err(io::Error::other)?;
             }
+            let identity = self.overlay_identity(&latest, directory);
+            let local = latest.cluster.nodes.iter().find(|node| node.id == identity.agent_id);
+            let overlay_subnet = local.map(|node| node.subnet);
+            bridge.mark_unchanged();
+            dns_redirect.mark_unchanged();
+            let mut listeners = self.desired_dns_listeners(
+                &latest,
+                &allocated.borrow_and_update(),
+                &advertised_address.borrow_and_update().ip,
+            );
             sent_table = Some(latest);
             let host_config = self.host_config(
-                &advertised_address.borrow_and_update(),
-                &allocated.borrow_and_update(),
+                &advertised_address.borrow(),
+                &allocated.borrow(),
                 &published.borrow_and_update(),
+                identity,
             );
             if sent_host_config.as_ref() != Some(&host_config) {
                 let message = ToGateway::Network(host_config.clone());
@@ -349,16 +381,7 @@ impl Gateway {
                 let message = ToGateway::Certificates(all);
                 write_frame(&mut send, &message).await.map_err(io::Error::other)?;
             }
-            let yields = allocated.borrow_and_update().ports.contains(&DNS_PORT);
-            self.yields_dns_port.send_replace(yields);
-            let (subnet, node_ip) =
-                (*bridge.borrow_and_update(), advertised_address.borrow_and_update().ip.clone());
-            let dns_disabled = yields || self.dns_access == DnsAccess::Off;
-            let listeners = if dns_disabled {
-                Vec::new()
-            } else {
-                dns_addresses(self.dns_access, subnet, &node_ip)
-            };
+            listeners.extend(overlay_subnet.map(overlay_listener));
             if sent_listeners.as_ref() != Some(&listeners) {
                 let message = ToGateway::DnsListeners(listeners.clone());
                 write_frame(&mut send, &message).await.map_err(io::Error::other)?;
@@ -368,10 +391,12 @@ impl Gateway {
                 () = &mut read_messages => return Err(io::ErrorKind::ConnectionReset.into()),
                 Ok(()) = table.changed() => {}
                 Ok(()) = bridge.changed() => {}
+                Ok(()) = dns_redirect.changed() => {}
                 Ok(()) = certificates.changed() => certificates.mark_changed(),
                 Ok(()) = advertised_address.changed() => {}
                 Ok(()) = allocated.changed() => {}
                 Ok(()) = published.changed() => {}
+                Ok(()) = discoveries.changed() => {}
             }
         }
     }
@@ -381,6 +406,7 @@ impl Gateway {
         advertised_address: &AdvertisedAddress,
         allocated: &Allocated,
         published: &PortMaps,
+        identity: OverlayIdentity,
     ) -> NodeNetwork {
         let published = published.iter().map(|(&(transport, port), &to)| PortForward {
             udp: transport == Transport::Udp,
@@ -396,6 +422,7 @@ impl Gateway {
             bridge: *self.bridge.borrow(),
             published: published.collect(),
             task_ports: allocated,
+            overlay: Some(identity),
         }
     }
 
@@ -406,8 +433,15 @@ impl Gateway {
                 Ok(()) = table.changed() => {}
                 Ok(()) = certificates.changed() => {}
             }
+            let saved = self.table.borrow().table.clone();
             self.save();
-            sleep(SAVE_INTERVAL).await;
+            let moved = async {
+                sleep(MEMBERS_SAVE_INTERVAL).await;
+                let has_moved =
+                    |latest: &NumberedTable| !cache::same_addresses(&saved, &latest.table);
+                self.table.subscribe().wait_for(has_moved).await.is_ok()
+            };
+            let _ = timeout(SAVE_INTERVAL, moved).await;
         }
     }
 
@@ -416,10 +450,19 @@ impl Gateway {
         self.cache.save(&self.table.borrow().table, &self.certificates.borrow());
     }
 
-    /// Stops the gateway if it is running, and removes any nftables rules left by a killed gateway.
+    /// Stops the gateway if it is running, and removes what a killed gateway left in the kernel.
     pub async fn stop(&self) {
         self.request_stop().await;
         remove_table(&self.nft_table).await;
+        self.remove_dns_redirect().await;
+        // Without the rules, attached tasks would no longer be isolated.
+        if !bramble_net::overlay::has_task_interfaces()
+            && let Ok(claim) = bramble_net::overlay::Claim::take()
+            && let Err(error) = bramble_net::overlay::remove(&claim).await
+        {
+            let error: &dyn std::error::Error = &error;
+            tracing::warn!(error, "failed to remove the overlay's interfaces");
+        }
     }
 
     async fn request_stop(&self) {
@@ -438,23 +481,6 @@ fn nft_identifier(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }
 
-/// Returns the DNS listen addresses. Containers and this host can resolve any name; other hosts, if
-/// allowed, can resolve only cluster names.
-fn dns_addresses(
-    access: DnsAccess,
-    bridge: Option<(Ipv4Addr, u8)>,
-    advertised_ip: &str,
-) -> Vec<DnsListener> {
-    let local_listener =
-        |ip: Ipv4Addr, prefix| DnsListener { ip: ip.into(), clients: DnsClients::Subnet(prefix) };
-    let mut listeners = vec![local_listener(Ipv4Addr::LOCALHOST, LOOPBACK_PREFIX)];
-    listeners.extend(bridge.map(|(ip, prefix)| local_listener(ip, prefix)));
-    let node_ip = advertised_ip.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback());
-    let node_ip = node_ip.filter(|_| access == DnsAccess::Network);
-    listeners.extend(node_ip.map(|ip| DnsListener { ip, clients: DnsClients::Anyone }));
-    listeners
-}
-
 /// Returns whether the peer process runs `executable`.
 fn peer_runs_binary(stream: &UnixStream, executable: &Path) -> bool {
     let file = |path: &Path| fs::metadata(path).ok().map(|file: Metadata| (file.dev(), file.ino()));
@@ -470,9 +496,16 @@ mod tests {
     #[test]
     fn tables_from_older_leaders_are_not_acknowledged() {
         let directory = tempfile::tempdir().expect("a directory");
-        let cache = GatewayCache::new(directory.path(), &NodeKey::generate().expect("a key"));
+        let key = NodeKey::generate().expect("a key");
+        let cache = GatewayCache::new(directory.path(), &key);
         let access = (DnsAccess::Network, PortExposure::Network);
-        let gateway = Gateway::new(directory.path().into(), access, String::new(), cache);
+        let gateway = Gateway::new(
+            directory.path().into(),
+            access,
+            String::new(),
+            cache,
+            overlay::identity(&key, 7444, "bramble0"),
+        );
         let (_, ack_required) = gateway.applied_table();
         for (number, expected) in [(5, true), (0, false), (6, true)] {
             gateway.update_services(ServiceUpdate { number, ..ServiceUpdate::default() });
@@ -485,21 +518,5 @@ mod tests {
         }
         gateway.begin_session();
         assert!(!*ack_required.borrow());
-    }
-
-    #[test]
-    fn other_hosts_can_query_dns_only_when_allowed() {
-        let bridge = Some((Ipv4Addr::new(10, 228, 0, 1), 22));
-        let listeners = |access, advertised_ip| -> Vec<(String, bool)> {
-            let listeners = dns_addresses(access, bridge, advertised_ip).into_iter();
-            listeners.map(|at| (at.ip.to_string(), at.clients != DnsClients::Anyone)).collect()
-        };
-        let local = [("127.0.0.1".to_string(), true), ("10.228.0.1".to_string(), true)];
-        let lan = [&local[..], &[("192.168.1.5".to_string(), false)]].concat();
-        assert_eq!(listeners(DnsAccess::Network, "192.168.1.5"), lan);
-        assert_eq!(listeners(DnsAccess::Local, "192.168.1.5"), local);
-        for advertised_ip in ["", "127.0.0.1", "pi.lan"] {
-            assert_eq!(listeners(DnsAccess::Network, advertised_ip), local, "{advertised_ip}");
-        }
     }
 }

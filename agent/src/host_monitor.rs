@@ -61,7 +61,7 @@ impl HostMonitor {
                 tracing::warn!(error, "failed to restore published ports");
             }
             let mut alerts = self.network.alerts().await;
-            alerts.extend(self.gateway.alert().into_iter().chain(wifi.iter().cloned()));
+            alerts.extend(self.gateway.alerts().into_iter().chain(wifi.iter().cloned()));
             alerts.extend(self.storage_alerts());
             alerts.sort();
             alerts.dedup();

@@ -5,7 +5,7 @@
 
 use crate::hardware::Hardware;
 use crate::reconciler::Allocated;
-use bramble_core::model::{Agent, Offer, Permission, PortRange, without_ports};
+use bramble_core::model::{Agent, Offer, Permission, PortRange, TunnelReport, without_ports};
 use bramble_net::ports_in_use;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,6 +28,7 @@ pub(crate) struct Offers {
     hardware: Arc<Hardware>,
     /// Service ports in use by other processes.
     occupied_services: Vec<u16>,
+    tunnels: TunnelReport,
     last_sent: Option<Offer>,
     number: u64,
 }
@@ -37,12 +38,26 @@ impl Offers {
         let (occupied, hardware) = (BTreeSet::new(), Arc::default());
         let withheld = withheld.clone();
         let occupied_services = Vec::new();
-        Self { agent, withheld, occupied, hardware, occupied_services, last_sent: None, number: 0 }
+        Self {
+            agent,
+            withheld,
+            occupied,
+            hardware,
+            occupied_services,
+            tunnels: TunnelReport::default(),
+            last_sent: None,
+            number: 0,
+        }
     }
 
     /// Sets the service ports to report as occupied in future offers.
     pub(crate) fn set_occupied_service_ports(&mut self, ports: Vec<u16>) {
         self.occupied_services = ports;
+    }
+
+    /// Sets the tunnel status to report in future offers.
+    pub(crate) fn set_tunnels(&mut self, tunnels: TunnelReport) {
+        self.tunnels = tunnels;
     }
 
     /// Sets the hardware to report in future offers.
@@ -84,6 +99,7 @@ impl Offers {
             occupied_ports: self.occupied_services.clone(),
             denied: self.withheld.denied.clone(),
             supports_jobs: true,
+            tunnels: self.tunnels.clone(),
         };
         offer.mark_devices(&allocated.devices, true);
         if self.last_sent.as_ref() == Some(&offer) {
@@ -121,6 +137,7 @@ mod tests {
                 attributes: BTreeMap::from([("rack".into(), "1".into())]),
                 reachable: true,
                 reach: <_>::default(),
+                tunnel: None,
             },
             &Withheld { ports: vec![8080], denied: <_>::default() },
         )

@@ -38,6 +38,8 @@ pub fn assignment(task_id: &str, run: bool) -> Assignment {
             check_ports: vec![],
             probe_early: false,
             subnet: None,
+            drain_ms: None,
+            overlay: None,
         },
         run,
     }

@@ -1,6 +1,10 @@
 //! Node settings and their origins. Precedence: flags, `BRAMBLE_*` variables, the TOML file,
 //! defaults.
 
+mod args;
+
+pub use args::NodeArgs;
+
 use anyhow::{Context, Result, anyhow, bail};
 use bramble_agent::DnsAccess;
 use bramble_agent::inventory::{ResourceOverrides, parse_attributes, parse_resources};
@@ -8,134 +12,31 @@ use bramble_core::services::PortExposure;
 use bramble_core::text;
 use bramble_master::acme::AcmeServer;
 use bramble_net::{JoinToken, certificate_of};
-use clap::{Arg, Args};
+use clap::Arg;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU16;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The WireGuard port if none follows from the QUIC port.
+const WIREGUARD_PORT: u16 = 7444;
 /// Default for `--run-dir`. It is on tmpfs because its contents are invalid after a reboot.
 pub const RUN_DIR: &str = "/run/bramble";
 /// Sets the run directory for both nodes and client commands.
 pub const RUN_DIR_VARIABLE: &str = "BRAMBLE_RUN_DIR";
 const CONFIG_FILE: &str = "/etc/bramble/bramble.toml";
 
-/// Node settings. Each is also a key in the TOML file and an environment variable (upper case,
-/// prefixed with `BRAMBLE_`).
-#[derive(Args, Debug, Default)]
-pub struct NodeArgs {
-    /// Directory for the Raft log, keys, images and sandboxes [default: /var/lib/bramble]
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<String>,
-    /// Listen address of the HTTP API [default: [::]:8080, all IPv4 and IPv6 addresses]
-    #[arg(long, value_name = "ADDR")]
-    http: Option<String>,
-    /// Additional API listen address for Chronos clients, e.g. 127.0.0.1:4400 [default: none]
-    #[arg(long, value_name = "ADDR")]
-    chronos: Option<String>,
-    /// Listen address for cluster traffic (UDP) [default: 0.0.0.0:7443]
-    #[arg(long, value_name = "ADDR")]
-    quic: Option<String>,
-    /// Node name [default: the hostname]
-    #[arg(long, value_name = "NAME")]
-    name: Option<String>,
-    /// Join token from `bramble token`; only needed on the first start
-    #[arg(long, value_name = "TOKEN")]
-    token: Option<String>,
-    /// Bootstrap file from `bramble cluster new`; use on exactly one node. Deleted after use
-    #[arg(long, value_name = "FILE")]
-    founding: Option<String>,
-    /// Address of an existing node, for networks without multicast
-    #[arg(long, value_name = "HOST:PORT")]
-    join: Option<String>,
-    /// Hostname or IP address at which clients reach this node's tasks [default: the node's address
-    /// on the cluster's network]
-    #[arg(long, value_name = "HOST")]
-    advertise_host: Option<String>,
-    /// Network name for apps and pods that use container networking without naming a network
-    #[arg(long, value_name = "NAME")]
-    default_network_name: Option<String>,
-    /// Node attributes for placement constraints, e.g. `rack:1;zone:a`
-    #[arg(long, value_name = "KEY:VALUE;..")]
-    attributes: Option<String>,
-    /// Resources to offer, e.g. `cpus:2;mem:1024;disk:5000;ports:[31000-32000]` [default: detected]
-    #[arg(long, value_name = "NAME:AMOUNT;..")]
-    resources: Option<String>,
-    /// Allow unauthenticated API requests from other hosts (for testing only)
-    #[arg(long)]
-    open_api: bool,
-    /// Allow apps to mount host directories and use host devices
-    #[arg(long)]
-    allow_host_volumes: bool,
-    /// Allow privileged containers
-    #[arg(long)]
-    allow_privileged: bool,
-    /// Registries that may use plain HTTP or an unverified certificate: `host:port,..`
-    #[arg(long, value_name = "HOSTS")]
-    insecure_registries: Option<String>,
-    /// Docker config file with registry credentials
-    #[arg(long, value_name = "FILE")]
-    docker_config: Option<String>,
-    /// Allowed CORS origins: `http://host:port,..` or `*`
-    #[arg(long, value_name = "ORIGINS")]
-    access_control_allow_origin: Option<String>,
-    /// Enable /v2/artifacts and store uploads in the data directory
-    #[arg(long)]
-    artifact_store: bool,
-    /// Clients allowed to query the DNS server on port 53: `network`, `machine` (this host and its
-    /// containers) or `off` [default: network]
-    #[arg(long, value_name = "WHO")]
-    dns: Option<String>,
-    /// Clients allowed to connect to this node's service ports: `network`, `cluster` (nodes and
-    /// containers) or `off` [default: network]
-    #[arg(long, value_name = "WHO")]
-    service_ports: Option<String>,
-    /// ACME directory URL for app certificates. Implies that you accept the provider's terms. Set
-    /// on all masters
-    #[arg(long, value_name = "URL")]
-    acme: Option<String>,
-    /// Contact email address for the ACME account
-    #[arg(long, value_name = "ADDRESS")]
-    acme_mail: Option<String>,
-    /// CA certificate for verifying the ACME server, if the host does not trust it
-    #[arg(long, value_name = "FILE")]
-    acme_authority: Option<String>,
-    /// Webhook URL that receives alerts as JSON POST requests. Set on all masters
-    #[arg(long, value_name = "URL")]
-    webhook: Option<String>,
-    /// Parent of this node's cgroups [default: /bramble, or derived from --data-dir]
-    #[arg(long, value_name = "PATH")]
-    cgroup_parent: Option<String>,
-    /// How long to wait after an agent exits before marking its tasks unreachable [default: 75s]
-    #[arg(long, value_name = "TIME")]
-    agent_timeout: Option<String>,
-    /// Do not move tasks to new or returning nodes (`rebalance = false` in the config file)
-    #[arg(long)]
-    no_rebalance: bool,
-    /// How long a voter may be unreachable before another master replaces it [default: 20s]
-    #[arg(long, value_name = "TIME")]
-    voter_grace: Option<String>,
-    /// How long all masters must run a new version before the cluster enables its features. Until
-    /// then, you can downgrade [default: 10m]
-    #[arg(long, value_name = "TIME")]
-    update_grace: Option<String>,
-    /// TOML config file [default: /etc/bramble/bramble.toml, if it exists]
-    #[arg(long, value_name = "FILE", env = "BRAMBLE_CONFIG")]
-    config: Option<PathBuf>,
-    /// Print every setting with its value and origin, then exit
-    #[arg(long)]
-    pub print_config: bool,
-}
-
 /// Default for `--data-dir`.
 pub const DATA_DIR: &str = "/var/lib/bramble";
-const KEYS: [(&str, &str); 32] = [
+const KEYS: [(&str, &str); 33] = [
     ("data-dir", DATA_DIR),
     ("run-dir", RUN_DIR),
     ("http", "[::]:8080"),
     ("chronos", ""),
     ("quic", "0.0.0.0:7443"),
+    ("wireguard-port", ""),
     ("name", ""),
     ("token", ""),
     ("founding", ""),
@@ -190,6 +91,7 @@ pub struct NodeConfig {
     pub default_http: bool,
     pub chronos: Option<SocketAddr>,
     pub quic: SocketAddr,
+    pub wireguard_port: u16,
     pub name: String,
     /// The name was not set by the user and defaults to the hostname.
     pub default_name: bool,
@@ -228,45 +130,6 @@ pub fn hide_runtime_flags(arg: Arg) -> Arg {
     let is_runtime_flag =
         KEYS.iter().any(|(name, _)| *name == key) && !LOCATION_KEYS.contains(&key.as_str());
     arg.hide(is_runtime_flag || key == "no-rebalance")
-}
-
-impl NodeArgs {
-    fn flag(&self, key: &str) -> Option<String> {
-        let switch = |on: bool| on.then(|| "true".to_string());
-        match key {
-            "data-dir" => self.data_dir.clone(),
-            "http" => self.http.clone(),
-            "chronos" => self.chronos.clone(),
-            "quic" => self.quic.clone(),
-            "name" => self.name.clone(),
-            "token" => self.token.clone(),
-            "founding" => self.founding.clone(),
-            "join" => self.join.clone(),
-            "advertise-host" => self.advertise_host.clone(),
-            "default-network-name" => self.default_network_name.clone(),
-            "attributes" => self.attributes.clone(),
-            "resources" => self.resources.clone(),
-            "open-api" => switch(self.open_api),
-            "allow-host-volumes" => switch(self.allow_host_volumes),
-            "allow-privileged" => switch(self.allow_privileged),
-            "insecure-registries" => self.insecure_registries.clone(),
-            "docker-config" => self.docker_config.clone(),
-            "access-control-allow-origin" => self.access_control_allow_origin.clone(),
-            "artifact-store" => switch(self.artifact_store),
-            "dns" => self.dns.clone(),
-            "service-ports" => self.service_ports.clone(),
-            "acme" => self.acme.clone(),
-            "acme-mail" => self.acme_mail.clone(),
-            "acme-authority" => self.acme_authority.clone(),
-            "webhook" => self.webhook.clone(),
-            "agent-timeout" => self.agent_timeout.clone(),
-            "voter-grace" => self.voter_grace.clone(),
-            "update-grace" => self.update_grace.clone(),
-            "cgroup-parent" => self.cgroup_parent.clone(),
-            "rebalance" => self.no_rebalance.then(|| "false".to_string()),
-            _ => None,
-        }
-    }
 }
 
 impl Settings {
@@ -354,6 +217,7 @@ impl Settings {
                 )
             }
         };
+        let quic: SocketAddr = self.parsed("quic", "ADDRESS:PORT, for example 0.0.0.0:7443")?;
         Ok(NodeConfig {
             run_dir: directory("run-dir")?,
             http: self.parsed("http", "ADDRESS:PORT, for example 0.0.0.0:8080 or [::1]:8080")?,
@@ -362,7 +226,12 @@ impl Settings {
                 "" => None,
                 _ => Some(self.parsed("chronos", "ADDRESS:PORT, for example 0.0.0.0:4400")?),
             },
-            quic: self.parsed("quic", "ADDRESS:PORT, for example 0.0.0.0:7443")?,
+            quic,
+            wireguard_port: match (self.get("wireguard-port"), quic.port()) {
+                ("", 0 | u16::MAX) => WIREGUARD_PORT,
+                ("", port) => port + 1,
+                _ => self.parsed::<NonZeroU16>("wireguard-port", "a port from 1 to 65535")?.get(),
+            },
             name: self.name()?,
             default_name: self.get("name").is_empty(),
             token: self.token()?,

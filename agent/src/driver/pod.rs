@@ -62,9 +62,9 @@ async fn create_all(
     }
     if let (Some(ports), Some(first)) = (bridge_ports(pod), created.first()) {
         let ip = driver.connect(pod, &first.handle, ports).await?;
-        let gateway = driver.network.gateway().await;
+        let gateway = driver.host_address(pod).await;
         for task in &pod.spec.pod {
-            driver.configure_dns(&member(pod, task)).await;
+            driver.configure_dns(pod, &member(pod, task)).await;
         }
         let connected = created
             .drain(..)

@@ -1,6 +1,6 @@
 //! Recovers the containers left by a previous agent process, then groups them into pods.
 
-use super::{ContainerDriver, ManagedContainer, bridge_ports, chain, clean_runtime};
+use super::{ContainerDriver, Drain, ManagedContainer, bridge_ports, chain, clean_runtime};
 use crate::network::NetworkError;
 use crate::reconciler::{ContainerExit, RecoveredTask, TaskContainers, assemble, owners};
 use crate::runtime::{Adopted, Phase, TaskHandle};
@@ -111,8 +111,8 @@ async fn adopt_live(
     if let Err(error) = driver.claims.claim(task_id, devices) {
         tracing::error!(%task_id, %error, "device is claimed by two tasks");
     }
-    let host_ports = owner.map(|owner| owner.spec.host_ports.clone()).unwrap_or_default();
-    let mut container = driver.wrap_container(task_id, handle, host_ports);
+    let drain = owner.map(|owner| Drain::of(&owner.spec)).unwrap_or_default();
+    let mut container = driver.wrap_container(task_id, handle, drain);
     if let Some((owner, ports)) = owner.and_then(|owner| Some((owner, bridge_ports(owner)?))) {
         // The address is missing if the agent exited between creating and attaching the container,
         // or if the container's network was removed.
@@ -132,7 +132,7 @@ async fn adopt_live(
             clean_runtime(&driver.runtime, task_id).await;
             return RecoveredTask::Dead;
         }
-        container = driver.with_address(container, ip, driver.network.gateway().await);
+        container = driver.with_address(container, ip, driver.host_address(owner).await);
     }
     if created { RecoveredTask::Created(container) } else { RecoveredTask::Running(container) }
 }

@@ -1,7 +1,7 @@
 //! Caches the service table and certificates in the agent's directory, so that a node can start
 //! without a master.
 
-use bramble_core::model::Sealed;
+use bramble_core::model::{AppId, Sealed};
 use bramble_core::services::ServiceTable;
 use bramble_host::SealingKey;
 use bramble_net::NodeKey;
@@ -10,6 +10,7 @@ use bramble_protocol::secret::Secret;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 const TABLE_FILE: &str = "services.cbor";
@@ -17,6 +18,18 @@ const TABLE_FILE: &str = "services.cbor";
 const CERTIFICATES_FILE: &str = "certificates.sealed";
 /// Key derivation label for the encryption key.
 const PURPOSE: &str = "certificates of the gateway";
+
+/// Returns whether two tables have the same overlay nodes, and the same addresses for the tasks of
+/// apps. Job runs are ignored, because they would cause a write for every run.
+pub(super) fn same_addresses(first: &ServiceTable, other: &ServiceTable) -> bool {
+    fn addresses(table: &ServiceTable) -> impl Iterator<Item = (&AppId, Ipv4Addr)> {
+        let apps = table.members.iter().filter(|(id, _)| !id.is_job());
+        apps.flat_map(|(id, groups)| {
+            groups.iter().flat_map(|group| &group.tasks).map(move |task| (id, task.address))
+        })
+    }
+    first.cluster == other.cluster && addresses(first).eq(addresses(other))
+}
 
 /// The on-disk cache of the service table and certificates.
 pub(super) struct GatewayCache {

@@ -4,12 +4,12 @@
 //! to it.
 
 use super::address::{AddressError, AddressPool, Subnet, choose, remote_ranges, shares};
-use super::link::{LinkError, Netlink, Veth, disable_ipv6, veth_name};
+use super::link::{Veth, create_veth, finish_veth, veth_name, veths};
 use super::namespace::Namespace;
 use super::publish::{NftPublisher, PortMaps, PortPublisher, PublishError};
 use super::{NetworkConfig, PublishMode};
 use bramble_core::model::{SubnetAssignment, TaskId};
-use bramble_net::enable_forwarding;
+use bramble_net::{Netlink, NetlinkError, disable_ipv6, enable_forwarding};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
@@ -26,7 +26,7 @@ const SUBNET_FILE: &str = "subnet";
 #[derive(Debug, Error)]
 pub enum BridgeError {
     #[error("netlink request for the bridge failed")]
-    Link(#[source] LinkError),
+    Link(#[source] NetlinkError),
     #[error("failed to choose a subnet")]
     Choose(#[source] AddressError),
     #[error("subnet {subnet} overlaps {other}, which this host already uses")]
@@ -49,7 +49,7 @@ pub struct Bridge {
     index: u32,
     pub subnet: Subnet,
     pub publishing: PortPublisher,
-    links: Netlink,
+    pub links: Netlink,
     addresses: Mutex<AddressPool>,
 }
 
@@ -58,7 +58,7 @@ impl Bridge {
     ///
     /// # Errors
     /// The netlink request fails.
-    pub async fn exists(name: &str) -> Result<bool, LinkError> {
+    pub async fn exists(name: &str) -> Result<bool, NetlinkError> {
         Ok(Netlink::open()?.index_of(name).await?.is_some())
     }
 
@@ -76,14 +76,14 @@ impl Bridge {
         let (index, subnet) = find_or_create(&links, config, assignment).await?;
         let remote = match assignment {
             Some(assignment) => {
-                let in_use = links.networks(Some(index)).await.map_err(BridgeError::Link)?;
+                let in_use = host_subnets(&links, Some(index)).await?;
                 remote_ranges(assignment, &in_use)
             }
             None => Vec::new(),
         };
         enable_forwarding(&config.run_dir).map_err(BridgeError::Forwarding)?;
-        let veths = links.veths(index).await.map_err(BridgeError::Link)?;
-        let used = veths.iter().filter_map(|veth| veth.address).collect();
+        let ports = veths(&links, index).await.map_err(BridgeError::Link)?;
+        let used = ports.iter().filter_map(|veth| veth.address).collect();
         let nft = NftPublisher::new(&config.bridge, subnet, remote);
         Ok(Bridge {
             name: config.bridge.clone(),
@@ -126,18 +126,18 @@ impl Bridge {
         task_id: &TaskId,
         namespace: &Namespace,
         address: Ipv4Addr,
-    ) -> Result<(), LinkError> {
+    ) -> Result<(), NetlinkError> {
         let name = veth_name(&self.name, task_id);
-        let veth = self.links.create_veth(&name, self.index, namespace.as_fd(), address).await?;
+        let veth = create_veth(&self.links, &name, self.index, namespace.as_fd(), address).await?;
         disable_ipv6(&name);
-        self.links.finish_veth(veth, address).await
+        finish_veth(&self.links, veth, address).await
     }
 
     /// Removes a task's veth, if it has one.
     ///
     /// # Errors
     /// The kernel rejects the request.
-    pub async fn disconnect(&self, task_id: &TaskId) -> Result<(), LinkError> {
+    pub async fn disconnect(&self, task_id: &TaskId) -> Result<(), NetlinkError> {
         self.links.remove(&veth_name(&self.name, task_id)).await
     }
 
@@ -145,10 +145,10 @@ impl Bridge {
     ///
     /// # Errors
     /// The kernel rejects the request.
-    pub async fn retain_veths(&self, live: &BTreeSet<&TaskId>) -> Result<(), LinkError> {
+    pub async fn retain_veths(&self, live: &BTreeSet<&TaskId>) -> Result<(), NetlinkError> {
         let keep: BTreeSet<String> =
             live.iter().map(|task_id| veth_name(&self.name, task_id)).collect();
-        for Veth { name, address, .. } in self.links.veths(self.index).await? {
+        for Veth { name, address, .. } in veths(&self.links, self.index).await? {
             if !keep.contains(&name) {
                 tracing::info!(interface = name, ?address, "removing stale veth interface");
                 self.links.remove(&name).await?;
@@ -165,7 +165,7 @@ impl Bridge {
     /// # Errors
     /// The kernel rejects the request.
     pub async fn remove_if_empty(&self) -> Result<bool, BridgeError> {
-        if !self.links.veths(self.index).await.map_err(BridgeError::Link)?.is_empty() {
+        if !veths(&self.links, self.index).await.map_err(BridgeError::Link)?.is_empty() {
             return Ok(false);
         }
         self.publishing.close().await.map_err(BridgeError::Unpublish)?;
@@ -203,7 +203,7 @@ async fn find_or_create(
         if let Some((address, prefix)) = address {
             let subnet = Subnet::containing(address, prefix);
             let acceptable = subnet_is_acceptable(subnet, config, assignment);
-            let has_veths = !links.veths(index).await.map_err(BridgeError::Link)?.is_empty();
+            let has_veths = !veths(links, index).await.map_err(BridgeError::Link)?.is_empty();
             if acceptable || has_veths {
                 if !acceptable {
                     tracing::warn!(%subnet, "cannot change the bridge's subnet while tasks are attached");
@@ -238,7 +238,7 @@ async fn choose_subnet(
     assignment: Option<SubnetAssignment>,
     bridge_index: Option<u32>,
 ) -> Result<Subnet, BridgeError> {
-    let in_use = links.networks(bridge_index).await.map_err(BridgeError::Link)?;
+    let in_use = host_subnets(links, bridge_index).await?;
     if let Some(subnet) = config.subnet {
         return match in_use.iter().find(|other| other.overlaps(&subnet)) {
             Some(&other) => Err(BridgeError::SubnetOverlap { subnet, other }),
@@ -255,6 +255,11 @@ async fn choose_subnet(
         save_subnet(&path, subnet).map_err(|source| BridgeError::SaveSubnet { path, source })?;
     }
     Ok(subnet)
+}
+
+async fn host_subnets(links: &Netlink, except: Option<u32>) -> Result<Vec<Subnet>, BridgeError> {
+    let networks = links.networks(except).await.map_err(BridgeError::Link)?;
+    Ok(networks.iter().map(|it| Subnet::containing(it.address(), it.prefix())).collect())
 }
 
 fn save_subnet(path: &Path, subnet: Subnet) -> io::Result<()> {

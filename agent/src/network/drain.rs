@@ -8,21 +8,24 @@ use tokio::time::{Instant, sleep};
 
 /// Minimum drain time. Requests may be in flight, and UDP traffic has no connections to observe.
 const DRAIN_MIN: Duration = Duration::from_millis(200);
-/// Maximum time that open connections can delay a stop.
+/// How long open connections can delay a stop by default.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// TCP states as shown in `/proc/net/tcp` (include/net/tcp_states.h).
-const ESTABLISHED: &str = "01";
 const LISTEN: &str = "0A";
+/// `ESTABLISHED`, and the states of a closed socket whose last data is not yet acknowledged:
+/// `FIN_WAIT1`, `LAST_ACK` and `CLOSING`. That data is lost when the task's network is removed.
+const SENDING: [&str; 4] = ["01", "04", "09", "0B"];
 
 /// Waits until a task has no client connections or the timeout expires. `pid` is the task's init
 /// process. `ports` are its listening ports; `None` means every port in the task's own network
-/// namespace.
-pub async fn drain_connections(pid: i32, ports: Option<&[u16]>) {
-    let deadline = Instant::now() + DRAIN_TIMEOUT;
+/// namespace. `timeout_ms` replaces the default timeout.
+pub async fn drain_connections(pid: i32, ports: Option<&[u16]>, timeout_ms: Option<u64>) {
+    let timeout = timeout_ms.map_or(DRAIN_TIMEOUT, Duration::from_millis);
+    let started = Instant::now();
     sleep(DRAIN_MIN).await;
     // An exited task has no network namespace to inspect.
-    while has_connections(pid, ports).is_ok_and(|open| open) && Instant::now() < deadline {
+    while has_connections(pid, ports).is_ok_and(|open| open) && started.elapsed() < timeout {
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -37,13 +40,13 @@ fn has_connections(pid: i32, ports: Option<&[u16]>) -> io::Result<bool> {
             Err(error) => return Err(error),
         }
     }
-    let ports_in_state = |target_state: &str| -> BTreeSet<u16> {
-        let matching = sockets.iter().filter(|(_, state)| state == target_state);
+    let ports_in_state = |states: &[&str]| -> BTreeSet<u16> {
+        let matching = sockets.iter().filter(|(_, state)| states.contains(&state.as_str()));
         matching.map(|(port, _)| *port).collect()
     };
     let listening_ports =
-        ports.map_or_else(|| ports_in_state(LISTEN), |ports| ports.iter().copied().collect());
-    Ok(!ports_in_state(ESTABLISHED).is_disjoint(&listening_ports))
+        ports.map_or_else(|| ports_in_state(&[LISTEN]), |ports| ports.iter().copied().collect());
+    Ok(!ports_in_state(&SENDING).is_disjoint(&listening_ports))
 }
 
 /// Parses the local port and the state from a line of `/proc/net/tcp`.
@@ -72,8 +75,21 @@ mod tests {
                 && has_connections(pid, None).expect("reads")
         );
         assert!(!has_connections(pid, Some(&[])).expect("reads"));
-        let waiting = tokio::spawn(async move { drain_connections(pid, Some(&ports)).await });
+        let waiting = tokio::spawn(async move { drain_connections(pid, Some(&ports), None).await });
         drop((client, server));
         waiting.await.expect("the task completes");
+    }
+
+    #[test]
+    fn a_closed_connection_counts_until_its_data_is_delivered() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("binds");
+        let address = listener.local_addr().expect("bound");
+        let _client = TcpStream::connect(address).expect("connects");
+        let (mut server, _) = listener.accept().expect("accepts");
+        server.set_nonblocking(true).expect("a socket");
+        while io::Write::write(&mut server, &[0; 65_536]).is_ok() {}
+        drop(server);
+        let (pid, ports) = (std::process::id() as i32, [address.port()]);
+        assert!(has_connections(pid, Some(&ports)).expect("reads"));
     }
 }

@@ -1,4 +1,4 @@
-//! Bridge networking: gives containers an interface, an address, and published ports.
+//! Gives containers an interface and published ports, on the node's bridge or in the overlay.
 //!
 //! The executor creates a container's anonymous network namespace, and the agent only moves one end
 //! of a veth pair into it. Nothing is left behind when the container exits, and the bridge's ports
@@ -12,6 +12,7 @@ mod link;
 mod namespace;
 mod port_retry;
 mod publish;
+mod routed;
 mod self_test;
 
 #[cfg(test)]
@@ -20,12 +21,14 @@ mod tests;
 pub use address::{AddressError, Subnet};
 pub use bridge::BridgeError;
 pub use drain::drain_connections;
-pub use link::LinkError;
 pub use namespace::NamespaceError;
 pub use publish::{PortMaps, PublishError, Transport};
+pub use routed::OverlayLink;
 pub use self_test::self_test;
 
 use bramble_core::model::{HostAlert, PublishedPort, SubnetAssignment, TaskId};
+use bramble_net::NetlinkError;
+use bramble_net::overlay::task_interface;
 use bridge::{Bridge, subnet_is_acceptable};
 use namespace::Namespace;
 use port_retry::retry_while_in_use;
@@ -50,8 +53,8 @@ pub enum NetworkError {
     Bridge(#[source] BridgeError),
     #[error("failed to allocate an IP address")]
     Address(#[source] AddressError),
-    #[error("failed to connect the container to the bridge")]
-    Link(#[source] LinkError),
+    #[error("failed to connect the container to the host")]
+    Link(#[source] NetlinkError),
     #[error("failed to set up the container's network")]
     Namespace(#[source] NamespaceError),
     #[error("failed to publish ports")]
@@ -157,13 +160,36 @@ impl Network {
         ports: &[PublishedPort],
         subnet_assignment: Option<SubnetAssignment>,
     ) -> Result<Attached, NetworkError> {
+        self.attach_to(task_id, init_pid, ports, subnet_assignment, None).await
+    }
+
+    /// Like [`Network::attach`], but with `overlay` the task gets that address instead of one on
+    /// the bridge. The gateway must have admitted the address.
+    ///
+    /// # Errors
+    /// See [`Network::attach`].
+    pub async fn attach_to(
+        &self,
+        task_id: &TaskId,
+        init_pid: i32,
+        ports: &[PublishedPort],
+        subnet_assignment: Option<SubnetAssignment>,
+        overlay: Option<OverlayLink>,
+    ) -> Result<Attached, NetworkError> {
         let namespace = Namespace::of_process(init_pid).map_err(NetworkError::Namespace)?;
         let bridge = self.open_bridge(subnet_assignment).await?;
         self.remove_attachment(&bridge, task_id).await?;
         let is_in_use = |error: &NetworkError| matches!(error, NetworkError::PortInUse { .. });
         retry_while_in_use(is_in_use, || async { self.reserve(task_id, ports, true) }).await?;
-        match self.connect(&bridge, task_id, &namespace, ports).await {
-            Ok(attached) => Ok(attached),
+        let connected = match overlay {
+            Some(link) => self.connect_routed(&bridge, task_id, &namespace, ports, link).await,
+            None => self.connect(&bridge, task_id, &namespace, ports).await,
+        };
+        match connected {
+            Ok(attached) => {
+                flush_untranslated_flows(ports).await;
+                Ok(attached)
+            }
             Err(error) => {
                 if let Err(cleanup_error) = self.remove_attachment(&bridge, task_id).await {
                     let cleanup_error: &dyn std::error::Error = &cleanup_error;
@@ -227,7 +253,9 @@ impl Network {
         let bridge = self.open_bridge(None).await?;
         self.forget(&bridge, task_id);
         self.reserve(task_id, ports, false)?;
-        bridge.mark_address(ip);
+        if bridge.subnet.contains(ip) {
+            bridge.mark_address(ip);
+        }
         self.record_attachment(&bridge, task_id, ip, ports);
         Ok(Attached { ip })
     }
@@ -395,6 +423,36 @@ impl Network {
         Ok(Attached { ip })
     }
 
+    async fn connect_routed(
+        &self,
+        bridge: &Bridge,
+        task_id: &TaskId,
+        namespace: &Namespace,
+        ports: &[PublishedPort],
+        link: OverlayLink,
+    ) -> Result<Attached, NetworkError> {
+        let ip = link.at.address;
+        for (id, attachment) in self.tasks().iter_mut() {
+            // Detaching an earlier task whose interface had the same name must not remove the new
+            // interface.
+            let is_distinct = |other: &Ipv4Addr| {
+                bridge.subnet.contains(*other) || task_interface(*other) != task_interface(ip)
+            };
+            let other = attachment.address.filter(is_distinct);
+            attachment.address = if id == task_id { Some(ip) } else { other };
+        }
+        let has_host_ports = !targets(ports, ip).is_empty();
+        {
+            let _permit = self.namespace_permit().await;
+            routed::connect(&bridge.links, namespace, link, has_host_ports).await?;
+        }
+        if has_host_ports {
+            self.record_attachment(bridge, task_id, ip, ports);
+            bridge.publishing.apply().await.map_err(NetworkError::Publish)?;
+        }
+        Ok(Attached { ip })
+    }
+
     fn record_attachment(
         &self,
         bridge: &Bridge,
@@ -414,7 +472,12 @@ impl Network {
         bridge: &Bridge,
         task_id: &TaskId,
     ) -> Result<(), NetworkError> {
-        bridge.disconnect(task_id).await.map_err(NetworkError::Link)?;
+        let address = self.tasks().get(task_id).and_then(|attachment| attachment.address);
+        let removed = match address.filter(|address| !bridge.subnet.contains(*address)) {
+            Some(address) => bridge.links.remove(&task_interface(address)).await,
+            None => bridge.disconnect(task_id).await,
+        };
+        removed.map_err(NetworkError::Link)?;
         self.forget(bridge, task_id);
         Ok(())
     }
@@ -441,6 +504,23 @@ async fn flush_conntrack(address: Ipv4Addr) {
         }
         Err(error) => tracing::error!(%error, "failed to flush conntrack entries for container"),
     }
+}
+
+/// Deletes the conntrack entries of UDP clients that sent to a host port before it was published.
+/// NAT applies only to new flows, so a client that keeps sending would never reach the task.
+async fn flush_untranslated_flows(ports: &[PublishedPort]) {
+    let ports: Vec<u16> = ports.iter().filter(|port| port.udp).map(|port| port.host_port).collect();
+    if ports.is_empty() {
+        return;
+    }
+    let flush = move || {
+        bramble_net::delete_flows_where(|flow| {
+            let is_untranslated = flow.destination == flow.server && !flow.has_reply;
+            flow.udp && is_untranslated && ports.contains(&flow.destination.port())
+        })
+    };
+    // Without conntrack there are no entries to delete.
+    let _ = tokio::task::spawn_blocking(flush).await;
 }
 
 /// Maps a task's host ports to their targets. Host port 0 means unpublished; container port 0 means

@@ -3,7 +3,9 @@
 //! `setns` affects only the calling thread, so that thread is never reused. The namespace is
 //! neither named nor mounted, so it is destroyed with the container's last process.
 
-use super::link::{CONTAINER_INTERFACE, LinkError, Netlink};
+use super::link::CONTAINER_INTERFACE;
+use bramble_core::model::{Ipv4Cidr, OverlayAddress};
+use bramble_net::{Netlink, NetlinkError, Route};
 use nix::sched::{CloneFlags, setns};
 use std::fs::{self, File};
 use std::future::Future;
@@ -47,7 +49,7 @@ pub enum NamespaceError {
     #[error("the network namespace thread exited without a result")]
     Lost,
     #[error("failed to configure the container's network namespace")]
-    Link(#[source] LinkError),
+    Link(#[source] NetlinkError),
     #[error("there is no interface {0} in the network namespace")]
     NoInterface(&'static str),
 }
@@ -94,6 +96,32 @@ impl Namespace {
             links.set_up(lo).await.map_err(NamespaceError::Link)?;
             links.configure(eth0, address, prefix).await.map_err(NamespaceError::Link)?;
             links.set_default_route(gateway).await.map_err(NamespaceError::Link)
+        })
+        .await
+    }
+
+    /// Like [`Namespace::configure`], for a task on networks. Its node is its only neighbor, so the
+    /// node's rules see every packet.
+    ///
+    /// # Errors
+    /// The namespace cannot be entered, or the kernel rejects a request.
+    pub async fn configure_routed(&self, at: OverlayAddress) -> Result<(), NamespaceError> {
+        self.enter(move |links| async move {
+            let lo = interface(&links, "lo").await?;
+            let eth0 = interface(&links, CONTAINER_INTERFACE).await?;
+            for (key, value) in SYSCTLS {
+                set_sysctl(key, value);
+            }
+            let gateway = at.subnet.gateway();
+            let configure = async {
+                links.set_up(lo).await?;
+                links.configure(eth0, at.address, 32).await?;
+                links.add_route(&Route::on_link(Ipv4Cidr::from(gateway), eth0)).await?;
+                links.set_default_route(gateway).await?;
+                // The host's `arp_ignore` setting may keep it from answering for that address.
+                links.add_neighbor(eth0, gateway).await
+            };
+            configure.await.map_err(NamespaceError::Link)
         })
         .await
     }

@@ -1,8 +1,9 @@
 //! Exercises every kernel feature of bridge networking, for `bramble check-kernel`.
 
-use super::link::Netlink;
+use super::link::{create_veth, finish_veth};
 use super::publish::{NftPublisher, PortMaps, Transport};
 use super::{BridgeError, NetworkError, Subnet};
+use bramble_net::Netlink;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsFd;
@@ -23,8 +24,9 @@ pub async fn self_test() -> Result<(), NetworkError> {
         let links = Netlink::open()?;
         let bridge = links.create_bridge(BRIDGE, subnet.gateway()).await?;
         links.configure(bridge, subnet.gateway(), subnet.prefix()).await?;
-        let veth = links.create_veth("check1", bridge, namespace.as_fd(), container).await?;
-        links.finish_veth(veth, container).await
+        let veth = create_veth(&links, "check1", bridge, namespace.as_fd(), container).await?;
+        finish_veth(&links, veth, container).await?;
+        links.add_neighbor(bridge, container).await
     };
     create_links.await.map_err(NetworkError::Link)?;
     let other_nodes = vec![(Ipv4Addr::new(10, 228, 0, 0), Ipv4Addr::new(10, 228, 255, 255))];

@@ -30,6 +30,7 @@ pub fn member(pod: &Assignment, task: &PodTask) -> Assignment {
         network: pod.spec.network.clone(),
         host_ports: pod.spec.host_ports.clone(),
         disconnect: pod.spec.disconnect,
+        drain_ms: pod.spec.drain_ms,
         ..task.spec.clone()
     };
     Assignment { task_id: task.task_id.clone(), spec, ..pod.clone() }

@@ -250,6 +250,22 @@ impl Runtime {
     /// The task's file cannot be written.
     pub fn set_dns_server(&self, task_id: &str, server: Ipv4Addr) -> Result<(), RuntimeError> {
         let dir = self.task_dir(task_id)?;
+        let server = resolv_conf::NodeServer { address: server, on_networks: false };
+        resolv_conf::set_dns_server(&dir, server).map_err(|source| RuntimeError::file(&dir, source))
+    }
+
+    /// Like [`Runtime::set_dns_server`] for a task on networks, which uses the node's DNS server even
+    /// if its app names others.
+    ///
+    /// # Errors
+    /// The task's `resolv.conf` cannot be written.
+    pub fn set_network_dns_server(
+        &self,
+        task_id: &str,
+        server: Ipv4Addr,
+    ) -> Result<(), RuntimeError> {
+        let dir = self.task_dir(task_id)?;
+        let server = resolv_conf::NodeServer { address: server, on_networks: true };
         resolv_conf::set_dns_server(&dir, server).map_err(|source| RuntimeError::file(&dir, source))
     }
 

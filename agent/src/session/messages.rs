@@ -182,6 +182,8 @@ async fn send_loop(
         Some(gateway) => (gateway.occupied(), gateway.applied_table()),
         None => (watch::channel(Vec::new()).1, (watch::channel(0).1, watch::channel(false).1)),
     };
+    let mut overlay =
+        context.gateway.map_or_else(|| watch::channel(<_>::default()).1, Gateway::overlay_status);
     let mut reported_table = 0;
     let mut offers = Offers::new(agent.clone(), context.withheld);
     let mut sent = BTreeSet::new();
@@ -217,8 +219,8 @@ async fn send_loop(
         reported_removed = all_removed;
         image_reporter.send_updates(&mut send).await?;
         let reading = hardware.borrow_and_update().clone();
-        let current_record =
-            Agent { reach: agent.reach.clone(), ..with_hardware(context.base_agent, &reading) };
+        let (reach, tunnel) = (agent.reach.clone(), agent.tunnel.clone());
+        let current_record = Agent { reach, tunnel, ..with_hardware(context.base_agent, &reading) };
         if current_record != *agent || address_changed {
             // Attributes are part of the agent's record, which is updated only by a new session's
             // handshake.
@@ -231,6 +233,7 @@ async fn send_loop(
             reported_table = applied_number;
         }
         offers.set_occupied_service_ports(occupied.borrow_and_update().clone());
+        offers.set_tunnels(overlay.borrow_and_update().tunnels.clone());
         let offer = offers.next(&allocated.borrow_and_update());
         if let Some(offer) = offer {
             write_frame(&mut send, &ToMaster::Offer(offer)).await?;
@@ -249,6 +252,7 @@ async fn send_loop(
             Ok(()) = allocated.changed() => offers.scan_ports(),
             Ok(()) = removed.changed() => {}
             Ok(()) = occupied.changed() => {}
+            Ok(()) = overlay.changed() => {}
             Ok(()) = table_number.changed() => {}
             Ok(()) = is_table_numbered.changed() => {}
             Ok(()) = hardware.changed() => {}

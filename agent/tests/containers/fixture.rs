@@ -232,6 +232,8 @@ fn assignment(id: &str, command: TaskCommand, image: Option<TaskImage>) -> Assig
             check_ports: vec![],
             probe_early: false,
             subnet: None,
+            drain_ms: None,
+            overlay: None,
         },
         run: true,
     }

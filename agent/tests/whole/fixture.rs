@@ -88,6 +88,7 @@ impl Fixture {
             dns_access: bramble_agent::DnsAccess::Off,
             service_ports: bramble_core::services::PortExposure::Nobody,
             log_bytes_max: 1 << 20,
+            wireguard_port: 7444,
         }
     }
 
@@ -208,6 +209,8 @@ pub fn command_task(id: &str, line: &str) -> Assignment {
             check_ports: vec![],
             probe_early: false,
             subnet: None,
+            drain_ms: None,
+            overlay: None,
         },
         run: true,
     }

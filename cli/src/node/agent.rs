@@ -58,7 +58,7 @@ impl RunningAgent {
         if let Err(error) = self.serving.await {
             tracing::error!(%error, "agent panicked");
         }
-        if tasks == 0 {
+        if tasks == 0 && (down || !self.handle.relays_traffic()) {
             self.handle.stop_gateway().await;
         }
         if !down {
@@ -78,7 +78,7 @@ fn agent_config(config: &NodeConfig) -> Result<AgentConfig> {
         // until the agent restarts.
         executable: "/proc/self/exe".into(),
         advertise_host: config.advertise_host.clone(),
-        own_ports: [config.http.port(), config.quic.port()]
+        own_ports: [config.http.port(), config.quic.port(), config.wireguard_port]
             .into_iter()
             .chain(config.chronos.map(|address| address.port()))
             .collect(),
@@ -90,6 +90,7 @@ fn agent_config(config: &NodeConfig) -> Result<AgentConfig> {
         allow_privileged: config.allow_privileged,
         bridge: bridge_name(&config.cgroup_parent),
         subnet: None,
+        wireguard_port: config.wireguard_port,
         insecure_registries: config.insecure_registries.clone(),
         docker_config: config.docker_config.clone(),
         dns_access: config.dns,

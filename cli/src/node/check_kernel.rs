@@ -57,6 +57,10 @@ pub async fn run(as_json: bool) -> Result<u8> {
         Ok(false) => record("WireGuard in userspace (the kernel has no wireguard module)", Ok(())),
         Err(error) => record("WireGuard", Err(error.into())),
     }
+    record(
+        "ARP for the cluster address",
+        discard_value(bramble_gateway::cluster_address_self_test().await),
+    );
     record("nftables netlink", discard_value(bramble_net::has_table("inet check")));
     record("conntrack netlink", discard_value(bramble_net::delete_flows(Ipv4Addr::UNSPECIFIED)));
     record("socket diagnostics netlink", discard_value(bramble_net::check_socket_diagnostics()));

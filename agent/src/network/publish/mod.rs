@@ -90,6 +90,8 @@ struct Active {
     table_alert: Option<HostAlert>,
     /// The generation of `DesiredPorts` that is published.
     generation: u64,
+    /// Set once the table is removed, so that a concurrent repair does not write it again.
+    is_closed: bool,
 }
 
 impl Active {
@@ -162,6 +164,7 @@ impl PortPublisher {
                 table_written: false,
                 table_alert: None,
                 generation: 0,
+                is_closed: false,
             }),
         }
     }
@@ -204,7 +207,7 @@ impl PortPublisher {
     pub async fn apply(&self) -> Result<(), PublishError> {
         let (needed, _) = self.desired();
         let mut active = self.active.lock().await;
-        if active.generation >= needed {
+        if active.generation >= needed || active.is_closed {
             return Ok(());
         }
         let (generation, maps) = self.desired();
@@ -223,6 +226,7 @@ impl PortPublisher {
             let mut active = self.active.lock().await;
             let denied = active.firewall.denies(Hook::Forward);
             active.generation != 0
+                && !active.is_closed
                 && active.refresh_firewall().await
                 && (active.nft.is_lost()
                     || active.table_alert.is_some()
@@ -255,6 +259,7 @@ impl PortPublisher {
         active.firewall.refresh().await;
         active.firewall.remove_docker_rules(active.nft.bridge()).await;
         active.nft.close().await;
+        active.is_closed = true;
         Ok(())
     }
 }

@@ -2,8 +2,9 @@
 //! `sleep` processes in further namespaces act as containers and as an external host. Dropping the
 //! guards removes everything, even after a failure. The real host's network is never changed.
 
-use crate::network::link::Netlink;
+use crate::network::link::{create_veth, finish_veth};
 use crate::network::namespace::Namespace;
+use bramble_net::Netlink;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::geteuid;
 use std::fs::File;
@@ -88,8 +89,8 @@ impl NetnsProcess {
         let lan = links.index_of(LAN).await.expect("lists").expect("the lan");
         let namespace = Namespace::of_process(remote_host.pid()).expect("its namespace");
         let ns = namespace.as_fd();
-        let veth = links.create_veth("bvoutside", lan, ns, OUTSIDE_IP).await.expect("a veth");
-        links.finish_veth(veth, OUTSIDE_IP).await.expect("goes up");
+        let veth = create_veth(&links, "bvoutside", lan, ns, OUTSIDE_IP).await.expect("a veth");
+        finish_veth(&links, veth, OUTSIDE_IP).await.expect("goes up");
         namespace.configure(OUTSIDE_IP, 24, HOST_IP).await.expect("configures");
         remote_host
     }

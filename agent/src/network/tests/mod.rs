@@ -3,12 +3,13 @@
 mod lab;
 
 use super::address::Subnet;
-use super::link::{Netlink, veth_name};
+use super::link::veth_name;
 use super::publish::{PortMaps, ProxyPublisher};
 use super::{
     BridgeError, NamespaceError, Network, NetworkConfig, NetworkError, PublishMode, Transport,
 };
 use bramble_core::model::{HostAlertKind, PublishedPort, SubnetAssignment, TaskId};
+use bramble_net::Netlink;
 use futures_util::future::join_all;
 use lab::{HOST_IP, NetnsProcess, OUTSIDE_IP, http, interfaces, on_a_host, on_host, skip, udp};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};

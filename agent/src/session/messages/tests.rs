@@ -24,6 +24,7 @@ fn record() -> Agent {
         attributes: BTreeMap::new(),
         reachable: true,
         reach: <_>::default(),
+        tunnel: None,
     }
 }
 

@@ -37,6 +37,9 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
         age(status.uptime_seconds),
         status.leader.as_deref().unwrap_or("none")
     );
+    if let Some(address) = &status.cluster_address {
+        summary += &format!("address  {address}\n");
+    }
     if let Some(masters) = masters {
         summary +=
             &format!("masters  {}\n", masters.iter().map(master).collect::<Vec<_>>().join(", "));

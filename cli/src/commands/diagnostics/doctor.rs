@@ -38,9 +38,14 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
             (if status.elected { status.agents } else { Vec::new() }, status.attention)
         }
     };
-    // Skip the alert kinds that concern apps or duplicate the findings of `examine`.
+    // Without a leader, or without a role for the whole cluster, there is no list to check.
+    let certificates = if agents.is_empty() { None } else { client.certificates().await.ok() };
+    let certificates =
+        certificates.and_then(|list| list.parse().ok()).map(|list| list.certificates);
     let alerts =
-        alerts.into_iter().filter(|alert| !AlertKind::KINDS.contains(&alert.kind.as_str()));
+        alerts.into_iter().chain(certificates.iter().flatten().filter_map(|it| it.alert()));
+    // Skip the alert kinds that concern apps or duplicate the findings of `examine`.
+    let alerts = alerts.filter(|alert| !AlertKind::KINDS.contains(&alert.kind.as_str()));
     let alerts = alerts.map(|a| Finding { host: a.subject, problem: a.what, advice: a.remedy });
     let mut findings: Vec<Finding> = alerts.chain(agents.iter().flat_map(examine)).collect();
     if !agents.is_empty() {

@@ -141,7 +141,17 @@ fn describe_exit(exit: &TaskExitView) -> Vec<String> {
         line.push_str(&format!(" and {} local restarts", exit.restarts));
     }
     let output = exit.last_output.lines().map(|output| format!("    {output}"));
-    std::iter::once(line).chain(output).collect()
+    std::iter::once(line).chain(output).chain(dns_port_hint(&exit.last_output)).collect()
+}
+
+/// Explains a failure to bind port 53, which only the task's own output shows.
+fn dns_port_hint(output: &str) -> Option<String> {
+    let names_port = output.split(|c: char| !c.is_ascii_digit()).any(|number| number == "53");
+    (names_port && output.to_ascii_lowercase().contains("in use")).then(|| {
+        "  bramble's DNS server may have port 53. Declare the port in the app, or set `dns` to `off` \
+         on that node"
+            .into()
+    })
 }
 
 fn forecast_lines(outlook: &ForecastView) -> Vec<String> {
