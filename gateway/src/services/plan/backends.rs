@@ -6,6 +6,7 @@ use crate::services::reachability::Watchlist;
 use bramble_core::model::{Ipv4Cidr, Protocol, TunnelState};
 use bramble_core::services::{Backend, OverlayBackend, Readiness, Service, fingerprint};
 use bramble_protocol::gateway::NodeNetwork;
+use bramble_protocol::gateway::OverlayStatus;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -146,7 +147,11 @@ impl<'a> Backends<'a> {
     }
 
     fn overlay_path(&self, task: &OverlayBackend, at: usize) -> Option<Path> {
-        let port = open_port(&task.ports, at).filter(|_| !self.has_overlay_failed())?;
+        let OverlayStatus { shadowed, admitted, .. } = &self.sources.overlay;
+        let is_shadowed = !admitted.contains(&task.address)
+            && shadowed.iter().any(|it| it.contains(task.address));
+        let port =
+            open_port(&task.ports, at).filter(|_| !self.has_overlay_failed() && !is_shadowed)?;
         let is_down = self.tunnel(task) == Some(TunnelState::Down);
         Some(Path { address: (task.address, port).into(), is_down })
     }

@@ -1,0 +1,196 @@
+//! Generates the nftables table that isolates networks. Performs no I/O.
+//!
+//! Every packet of a task is routed, so it passes the forward hook of the sender's node and of the
+//! receiver's node. Both accept it only if one network's set holds both of its addresses.
+
+use bramble_core::model::{Ipv4Cidr, OverlayTransport};
+use bramble_core::services::{ServedPort, Topology, VIP_RANGE, fingerprint};
+use bramble_net::overlay::{ALL_INTERFACES, TABLE, TASK_INTERFACE_PREFIX, TUNNEL_INTERFACE};
+use bramble_protocol::gateway::{DNS_PORT, REDIRECTED_DNS_PORT};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+
+const NETWORK_SET_PREFIX: &str = "network_";
+
+/// The parts of the table that change only when nodes or settings do.
+pub(super) struct Layout<'a> {
+    pub transport: OverlayTransport,
+    pub bridge: &'a str,
+    /// The subnets of all nodes, including this one.
+    pub subnets: &'a [Ipv4Cidr],
+    /// The subnets that overlap none of the host's networks.
+    pub exclusive: &'a [Ipv4Cidr],
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Rules {
+    /// The table without the elements of `sets` and the rules of the chain `members`.
+    skeleton: String,
+    sets: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Rules {
+    pub fn of(topology: &Topology, layout: &Layout<'_>) -> Rules {
+        let texts = |all: &BTreeSet<_>| all.iter().map(ToString::to_string).collect();
+        let networks = topology.networks.iter().map(|(name, members)| {
+            (format!("{NETWORK_SET_PREFIX}{:016x}", fingerprint(name)), texts(members))
+        });
+        let mut sets: BTreeMap<String, BTreeSet<String>> = networks.collect();
+        sets.insert("internal".into(), texts(&topology.internal));
+        let port = |(address, udp, port): &ServedPort| {
+            format!("{address} . {} . {port}", if *udp { "udp" } else { "tcp" })
+        };
+        sets.insert("served".into(), topology.served.iter().map(port).collect());
+        let served_to =
+            topology.served_to.iter().map(|(node, it)| format!("{node} . {}", port(it)));
+        sets.insert("served_to".into(), served_to.collect());
+        Rules { skeleton: skeleton(topology.local.subnet, layout), sets }
+    }
+
+    /// Returns the nft commands that update the table from `before`, or replace it.
+    pub fn script(&self, before: Option<&Rules>) -> String {
+        let before = before.filter(|before| before.skeleton == self.skeleton);
+        let mut text = match before {
+            Some(_) => String::new(),
+            None => format!("table {TABLE} {{}}\ndelete table {TABLE}\n{}", self.skeleton),
+        };
+        let empty = Rules::default();
+        let before = before.unwrap_or(&empty);
+        let mut line = |command: String| _ = writeln!(text, "{command}");
+        let (networks, old_networks) = (self.networks(), before.networks());
+        if networks != old_networks {
+            line(format!("flush chain {TABLE} members"));
+            for set in old_networks.difference(&networks) {
+                line(format!("delete set {TABLE} {set}"));
+            }
+            for set in networks.difference(&old_networks) {
+                line(format!("add set {TABLE} {set} {{ type ipv4_addr; }}"));
+            }
+            for set in &networks {
+                line(format!(
+                    "add rule {TABLE} members ip saddr @{set} ip daddr @{set} goto member_pair"
+                ));
+            }
+        }
+        let none = BTreeSet::new();
+        for (set, elements) in &self.sets {
+            let old = before.sets.get(set).unwrap_or(&none);
+            for (operation, changed) in [("delete", old - elements), ("add", elements - old)] {
+                if !changed.is_empty() {
+                    let list = changed.into_iter().collect::<Vec<_>>().join(", ");
+                    line(format!("{operation} element {TABLE} {set} {{ {list} }}"));
+                }
+            }
+        }
+        text
+    }
+
+    fn networks(&self) -> BTreeSet<&String> {
+        self.sets.keys().filter(|name| name.starts_with(NETWORK_SET_PREFIX)).collect()
+    }
+}
+
+fn elements(all: impl Iterator<Item = String>) -> String {
+    let list = all.collect::<Vec<_>>().join(", ");
+    if list.is_empty() { list } else { format!("elements = {{ {list} }};") }
+}
+
+/// The NAT chains run before those for published ports and service ports, because the first
+/// translation of a connection wins.
+fn skeleton(local: Ipv4Cidr, layout: &Layout<'_>) -> String {
+    let (gateway, bridge) = (local.gateway(), layout.bridge);
+    let (task, tunnel) =
+        (format!("\"{TASK_INTERFACE_PREFIX}*\""), format!("\"{TUNNEL_INTERFACE}\""));
+    let subnets = elements(layout.subnets.iter().map(Ipv4Cidr::to_string));
+    let exclusive = elements(layout.exclusive.iter().map(Ipv4Cidr::to_string));
+    let nodes = elements(layout.subnets.iter().map(|subnet| subnet.gateway().to_string()));
+    // A route of the host may claim a member's address. Packets must then neither leave unencrypted
+    // nor arrive from the host that has this address on the LAN.
+    let overlay = format!("\"{}*\"", ALL_INTERFACES.trim_end_matches('+'));
+    let (no_plaintext, allowed_path) = match layout.transport {
+        OverlayTransport::WireGuard => (
+            format!(
+                "oifname != {overlay} ip daddr @exclusive goto refuse; \
+                 oifname != {overlay} jump members; iifname != {overlay} jump members"
+            ),
+            format!("iifname {overlay} oifname {overlay}"),
+        ),
+        OverlayTransport::Plain => <_>::default(),
+    };
+    format!(
+        "\
+table {TABLE} {{
+  set subnets {{ type ipv4_addr; flags interval; {subnets} }}
+  set exclusive {{ type ipv4_addr; flags interval; {exclusive} }}
+  set nodes {{ type ipv4_addr; {nodes} }}
+  set internal {{ type ipv4_addr; }}
+  set served {{ type ipv4_addr . inet_proto . inet_service; }}
+  set served_to {{ type ipv4_addr . ipv4_addr . inet_proto . inet_service; }}
+  chain members {{
+  }}
+  chain refuse {{
+    iifname {task} reject with icmp type admin-prohibited
+    iifname \"{bridge}\" reject with icmp type admin-prohibited
+    drop
+  }}
+  chain member_pair {{
+    {allowed_path} accept
+    goto refuse
+  }}
+  chain tasks {{
+    {no_plaintext}
+    tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu
+    ct state established,related accept
+    jump members
+    ip saddr @internal goto refuse
+    ct status dnat accept
+    iifname {tunnel} oifname {tunnel} accept
+    ip saddr @nodes ip daddr . meta l4proto . th dport @served accept
+    ip saddr . ip daddr . meta l4proto . th dport @served_to accept
+    iifname {task} ip daddr != @subnets oifname != {task} oifname != \"{bridge}\" accept
+    goto refuse
+  }}
+  chain forwarded {{
+    type filter hook forward priority -1; policy accept;
+    iifname {task} goto tasks
+    oifname {task} goto tasks
+    iifname {tunnel} goto tasks
+    oifname {tunnel} goto tasks
+    ip daddr @exclusive goto tasks
+  }}
+  chain source_check {{
+    type filter hook prerouting priority -300; policy accept;
+    iifname {task} ip daddr 127.0.0.0/8 drop
+    iifname {task} ip saddr != {local} drop
+    iifname {task} fib saddr . iif oif missing drop
+    iifname {tunnel} ip daddr != @subnets drop
+    ip saddr @subnets fib saddr . iif oif missing drop
+  }}
+  chain to_host_restricted {{
+    ct state established,related accept
+    ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport {REDIRECTED_DNS_PORT} accept
+    ip daddr {local} meta l4proto icmp accept
+    ct original ip daddr {VIP_RANGE} ct status dnat accept
+    goto refuse
+  }}
+  chain to_host {{
+    type filter hook input priority -1; policy accept;
+    iifname {tunnel} goto to_host_restricted
+    ip saddr @internal goto to_host_restricted
+  }}
+  chain dns {{
+    type nat hook prerouting priority -101; policy accept;
+    iifname {task} ip daddr {gateway} tcp dport {DNS_PORT} dnat to {gateway}:{REDIRECTED_DNS_PORT}
+    iifname {task} ip daddr {gateway} udp dport {DNS_PORT} dnat to {gateway}:{REDIRECTED_DNS_PORT}
+  }}
+  chain leaving {{
+    type nat hook postrouting priority 99; policy accept;
+    ct status dnat ip daddr @subnets ip daddr != {local} snat to {gateway}
+    ct status dnat oifname {task} ip saddr {local} snat to {gateway}
+    ct status dnat oifname {task} ip saddr 127.0.0.0/8 snat to {gateway}
+    ip saddr {local} ip daddr != @subnets oifname != \"lo\" masquerade
+  }}
+}}
+"
+    )
+}
