@@ -173,6 +173,7 @@ fn hosts_that_cannot_use_an_order_get_none_and_say_why() {
         let entry = wait_for_problem(&node, host, problem);
         assert!(entry["origin"] == origin && entry["validUntil"].is_string(), "{entry}");
         assert!(node.succeeds(&["certificates"]).contains(&format!("{host}: ")), "a remedy");
+        node.doctor_reports(problem);
     }
     wait_for_https(&node, "b.example.com", &node.succeeds(&["ca"]));
 

@@ -256,13 +256,17 @@ fn kernel_features_are_covered_by_check_kernel() {
     let covered = [
         "agent/src/network/link.rs",
         "agent/src/network/publish/nft.rs",
+        "gateway/src/cluster_address/interface.rs",
         "gateway/src/services/service_listeners.rs",
         "gateway/src/services/ruleset.rs",
         "gateway/src/wireguard/kernel.rs",
         "gateway/src/wireguard/link.rs",
         "net/src/kernel/conntrack.rs",
         "net/src/kernel/forwarding.rs",
+        "net/src/kernel/netlink.rs",
         "net/src/kernel/nft.rs",
+        "gateway/src/overlay/mod.rs",
+        "gateway/src/overlay/session.rs",
         "net/src/kernel/address_watcher.rs",
         "net/src/kernel/ports_in_use.rs",
     ];

@@ -2,13 +2,17 @@
 //!
 //! This module injects the faults; the tests check how bramble reacts.
 
+mod capture;
 mod register;
+mod router;
 mod slots;
 mod switch;
 
 use crate::{Node, NodeBuilder, has_tools};
+pub use capture::Capture;
 use nix::sys::signal::Signal;
 pub use register::{Clients, INITIAL};
+use router::Router;
 use slots::HostSlots;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -23,6 +27,7 @@ pub struct Host {
     name: String,
     builder: NodeBuilder,
     nat: bool,
+    has_router: bool,
 }
 
 /// Hosts and the switch that connects them. Everything is removed when it is dropped.
@@ -34,6 +39,7 @@ pub struct Lab {
     /// need it.
     networks: Arc<Vec<AtomicU32>>,
     addresses: Vec<String>,
+    routers: Vec<Option<Router>>,
     switch: Switch,
     _slots: HostSlots,
 }
@@ -42,7 +48,7 @@ impl Host {
     /// Creates a host that starts bramble with this subcommand.
     pub fn new(name: &str, role: &str) -> Self {
         let builder = Node::builder().name(name).role(role).own_boot();
-        Self { name: name.into(), builder, nat: false }
+        Self { name: name.into(), builder, nat: false, has_router: false }
     }
 
     /// Add an argument.
@@ -55,6 +61,13 @@ impl Host {
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.builder = self.builder.env(name, value.as_ref());
         self
+    }
+
+    /// Puts the host behind a NAT router, which has the host's address on the switch. The host
+    /// joins the first host by address, because mDNS does not cross a router.
+    pub fn behind_router(mut self) -> Self {
+        self.has_router = true;
+        self.arg("--join").arg(&format!("{}:7443", address(0, 0)))
     }
 
     /// Adds a NAT interface as the first interface. It has the same address on every such host.
@@ -78,16 +91,23 @@ impl Lab {
         let addresses = (0..hosts.len()).map(|host| address(0, host)).collect();
         let switch = Switch::new();
         let networks = Arc::new(networks);
-        let lab = Self { hosts, plans, networks, addresses, switch, _slots: slots };
-        for host in 0..lab.hosts.len() {
-            lab.switch.plug(host, lab.hosts[host].network_pid(), lab.plans[host].nat);
-        }
+        let routers = plans.iter().map(|plan| plan.has_router.then(Router::new)).collect();
+        let lab = Self { hosts, plans, networks, addresses, routers, switch, _slots: slots };
+        lab.all_hosts().for_each(|host| lab.plug(host));
         lab.assign_addresses(&(0..lab.hosts.len()).collect::<Vec<_>>());
         lab
     }
 
+    /// Returns the process that holds the network at the end of a host's cable to the switch.
     fn pid(&self, host: usize) -> u32 {
-        self.hosts[host].network_pid()
+        self.routers[host].as_ref().map_or_else(|| self.hosts[host].network_pid(), Router::pid)
+    }
+
+    fn plug(&self, host: usize) {
+        self.switch.plug(host, self.pid(host), self.plans[host].nat);
+        if let Some(router) = &self.routers[host] {
+            router.connect(host, self.hosts[host].network_pid());
+        }
     }
 
     fn assign_addresses(&self, hosts: &[usize]) {
@@ -150,9 +170,8 @@ impl Lab {
     /// Boot a host that was off: a new kernel, the old disk. Does not start bramble.
     pub fn boot(&mut self, host: usize) {
         self.hosts[host].reboot();
-        let pid = self.pid(host);
-        self.networks[host].store(pid, Ordering::SeqCst);
-        self.switch.plug(host, pid, self.plans[host].nat);
+        self.networks[host].store(self.hosts[host].network_pid(), Ordering::SeqCst);
+        self.plug(host);
         self.assign_addresses(&[host]);
     }
 
@@ -174,6 +193,16 @@ impl Lab {
     /// Starts or stops dropping the host's incoming packets.
     pub fn drop_incoming(&self, host: usize, enabled: bool) {
         self.switch.drop_incoming(self.pid(host), enabled);
+    }
+
+    /// Drops the packets from a host that match an nftables expression; `None` ends that.
+    pub fn drop_matching(&self, host: usize, expression: Option<&str>) {
+        self.switch.drop_matching(host, expression);
+    }
+
+    /// Starts recording the frames that pass the switch.
+    pub fn capture(&self) -> Capture {
+        self.switch.capture()
     }
 
     /// Split the hosts into groups that cannot reach each other. A host in no group reaches all.

@@ -2,6 +2,7 @@
 //!
 //! Owns cables, addresses and their faults. Has nothing to do with bramble.
 
+use super::capture::Capture;
 use crate::namespace::anchor;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
@@ -22,14 +23,14 @@ pub struct Switch {
 }
 
 /// Runs a command to completion, and panics with its stderr if it fails.
-fn run_or_panic(mut command: Command) {
+pub(super) fn run_or_panic(mut command: Command) {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {}: {stderr}", output.status);
 }
 
 /// A command in the network of `pid`.
-fn inside(pid: u32, program: &str, arguments: &str) -> Command {
+pub(super) fn inside(pid: u32, program: &str, arguments: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/proc/{pid}/ns/net")).arg(program);
     command.args(arguments.split_whitespace());
@@ -107,6 +108,16 @@ impl Switch {
             command
         });
         self.run("ip", &format!("link set {port} up"));
+    }
+
+    pub fn capture(&self) -> Capture {
+        Capture::start(self.anchor.id())
+    }
+
+    /// Drops the packets from a host that match an nftables expression; `None` ends that.
+    pub fn drop_matching(&self, host: usize, expression: Option<&str>) {
+        let rules: Vec<String> = expression.iter().map(|it| format!("{it} drop")).collect();
+        filter(self.anchor.id(), &format!("matching{host}"), &format!("p{host}"), &rules);
     }
 
     /// Unplug or plug in a host's cable at the switch.
