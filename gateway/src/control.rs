@@ -268,6 +268,7 @@ async fn serve(run_dir: &Path, socket: &Path, inherited: Inherited) -> io::Resul
             }
             Ok(()) = gateway.services.alert.changed() => {
                 let alert = gateway.services.alert.borrow_and_update().clone();
+                gateway.dns.set_services_alert(alert.as_ref());
                 if let Some(agent) = &agent {
                     agent.send(&FromGateway::Alert(alert)).await;
                 }

@@ -18,6 +18,8 @@ const LOOPBACK_PREFIX: u8 = 8;
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval for restoring the redirect, which a firewall may have removed.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between attempts to write a redirect that nft has rejected.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the redirect outlives the task that had port 53, so that a restart of the task does not
 /// interrupt the containers' DNS.
 const REDIRECT_LINGER: Duration = Duration::from_secs(60);
@@ -88,7 +90,7 @@ impl Gateway {
         if needed_at.is_some() {
             self.dns_redirect.send_replace(Redirect::Installed);
         }
-        let mut written_for = None;
+        let (mut written_for, mut written_at) = (None, Instant::now());
         loop {
             let is_claimed = allocated.borrow_and_update().ports.contains(&DNS_PORT);
             let address = bridge.borrow_and_update().map(|(address, _)| address);
@@ -96,8 +98,10 @@ impl Gateway {
             if let Some(address) = address.filter(|_| is_claimed) {
                 needed_at = Some(Instant::now());
                 let has_failed = *self.dns_redirect.borrow() == Redirect::Failed;
-                if written_for != Some(address) || !(has_failed || exists()) {
-                    written_for = Some(address);
+                let is_due =
+                    if has_failed { written_at.elapsed() > RETRY_INTERVAL } else { !exists() };
+                if written_for != Some(address) || is_due {
+                    (written_for, written_at) = (Some(address), Instant::now());
                     self.write_redirect(&table, address).await;
                 }
             } else if needed_at.is_some_and(|at| {

@@ -6,7 +6,10 @@ mod multicast;
 mod upstream;
 mod zone;
 
-use bramble_core::services::{Cidr, DnsAnswer, DnsClient, DnsQuery, DnsRecords, ServiceTable};
+use bramble_core::model::{HostAlert, HostAlertKind};
+use bramble_core::services::{
+    Cidr, DnsAnswer, DnsClient, DnsQuery, DnsRecords, ServiceTable, VIP_RANGE,
+};
 use bramble_protocol::gateway::{DnsClients, DnsListener, PortForward};
 use forward::Forwarder;
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
@@ -14,6 +17,7 @@ use hickory_proto::rr::{DNSClass, Name};
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -44,6 +48,8 @@ pub(crate) struct Dns {
     node: Mutex<LocalNode>,
     /// The service ports that other processes use.
     occupied_ports: Mutex<BTreeSet<u16>>,
+    /// Whether nftables is unusable, so that nothing routes the addresses of VIPs.
+    lacks_rules: AtomicBool,
     host_resolver: Mutex<HostResolver>,
     forwarder: Forwarder,
     queries: Arc<Semaphore>,
@@ -77,6 +83,7 @@ impl Default for Dns {
             names: RwLock::default(),
             node: Mutex::default(),
             occupied_ports: Mutex::default(),
+            lacks_rules: AtomicBool::default(),
             host_resolver: Mutex::default(),
             forwarder: Forwarder::default(),
             queries: Arc::new(Semaphore::new(QUERIES_MAX)),
@@ -111,6 +118,22 @@ impl Dns {
         *lock(&self.occupied_ports) = ports;
     }
 
+    /// Records the alert of the service ports, which shows whether their rules are in place.
+    pub fn set_services_alert(&self, alert: Option<&HostAlert>) {
+        let kinds = [HostAlertKind::NftMissing, HostAlertKind::RulesetRejected];
+        self.lacks_rules.store(alert.is_some_and(|it| kinds.contains(&it.kind)), Ordering::Relaxed);
+    }
+
+    /// Returns whether a local client can connect to the addresses of VIPs. The host itself needs a
+    /// route for them, which connecting a UDP socket checks without sending anything.
+    fn can_reach_vips(&self, client: IpAddr) -> bool {
+        let has_route = || {
+            let socket = std::net::UdpSocket::bind((std::net::Ipv4Addr::UNSPECIFIED, 0));
+            socket.and_then(|socket| socket.connect((VIP_RANGE.gateway(), 9))).is_ok()
+        };
+        !self.lacks_rules.load(Ordering::Relaxed) && (!client.is_loopback() || has_route())
+    }
+
     /// Waits for in-flight queries to complete, up to the given timeout.
     pub async fn drain(&self, max_wait: Duration) {
         let _ = timeout(max_wait, self.queries.acquire_many(QUERIES_MAX as u32)).await;
@@ -142,6 +165,11 @@ impl Dns {
             true => names.member(context.client_ip).map_or(DnsClient::Local, DnsClient::Member),
             false => DnsClient::Remote,
         };
+        // Such a client gets the node's address, as hosts on the LAN do.
+        let needs_node_address = matches!(client, DnsClient::Local)
+            && name.contains(".l4lb.")
+            && !self.can_reach_vips(context.client_ip);
+        let client = if needs_node_address { DnsClient::Remote } else { client };
         let is_internal = matches!(client, DnsClient::Member(task) if task.group.is_internal());
         let answer = {
             let (server, occupied_ports) = (context.local_ip, &*lock(&self.occupied_ports));

@@ -54,12 +54,24 @@ pub(super) struct RoutingState {
 impl RoutingState {
     /// Returns whether the restrictions of a target admit a client.
     pub fn accepts(&self, target: &Target, client: IpAddr) -> bool {
-        let client = client.to_canonical();
-        let is_exposed = target.options.open_to == PortExposure::Network;
-        let is_in_cluster = || self.cluster_networks.iter().any(|net| net.contains(client));
-        (is_exposed && Cidr::allow_list_permits(&target.clients, client))
-            || self.plan.addresses.is_host(client)
-            || (!target.is_isolated && is_in_cluster())
+        self.accepts_forwarded(target, client, client)
+    }
+
+    /// Like [`RoutingState::accepts`], for a client that a trusted proxy at `peer` has named. A
+    /// header alone never makes a client count as this host or as part of the cluster.
+    pub fn accepts_forwarded(&self, target: &Target, client: IpAddr, peer: IpAddr) -> bool {
+        let (client, peer) = (client.to_canonical(), peer.to_canonical());
+        let is_in_cluster = |ip| self.cluster_networks.iter().any(|net| net.contains(ip));
+        let is_exempt =
+            |ip| self.plan.addresses.is_host(ip) || (!target.is_isolated && is_in_cluster(ip));
+        // Containers of other networks have their node's address, which a LAN's range includes.
+        let is_listed = || match target.clients.is_empty() {
+            true => true,
+            false if target.is_isolated && is_in_cluster(client) => false,
+            false => Cidr::allow_list_permits(&target.clients, client),
+        };
+        (target.options.open_to == PortExposure::Network && is_listed())
+            || (is_exempt(client) && is_exempt(peer))
     }
 
     /// Returns the frontend for a connection's original destination.
@@ -337,6 +349,13 @@ mod tests {
         };
         assert_eq!(accepted(false), [true, true, true, true, true, true, false]);
         assert_eq!(accepted(true), [true, true, false, false, false, true, false]);
+
+        let ip = |text: &str| text.parse().expect("an address");
+        let lan =
+            Target { is_isolated: true, clients: vec!["10.0.0.0/8".into()], ..<_>::default() };
+        let accepted = clients.map(|client| routing.accepts(&lan, ip(client)));
+        assert_eq!(accepted, [true, true, false, false, false, true, true]);
+        assert!(!routing.accepts_forwarded(&lan, ip("127.0.0.1"), ip("192.0.2.1")));
     }
 
     #[test]

@@ -9,7 +9,7 @@
 
 use super::plan::{Frontend, Plan, PortKind, ResolvedBackend, Target, Transport, VipTargets};
 use bramble_core::model::Ipv4Cidr;
-use bramble_core::services::{Balance, PortExposure, PortOptions};
+use bramble_core::services::{Balance, PortExposure, PortOptions, VIP_RANGE};
 use bramble_net::NftError;
 use bramble_net::nft;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +26,7 @@ const SETS: &str = "\
   set yielded { type ipv4_addr . inet_proto . inet_service; }
   set yielded6 { type ipv6_addr . inet_proto . inet_service; }
   set vip_addresses { type ipv4_addr; }
+  set literal_vips { type ipv4_addr . inet_proto . inet_service; }
   map tcp_ports { type inet_service : inet_service; }
   map udp_ports { type inet_service : inet_service; }
   map tcp_services { type inet_service : verdict; }
@@ -69,10 +70,12 @@ const VIP_HOOKS: &str = "\
   chain vip_from_host {
     type filter hook output priority -2; policy accept;
     ip daddr @vip_addresses goto refuse
+    ip daddr . meta l4proto . th dport @literal_vips goto refuse
   }
   chain vip_forwarded {
     type filter hook forward priority -2; policy accept;
     ip daddr @vip_addresses goto refuse
+    ip daddr . meta l4proto . th dport @literal_vips goto refuse
   }
 ";
 
@@ -128,7 +131,14 @@ impl Ruleset {
             }
         }
         if rules.has_vips {
-            rules.add_elements("vip_addresses", &plan.vips.addresses);
+            // An address from a label may also be a real host, whose other ports stay reachable.
+            let reserved = plan.vips.addresses.iter().filter(|ip| VIP_RANGE.contains(**ip));
+            rules.add_elements("vip_addresses", reserved);
+            let literal = plan.vips.ports.keys().filter(|(_, it)| !VIP_RANGE.contains(*it.ip()));
+            rules.add_elements(
+                "literal_vips",
+                literal.map(|(kind, it)| set_key(*kind, (*it).into())),
+            );
             rules.add_elements("containers", plan.addresses.container_subnets());
             rules.add_elements("internal_tasks", &plan.vips.internal_tasks);
             for (&(transport, address), targets) in &plan.vips.ports {

@@ -29,9 +29,13 @@ impl UdpFlows {
         if new.is_empty() && removed.is_empty() {
             return;
         }
-        let addresses = plan.addresses.clone();
+        let (addresses, current) = (plan.addresses.clone(), self.backends.clone());
         delete(move |Flow { destination, server, .. }| {
             let is_to_host = addresses.is_host((*destination.ip()).into());
+            // A new gateway inherits the rules and the flows of the previous one.
+            if server != destination && current.contains(&(*server).into()) {
+                return false;
+            }
             // A client that sends to the task directly is not affected by the rules.
             (server != destination && removed.contains(&(*server).into()))
                 || new.contains(&Frontend::Vip(*destination))

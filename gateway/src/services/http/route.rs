@@ -117,7 +117,8 @@ fn intercept(
     origin: &Origin,
 ) -> Option<Response<ResponseBody>> {
     let client = origin.client;
-    if !routing.accepts(target, client) || !Cidr::allow_list_permits(&route.clients, client) {
+    let is_accepted = routing.accepts_forwarded(target, client, origin.connection.client.ip());
+    if !is_accepted || !Cidr::allow_list_permits(&route.clients, client) {
         let text = "your IP address is not allowed to access this app";
         return Some(pages::page(StatusCode::FORBIDDEN, parts.headers.get(ACCEPT), text));
     }

@@ -139,4 +139,5 @@ fn is_real_address(ip: Ipv4Addr, sources: &Sources, observed: &HostObservation) 
     attached.chain(table.cluster.range).any(|network| network.contains(ip))
         || table.cluster.cluster_address == Some(ip)
         || table.nodes.iter().any(|node| node.ip == ip)
+        || table.cluster.nodes.iter().any(|node| node.observed_ip == Some(ip.into()))
 }
