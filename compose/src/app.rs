@@ -2,7 +2,7 @@
 
 use crate::health::Health;
 use crate::ids;
-use crate::networks::{Alias, Membership, NetworkMode};
+use crate::membership::{Alias, Membership, NetworkMode};
 use crate::notes::Notes;
 use crate::ports::Port;
 use bramble_core::labels::LABEL_SERVICE;

@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 use crate::error::TranslateError;
 use crate::ids;
 use crate::long_syntax::text;
-use crate::networks::{Membership, NetworkMode};
+use crate::membership::{Membership, NetworkMode};
 use crate::notes::{Notes, Topic};
 use crate::yaml::{Node, Value};
 use bramble_core::docker::NETWORK_MODES;

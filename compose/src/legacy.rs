@@ -8,8 +8,8 @@
 
 use crate::app::{AppDraft, PortMapping};
 use crate::ids;
+use crate::membership::NetworkMode;
 use crate::mentions::{self, Ports, known_port};
-use crate::networks::NetworkMode;
 use crate::notes::{Notes, Topic};
 use crate::published::PortSet;
 use crate::yaml::Node;

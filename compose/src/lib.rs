@@ -19,6 +19,7 @@ mod health;
 mod ids;
 mod legacy;
 mod long_syntax;
+mod membership;
 mod mentions;
 mod migration;
 mod networks;

@@ -4,69 +4,17 @@ use crate::Addressing;
 use crate::app::{AppDraft, PortMapping};
 use crate::error::TranslateError;
 use crate::ids;
+use crate::membership::{Alias, Membership, NetworkMode};
 use crate::mentions::{self, Ports, known_port};
 use crate::notes::Topic;
 use crate::ports::Port;
 use crate::published::PortSet;
 use bramble_core::labels::LABEL_AUTOSCALE_IDLE;
-use bramble_core::model::{
-    ATTACHMENTS_MAX, NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, check_network_alias,
-    check_network_name,
-};
-use serde_json::{Value, json};
+use bramble_core::model::{ATTACHMENTS_MAX, check_network_alias, check_network_name};
 use std::collections::BTreeSet;
 
 /// Maximum number of aliases or links per container. More than this indicates a mistake.
 const ALIASES_MAX: usize = 100;
-
-/// Docker's network mode.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum NetworkMode {
-    #[default]
-    Default,
-    Bridge,
-    Host,
-    None,
-    /// The network namespace of another container.
-    Container,
-}
-
-/// An additional DNS name of a container.
-#[derive(Clone, Debug)]
-pub(crate) struct Alias {
-    pub name: String,
-    /// The only network on which the name resolves, as the input calls it.
-    pub network: Option<String>,
-}
-
-/// An app's membership in a network.
-#[derive(Clone, Debug)]
-pub(crate) struct Membership {
-    pub name: String,
-    /// In lowercase, without the app's short name.
-    pub aliases: BTreeSet<String>,
-    pub internal: bool,
-    /// Whether the input expects containers of other inputs on the network.
-    pub shared: bool,
-}
-
-impl Membership {
-    pub(crate) fn new(name: String, internal: bool, shared: bool) -> Self {
-        Self { name, aliases: BTreeSet::new(), internal, shared }
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        let mut network = json!({ "mode": "container", "name": self.name });
-        if !self.aliases.is_empty() {
-            let aliases: Vec<&str> = self.aliases.iter().map(String::as_str).collect();
-            network["labels"][NETWORK_LABEL_ALIASES] = aliases.join(",").into();
-        }
-        if self.internal {
-            network["labels"][NETWORK_LABEL_INTERNAL] = "true".into();
-        }
-        network
-    }
-}
 
 impl AppDraft {
     pub(crate) fn add_alias(&mut self, name: &str, network: Option<&str>) {
@@ -100,7 +48,7 @@ impl AppDraft {
                     self.name
                 ));
             }
-            _ if self.named_networks.len() >= ATTACHMENTS_MAX => {
+            _ if self.named_networks.len() >= ATTACHMENTS_MAX as usize => {
                 return Err(too_many_networks(location));
             }
             _ => self.named_networks.push(name.into()),
@@ -155,7 +103,7 @@ impl AppDraft {
         check_network_name(&network.name).map_err(|rule| {
             TranslateError::at(location, format!("the network name {:?} {rule}", network.name))
         })?;
-        if self.memberships.len() >= ATTACHMENTS_MAX {
+        if self.memberships.len() >= ATTACHMENTS_MAX as usize {
             return Err(too_many_networks(location));
         }
         if self.aliases.len().max(self.links.len()) > ALIASES_MAX {

@@ -3,8 +3,8 @@
 use crate::app::AppDraft;
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::TranslateError;
+use crate::membership::NetworkMode;
 use crate::migration::{self, Migration};
-use crate::networks::NetworkMode;
 use crate::{Addressing, Translated, Translation, checked_input, compose, ids, port_checks, run};
 use std::collections::BTreeSet;
 

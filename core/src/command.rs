@@ -484,7 +484,10 @@ pub enum Rejection {
     NetworkExists(String),
     #[error("network '{0}' does not exist")]
     NetworkUnknown(String),
-    #[error("network '{name}' is in use by {}. Remove or change them first", user_list(users))]
+    #[error(
+        "network '{name}' is in use by {}. Remove or change what uses it first",
+        user_list(users)
+    )]
     NetworkInUse { name: String, users: Vec<AppId> },
     #[error("too many networks (limit {max}). Remove an unused network")]
     NetworksFull { max: u32 },

@@ -254,6 +254,7 @@ fn names_are_resolved_and_clients_are_built_in_one_place() {
 #[test]
 fn kernel_features_are_covered_by_check_kernel() {
     let covered = [
+        "agent/src/network/dns_redirect.rs",
         "agent/src/network/link.rs",
         "agent/src/network/publish/nft.rs",
         "gateway/src/cluster_address/interface.rs",

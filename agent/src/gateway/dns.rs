@@ -2,10 +2,11 @@
 
 use super::{Gateway, nft_identifier};
 use crate::config::DnsAccess;
+use crate::network::redirect_dns;
 use crate::reconciler::Allocated;
 use bramble_core::model::Ipv4Cidr;
 use bramble_core::services::{PortExposure, ServiceTable};
-use bramble_net::{has_table, nft, remove_table};
+use bramble_net::{has_table, remove_table};
 use bramble_protocol::gateway::{DNS_PORT, DnsClients, DnsListener, REDIRECTED_DNS_PORT};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -121,7 +122,7 @@ impl Gateway {
     }
 
     async fn write_redirect(&self, table: &str, address: Ipv4Addr) {
-        let result = nft(&redirect_script(table, &self.identity.bridge, address)).await;
+        let result = redirect_dns(table, &self.identity.bridge, address).await;
         if let Err(error) = &result {
             let error: &dyn std::error::Error = error;
             tracing::warn!(
@@ -139,30 +140,6 @@ impl Gateway {
             remove_table(&self.redirect_table()).await;
         }
     }
-}
-
-/// The chain precedes those for published ports, because the first translation wins.
-fn redirect_script(table: &str, bridge: &str, address: Ipv4Addr) -> String {
-    let rule = |protocol| {
-        format!(
-            "iifname \"{bridge}\" ip daddr {address} {protocol} dport {DNS_PORT} \
-             dnat to {address}:{REDIRECTED_DNS_PORT}"
-        )
-    };
-    let (tcp, udp) = (rule("tcp"), rule("udp"));
-    format!(
-        "\
-table {table} {{}}
-delete table {table}
-table {table} {{
-  chain dns {{
-    type nat hook prerouting priority -101; policy accept;
-    {tcp}
-    {udp}
-  }}
-}}
-"
-    )
 }
 
 fn has_dns_service_port(table: &ServiceTable) -> bool {

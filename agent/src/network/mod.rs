@@ -7,6 +7,7 @@
 
 mod address;
 mod bridge;
+mod dns_redirect;
 mod drain;
 mod link;
 mod namespace;
@@ -20,6 +21,7 @@ mod tests;
 
 pub use address::{AddressError, Subnet};
 pub use bridge::BridgeError;
+pub use dns_redirect::redirect_dns;
 pub use drain::drain_connections;
 pub use namespace::NamespaceError;
 pub use publish::{PortMaps, PublishError, Transport};

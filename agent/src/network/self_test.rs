@@ -2,7 +2,7 @@
 
 use super::link::{create_veth, finish_veth};
 use super::publish::{NftPublisher, PortMaps, Transport};
-use super::{BridgeError, NetworkError, Subnet};
+use super::{BridgeError, NetworkError, PublishError, Subnet, redirect_dns};
 use bramble_net::Netlink;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -29,6 +29,10 @@ pub async fn self_test() -> Result<(), NetworkError> {
         links.add_neighbor(bridge, container).await
     };
     create_links.await.map_err(NetworkError::Link)?;
+    let table = "ip check_dns";
+    let redirected = redirect_dns(table, BRIDGE, subnet.gateway()).await;
+    let rejected = |source| PublishError::Table { table: table.into(), source };
+    redirected.map_err(rejected).map_err(NetworkError::Publish)?;
     let other_nodes = vec![(Ipv4Addr::new(10, 228, 0, 0), Ipv4Addr::new(10, 228, 255, 255))];
     let target = SocketAddrV4::new(container, 80);
     let maps = PortMaps::from([((Transport::Tcp, 80), target), ((Transport::Udp, 80), target)]);

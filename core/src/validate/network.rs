@@ -129,7 +129,7 @@ pub(super) fn new_networks(old: Option<&App>, new: &App, violations: &mut Violat
         );
     }
     violations.require(
-        new.networks.len() + new.docker_parameters().networks.len() <= ATTACHMENTS_MAX,
+        new.networks.len() + new.docker_parameters().networks.len() <= ATTACHMENTS_MAX as usize,
         "/networks",
         format!("must have at most {ATTACHMENTS_MAX} networks"),
     );

@@ -127,7 +127,7 @@ fn requested_networks(
     let ip = update.ip_address.given();
     let docker = update.container.given().and_then(|c| c.docker.as_ref());
     let container = || Network::Container {
-        name: ip.and_then(|ip| ip.network_name.clone()),
+        name: ip.and_then(|ip| ip.network_name.clone()).or_else(|| parameter_network(update)),
         labels: ip.map(|ip| ip.labels.clone()).unwrap_or_default(),
     };
     let network = match (docker.and_then(|d| d.network), ip) {
@@ -141,17 +141,17 @@ fn requested_networks(
         }
         (None, Some(ip)) if ip.network_name.as_deref() == Some(BRIDGE_NAME) => Network::Bridge,
         (None, Some(_)) => container(),
-        (None, None) if names_network(update) => Network::Bridge,
+        (None, None) if parameter_network(update).is_some() => Network::Bridge,
         (None, None) => return (NetworkSyntax::Unspecified, None),
     };
     (NetworkSyntax::Legacy, Some(vec![network]))
 }
 
-/// Returns whether a Docker parameter names a network, which rules out the default host mode.
-fn names_network(update: &AppUpdate) -> bool {
-    let docker = update.container.given().and_then(|c| c.docker.as_ref());
-    let parsed = docker.and_then(|docker| Parameters::parse(&docker.parameters).ok());
-    parsed.is_some_and(|parsed| parsed.networks.iter().any(NetworkOption::is_named))
+/// Returns the first network that a Docker parameter names.
+fn parameter_network(update: &AppUpdate) -> Option<String> {
+    let docker = update.container.given()?.docker.as_ref()?;
+    let parsed = Parameters::parse(&docker.parameters).ok()?;
+    parsed.networks.into_iter().find(NetworkOption::is_named).map(|option| option.name)
 }
 
 fn canonical(index: usize, network: &NetworkUpdate, errors: &mut Vec<FieldError>) -> Network {

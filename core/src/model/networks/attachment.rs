@@ -10,9 +10,9 @@ pub const NETWORK_LABEL_ALIASES: &str = "BRAMBLE_ALIASES";
 /// A label of an entry in `networks`: with `true`, the network gives no access to the outside.
 pub const NETWORK_LABEL_INTERNAL: &str = "BRAMBLE_INTERNAL";
 /// Maximum length of a network name in bytes.
-pub const NETWORK_NAME_BYTES_MAX: usize = 200;
+const NETWORK_NAME_BYTES_MAX: usize = 200;
 /// Maximum number of networks that one app can join.
-pub const ATTACHMENTS_MAX: usize = 64;
+pub const ATTACHMENTS_MAX: u32 = 64;
 /// Maximum length of a DNS name in bytes.
 const ALIAS_BYTES_MAX: usize = 253;
 
