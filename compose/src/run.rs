@@ -81,7 +81,11 @@ pub(crate) fn words(
             network.aliases.insert(name.clone());
         }
     }
-    finish(vec![draft], Notes::default())
+    let mut notes = Notes::default();
+    if is_one_off && draft.memberships.is_empty() && !draft.aliases.is_empty() {
+        notes.add("--network-alias has no effect without --network NAME");
+    }
+    finish(vec![draft], notes)
 }
 
 /// Parses the options in the arguments of `run`, and removes a `--` that follows the image.

@@ -1,6 +1,7 @@
 """Benchmarks the cluster network: throughput beside nebula and wireguard-go, latencies, recovery, memory.
 
-Two agents run the containers, and two hosts without bramble on the same switch run the alternatives.
+Two agents run the containers, and a third is the baseline for memory.
+Two hosts without bramble on the same switch run the alternatives.
 All links lack segmentation offload and merge received packets, like a simple network card.
 """
 
@@ -32,7 +33,7 @@ CLONE_NEWNET = 0x40000000
 
 def measure(binary, root, rows, quick, image):
     """Add a row for each measure: name, value, target. `image` writes the archive of IMAGE."""
-    lab = Lab(binary, root, masters=1, agents=2)
+    lab = Lab(binary, root, masters=1, agents=3)
     bench = Bench(lab, root, rows, quick)
     try:
         bench.add_bare_hosts()
@@ -84,7 +85,7 @@ class Bench:
         self.lab, self.root, self.rows = lab, root, rows
         self.master = lab.masters[0]
         self.bare, self.processes = [], []
-        self.client = self.server = self.memory_without_network = None
+        self.client = self.server = None
         self.starts, self.runs, self.run_seconds = (3, 1, 1) if quick else (20, 5, 2)
         self.settle_seconds = 1 if quick else SETTLE_S
 
@@ -137,22 +138,18 @@ class Bench:
         return self.client.start_thread(first_success, lambda: accepts(self.server.address)).result()
 
     def idle_memory(self):
+        # The host's memory reclaim moves the figures over time, so all are read at the same moment.
         agents = dict(zip(("client", "server"), self.lab.agents))
-        for name, host in agents.items():
-            self.deploy(name, host, {"mode": "host"})
-        self.memory_without_network = self.memory()
-        self.remove(*agents)
+        self.deploy("baseline", self.lab.agents[2], {"mode": "host"})
         self.client, self.server = (Container(host, self.deploy(name, host, BACKEND))
                                     for name, host in agents.items())
         self.wait_for_traffic()
         self.memory_row("network: extra idle memory of a node", "<= 3 MB")
 
-    def memory(self):
-        time.sleep(self.settle_seconds)
-        return statistics.mean(map(node_memory_mb, self.lab.agents))
-
     def memory_row(self, name, target):
-        self.rows.append((name, f"{self.memory() - self.memory_without_network:.1f} MB", target))
+        time.sleep(self.settle_seconds)
+        client, server, baseline = map(node_memory_mb, self.lab.agents)
+        self.rows.append((name, f"{(client + server) / 2 - baseline:.1f} MB", target))
 
     def start_time(self):
         times = {"host": [], "container": []}
@@ -250,7 +247,7 @@ class Bench:
                 host.inside("ip", "address", "add", f"{host.address}/24", "brd", "+", "dev", "eth0")
             times.append(self.wait_for_traffic() - begin)
             # A task starts only once its agent has a session with the master again.
-            for host in self.lab.agents:
+            for host in self.lab.agents[:2]:
                 self.deploy("moved", host, BACKEND)
                 self.remove("moved")
         self.rows.append((f"network: recovery after all nodes change addresses (max {max(times):.1f} s)",
@@ -259,7 +256,7 @@ class Bench:
     def plain_throughput(self):
         self.command("settings", "network-transport=plain")
         self.lab.wait("plain routing", lambda: all(
-            self.tunnels().get(host.name, {}).get("device") == "plain" for host in self.lab.agents))
+            self.tunnels().get(host.name, {}).get("device") == "plain" for host in self.lab.agents[:2]))
         self.wait_for_traffic()
         for link in ("an unlimited link", "a 1 Gbit/s link"):
             own, bare = self.throughput((self.client, self.server.address),

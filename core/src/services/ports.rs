@@ -89,6 +89,13 @@ pub struct Vip {
 }
 
 impl Vip {
+    /// Returns a warning for a port label that is meant to define a VIP, but has no effect.
+    pub fn label_warning(label: &str, value: &str) -> Option<String> {
+        (label.starts_with(VIP_PREFIX) && Vip::parse(value).is_none()).then(|| {
+            format!("{label} has no effect, because {value:?} is not /NAME:PORT or ADDRESS:PORT")
+        })
+    }
+
     /// Returns the address at which tasks reach the VIP: the one that the label gives, or else a
     /// hash of the name in [`VIP_RANGE`]. Every node computes the same address.
     pub fn address(&self) -> Ipv4Addr {

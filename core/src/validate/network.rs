@@ -118,6 +118,11 @@ pub(super) fn new_networks(old: Option<&App>, new: &App, violations: &mut Violat
         if let Err(rule) = check_network_name(name) {
             violations.add(format!("{path}/name"), rule);
         }
+        violations.require(
+            name != "host",
+            format!("{path}/name"),
+            "is reserved. For the host's network, use [{\"mode\": \"host\"}]",
+        );
         for message in network_aliases(labels).iter().filter_map(|it| check_network_alias(it).err())
         {
             violations.add(format!("{path}/labels/{NETWORK_LABEL_ALIASES}"), message);

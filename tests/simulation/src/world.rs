@@ -73,6 +73,7 @@ fn record(node_index: NodeIndex) -> Agent {
         attributes: BTreeMap::from([("rack".into(), format!("r{}", node_index % 2))]),
         reachable: true,
         reach: <_>::default(),
+        tunnel: None,
     }
 }
 

@@ -6,6 +6,7 @@ use super::project::ProjectArgs;
 use crate::client::Client;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
+use bramble_core::services::Vip;
 use bramble_core::{labels, text};
 use bramble_protocol::json;
 use bramble_protocol::rest::parse::{Kind, unread_keys};
@@ -61,8 +62,19 @@ pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<
                 note!("warning: {source}: {id}: {warning}");
             }
         }
+        for warning in vip_warnings(app) {
+            note!("warning: {source}: {id}: {warning}");
+        }
     }
     Ok(definition)
+}
+
+/// Returns a warning for each malformed VIP label of an app's ports.
+fn vip_warnings(app: &Value) -> Vec<String> {
+    let lists = ["/portDefinitions", "/container/portMappings", "/container/docker/portMappings"];
+    let ports = lists.into_iter().filter_map(|list| app.pointer(list)?.as_array()).flatten();
+    let labels = ports.filter_map(|port| port["labels"].as_object()).flatten();
+    labels.filter_map(|(label, value)| Vip::label_warning(label, value.as_str()?)).collect()
 }
 
 /// Removes the `{"app": ...}` or `{"apps": [...]}` envelope of an API response.
@@ -271,5 +283,12 @@ mod tests {
             ids.sort();
             assert_eq!(ids, expected);
         }
+    }
+
+    #[test]
+    fn only_malformed_vips_get_a_warning() {
+        let labels = json!({"VIP_0": "/db:5432", "VIP_1": "/db:99999", "other": "x"});
+        let warnings = vip_warnings(&json!({"portDefinitions": [{"labels": labels}]}));
+        assert!(matches!(&warnings[..], [only] if only.starts_with("VIP_1 ")), "{warnings:?}");
     }
 }

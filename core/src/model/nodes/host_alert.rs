@@ -151,8 +151,8 @@ impl HostAlert {
                  network-range=CIDR`"
             }
             HostAlertKind::TunnelDown => {
-                "check that the other node is running, and allow that UDP port in the firewalls \
-                 between the nodes"
+                "if no other problem is reported for either node, allow that UDP port in the \
+                 firewalls between them"
             }
             HostAlertKind::RouteDown => {
                 "plain routing needs all nodes on one link, with no filter on source addresses; \
