@@ -29,7 +29,7 @@ pub struct HostCertificate {
     /// Absent if the certificate cannot be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<String>,
-    /// What is wrong with the certificate, or why the host does not have the intended one.
+    /// The validation error, or the reason that the host uses a fallback certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The suggested fix. Absent if `problem` needs no action.

@@ -30,6 +30,7 @@ async fn a_request_outlasts_a_short_silence_of_its_node() {
         let mut client = fixture.client(&request).await;
         let (mut task, _) = fixture.task().await;
         fixture.set_unreachable(Some(&task));
+        // The duration of the fault, well below the limit.
         sleep(NODE_SILENCE_MAX / 20).await;
         fixture.set_unreachable(None);
         task.send(OK).await;
@@ -53,6 +54,7 @@ async fn only_a_repeatable_request_leaves_an_unreachable_node() {
         let mut client = fixture.client(&request).await;
         let (mut task, _) = fixture.task().await;
         fixture.set_unreachable(Some(&task));
+        // The duration of the fault, well below the limit.
         sleep(NODE_SILENCE_MAX / 20).await;
         if moves {
             task = fixture.task().await.0;

@@ -12,6 +12,7 @@ async fn quotes_are_encoded_in_every_query_but_in_no_body_or_tunnel() {
     let (line, encoded) = ("PUT /?q={\"a\":1} HTTP/1.1\r\n", "PUT /?q={%22a%22:1} HTTP/1.1\r\n");
     let mut client = fixture.client("").await;
     for pause in [Duration::ZERO, Duration::ZERO, IDLE_AFTER * 3] {
+        // The last request arrives on a connection that has become idle.
         sleep(pause).await;
         client.send(&format!("{line}Host: a.test\r\nContent-Length: {}\r\n\r\n", line.len())).await;
         let (mut task, head) = fixture.task().await;

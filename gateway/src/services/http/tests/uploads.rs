@@ -13,6 +13,7 @@ async fn an_upload_may_take_longer_than_the_timeout() {
     let mut client = fixture.client(&post(40, "")).await;
     let (mut task, _) = fixture.task().await;
     for _ in 0..40 {
+        // A slow client: the upload takes at least 4 s.
         sleep(Duration::from_millis(100)).await;
         client.send("x").await;
         task.until("x").await;
