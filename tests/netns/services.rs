@@ -44,7 +44,9 @@ pub fn server_reply(cluster: &Cluster, client: usize, arguments: &[&str]) -> Str
     String::from_utf8_lossy(&output.stdout).trim().to_string()
 }
 
-pub fn app(id: &str, port: u16, labels: Value) -> Value {
+pub fn app(id: &str, port: u16, mut labels: Value) -> Value {
+    // Otherwise one task becomes ready a moment before the other, and is the only backend until then.
+    labels["BRAMBLE_READY_AFTER"] = "0s".into();
     let server = SERVER.replace('\'', "\"");
     json!({"id": id, "cmd": format!("exec python3 -c '{server}' $HOST $PORT0"), "cpus": 0.05, "mem": 32,
         "instances": 2, "constraints": [["hostname", "LIKE", "agent."], ["hostname", "UNIQUE"]],
