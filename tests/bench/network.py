@@ -86,7 +86,7 @@ class Bench:
         self.master = lab.masters[0]
         self.bare, self.processes = [], []
         self.client = self.server = None
-        self.starts, self.runs, self.run_seconds = (3, 1, 1) if quick else (20, 5, 2)
+        self.starts, self.runs, self.run_seconds = (3, 1, 1) if quick else (20, 15, 1)
         self.settle_seconds = 1 if quick else SETTLE_S
 
     def add_bare_hosts(self):
@@ -176,7 +176,11 @@ class Bench:
                           f"{statistics.median(times):.0f} ms", "<= 100 ms"))
 
     def throughput(self, *routes):
-        """The median Mbit/s of one TCP stream from each (source, address). The routes take turns."""
+        """Runs one TCP stream from each (source, address) in turn.
+
+        Returns each route's median Mbit/s, with the median ratio of the first route to it. Ratios are
+        taken within a round, because a shared host's speed drifts by more than the routes differ.
+        """
         def once(source, address):
             iperf = ["iperf3", "-J", "-c", address, "--connect-timeout", "3000", "-t", str(self.run_seconds)]
             done = subprocess.run([*source.enter(), *iperf], capture_output=True, check=False)
@@ -185,19 +189,21 @@ class Bench:
 
         rounds = [[self.lab.wait(f"iperf3 at {route[1]}", lambda r=route: once(*r), 0.2) for route in routes]
                   for _ in range(self.runs)]
-        return [statistics.median(results) for results in zip(*rounds)]
+        return [(statistics.median(results[at] for results in rounds),
+                 statistics.median(results[0] / results[at] for results in rounds))
+                for at in range(len(routes))]
 
     def encrypted_throughput(self):
         for place in (self.server, self.bare[1]):
             self.spawn(place, "iperf3", "-s")
         others = {"nebula": self.start_nebula(), "wireguard-go": self.start_wireguard_go()}
-        own, *results = self.throughput((self.client, self.server.address),
-                                        *((self.bare[0], address) for address in others.values()))
+        (own, _), *results = self.throughput((self.client, self.server.address),
+                                             *((self.bare[0], address) for address in others.values()))
         device = self.tunnels()[self.lab.agents[0].name]["device"]
         self.rows.append((f"network: encrypted throughput between containers, {device} WireGuard",
                           f"{own:.0f} Mbit/s", ""))
-        for name, result in zip(others, results):
-            self.rows.append((f"  compared with {name} ({result:.0f} Mbit/s)", f"{own / result:.2f} x",
+        for name, (result, ratio) in zip(others, results):
+            self.rows.append((f"  compared with {name} ({result:.0f} Mbit/s)", f"{ratio:.2f} x",
                               ">= 2 x (userspace)"))
 
     def start_nebula(self):
@@ -259,10 +265,10 @@ class Bench:
             self.tunnels().get(host.name, {}).get("device") == "plain" for host in self.lab.agents[:2]))
         self.wait_for_traffic()
         for link in ("an unlimited link", "a 1 Gbit/s link"):
-            own, bare = self.throughput((self.client, self.server.address),
-                                        (self.bare[0], self.bare[1].address))
+            (own, _), (bare, ratio) = self.throughput((self.client, self.server.address),
+                                                      (self.bare[0], self.bare[1].address))
             self.rows.append((f"network: plain routing on {link} ({own:.0f} of {bare:.0f} Mbit/s)",
-                              f"{own / bare:.2f} x", ">= 0.9 x"))
+                              f"{ratio:.2f} x", ">= 0.9 x"))
             for host in (self.lab.agents[0], self.bare[0]):
                 host.inside("tc", "qdisc", "replace", "dev", "eth0", "root", "tbf", "rate", "1gbit",
                             "burst", "1mb", "latency", "20ms")
