@@ -7,7 +7,7 @@
 mod job;
 mod pod;
 
-use crate::labels::{LABEL_DRAIN_TIMEOUT, duration_ms};
+use crate::labels::{LABEL_DRAIN_TIMEOUT, LABEL_OMIT_ENV, duration_ms};
 use crate::model::{
     AgentId, App, AppId, Assignment, BYTES_PER_MIB, ContainerKind, DeviceRequest, DisconnectPolicy,
     EnvValue, ExitPolicy, Goal, GroupId, HeldDevice, Instance, Limit, LinuxInfo, PortDefinition,
@@ -34,9 +34,18 @@ pub(crate) const EXEC_STRING_BYTES_MAX: usize = 128 * 1024 - 1;
 /// contract, section 6.1). Secrets are omitted because their values are not known here; see
 /// [`App::task_secrets`].
 pub fn environment(app: &App, instance: &Instance, task: &Task) -> Vec<(String, String)> {
-    if let Some(run) = instance.owner.run() {
-        return job::environment(run, instance, task);
+    let mut env = match instance.owner.run() {
+        Some(run) => job::environment(run, instance, task),
+        None => app_environment(app, task),
+    };
+    let omitted = app.labels.get(LABEL_OMIT_ENV).into_iter().flat_map(|names| names.split(','));
+    for name in omitted.map(str::trim).filter(|name| !app.env.contains_key(*name)) {
+        env.retain(|(other, _)| other != name);
     }
+    env
+}
+
+fn app_environment(app: &App, task: &Task) -> Vec<(String, String)> {
     let mut env = common(app, task, &task.id);
     let mut set = |name: String, value: String| env.insert(name, value);
     for (name, value) in port_variables(app, task) {

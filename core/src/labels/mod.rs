@@ -37,8 +37,10 @@ pub const LABEL_CERTIFICATE: &str = "BRAMBLE_CERTIFICATE";
 pub const LABEL_HTTP_TIMEOUT: &str = "BRAMBLE_HTTP_TIMEOUT";
 /// How long open connections may delay a task's stop signal.
 pub const LABEL_DRAIN_TIMEOUT: &str = "BRAMBLE_DRAIN_TIMEOUT";
+/// The variables that bramble does not add to a task's environment, separated by commas.
+pub const LABEL_OMIT_ENV: &str = "BRAMBLE_OMIT_ENV";
 
-const KNOWN: [&str; 23] = [
+const KNOWN: [&str; 24] = [
     LABEL_AUTOSCALE_CONCURRENCY,
     LABEL_AUTOSCALE_CPU,
     LABEL_AUTOSCALE_IDLE,
@@ -55,6 +57,7 @@ const KNOWN: [&str; 23] = [
     LABEL_DEVICES,
     LABEL_DRAIN_TIMEOUT,
     LABEL_HTTP_TIMEOUT,
+    LABEL_OMIT_ENV,
     LABEL_ON_PARTITION,
     LABEL_PROXY_PROTOCOL,
     LABEL_READY_AFTER,
