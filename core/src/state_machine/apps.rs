@@ -157,6 +157,20 @@ pub fn preview(
     Ok(deployment(state, &DeploymentId::new(""), &draft, None)?.plan)
 }
 
+/// Returns the definitions that these changes would store, with `None` for a removed app.
+///
+/// # Errors
+/// As [`preview`].
+pub fn preview_apps(
+    state: &State,
+    groups: &[GroupChange],
+    apps: &[AppChange],
+) -> Result<BTreeMap<AppId, Option<Arc<App>>>, Rejection> {
+    let draft = resolved_draft(state, groups, apps, false)?;
+    deployment(state, &DeploymentId::new(""), &draft, None)?;
+    Ok(draft.apps)
+}
+
 /// Builds the deployment that brings the tasks in line with the draft. It is planned over all apps
 /// that may be connected by dependencies, but stores only the apps that it acts on.
 fn deployment(

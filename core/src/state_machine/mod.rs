@@ -32,7 +32,7 @@ mod status;
 mod unreachable;
 mod users;
 
-pub use apps::preview;
+pub use apps::{preview, preview_apps};
 pub(crate) use backoff::after_failure;
 pub use callbacks::CALLBACKS_MAX;
 pub use deployments::DEPLOYMENTS_MAX;

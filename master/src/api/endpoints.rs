@@ -383,6 +383,10 @@ resources! {
         /// Remove a node from the cluster
         DELETE Admin => |call, at, _| native::remove_node(call, at.text(0)).await,
     }
+    "/v1/bramble/plan", Leader {
+        /// Get the changes that deploying a definition would make
+        POST Change => |call, _, content| native::plan(call, content.body).await,
+    }
     "/v1/bramble/translate", Leader {
         /// Translate a Compose file or a docker run command
         POST Own => |call, _, content| native::translate(call, content.body).await,

@@ -16,6 +16,7 @@ mod network_settings;
 pub(super) mod networks;
 mod os;
 mod outage;
+mod plan;
 mod secrets;
 pub(super) mod settings;
 mod status;
@@ -47,6 +48,7 @@ pub(super) use members::{masters, remove_node, rotate_token, views as master_vie
 pub(super) use os::{
     confirm as confirm_os, list as os, one as os_of, stage as stage_os, try_spare as try_os,
 };
+pub(super) use plan::plan;
 pub(super) use secrets::{
     get_https_ca, list as secrets, put as put_secret, remove as remove_secret,
 };

@@ -177,6 +177,12 @@ pub(crate) async fn patch_many(call: &RequestContext, body: Body) -> Result<Repl
     request.finish_many(false).await
 }
 
+/// Returns the changes with which an array of apps replaces the deployed definitions.
+pub(crate) fn replacements(call: &RequestContext, body: Value) -> Result<Vec<AppChange>, ApiError> {
+    let updates = parse::app_updates(&body).map_err(wrong_type)?;
+    changes_for_updates(&Request { call, force: false, partial: false, body }, &updates, true)
+}
+
 fn changes_for_updates(
     request: &Request<'_>,
     updates: &[AppUpdate],

@@ -5,6 +5,6 @@ mod embed;
 mod read;
 mod stats;
 
-pub(crate) use change::{create, delete, patch, patch_many, put, put_many, restart};
+pub(crate) use change::{create, delete, patch, patch_many, put, put_many, replacements, restart};
 pub(crate) use embed::{AppInfo, Embed, app_info};
 pub(crate) use read::{below, get, group_exists, list, version, versions};

@@ -95,6 +95,13 @@ pub(crate) async fn put(
     Ok(change::result(StatusCode::OK, &started))
 }
 
+/// Returns the command with which a group replaces the deployed one.
+pub(crate) fn replacement(call: &RequestContext, body: &Value) -> Result<Command, ApiError> {
+    let update = parse::group_update(body).map_err(|details| ApiError::WrongType { details })?;
+    let id = id_from_body(&update, &GroupId::root())?.unwrap_or(GroupId::root());
+    Ok(command(&DeploymentId::new(""), &id, compute_changes(call, &update, &id)?, false))
+}
+
 /// `DELETE /v2/groups/{id}`: removes the group and its contents. With `wipe`, also deletes their
 /// data.
 pub(crate) async fn delete(call: &RequestContext, id: GroupId) -> Result<Reply, ApiError> {

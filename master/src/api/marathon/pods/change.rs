@@ -16,6 +16,7 @@ use bramble_protocol::rest::error::{FieldError, fields};
 use bramble_protocol::rest::parse;
 use bramble_protocol::rest::pod::{PodUpdate, pod};
 use http::{HeaderValue, StatusCode, header};
+use serde_json::Value;
 
 /// `POST /v2/pods`.
 pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
@@ -44,6 +45,16 @@ pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, A
         response.headers_mut().insert(header::LOCATION, location);
     }
     Ok(response)
+}
+
+/// Returns the change with which a pod replaces the deployed one.
+pub(crate) fn replacement(call: &RequestContext, body: &Value) -> Result<AppChange, ApiError> {
+    let update = parse::pod_update(body).map_err(|details| ApiError::WrongType { details })?;
+    let no_id = || not_valid(FieldError::new("/id", "error.path.missing"));
+    let id = id_from_body(&update)?.ok_or_else(no_id)?;
+    let current = call.api().store.read(|state| state.pod(&id).map(|record| record.app.clone()));
+    let app = definition(&update, id, current.as_deref(), call.api().store.now())?;
+    Ok(if current.is_some() { AppChange::Update(app) } else { AppChange::Create(app) })
 }
 
 /// `PUT /v2/pods/{id}`: replaces the whole definition.

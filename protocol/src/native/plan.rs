@@ -1,0 +1,50 @@
+//! The effect that a definition would have.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Body of `POST /v1/bramble/plan`: definitions that replace the deployed ones.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PlanRequest {
+    /// An array of apps.
+    Apps(Value),
+    Group(Value),
+    Pod(Value),
+}
+
+/// Response to `POST /v1/bramble/plan`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeploymentPlan {
+    pub changes: Vec<PlannedChange>,
+}
+
+/// What would happen to one app or pod.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlannedChange {
+    pub id: String,
+    pub action: PlannedAction,
+    pub instances_before: u32,
+    pub instances: u32,
+    /// The paths of the changed fields. Values are omitted, because they may be passwords.
+    pub fields: Vec<String>,
+    /// The container paths of the persistent volumes, or their names in a pod.
+    pub volumes: Vec<String>,
+    /// Whether a new app would get the data that was retained when it was removed.
+    pub reuses_data: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PlannedAction {
+    Create,
+    /// The definition changes, and the tasks are replaced.
+    Restart,
+    /// The definition changes, and the tasks keep running.
+    Update,
+    /// Only the number of instances changes.
+    Scale,
+    Remove,
+    Unchanged,
+}
