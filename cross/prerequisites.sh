@@ -115,6 +115,7 @@ test)
     need npm npm "installs a third-party client for the tests"
     need_pip "installs a third-party client for the tests"
     need chromium chromium "a browser for the web UI tests"
+    need buildah buildah "builds the image of a Compose service"
     ;;
 bench)
     need haproxy haproxy "a load balancer to compare with"

@@ -1,11 +1,12 @@
 //! Intermediate representation of an app between Docker options and Marathon JSON.
 
+use crate::build::Build;
 use crate::health::Health;
 use crate::ids;
 use crate::membership::{Alias, Membership, NetworkMode};
 use crate::notes::Notes;
 use crate::ports::Port;
-use bramble_core::labels::LABEL_SERVICE;
+use bramble_core::labels::{LABEL_OMIT_ENV, LABEL_SERVICE, is_autoscale_label};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,6 +100,10 @@ pub(crate) struct AppDraft {
     pub instances: Option<u32>,
     pub kill_grace: Option<u64>,
     pub dependencies: Vec<String>,
+    pub constraints: Vec<Vec<String>>,
+    pub build: Option<Build>,
+    /// The fields from `x-bramble`, as a JSON merge patch for the app.
+    pub overrides: Map<String, Value>,
     pub notes: Notes,
 }
 
@@ -146,7 +151,11 @@ impl AppDraft {
         let secrets = self.secrets.iter();
         let secrets = secrets.map(|(key, name)| (key.clone(), json!({ "source": name })));
         set(&mut app, "secrets", Value::Object(secrets.collect()));
-        set(&mut app, "labels", json!(self.labels));
+        let mut labels = self.labels.clone();
+        // Many images listen on `PORT` and bind to `HOST`, which Docker does not set.
+        labels.entry(LABEL_OMIT_ENV.into()).or_insert("HOST,PORT".into());
+        set(&mut app, "labels", json!(labels));
+        set(&mut app, "constraints", json!(self.constraints));
         set(&mut app, "dependencies", json!(self.dependencies));
         set(&mut app, "healthChecks", json!(Vec::from_iter(self.health.json())));
         if let Some(instances) = self.instances {
@@ -162,7 +171,35 @@ impl AppDraft {
             let stop_before_start = json!({ "minimumHealthCapacity": 0, "maximumOverCapacity": 0 });
             app.insert("upgradeStrategy".into(), stop_before_start);
         }
+        patch(&mut app, &self.overrides);
         Value::Object(app)
+    }
+
+    /// Adjusts `app` for the values that its `deployed` version keeps, and returns a note if that
+    /// makes it differ from the input.
+    pub(crate) fn keep_deployed_values(&self, app: &mut Value, deployed: &Value) -> Option<String> {
+        let volumes = deployed["container"]["volumes"].as_array().into_iter().flatten();
+        // The reservation of an app with volumes cannot change. Earlier versions reserved the limit.
+        if volumes.into_iter().any(|volume| volume["persistent"].is_object()) {
+            let mem = (self.mem.limit.map(|mib| mib as f64), self.mem.reserved.is_some());
+            let cpus = (self.cpus.limit, self.cpus.reserved.is_some());
+            for (key, (limit, is_explicit)) in [("mem", mem), ("cpus", cpus)] {
+                let Some((limit, reserved)) = limit.zip(deployed[key].as_f64()) else { continue };
+                if !is_explicit && reserved <= limit && !self.overrides.contains_key(key) {
+                    app[key] = deployed[key].clone();
+                    app["resourceLimits"][key] = limit.into();
+                }
+            }
+        }
+        let count = deployed["instances"].as_u64().filter(|count| *count != 1)?;
+        let is_autoscaled = self.labels.keys().any(|name| is_autoscale_label(name));
+        (self.instances.is_none() && !is_autoscaled).then(|| {
+            let id = self.id();
+            format!(
+                "{id} keeps its {count} instances, because the input sets no number. Change it \
+                 with `bramble scale {id}=1`"
+            )
+        })
     }
 
     /// Returns whether two tasks would conflict over a host port, a device or writable files, so
@@ -264,8 +301,10 @@ impl<T: PartialOrd + Copy + Into<Value>> Size<T> {
     fn split(self, default: T) -> (T, Option<Value>) {
         match (self.limit, self.reserved) {
             (None, reserved) => (reserved.unwrap_or(default), Some("unlimited".into())),
-            (Some(limit), Some(reserved)) if reserved < limit => (reserved, Some(limit.into())),
-            (Some(limit), _) => (limit, None),
+            (Some(limit), reserved) => match reserved.unwrap_or(default) {
+                reserved if reserved < limit => (reserved, Some(limit.into())),
+                _ => (limit, None),
+            },
         }
     }
 }
@@ -328,6 +367,17 @@ impl PortMapping {
 
 pub(crate) fn id(group: &str, name: &str) -> String {
     format!("{group}/{}", ids::part(name))
+}
+
+/// Applies a JSON merge patch (RFC 7396).
+fn patch(object: &mut Map<String, Value>, changes: &Map<String, Value>) {
+    for (key, change) in changes {
+        match (object.get_mut(key), change) {
+            (_, Value::Null) => _ = object.remove(key),
+            (Some(Value::Object(inner)), Value::Object(changes)) => patch(inner, changes),
+            _ => _ = object.insert(key.clone(), change.clone()),
+        }
+    }
 }
 
 /// Inserts a list or object unless it is empty.

@@ -3,10 +3,10 @@
 use crate::amounts::{cpus, flag, mib, seconds};
 use crate::app::{AppDraft, EnvValue};
 use crate::error::TranslateError;
+use crate::mount::Mount;
 use crate::notes::Topic;
 use crate::options::{Handling, handling};
 use crate::ports::{self, Port, PortError};
-use crate::volumes::Mount;
 
 /// Default `--cpu-period` in microseconds, which `--cpu-quota` is relative to.
 const PERIOD: f64 = 100_000.0;
@@ -43,7 +43,11 @@ impl AppDraft {
             }
             "publish" => {
                 let ports = self.ports(ports::published(value), &format!("{location} {value}"))?;
-                self.published.extend(ports);
+                for port in ports {
+                    if !self.published.contains(&port) {
+                        self.published.push(port);
+                    }
+                }
             }
             "expose" => {
                 let ports = self.ports(ports::exposed(value), &format!("{location} {value}"))?;

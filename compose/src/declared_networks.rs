@@ -5,10 +5,8 @@ use crate::app::AppDraft;
 use crate::cluster::Cluster;
 use crate::error::TranslateError;
 use crate::ids;
-use crate::long_syntax::text;
 use crate::membership::{Membership, NetworkMode};
-use crate::notes::{Notes, Topic};
-use crate::yaml::{Node, Value};
+use crate::yaml::{Node, Value, text};
 use bramble_core::docker::NETWORK_MODES;
 use std::cmp::Reverse;
 
@@ -53,8 +51,8 @@ impl<'a> ProjectNetworks<'a> {
         }
         let mut networks = Vec::new();
         for (key, settings) in references {
-            let priority = priority(settings, &format!("{location}.{key}"), &mut draft.notes);
-            networks.push((priority, key, self.resolve(key, &location, &mut draft.notes)?));
+            let priority = settings.and_then(|it| it.get("priority")?.text()?.parse().ok());
+            networks.push((priority.unwrap_or(0_i64), key, self.resolve(key, &location)?));
         }
         // The project's own `db` must win over another project's on a shared network.
         networks.sort_by_key(|(priority, _, network)| (Reverse(*priority), network.shared));
@@ -82,12 +80,7 @@ impl<'a> ProjectNetworks<'a> {
         }
     }
 
-    fn resolve(
-        &self,
-        key: &str,
-        used_at: &str,
-        notes: &mut Notes,
-    ) -> Result<Membership, TranslateError> {
+    fn resolve(&self, key: &str, used_at: &str) -> Result<Membership, TranslateError> {
         let own_name = format!("{}_{key}", self.prefix);
         let Some((_, node)) = self.declared.iter().find(|(name, _)| name == key) else {
             if key == DEFAULT {
@@ -108,7 +101,7 @@ impl<'a> ProjectNetworks<'a> {
         if external.is_some() || is_set(node, "external", &location)? {
             return self.existing(name.unwrap_or(key), &location);
         }
-        check_settings(node, &location, notes)?;
+        check_settings(node, &location)?;
         let internal = is_set(node, "internal", &location)?;
         Ok(Membership::new(name.map_or(own_name, str::to_string), internal, name.is_some()))
     }
@@ -131,10 +124,8 @@ impl<'a> ProjectNetworks<'a> {
 /// Returns the project's name as Docker normalizes it. If that could be the name of a project in
 /// another group, as `ab` is for `a.b`, returns the group's name instead.
 fn prefix(project: &str) -> String {
-    let is_allowed = |c: &char| c.is_ascii_alphanumeric() || "_-".contains(*c);
-    let name: String = project.to_ascii_lowercase().chars().filter(is_allowed).collect();
-    let (name, group) = (name.trim_start_matches(['_', '-']), ids::part(project));
-    if !name.is_empty() && ids::part(name) == group { name.into() } else { group }
+    let (name, group) = (ids::project_name(project), ids::part(project));
+    if !name.is_empty() && ids::part(&name) == group { name } else { group }
 }
 
 fn references<'a>(
@@ -154,57 +145,25 @@ fn references<'a>(
     }
 }
 
-/// Returns the entries of a mapping that have a value, without extensions.
-fn settings(node: &Node) -> impl Iterator<Item = &(String, Node)> {
-    let entries = node.mapping().unwrap_or_default().iter();
-    entries.filter(|(key, value)| value.value != Value::Null && !key.starts_with("x-"))
-}
-
-/// Returns the priority from a service's settings for a network, and notes those without effect.
-fn priority(node: Option<&Node>, location: &str, notes: &mut Notes) -> i64 {
-    let mut priority = 0;
-    for (key, value) in node.into_iter().flat_map(settings) {
-        match (key.as_str(), value.text().and_then(|text| text.parse().ok())) {
-            ("aliases", _) => {}
-            ("priority", Some(number)) => priority = number,
-            _ => notes.list(Topic::NetworkSettings, format!("{location}.{key}")),
-        }
-    }
-    priority
-}
-
 fn is_set(node: &Node, key: &str, location: &str) -> Result<bool, TranslateError> {
     let Some(value) = node.get(key) else { return Ok(false) };
     let value = value.text().filter(|text| !text.is_empty()).and_then(flag);
     value.ok_or_else(|| TranslateError::at(&format!("{location}.{key}"), "expected true or false"))
 }
 
-/// Rejects a network that bramble cannot provide, and notes the settings that have no effect.
-fn check_settings(node: &Node, location: &str, notes: &mut Notes) -> Result<(), TranslateError> {
-    for (key, value) in settings(node) {
-        let location = format!("{location}.{key}");
-        match (key.as_str(), value.text().and_then(flag)) {
-            ("name" | "external" | "internal" | "attachable", _)
-            | ("enable_ipv4", Some(true))
-            | ("enable_ipv6", Some(false)) => {}
-            ("driver", _) => {
-                let driver = text(value, &location)?;
-                if !DRIVERS.contains(&driver) {
-                    let problem = format!(
-                        "the driver {driver} is not supported. Remove it and publish ports, or \
-                         use `network_mode: host` for direct access to the LAN"
-                    );
-                    return Err(TranslateError::at(&location, problem));
-                }
-            }
-            ("ipam" | "enable_ipv4" | "enable_ipv6", _) => {
-                notes.list(Topic::NetworkSettings, location);
-            }
-            ("driver_opts" | "labels", _) => {
-                notes.add(format!("{location}: not supported: ignored"))
-            }
-            _ => notes.add(format!("{location}: unknown Compose key: ignored")),
-        }
+/// Rejects a network that bramble cannot provide.
+fn check_settings(node: &Node, location: &str) -> Result<(), TranslateError> {
+    let get = |key: &str| node.get(key).map(|value| text(value, location)).transpose();
+    if let Some(driver) = get("driver")?.filter(|driver| !DRIVERS.contains(driver)) {
+        let problem = format!(
+            "the driver {driver} is not supported. Remove it and publish ports, or use \
+             `network_mode: host` for direct access to the LAN"
+        );
+        return Err(TranslateError::at(&format!("{location}.driver"), problem));
+    }
+    if get("enable_ipv4")?.and_then(flag) == Some(false) {
+        let problem = "must be true, because networks have only IPv4 addresses";
+        return Err(TranslateError::at(&format!("{location}.enable_ipv4"), problem));
     }
     Ok(())
 }

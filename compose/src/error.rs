@@ -28,6 +28,14 @@ impl TranslateError {
     pub(crate) fn at(location: &str, problem: impl Into<String>) -> TranslateError {
         TranslateError::At { place: location.into(), problem: problem.into() }
     }
+
+    /// Prefixes the message with the file or key that the error concerns, if there is one.
+    pub(crate) fn within(self, place: Option<&str>) -> TranslateError {
+        match place {
+            Some(place) => TranslateError::at(place, self.to_string()),
+            None => self,
+        }
+    }
 }
 
 /// Converts a scanner error into an error that quotes the offending line.

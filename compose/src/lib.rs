@@ -1,27 +1,31 @@
 //! Translates `docker run` commands and Compose files into Marathon app definitions.
 //!
-//! Every container becomes an `AppDraft`. The `run` and `compose` modules populate it by applying
-//! `docker run` options; Compose keys are mapped to the same options. `networks` then lets the apps
-//! reach each other by their Docker names, or `legacy` does if they cannot use networks. `plan`
-//! chooses between the two. This crate never reads files or sends requests.
+//! `load` combines the files of a Compose project, and `support` reports the keys that have no
+//! effect. Every container then becomes an `AppDraft`. The `run` and `compose` modules populate it
+//! by applying `docker run` options; Compose keys are mapped to the same options. `networks` then
+//! lets the apps reach each other by their Docker names, or `legacy` does if they cannot use
+//! networks. `plan` chooses between the two. This crate performs no I/O of its own.
 
 mod amounts;
 mod app;
 mod apply_option;
+mod build;
 mod cluster;
 mod compose;
 mod declared_networks;
-mod env_file;
+mod deploy;
 mod error;
-mod extends;
+mod extension;
 mod file;
 mod health;
 mod ids;
 mod legacy;
+mod load;
 mod long_syntax;
 mod membership;
 mod mentions;
 mod migration;
+mod mount;
 mod networks;
 mod notes;
 mod options;
@@ -33,25 +37,23 @@ mod published;
 mod routes;
 mod run;
 mod service;
+mod support;
 mod traefik;
-mod variables;
 mod volumes;
 mod words;
 mod yaml;
 mod yaml_limits;
 
+pub use build::Build;
 pub use cluster::Cluster;
-pub use env_file::parse_env_file;
 pub use error::TranslateError;
+pub use load::{Lookup, Project, ReadFile, Sources, parse_env_file};
 pub use migration::Migration;
 pub use plan::{Input, Plan, plan};
 
 use app::AppDraft;
 use notes::{Notes, Topic};
 use serde_json::{Value, json};
-
-/// Maximum input size. Real Compose files are smaller, and larger input would tie up a small node.
-const TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// Translated apps, with notes for the user.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -62,6 +64,8 @@ pub struct Translation {
     /// One sentence for each ignored or changed option: the option and service, the reason, and the
     /// alternative.
     pub notes: Vec<String>,
+    /// The images that the services build from source.
+    pub builds: Vec<Build>,
 }
 
 impl Translation {
@@ -101,23 +105,6 @@ pub fn split_run(words: &[String]) -> Result<ParsedRunArgs, TranslateError> {
     run::split(words)
 }
 
-/// Returns the project name from the `name` key of a Compose file.
-///
-/// # Errors
-/// The file cannot be parsed.
-pub fn project_name(
-    text: &str,
-    variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Option<String>, TranslateError> {
-    let mut root = yaml::read(checked_input(text)?)?;
-    variables::Variables::new(variable).interpolate(&mut root)?;
-    Ok(root
-        .get("name")
-        .and_then(yaml::Node::text)
-        .filter(|name| !name.is_empty())
-        .map(str::to_string))
-}
-
 /// Converts a project name into the name of its group, without a leading slash.
 pub fn project_id(name: &str) -> String {
     ids::part(name)
@@ -128,27 +115,15 @@ pub fn project_id(name: &str) -> String {
 ///
 /// # Errors
 /// The file cannot be parsed or is invalid. The message gives the location.
-pub fn services(
-    text: &str,
-    project: &str,
-    variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Vec<Value>, TranslateError> {
-    let input = Input::Compose { text, project, variable };
+pub fn services(project: &Project, name: &str) -> Result<Vec<Value>, TranslateError> {
+    let input = Input::Compose { project, name };
     Ok(input.translate(Addressing::ServicePorts)?.translation.apps)
 }
 
 /// Returns whether a text starts with `docker run`, optionally preceded by `sudo`, a shell prompt,
 /// comments or other Docker commands. Also accepts `podman` and `nerdctl`.
 pub fn looks_like_run(text: &str) -> bool {
-    checked_input(text).is_ok_and(run::starts_with_run)
-}
-
-/// Checks the input size and strips a byte order mark.
-fn checked_input(text: &str) -> Result<&str, TranslateError> {
-    if text.len() > TEXT_BYTES_MAX {
-        return Err(TranslateError::TooLong);
-    }
-    Ok(text.trim_start_matches('\u{feff}'))
+    yaml::checked_input(text).is_ok_and(run::starts_with_run)
 }
 
 /// How the apps of an input reach each other.
@@ -181,7 +156,8 @@ fn finish(mut drafts: Vec<AppDraft>, mut notes: Notes) -> Result<Translated, Tra
         }
         notes.append(std::mem::take(&mut draft.notes));
     }
-    Ok(Translated { translation: Translation { apps, notes: notes.sentences() }, drafts })
+    let builds = drafts.iter().filter_map(|draft| draft.build.clone()).collect();
+    Ok(Translated { translation: Translation { apps, notes: notes.sentences(), builds }, drafts })
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use crate::amounts::flag;
 use crate::app::{AppDraft, EnvValue, Volume};
 use crate::error::TranslateError;
 use crate::file::ComposeFile;
+use crate::mount::Mount;
 use crate::notes::Topic;
-use crate::volumes::Mount;
-use crate::yaml::{Node, Value};
+use crate::yaml::{Node, text};
 
 /// The directory in which Docker mounts secrets.
 const SECRETS: &str = "/run/secrets";
@@ -45,11 +45,20 @@ impl AppDraft {
     ) -> Result<(), TranslateError> {
         let mut mount = match volume.mapping() {
             None => Mount::short(text(volume, location)?),
-            Some(_) => long_mount(volume),
+            Some(_) => long_mount(volume, location)?,
         };
         // A named volume may be a bind mount of a host directory.
         let options = file.shared("volumes", &mount.source).and_then(|v| v.get("driver_opts"));
         let option = |key: &str| options.and_then(|options| options.get(key)?.text());
+        let driver = file.shared("volumes", &mount.source).and_then(|it| it.get("driver")?.text());
+        if driver.is_some_and(|driver| driver != "local") {
+            let location = format!("volumes.{}.driver", mount.source);
+            self.notes.ignore(location, "Each instance gets its own local volumes.");
+        }
+        if options.is_some() && option("device").is_none() {
+            let location = format!("volumes.{}.driver_opts", mount.source);
+            self.notes.ignore(location, "Only the options of a bind mount are supported.");
+        }
         if let Some(device) = option("device") {
             if option("o").is_some_and(|o| o.split(',').any(|o| ["bind", "rbind"].contains(&o))) {
                 mount.source = device.into();
@@ -125,75 +134,25 @@ impl AppDraft {
     }
 }
 
-fn long_mount(volume: &Node) -> Mount {
+fn long_mount(volume: &Node, location: &str) -> Result<Mount, TranslateError> {
     let get = |key: &str| volume.get(key).and_then(Node::text);
-    let size = volume.get("tmpfs").and_then(|options| options.get("size")?.text());
-    let options = || size.map_or(String::new(), |size| format!("size={size}"));
-    Mount {
-        source: get("source").unwrap_or_default().into(),
-        target: get("target").unwrap_or_default().into(),
-        read_only: get("read_only").and_then(flag) == Some(true),
-        tmpfs: (get("type") == Some("tmpfs")).then(options),
-    }
-}
-
-pub(crate) fn text<'a>(node: &'a Node, location: &str) -> Result<&'a str, TranslateError> {
-    node.text().ok_or_else(|| {
-        TranslateError::at(location, format!("expected a string, found {}", node.kind()))
-    })
-}
-
-/// Returns `NAME=VALUE` (with the given separator) for each entry of a list or mapping, or just
-/// `NAME` if the entry has no value.
-pub(crate) fn pairs(
-    node: &Node,
-    location: &str,
-    separator: &str,
-) -> Result<Vec<String>, TranslateError> {
-    let mut pairs = Vec::new();
-    match &node.value {
-        Value::List(items) => {
-            for item in items {
-                pairs.push(text(item, location)?.to_string());
-            }
+    let source = get("source").unwrap_or_default();
+    let source = match get("type") {
+        // Unlike in the short syntax, a bare name is a path here.
+        Some("bind") if !source.contains(['/', '\\']) && !source.starts_with(['.', '~']) => {
+            format!("./{source}")
         }
-        Value::Mapping(entries) => {
-            for (name, value) in entries {
-                pair(name, value, &format!("{location}.{name}"), separator, &mut pairs)?;
-            }
-        }
-        _ => {
-            let problem = format!("expected a mapping or a list, found {}", node.kind());
+        None | Some("bind" | "volume" | "tmpfs") => source.into(),
+        Some(other) => {
+            let problem = format!("the type {other} is not supported: use volume, bind or tmpfs");
             return Err(TranslateError::at(location, problem));
         }
-    }
-    Ok(pairs)
-}
-
-fn pair(
-    name: &str,
-    value: &Node,
-    location: &str,
-    separator: &str,
-    pairs: &mut Vec<String>,
-) -> Result<(), TranslateError> {
-    match &value.value {
-        Value::Null => pairs.push(name.into()),
-        // An `extra_hosts` entry with several addresses.
-        Value::List(items) => {
-            for item in items {
-                pairs.push(format!("{name}{separator}{}", text(item, location)?));
-            }
-        }
-        // A `ulimits` entry with soft and hard limits.
-        Value::Mapping(_) => {
-            let get = |key: &str| value.get(key).and_then(Node::text);
-            let limits = get("soft").zip(get("hard"));
-            let (soft, hard) =
-                limits.ok_or_else(|| TranslateError::at(location, "expected `soft` and `hard`"))?;
-            pairs.push(format!("{name}{separator}{soft}:{hard}"));
-        }
-        Value::Text(text) => pairs.push(format!("{name}{separator}{text}")),
-    }
-    Ok(())
+    };
+    let option = |key: &str| Some(format!("{key}={}", volume.get("tmpfs")?.get(key)?.text()?));
+    Ok(Mount {
+        source,
+        target: get("target").unwrap_or_default().into(),
+        read_only: get("read_only").and_then(flag) == Some(true),
+        tmpfs: (get("type") == Some("tmpfs")).then(|| option("size").unwrap_or_default()),
+    })
 }

@@ -57,8 +57,7 @@ impl Topic {
             }
             Topic::Unset => "these variables are not set: set them or use literal values",
             Topic::ExternalFiles => {
-                "other files are not read. Use `docker compose config` to merge them into \
-                 one file"
+                "not read, because only `bramble deploy` has access to the project's other files"
             }
             Topic::RequiredSecrets => {
                 "run these commands once to upload the files (at most 64 KiB each). The \
@@ -71,8 +70,8 @@ impl Topic {
             }
             Topic::HostPaths => {
                 "host paths and devices require the allow-host-volumes setting on the node. \
-                 With several nodes, pin the app to one: \"constraints\": [[\"hostname\", \
-                 \"IS\", \"NAME\"]]"
+                 With several nodes, pin the app to one. In a Compose file, add \
+                 node.hostname==NAME to deploy.placement.constraints"
             }
             Topic::Privileged => {
                 "the app only runs on nodes with the allow-privileged setting. Remove this \
@@ -105,7 +104,7 @@ impl Topic {
                 "no port is known. If other apps connect to it, list the port under expose"
             }
             Topic::Shared => {
-                "each app gets its own volume. To share files, mount the same hostPath \
+                "each instance gets its own volume. To share files, mount the same hostPath \
                  directory on one node"
             }
             Topic::Routed => {
@@ -131,6 +130,8 @@ impl Topic {
 pub(crate) struct Notes {
     single: Vec<String>,
     lists: BTreeMap<Topic, Vec<String>>,
+    /// The ignored settings, by reason.
+    ignored: BTreeMap<&'static str, Vec<String>>,
 }
 
 impl Notes {
@@ -143,7 +144,15 @@ impl Notes {
         self.lists.entry(topic).or_default().push(item.into());
     }
 
+    /// Reports a setting that has no effect. `reason` consists of whole sentences.
+    pub(crate) fn ignore(&mut self, setting: String, reason: &'static str) {
+        self.ignored.entry(reason).or_default().push(setting);
+    }
+
     pub(crate) fn append(&mut self, other: Notes) {
+        for (reason, settings) in other.ignored {
+            self.ignored.entry(reason).or_default().extend(settings);
+        }
         self.single.extend(other.single);
         for (topic, items) in other.lists {
             self.lists.entry(topic).or_default().extend(items);
@@ -155,7 +164,9 @@ impl Notes {
         let lists = self.lists.into_iter();
         let lists = lists.map(|(topic, items)| format!("{}: {}", joined(items), topic.sentence()));
         let mut seen = BTreeSet::new();
-        let all = self.single.into_iter().chain(lists);
+        let ignored = self.ignored.into_iter();
+        let ignored = ignored.map(|(reason, all)| format!("{}: ignored. {reason}", joined(all)));
+        let all = self.single.into_iter().chain(ignored).chain(lists);
         all.filter(|sentence| seen.insert(sentence.clone())).collect()
     }
 }

@@ -3,9 +3,11 @@
 use crate::app::AppDraft;
 use crate::cluster::{Cluster, DeployedApp};
 use crate::error::TranslateError;
+use crate::load::Project;
 use crate::membership::NetworkMode;
 use crate::migration::{self, Migration};
-use crate::{Addressing, Translated, Translation, checked_input, compose, ids, port_checks, run};
+use crate::yaml::checked_input;
+use crate::{Addressing, Translated, Translation, compose, ids, port_checks, run};
 use std::collections::BTreeSet;
 
 /// Why a cluster has no networks, and the fix.
@@ -14,9 +16,8 @@ const UNSUPPORTED: &str = "not every node supports them. Upgrade all nodes, then
 /// Text or arguments in one of Docker's formats.
 #[derive(Clone, Copy)]
 pub enum Input<'a> {
-    /// A Compose file. If `project` is empty, the file's `name` is used. `variable` looks up
-    /// environment variables.
-    Compose { text: &'a str, project: &'a str, variable: &'a dyn Fn(&str) -> Option<String> },
+    /// A Compose project. If `name` is empty, the project's own name is used.
+    Compose { project: &'a Project, name: &'a str },
     /// Text with one or more `docker run` commands. Other commands are skipped.
     RunLines(&'a str),
     /// The arguments of `docker run`, already split by a shell.
@@ -85,9 +86,7 @@ impl Input<'_> {
         addressing: Addressing<'_>,
     ) -> Result<Translated, TranslateError> {
         match self {
-            Input::Compose { text, project, variable } => {
-                compose::translate(checked_input(text)?, project, variable, addressing)
-            }
+            Input::Compose { project, name } => compose::translate(project, name, addressing),
             Input::RunLines(text) => run::lines(checked_input(text)?, addressing),
             Input::RunArgs(words) => run::words(words, false, addressing),
             Input::OneOff(words) => run::words(words, true, addressing),
@@ -127,6 +126,10 @@ impl Input<'_> {
             _ => {
                 let mut notes = port_checks::check(&drafts, cluster, self.is_project())?;
                 notes.extend(name_conflicts(&drafts, cluster));
+                for (draft, app) in drafts.iter().zip(&mut translation.apps) {
+                    let deployed = cluster.deployed().find(|other| other.id() == draft.id());
+                    notes.extend(deployed.and_then(|it| draft.keep_deployed_values(app, it.0)));
+                }
                 notes
             }
         };

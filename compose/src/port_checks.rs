@@ -69,7 +69,8 @@ fn api_conflict(draft: &AppDraft, mapping: &PortMapping, number: u16) -> String 
         false => "Make the app listen on another port".into(),
     };
     format!(
-        "port {number} is used by bramble's API on every node. {fix}, or move the API with --http"
+        "port {number} is used by bramble's API on every node. {fix}, or move the API with the \
+         `http` setting of each node"
     )
 }
 

@@ -1,39 +1,29 @@
 //! Translates a Compose service. Most of its keys are `docker run` options under a different name.
 
-use crate::amounts::{cpus, flag};
+use crate::amounts::flag;
 use crate::app::{AppDraft, id};
+use crate::build::Build;
 use crate::error::TranslateError;
 use crate::file::ComposeFile;
 use crate::health;
-use crate::long_syntax::{pairs, text};
 use crate::notes::Topic;
-use crate::options::{Handling, handling};
 use crate::words;
-use crate::yaml::{Node, Value};
+use crate::yaml::{Node, Value, pairs, text};
 
 /// Compose keys whose `docker run` option has a different name.
-const RENAMED: [(&str, &str); 17] = [
-    ("cgroup", "cgroupns"),
-    ("cpuset", "cpuset-cpus"),
-    ("device_cgroup_rules", "device-cgroup-rule"),
+const RENAMED: [(&str, &str); 9] = [
     ("external_links", "link"),
     ("links", "link"),
-    ("logging", "log-driver"),
     ("mem_limit", "memory"),
     ("mem_reservation", "memory-reservation"),
-    ("mem_swappiness", "memory-swappiness"),
     ("memswap_limit", "memory-swap"),
     ("network_mode", "network"),
     ("pull_policy", "pull"),
-    ("stdin_open", "interactive"),
     ("stop_grace_period", "stop-timeout"),
-    ("userns_mode", "userns"),
     ("working_dir", "workdir"),
-    ("blkio_config", "blkio-weight"),
 ];
-/// Keys that have no effect on a running app.
-const IGNORED_KEYS: [&str; 6] =
-    ["annotations", "attach", "develop", "extends", "profiles", "dockerfile"];
+/// Keys that are read together with others.
+const DEFERRED: [&str; 5] = ["build", "dockerfile", "platform", "profiles", "x-bramble"];
 
 pub(crate) fn draft(
     name: &str,
@@ -49,21 +39,24 @@ pub(crate) fn draft(
     let mut draft =
         AppDraft { name: name.into(), group: file.group.clone(), ..AppDraft::default() };
     for (key, value) in entries {
-        if key.starts_with("x-") || value.value == Value::Null {
-            continue;
+        if !DEFERRED.contains(&key.as_str()) && value.value != Value::Null {
+            draft.key(key, value, &format!("{location}.{key}"), file)?;
         }
-        draft.key(key, value, &format!("{location}.{key}"), file)?;
     }
+    let replicas = service.get("deploy").and_then(|deploy| deploy.get("replicas")?.text());
+    if replicas.zip(service.get("scale").and_then(Node::text)).is_some_and(|(a, b)| a != b) {
+        return Err(TranslateError::at(&location, "scale and deploy.replicas differ: remove one"));
+    }
+    draft.apply_build(service, &location, file)?;
     if draft.image.is_empty() {
-        let from_file = service.get("extends").is_some_and(|extends| extends.get("file").is_some());
-        let problem = match from_file {
-            true => {
-                "the image is defined in another file, which is not read. Use `docker \
-                 compose config` to merge the files"
-            }
-            false => "missing image",
+        let hint = match file.project.has_files {
+            true => "",
+            false => ". If another file defines it, deploy with `bramble deploy`",
         };
-        return Err(TranslateError::at(&location, problem));
+        return Err(TranslateError::at(&location, format!("missing image{hint}")));
+    }
+    if let Some(extension) = service.get("x-bramble") {
+        draft.apply_extension(extension, &format!("{location}.x-bramble"))?;
     }
     let empty = ("entrypoint".to_string(), String::new());
     if draft.args.is_empty() && draft.parameters.contains(&empty) {
@@ -72,7 +65,7 @@ pub(crate) fn draft(
     // Compose also treats linked services as dependencies.
     for (target, _) in &draft.links {
         let id = id(&file.group, target);
-        if file.services.contains(target) && !draft.dependencies.contains(&id) {
+        if file.is_active(target) && !draft.dependencies.contains(&id) {
             draft.dependencies.push(id);
         }
     }
@@ -90,7 +83,6 @@ impl AppDraft {
     ) -> Result<(), TranslateError> {
         match key {
             "image" => self.set_image(text(value, location)?, location),
-            "build" => self.apply_build(location, file),
             "container_name" => {
                 self.add_alias(text(value, location)?, None);
                 Ok(())
@@ -100,14 +92,10 @@ impl AppDraft {
                 Ok(())
             }
             "entrypoint" => self.entrypoint(value, location),
-            "environment" => self.environment(value, location, file),
-            "labels" => {
+            "environment" | "labels" => {
+                let option = if key == "labels" { "label" } else { "env" };
                 let pairs = pairs(value, location, "=")?;
-                pairs.iter().try_for_each(|pair| self.apply_option("label", pair, location))
-            }
-            "env_file" | "label_file" => {
-                self.notes.list(Topic::ExternalFiles, location);
-                Ok(())
+                pairs.iter().try_for_each(|pair| self.apply_option(option, pair, location))
             }
             "ports" => {
                 self.for_each_item(value, location, |draft, port| draft.port(port, location))
@@ -130,14 +118,6 @@ impl AppDraft {
             "healthcheck" => self.healthcheck(value, location),
             "deploy" => self.deploy(value, location),
             "scale" => self.set_replicas(text(value, location)?, location),
-            "post_start" | "pre_stop" => {
-                self.notes.add(format!(
-                    "{location}: lifecycle hooks are not supported: ignored. Run the commands from \
-                     the container's entrypoint"
-                ));
-                Ok(())
-            }
-            _ if IGNORED_KEYS.contains(&key) => Ok(()),
             _ => self.option(key, value, location),
         }
     }
@@ -147,21 +127,8 @@ impl AppDraft {
     fn option(&mut self, key: &str, value: &Node, location: &str) -> Result<(), TranslateError> {
         let renamed = RENAMED.iter().find(|(compose_key, _)| *compose_key == key);
         let option = renamed.map_or_else(|| key.replace('_', "-"), |(_, option)| (*option).into());
-        match handling(&option) {
-            None => {
-                self.notes.add(format!("{location}: unknown Compose key: ignored"));
-                Ok(())
-            }
-            Some(Handling::NoOp | Handling::Unsupported(_)) => {
-                self.apply_option(&option, "", location)
-            }
-            Some(_) => match &value.value {
-                Value::List(items) => items.iter().try_for_each(|item| {
-                    self.apply_option(&option, text(item, location)?, location)
-                }),
-                _ => self.apply_option(&option, text(value, location)?, location),
-            },
-        }
+        let mut values = value.items().iter().map(|item| text(item, location));
+        values.try_for_each(|value| self.apply_option(&option, value?, location))
     }
 
     /// Calls `apply` for each item of a list.
@@ -179,20 +146,27 @@ impl AppDraft {
         items.iter().try_for_each(|item| apply(self, item))
     }
 
-    /// Handles `build`, using the image name that Compose would generate.
+    /// Handles `build` and `platform`. An unnamed image gets the name that Compose would generate.
     fn apply_build(
         &mut self,
+        service: &Node,
         location: &str,
         file: &ComposeFile<'_>,
     ) -> Result<(), TranslateError> {
-        if self.image.is_empty() {
-            self.image = format!("{}-{}", file.group.trim_start_matches('/'), self.name);
+        if self.image.is_empty() && service.get("build").is_some() {
+            self.image = format!("{}-{}", &file.group[1..], self.name.to_ascii_lowercase());
         }
-        self.notes.add(format!(
-            "{location}: bramble does not build images. Run `docker compose build`, then \
-             `docker save {} | sudo bramble load -`",
-            self.image
-        ));
+        self.build = Build::of(service, (self.id(), &self.image), &format!("{location}.build"))?;
+        match &self.build {
+            Some(build) if !file.project.has_files => self.notes.add(format!(
+                "{location}.build: only `bramble deploy` builds images. Use it, or run `{}`",
+                build.commands()
+            )),
+            None if service.get("platform").is_some() => {
+                self.apply_option("platform", "", &format!("{location}.platform"))?;
+            }
+            _ => {}
+        }
         Ok(())
     }
 
@@ -214,20 +188,6 @@ impl AppDraft {
         let mut words = self.command(value, location)?.into_iter();
         self.apply_option("entrypoint", &words.next().unwrap_or_default(), location)?;
         self.entrypoint = words.collect();
-        Ok(())
-    }
-
-    fn environment(
-        &mut self,
-        value: &Node,
-        location: &str,
-        file: &ComposeFile<'_>,
-    ) -> Result<(), TranslateError> {
-        for pair in pairs(value, location, "=")? {
-            let inherited = if pair.contains('=') { None } else { (file.variable)(&pair) };
-            let pair = inherited.map_or(pair.clone(), |value| format!("{pair}={value}"));
-            self.apply_option("env", &pair, location)?;
-        }
         Ok(())
     }
 
@@ -260,15 +220,18 @@ impl AppDraft {
         let table = value.mapping().unwrap_or_default();
         let names = value.texts().into_iter().chain(table.iter().map(|(name, _)| name.as_str()));
         for name in names {
-            if file.shared("services", name).is_none() {
-                return Err(TranslateError::at(location, format!("unknown service {name}")));
-            }
-            // Skip a dependency with an inactive profile, which Compose does not start either.
-            if !file.services.contains(name) {
+            let setting = |key: &str| value.get(name).and_then(|it| it.get(key)?.text());
+            if !file.is_active(name) {
+                let is_optional = setting("required").and_then(flag) == Some(false);
+                if !is_optional && !file.project.inactive.contains(name) {
+                    return Err(TranslateError::at(location, format!("unknown service {name}")));
+                }
+                if !is_optional {
+                    self.notes.ignore(format!("{location} {name}"), "Its profile is not active.");
+                }
                 continue;
             }
-            let condition =
-                value.get(name).and_then(|dependency| dependency.get("condition")?.text());
+            let condition = setting("condition");
             if condition == Some("service_completed_successfully") {
                 self.notes.list(Topic::OneOff, format!("services.{name}"));
             }
@@ -321,59 +284,6 @@ impl AppDraft {
             }
         };
         self.apply_option("health-cmd", &line, location)
-    }
-
-    fn deploy(&mut self, value: &Node, location: &str) -> Result<(), TranslateError> {
-        if let Some(replicas) = value.get("replicas") {
-            self.set_replicas(text(replicas, location)?, &format!("{location}.replicas"))?;
-        }
-        if value.get("mode").and_then(Node::text) == Some("global") {
-            self.notes.add(format!(
-                "{location}.mode: to run one task per node, set instances to the number of \
-                 nodes and add \"constraints\": [[\"hostname\", \"UNIQUE\"]]"
-            ));
-        }
-        if value.get("placement").is_some() {
-            self.notes.add(format!(
-                "{location}.placement: ignored: use constraints, such as [[\"hostname\", \
-                 \"IS\", \"NAME\"]]"
-            ));
-        }
-        let condition = value.get("restart_policy").and_then(|policy| policy.get("condition"));
-        if let Some(condition @ ("none" | "on-failure")) = condition.and_then(Node::text) {
-            self.notes.list(Topic::OneOff, format!("{location}.restart_policy {condition}"));
-        }
-        let Some(resources) = value.get("resources") else { return Ok(()) };
-        self.resources(resources, &format!("{location}.resources"))
-    }
-
-    fn resources(&mut self, resources: &Node, location: &str) -> Result<(), TranslateError> {
-        for (kind, key, option) in [
-            ("limits", "memory", "memory"),
-            ("limits", "cpus", "cpus"),
-            ("limits", "pids", "pids-limit"),
-            ("reservations", "memory", "memory-reservation"),
-        ] {
-            if let Some(value) = resources.get(kind).and_then(|kind| kind.get(key)) {
-                let location = format!("{location}.{kind}.{key}");
-                self.apply_option(option, text(value, &location)?, &location)?;
-            }
-        }
-        let reserved = resources.get("reservations");
-        if let Some(value) = reserved.and_then(|reserved| reserved.get("cpus")?.text()) {
-            self.cpus.reserved = cpus(value);
-        }
-        if reserved.is_some_and(|reserved| reserved.get("devices").is_some()) {
-            self.apply_option("gpus", "", &format!("{location}.reservations.devices"))?;
-        }
-        Ok(())
-    }
-
-    fn set_replicas(&mut self, text: &str, location: &str) -> Result<(), TranslateError> {
-        let count =
-            text.trim().parse().map_err(|_| TranslateError::at(location, "expected a number"))?;
-        self.instances = Some(count);
-        Ok(())
     }
 }
 

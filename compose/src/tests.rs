@@ -2,11 +2,15 @@
 
 mod compose;
 mod files;
+mod loading;
 mod migration;
 mod networks;
 mod run;
+mod support;
 
-use crate::{Addressing, Cluster, Input, Plan, TranslateError, Translation, plan};
+use crate::{
+    Addressing, Cluster, Input, Plan, Project, Sources, TranslateError, Translation, plan,
+};
 use serde_json::{Value, json};
 
 /// Translates a Compose file without networks.
@@ -15,7 +19,8 @@ fn compose(
     project: &str,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Translation, TranslateError> {
-    without_networks(Input::Compose { text, project, variable })
+    let loaded = Project::load(Sources { variable, ..Sources::of(&[("", text)]) })?;
+    without_networks(Input::Compose { project: &loaded, name: project })
 }
 
 fn run_line(line: &str) -> Result<Translation, TranslateError> {
@@ -40,7 +45,8 @@ fn planned(input: Input<'_>, cluster: &Cluster) -> Result<Translation, Translate
 }
 
 fn file<'a>(text: &'a str, project: &'a str) -> Input<'a> {
-    Input::Compose { text, project, variable: &|_| None }
+    let loaded = Project::load(Sources::of(&[("", text)])).expect("the file is valid");
+    Input::Compose { project: Box::leak(loaded.into()), name: project }
 }
 
 /// Builds an app with the common defaults. `overrides` is merged in recursively.
@@ -49,6 +55,7 @@ fn app(id: &str, image: &str, overrides: Value) -> Value {
         "id": id,
         "cpus": 0.1,
         "mem": 128,
+        "labels": { "BRAMBLE_OMIT_ENV": "HOST,PORT" },
         "resourceLimits": { "cpus": "unlimited", "mem": "unlimited" },
         "networks": [{ "mode": "container/bridge" }],
         "container": { "type": "DOCKER", "docker": { "image": image }, "portMappings": [] },

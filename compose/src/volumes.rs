@@ -1,10 +1,10 @@
 //! Translates volumes: host directories, named volumes, and files that must be uploaded as secrets.
 
-use crate::amounts::flag;
 use crate::app::{AppDraft, Volume};
 use crate::error::TranslateError;
 use crate::ids;
 use crate::mentions::has_data;
+use crate::mount::{Mount, SourceKind};
 use crate::notes::{Notes, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,90 +38,6 @@ const CONFIG_EXTENSIONS: [&str; 26] = [
     "yml",
 ];
 const WRITABLE_EXTENSIONS: [&str; 4] = ["db", "log", "sqlite", "sqlite3"];
-
-/// A mount as specified by `--volume`, `--mount` or a Compose file.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Mount {
-    /// A path or a volume name. Empty for an anonymous volume.
-    pub source: String,
-    pub target: String,
-    pub read_only: bool,
-    /// Set for a tmpfs mount, with options such as `size=64m`.
-    pub tmpfs: Option<String>,
-}
-
-/// The kind of a mount's source.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SourceKind {
-    /// An absolute host path.
-    Host,
-    /// A path on the author's computer: relative, in a home directory, or a Windows path.
-    Local,
-    Named,
-}
-
-impl Mount {
-    /// Parses the short syntax: `SOURCE:TARGET:OPTIONS`, `SOURCE:TARGET` or `TARGET`.
-    pub(crate) fn short(text: &str) -> Mount {
-        let (source, rest) = split_source(text);
-        let Some(rest) = rest else {
-            return Mount { target: source.into(), ..Mount::default() };
-        };
-        let (target, options) = rest.split_once(':').unwrap_or((rest, ""));
-        let read_only = options.split(',').any(|option| option == "ro");
-        Mount { source: source.into(), target: target.into(), read_only, ..Mount::default() }
-    }
-
-    /// Parses the `--mount` syntax, such as `type=bind,source=/a,target=/b,readonly`.
-    pub(crate) fn long(text: &str) -> Mount {
-        let mut mount = Mount::default();
-        for part in text.split(',') {
-            let (key, value) = part.trim().split_once('=').unwrap_or((part.trim(), ""));
-            match key {
-                "type" if value == "tmpfs" => drop(mount.tmpfs.get_or_insert_default()),
-                "tmpfs-size" => mount.tmpfs = Some(format!("size={value}")),
-                "source" | "src" => mount.source = value.into(),
-                "target" | "dst" | "destination" => mount.target = value.into(),
-                "readonly" | "ro" => mount.read_only = flag(value).unwrap_or(true),
-                _ => {}
-            }
-        }
-        mount
-    }
-
-    fn source_kind(&self) -> SourceKind {
-        let source = self.source.as_str();
-        let bytes = source.as_bytes();
-        let drive = bytes.get(1) == Some(&b':') && source.starts_with(|c: char| c.is_alphabetic());
-        // Only the author's shell can expand `$PWD` and similar.
-        let has_placeholder = source.contains(['$', '`', '<', '%']);
-        if drive
-            || has_placeholder
-            || source.starts_with(['.', '~', '\\'])
-            || source.starts_with("//")
-        {
-            SourceKind::Local
-        } else if source.starts_with('/') {
-            SourceKind::Host
-        } else if source.contains(['/', '\\']) {
-            SourceKind::Local
-        } else {
-            SourceKind::Named
-        }
-    }
-}
-
-/// Splits a mount at the colon after its source, skipping the colon of a drive letter (`C:\data`).
-fn split_source(text: &str) -> (&str, Option<&str>) {
-    let drive = text.starts_with(|c: char| c.is_ascii_alphabetic())
-        && (text[1..].starts_with(":\\") || text[1..].starts_with(":/"))
-        && text[2..].contains(':');
-    let from = if drive { 2 } else { 0 };
-    match text[from..].find(':') {
-        Some(colon) => (&text[..from + colon], Some(&text[from + colon + 1..])),
-        None => (text, None),
-    }
-}
 
 impl AppDraft {
     pub(crate) fn mount(&mut self, mount: &Mount, location: &str) -> Result<(), TranslateError> {
@@ -167,6 +83,10 @@ impl AppDraft {
                 }
             },
         };
+        if volume == Volume::Persistent && mount.read_only {
+            let reason = "Only a host path can be mounted read-only.";
+            self.notes.ignore(format!("{location} {source}:ro"), reason);
+        }
         self.volumes.insert(target, volume);
         Ok(())
     }
@@ -205,6 +125,9 @@ pub(crate) fn note_volume_problems(drafts: &[AppDraft], notes: &mut Notes) {
             notes.list(Topic::DataNotPersisted, &draft.name);
         }
         for volume in draft.shared.iter().filter(|volume| !volume.is_empty()) {
+            if draft.instances.is_some_and(|count| count > 1) {
+                notes.list(Topic::Shared, format!("{volume} of the replicas of {}", draft.name));
+            }
             users.entry(volume).or_default().insert(&draft.name);
         }
     }

@@ -5,6 +5,8 @@ use crate::yaml_limits;
 use saphyr::{LoadableYamlNode, MarkedYaml, Scalar, YamlData};
 use std::collections::BTreeSet;
 
+/// Maximum input size. Real Compose files are smaller, and larger input would tie up a small node.
+pub(crate) const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Maximum length of a line in which a number's original spelling is looked up. The limit bounds
 /// the cost, because each lookup scans the line from its start.
 const LINE_MAX: usize = 2000;
@@ -14,6 +16,9 @@ const LINE_MAX: usize = 2000;
 pub(crate) struct Node {
     pub line: usize,
     pub value: Value,
+    /// Whether the node has the tag `!override` or `!reset`, so that it replaces the value of an
+    /// earlier file instead of being merged with it.
+    pub replaces: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -28,6 +33,10 @@ pub(crate) enum Value {
 }
 
 impl Node {
+    pub(crate) fn new(line: usize, value: Value) -> Node {
+        Node { line, value, replaces: false }
+    }
+
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.value {
             Value::Text(text) => Some(text),
@@ -45,6 +54,66 @@ impl Node {
     pub(crate) fn get(&self, key: &str) -> Option<&Node> {
         let entry = self.mapping()?.iter().find(|(name, _)| name == key);
         entry.map(|(_, node)| node).filter(|node| node.value != Value::Null)
+    }
+
+    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Node> {
+        let entry = self.entries_mut().find(|(name, _)| *name == key);
+        entry.map(|(_, node)| node).filter(|node| node.value != Value::Null)
+    }
+
+    /// Returns the entries of a mapping, or nothing for another type.
+    pub(crate) fn entries_mut(&mut self) -> impl Iterator<Item = (&str, &mut Node)> {
+        let entries = match &mut self.value {
+            Value::Mapping(entries) => entries.as_mut_slice(),
+            _ => &mut [],
+        };
+        entries.iter_mut().map(|(name, node)| (name.as_str(), node))
+    }
+
+    /// Returns the entries of the mapping under `key`.
+    pub(crate) fn children_mut<'a>(
+        &'a mut self,
+        key: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a mut Node)> + use<'a> {
+        self.get_mut(key).into_iter().flat_map(Node::entries_mut)
+    }
+
+    /// Removes the entries of a mapping whose keys do not pass the test.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        if let Value::Mapping(entries) = &mut self.value {
+            entries.retain(|(name, _)| keep(name));
+        }
+    }
+
+    /// Removes an entry of a mapping, and returns its value unless that is null.
+    pub(crate) fn remove(&mut self, key: &str) -> Option<Node> {
+        let node = self.get(key).cloned();
+        self.retain(|name| name != key);
+        node
+    }
+
+    /// Sets an entry of a mapping.
+    pub(crate) fn set(&mut self, key: &str, node: Node) {
+        self.retain(|name| name != key);
+        if let Value::Mapping(entries) = &mut self.value {
+            entries.push((key.into(), node));
+        }
+    }
+
+    /// Returns the items of a list, or any other node as a single item.
+    pub(crate) fn items(&self) -> &[Node] {
+        match &self.value {
+            Value::List(items) => items,
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// Like [`Node::items`].
+    pub(crate) fn items_mut(&mut self) -> &mut [Node] {
+        match self {
+            Node { value: Value::List(items), .. } => items,
+            node => std::slice::from_mut(node),
+        }
     }
 
     /// Returns the strings in a list, or a scalar as a single item.
@@ -78,13 +147,22 @@ impl Node {
     }
 }
 
+/// Checks the size of an input, and strips a byte order mark.
+pub(crate) fn checked_input(text: &str) -> Result<&str, TranslateError> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(TranslateError::TooLong);
+    }
+    Ok(text.trim_start_matches('\u{feff}'))
+}
+
 /// Parses the first YAML document in a text.
 pub(crate) fn read(text: &str) -> Result<Node, TranslateError> {
+    let text = checked_input(text)?;
     yaml_limits::check(text)?;
     let documents = MarkedYaml::load_from_str(text).map_err(|error| syntax_error(text, &error))?;
     let lines: Vec<&str> = text.lines().collect();
     let first = documents.into_iter().next();
-    first.map_or(Ok(Node { line: 1, value: Value::Null }), |first| node(first, &lines))
+    first.map_or(Ok(Node::new(1, Value::Null)), |first| node(first, &lines))
 }
 
 fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, TranslateError> {
@@ -123,10 +201,18 @@ fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, TranslateError> {
             }
             Value::Mapping(resolve_merge_keys(parsed)?)
         }
-        YamlData::Tagged(_, inner) => return node(*inner, lines),
+        YamlData::Tagged(tag, inner) => {
+            let value =
+                if tag.suffix == "reset" { Value::Null } else { node(*inner, lines)?.value };
+            return Ok(Node {
+                line,
+                value,
+                replaces: ["reset", "override"].contains(&&*tag.suffix),
+            });
+        }
         _ => return Err(TranslateError::Line { line, problem: "unsupported value".into() }),
     };
-    Ok(Node { line, value })
+    Ok(Node::new(line, value))
 }
 
 /// Returns a number as written in the source, or `None` if an alias is at that position.
@@ -172,4 +258,65 @@ fn resolve_merge_keys(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)
         }
     }
     Ok(entries)
+}
+
+pub(crate) fn text<'a>(node: &'a Node, location: &str) -> Result<&'a str, TranslateError> {
+    node.text().ok_or_else(|| {
+        TranslateError::at(location, format!("expected a string, found {}", node.kind()))
+    })
+}
+
+/// Returns `NAME=VALUE` (with the given separator) for each entry of a list or mapping, or just
+/// `NAME` if the entry has no value.
+pub(crate) fn pairs(
+    node: &Node,
+    location: &str,
+    separator: &str,
+) -> Result<Vec<String>, TranslateError> {
+    let mut pairs = Vec::new();
+    match &node.value {
+        Value::List(items) => {
+            for item in items {
+                pairs.push(text(item, location)?.to_string());
+            }
+        }
+        Value::Mapping(entries) => {
+            for (name, value) in entries {
+                pair(name, value, &format!("{location}.{name}"), separator, &mut pairs)?;
+            }
+        }
+        _ => {
+            let problem = format!("expected a mapping or a list, found {}", node.kind());
+            return Err(TranslateError::at(location, problem));
+        }
+    }
+    Ok(pairs)
+}
+
+fn pair(
+    name: &str,
+    value: &Node,
+    location: &str,
+    separator: &str,
+    pairs: &mut Vec<String>,
+) -> Result<(), TranslateError> {
+    match &value.value {
+        Value::Null => pairs.push(name.into()),
+        // An `extra_hosts` entry with several addresses.
+        Value::List(items) => {
+            for item in items {
+                pairs.push(format!("{name}{separator}{}", text(item, location)?));
+            }
+        }
+        // A `ulimits` entry with soft and hard limits.
+        Value::Mapping(_) => {
+            let get = |key: &str| value.get(key).and_then(Node::text);
+            let limits = get("soft").zip(get("hard"));
+            let (soft, hard) =
+                limits.ok_or_else(|| TranslateError::at(location, "expected `soft` and `hard`"))?;
+            pairs.push(format!("{name}{separator}{soft}:{hard}"));
+        }
+        Value::Text(text) => pairs.push(format!("{name}{separator}{text}")),
+    }
+    Ok(())
 }

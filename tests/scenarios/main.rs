@@ -11,6 +11,7 @@ mod bootstrap;
 mod checks;
 mod clock;
 mod commands;
+mod compose_files;
 mod containers;
 mod devices;
 mod disconnected;

@@ -102,9 +102,10 @@ pub struct Group {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub struct Deployment {
     pub id: String,
+    pub affected_apps: Vec<String>,
 }
 
 /// The response to a change. A new app lists its `deployments` instead of a `deployment_id`.

@@ -5,10 +5,11 @@ use super::marathon::DeploymentResult;
 use super::paths::{self, encode};
 use super::response::{ApiResponse, ApiResult};
 use bramble_protocol::native::{
-    AgentPatch, AgentView, AppHistory, DeploymentView, DrainView, HostCertificates,
+    AgentPatch, AgentView, AppHistory, DeploymentPlan, DeploymentView, DrainView, HostCertificates,
     HttpsCaResponse, ImageView, JobDetails, JobSummary, LocalNode, MasterView, NetworkView,
-    Networks, NewNetwork, NewToken, NodeUsageView, OsView, RemovedNode, RunStarted, SecretView,
-    Secrets, Status, TaskExitView, Token, Tunnels, UserView, Users, VolumeView, WhoAmI, Why,
+    Networks, NewNetwork, NewToken, NodeUsageView, OsView, PlanRequest, RemovedNode, RunStarted,
+    SecretView, Secrets, Status, TaskExitView, Token, Tunnels, UserView, Users, VolumeView, WhoAmI,
+    Why,
 };
 use http::Method;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -121,6 +122,11 @@ impl Client {
     ) -> ApiResult<Map<String, Value>> {
         let path = format!("/v1/bramble/settings?force={force}");
         self.native(Method::PATCH, &path, Some(changes)).await
+    }
+
+    /// Returns the changes that deploying a definition would make.
+    pub async fn plan(&self, request: &PlanRequest) -> ApiResult<DeploymentPlan> {
+        self.native(Method::POST, "/v1/bramble/plan", Some(&json!(request))).await
     }
 
     pub async fn networks(&self) -> ApiResult<Networks> {

@@ -26,7 +26,7 @@ pub enum ClientCommand {
     /// fields removed from the file are removed from the app. If the file omits `instances`, an app
     /// keeps its current count.
     #[command(
-        after_help = "Examples:\n  bramble deploy web.json --wait\n  curl -s HOST:8080/v2/apps/web | bramble deploy -\n  bramble deploy compose.yaml --wait"
+        after_help = "Examples:\n  bramble deploy web.json --wait\n  curl -s HOST:8080/v2/apps/web | bramble deploy -\n  bramble deploy compose.yaml --wait\n  bramble deploy -f compose.yaml -f production.yaml --dry-run"
     )]
     Deploy(deployment::deploy::DeployArgs),
     /// Run a container, like `docker run`

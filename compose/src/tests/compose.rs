@@ -112,7 +112,20 @@ fn every_supported_key_is_translated() {
              reservations: {cpus: 0.25, memory: 512M}",
             json!({ "cpus": 0.25, "mem": 512, "resourceLimits": { "cpus": 0.5, "mem": 1024 } }),
         ),
-        ("mem_limit: 1g\ncpus: 2", json!({ "cpus": 2.0, "mem": 1024, "resourceLimits": null })),
+        ("mem_limit: 4g\ncpus: 2", json!({ "resourceLimits": { "cpus": 2.0, "mem": 4096 } })),
+        ("mem_limit: 64m\ncpus: 0.1", json!({ "mem": 64, "resourceLimits": null })),
+        (
+            "deploy:\n  placement:\n    max_replicas_per_node: 2\n    constraints: [node.hostname \
+             == pi.1, node.labels.disk!=sd, node.platform.os==linux]",
+            json!({ "constraints": [["hostname", "LIKE", "pi\\.1"], ["disk", "UNLIKE", "sd"],
+                ["hostname", "MAX_PER", "2"]] }),
+        ),
+        (
+            "x-bramble: {instances: $TAG, backoffSeconds: 5, resourceLimits: {cpus: null}, \
+             labels: {BRAMBLE_CANARY: 1}, constraints: [[rack, MAX_PER, 1]]}",
+            json!({ "instances": 2, "backoffSeconds": 5, "resourceLimits": { "cpus": null },
+                "labels": { "BRAMBLE_CANARY": "1" }, "constraints": [["rack", "MAX_PER", "1"]] }),
+        ),
         (
             "scale: 2\nstop_grace_period: 1m",
             json!({ "instances": 2, "taskKillGracePeriodSeconds": 60 }),
@@ -180,21 +193,26 @@ fn secrets_and_files_come_from_the_cluster() {
 #[test]
 fn differences_from_docker_are_noted_with_their_location() {
     for (keys, fragments) in [
-        ("build: .", vec!["services.a.build", "docker save x"]),
-        ("env_file: [.env]", vec!["services.a.env_file", "docker compose config"]),
+        ("build: .", vec!["services.a.build", "docker build --tag=x . && docker save x"]),
+        ("env_file: [.env]", vec!["services.a.env_file", "only `bramble deploy`"]),
         (
             "extends: {file: b.yaml, service: b}",
-            vec!["services.a.extends", "docker compose config"],
+            vec!["services.a.extends", "only `bramble deploy`"],
         ),
         ("networks: [front]\nenvironment: [NO]", vec!["NO", "not set"]),
         ("restart: 'no'", vec!["services.a.restart no", "restarts a container"]),
         ("colour: red", vec!["services.a.colour", "unknown Compose key"]),
         ("gpus: all", vec!["services.a.gpus", "/dev/dri"]),
+        ("logging: {driver: none}", vec!["services.a.logging: ignored"]),
+        ("healthcheck: {start_interval: 1s}", vec!["services.a.healthcheck.start_interval"]),
+        ("deploy: {replica: 2}", vec!["services.a.deploy.replica", "unknown Compose key"]),
+        ("volumes: ['vol:/a:ro']", vec!["vol:ro", "ignored"]),
+        ("volumes: ['v:/a']\nscale: 2", vec!["v of the replicas of a", "its own volume"]),
         ("pid: host", vec!["services.a.pid"]),
-        ("deploy: {mode: global}", vec!["UNIQUE"]),
+        ("deploy: {mode: global}", vec!["deploy.mode", "`bramble scale`"]),
         (
             "deploy: {placement: {constraints: [node.role==manager]}}",
-            vec!["placement", "constraints"],
+            vec!["placement.constraints node.role==manager", "ignored"],
         ),
         ("command: a && b", vec!["services.a.command", "sh"]),
         ("network_mode: 'service:vpn'", vec!["service:vpn", "instances is set to 0"]),
@@ -272,4 +290,17 @@ fn lifecycle_hooks_produce_a_note() {
 fn one_off_services_are_referred_to_jobs() {
     let (_, translation) = one("restart: \"no\"");
     noted(&translation, &["services.a.restart", "a job", "`bramble run`"]);
+}
+
+#[test]
+fn a_deployed_app_keeps_its_reservation_and_its_instances() {
+    let volumes = json!([persistent_volume_json("/d")]);
+    let deployed = json!({ "id": "/shop/a", "mem": 1024, "cpus": 0.1, "instances": 2,
+        "container": { "volumes": volumes } });
+    let cluster = Cluster { apps: vec![deployed], ..cluster() };
+    let text = "services: {a: {image: x, mem_limit: 2g, volumes: [d:/d]}}";
+    let translation = planned(file(text, "shop"), &cluster).unwrap();
+    let app = &translation.apps[0];
+    assert_eq!((&app["mem"], &app["resourceLimits"]["mem"]), (&json!(1024), &json!(2048.0)));
+    noted(&translation, &["/shop/a keeps its 2 instances"]);
 }

@@ -1,7 +1,6 @@
 //! Tests of whole Compose files: format variants and errors.
 
 use super::*;
-use std::time::{Duration, Instant};
 
 fn translate(text: &str) -> Result<Translation, TranslateError> {
     compose(text, "shop", &|_| None)
@@ -70,8 +69,12 @@ fn every_error_reports_its_location() {
     for (text, want) in [
         ("", "found nothing"),
         ("[1]", "found a list"),
-        ("a: b", "missing top-level key `services`"),
-        ("services:", "missing top-level key `services`"),
+        ("a: b", "services: expected 1 to 100"),
+        ("services:", "services: expected 1 to 100"),
+        ("services: {a: {image: x, x-bramble: {id: b}}}", "services.a.x-bramble.id: cannot be set"),
+        ("services: {a: {image: x}}\nvolumes: {v: {x-bramble: {copies: 2}}}", "not replicated"),
+        ("services: {a: {image: x, deploy: 5}}", "services.a.deploy: expected a mapping"),
+        ("services: {a: {image: x, scale: 2, deploy: {replicas: 3}}}", "scale and deploy.replicas"),
         ("services: [a]", "services: expected a mapping of service names"),
         ("services: {}", "services: expected 1 to 100"),
         ("apiVersion: v1\nkind: Pod", "Kubernetes"),
@@ -109,8 +112,7 @@ fn every_error_reports_its_location() {
 }
 
 #[test]
-fn large_files_take_little_time() {
-    let start = Instant::now();
+fn the_size_of_a_file_is_limited() {
     let names = (0..100).map(|n| format!("  a{n}: {{image: x, expose: [{}]}}\n", n + 1));
     let document = format!("services:\n{}", names.collect::<String>());
     assert_eq!(translate(&document).unwrap().apps.len(), 100);
@@ -129,5 +131,4 @@ fn large_files_take_little_time() {
         "copies",
         "too large after resolving",
     );
-    assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
 }

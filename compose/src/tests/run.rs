@@ -69,9 +69,8 @@ fn published_lines_become_apps() {
                 "/x",
                 "x",
                 json!({
-                    "cpus": 0.5,
                     "mem": 256,
-                    "resourceLimits": { "cpus": null, "mem": 512 },
+                    "resourceLimits": { "cpus": 0.5, "mem": 512 },
                     "taskKillGracePeriodSeconds": 60,
                     "container": { "docker": { "forcePullImage": true } },
                 }),

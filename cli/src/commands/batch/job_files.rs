@@ -37,6 +37,25 @@ pub async fn deploy(client: &Client, global: &GlobalArgs, jobs: &[Value]) -> Res
     Ok(0)
 }
 
+/// Validates jobs, and prints whether each would be created or replaced.
+pub async fn dry_run(client: &Client, global: &GlobalArgs, jobs: &[Value]) -> Result<u8> {
+    let existing = client.jobs().await?.with_subject("job list").parse()?;
+    let mut changes = Vec::new();
+    for job in sort_by_dependencies(jobs, &existing)? {
+        let name = name_of(job);
+        client.validate_job(name, job).await.with_context(|| format!("job {name}"))?;
+        let exists = existing.iter().any(|other| other.name == name);
+        changes.push((name, if exists { "replace" } else { "create" }));
+    }
+    if global.json {
+        let change = |(name, action)| serde_json::json!({ "id": name, "action": action });
+        let changes: Vec<Value> = changes.into_iter().map(change).collect();
+        return print_json(&serde_json::json!({ "changes": changes })).map(|()| 0);
+    }
+    let lines = changes.iter().map(|(name, action)| format!("job {name}: {action}\n"));
+    print(&format!("{}Dry run: nothing was changed.\n", lines.collect::<String>())).map(|()| 0)
+}
+
 fn name_of(job: &Value) -> &str {
     job["name"].as_str().unwrap_or_default()
 }

@@ -63,23 +63,40 @@ enum ImagesCommand {
 }
 
 pub async fn load(client: &Client, global: &GlobalArgs, args: LoadArgs) -> Result<u8> {
-    for attempt in 1.. {
-        match load_once(client, global, &args).await {
-            Err(error)
-                if error.is::<UploadInterrupted>()
-                    && attempt < ATTEMPTS_MAX
-                    && args.file.is_file() =>
-            {
+    let images = load_with_retries(client, &args).await?;
+    if global.json {
+        print_json(&serde_json::to_value(&images)?)?;
+    } else {
+        for image in images {
+            print(&format!("loaded {} ({})\n", image.reference, size(image.size_bytes)))?;
+        }
+    }
+    Ok(0)
+}
+
+/// Loads the only image of an archive under this name.
+pub(crate) async fn load_archive(
+    client: &Client,
+    file: PathBuf,
+    name: &str,
+) -> Result<Vec<ImageView>> {
+    load_with_retries(client, &LoadArgs { file, name: Some(name.into()), agent: None }).await
+}
+
+async fn load_with_retries(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
+    for _ in 1..ATTEMPTS_MAX {
+        match load_once(client, args).await {
+            Err(error) if error.is::<UploadInterrupted>() && args.file.is_file() => {
                 note!("bramble: {error}; retrying");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             result => return result,
         }
     }
-    Ok(0)
+    load_once(client, args).await
 }
 
-async fn load_once(client: &Client, global: &GlobalArgs, args: &LoadArgs) -> Result<u8> {
+async fn load_once(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
     let stdin = args.file.as_os_str() == "-";
     let (body, bytes) = if stdin {
         (streamed(tokio::io::stdin()), None)
@@ -113,15 +130,7 @@ async fn load_once(client: &Client, global: &GlobalArgs, args: &LoadArgs) -> Res
     }
     let images = follow(response.into_body(), &bar).await;
     bar.finish_and_clear();
-    let images = images?;
-    if global.json {
-        print_json(&serde_json::to_value(&images)?)?;
-    } else {
-        for image in images {
-            print(&format!("loaded {} ({})\n", image.reference, size(image.size_bytes)))?;
-        }
-    }
-    Ok(0)
+    images
 }
 
 pub(crate) fn streamed(reader: impl tokio::io::AsyncRead + Send + Sync + 'static) -> Body {

@@ -1,18 +1,18 @@
 //! Reads definition files for `deploy`. A file contains an app, a pod, a group, an array of apps or
 //! jobs, either written by hand or saved from an API response.
 
+use super::compose_files::{self, InputFile};
 use super::docker;
 use super::project::ProjectArgs;
 use crate::client::Client;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
+use bramble_core::labels;
 use bramble_core::services::Vip;
-use bramble_core::{labels, text};
 use bramble_protocol::json;
 use bramble_protocol::rest::parse::{Kind, unread_keys};
 use http::StatusCode;
 use serde_json::Value;
-use std::io::Read;
 
 /// The parsed contents of a definition file.
 #[derive(Debug, PartialEq)]
@@ -27,29 +27,21 @@ pub enum Definition {
     Jobs(Vec<Value>),
 }
 
-/// Reads a definition file, or standard input if `file` is `-`.
+/// Reads a definition file, or the files of a Compose project.
 ///
 /// # Errors
-/// The file cannot be read or parsed, or defines nothing. The error names the file and suggests a
+/// A file cannot be read or parsed, or defines nothing. The error names the file and suggests a
 /// fix.
-pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<Definition> {
-    let source = if file == "-" { "standard input" } else { file };
-    let mut bytes = Vec::new();
-    if file == "-" {
-        std::io::stdin().read_to_end(&mut bytes).context("failed to read standard input")?;
-    } else {
-        bytes = std::fs::read(file).with_context(|| format!("failed to read {file}"))?;
-    }
-    if bytes.iter().all(u8::is_ascii_whitespace) {
-        bail!("{source} is empty");
-    }
-    let content = text::read(&bytes).map(|content| content.into_owned());
-    let content = content.with_context(|| format!("{source}: save it as UTF-8"))?;
-    let value = match docker::is_docker_format(file, &content) {
-        true => docker::read(client, file, &content, project)
-            .await
-            .with_context(|| source.to_string())?,
-        false => json::read(&bytes).with_context(|| format!("{source} is not JSON"))?,
+pub async fn read(client: &Client, file: Option<&str>, args: &ProjectArgs) -> Result<Definition> {
+    let names = compose_files::select(file, &args.files)?;
+    let files = names.iter().map(|name| InputFile::read(name)).collect::<Result<Vec<_>>>()?;
+    let source = &files.iter().map(InputFile::source).collect::<Vec<_>>().join(", ");
+    let value = match &files[..] {
+        [file] if file.text.trim().is_empty() => bail!("{source} is empty"),
+        [file] if !docker::is_docker_format(&file.name, &file.text) => {
+            json::read(file.text.as_bytes()).with_context(|| format!("{source} is not JSON"))?
+        }
+        _ => docker::read(client, &files, args).await.with_context(|| source.to_string())?,
     };
     let mut definition = classify(strip_envelope(value)).with_context(|| source.to_string())?;
     for key in definition.unknown_keys() {

@@ -1,6 +1,7 @@
 //! `deploy`: creates or updates apps, and optionally waits until they are running or have failed.
 
 use super::definition::{self, Definition};
+use super::dry_run;
 use super::project::ProjectArgs;
 use crate::client::marathon::DeploymentResult;
 use crate::client::{ApiResponse, Client};
@@ -16,8 +17,8 @@ use http::StatusCode;
 #[derive(Args, Debug)]
 pub struct DeployArgs {
     /// Marathon JSON (app, pod, group or array of apps), Chronos JSON, a Compose file or `docker
-    /// run` commands. Use `-` for standard input
-    file: String,
+    /// run` commands. Use `-` for standard input [default: compose.yaml]
+    file: Option<String>,
     /// Override a deployment in progress
     #[arg(long)]
     force: bool,
@@ -28,7 +29,10 @@ pub struct DeployArgs {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: DeployArgs) -> Result<u8> {
-    let mut definition = definition::read(client, &args.file, &args.project).await?;
+    let mut definition = definition::read(client, args.file.as_deref(), &args.project).await?;
+    if args.project.dry_run {
+        return dry_run::run(client, global, definition).await;
+    }
     let force = args.force;
     let created = match &definition {
         Definition::One { kind: Kind::Pod, id, body } => {

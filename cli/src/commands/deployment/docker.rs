@@ -1,5 +1,6 @@
 //! Docker input formats: Compose files for `deploy`, and `docker run` arguments for `run`.
 
+use super::compose_files::InputFile;
 use super::project::{self, ProjectArgs};
 use super::translation::{cluster, translate};
 use crate::client::Client;
@@ -37,7 +38,8 @@ pub fn is_docker_format(file: &str, content: &str) -> bool {
         .extension()
         .is_some_and(|extension| extension == "yaml" || extension == "yml");
     let first = content.trim_start_matches('\u{feff}').trim_start();
-    let is_compose = || first.lines().any(|line| line.trim_end() == "services:");
+    let is_compose =
+        || first.lines().any(|line| ["services:", "include:"].contains(&line.trim_end()));
     is_yaml
         || (!first.starts_with(['{', '['])
             && (bramble_compose::looks_like_run(content) || is_compose()))
@@ -48,19 +50,15 @@ pub fn is_docker_format(file: &str, content: &str) -> bool {
 ///
 /// # Errors
 /// The text cannot be translated.
-pub async fn read(client: &Client, file: &str, content: &str, args: &ProjectArgs) -> Result<Value> {
-    if bramble_compose::looks_like_run(content) {
-        let cluster = cluster(client, client.apps().await?.json, true).await?;
-        let apps = translate(client, Input::RunLines(content), &cluster).await?;
-        return Ok(Translation::definition(apps));
+pub async fn read(client: &Client, files: &[InputFile], args: &ProjectArgs) -> Result<Value> {
+    match files {
+        [file] if bramble_compose::looks_like_run(&file.text) => {
+            let cluster = cluster(client, client.apps().await?.json, true).await?;
+            let translation = translate(client, Input::RunLines(&file.text), &cluster).await?;
+            Ok(Translation::definition(translation.apps))
+        }
+        _ => project::translate(client, files, args).await,
     }
-    let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
-    let directory = path.parent().unwrap_or(Path::new("/"));
-    let env_file = bramble_compose::parse_env_file(
-        &std::fs::read_to_string(directory.join(".env")).unwrap_or_default(),
-    );
-    let variable = |name: &str| std::env::var(name).ok().or_else(|| env_file.get(name).cloned());
-    project::translate(client, (content, directory), &variable, args).await
 }
 
 /// Returns the value of the last of these options.
@@ -99,7 +97,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
     let has_network = option(&options, &NETWORK).is_some();
     let cluster = cluster(client, client.apps().await?.json, has_network).await?;
     let app = translate(client, Input::RunArgs(&arguments), &cluster).await?;
-    let app = Translation::definition(app);
+    let app = Translation::definition(app.apps);
     let id = app["id"].as_str().unwrap_or_default();
     let response = match client.create_app(&app).await {
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
@@ -137,7 +135,7 @@ async fn run_once(
         false => Cluster::default(),
     };
     let app =
-        Translation::definition(translate(client, Input::OneOff(&arguments), &cluster).await?);
+        Translation::definition(translate(client, Input::OneOff(&arguments), &cluster).await?.apps);
     let response = client.start_one_off_run(&app).await?;
     let started = response.parse()?;
     if global.json {

@@ -1,9 +1,12 @@
 //! Commands that deploy definitions and manage their rollouts.
 
-pub(super) mod definition;
+pub(super) mod build;
+mod compose_files;
+mod definition;
 pub(super) mod deploy;
 pub(super) mod deployments;
 pub(super) mod docker;
+mod dry_run;
 pub(super) mod project;
 pub(super) mod rollback;
 pub(super) mod rollouts;

@@ -4,6 +4,8 @@
 //! Apps are labelled with their project. Earlier releases set no label and always named the group
 //! after the file's directory, so an unlabelled group is matched to a file by comparing services.
 
+use super::build::{BuildArgs, Builder};
+use super::compose_files::{self, FileArgs, InputFile};
 use super::translation;
 use crate::client::Client;
 use crate::client::marathon::App;
@@ -14,10 +16,14 @@ use bramble_core::labels::{LABEL_PROJECT, LABEL_WORKING_DIR};
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 #[derive(Args, Debug, Default)]
 pub struct ProjectArgs {
+    /// Print what would be created, changed, restarted and removed, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub files: FileArgs,
     /// Compose project name [default: COMPOSE_PROJECT_NAME, `name` in the file, or its directory]
     #[arg(short, long, value_name = "NAME")]
     project_name: Option<String>,
@@ -25,22 +31,22 @@ pub struct ProjectArgs {
     /// days
     #[arg(long)]
     remove_orphans: bool,
+    #[command(flatten)]
+    build: BuildArgs,
 }
 
-/// Translates a Compose file in `directory`. Prints the notes, and returns the definition to deploy.
+/// Translates a Compose project and builds its images. Prints the notes, and returns the definition
+/// to deploy.
 ///
 /// # Errors
 /// The file is invalid, or its group may belong to another project.
 pub(crate) async fn translate(
     client: &Client,
-    (content, path): (&str, &Path),
-    variable: &dyn Fn(&str) -> Option<String>,
+    files: &[InputFile],
     args: &ProjectArgs,
 ) -> Result<Value> {
-    let project_name = match variable("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()) {
-        None => bramble_compose::project_name(content, variable).context("translation failed")?,
-        project_name => project_name,
-    };
+    let (loaded, path) = compose_files::load(files, &args.files, args.project_name.as_deref())?;
+    let project_name = loaded.name().map(str::to_string);
     // For compatibility, a file in the root directory is deployed under its project name.
     let directory = path.file_name().unwrap_or_default().to_string_lossy();
     let directory = Some(&*directory).filter(|name| !name.is_empty()).or(project_name.as_deref());
@@ -49,8 +55,7 @@ pub(crate) async fn translate(
     let directory = project_id(directory);
     let project_name = project_name.as_deref().map(project_id);
     let explicit_name = args.project_name.as_deref().map(project_id);
-    let file =
-        bramble_compose::services(content, &directory, variable).context("translation failed")?;
+    let file = bramble_compose::services(&loaded, &directory).context("translation failed")?;
     let response = client.apps().await?;
     let cluster = Cluster::read(client, response.parse()?.apps).await;
     let group = match &explicit_name {
@@ -60,7 +65,7 @@ pub(crate) async fn translate(
     // A project without a name is identified by its directory, because names such as `deploy`
     // repeat.
     let working_dir = project_name.is_none().then(|| {
-        path.canonicalize().unwrap_or_else(|_| path.into()).to_string_lossy().into_owned()
+        path.canonicalize().unwrap_or_else(|_| path.clone()).to_string_lossy().into_owned()
     });
     if let (Some(working_dir), None) = (&working_dir, &explicit_name) {
         cluster.check_working_dir(&group, working_dir)?;
@@ -72,9 +77,10 @@ pub(crate) async fn translate(
     }
     // Network names keep the underscores that the group's name lacks.
     let spelling = spellings.into_iter().flatten().find(|name| project_id(name) == group);
-    let input = Input::Compose { text: content, project: spelling.unwrap_or(&group), variable };
+    let input = Input::Compose { project: &loaded, name: spelling.unwrap_or(&group) };
     let facts = translation::cluster(client, response.json, true).await?;
-    let mut apps = translation::translate(client, input, &facts).await?;
+    let Translation { mut apps, builds, .. } =
+        translation::translate(client, input, &facts).await?;
     for app in &mut apps {
         app["labels"][LABEL_PROJECT] = json!(project);
         if let Some(working_dir) = &working_dir {
@@ -82,9 +88,18 @@ pub(crate) async fn translate(
         }
     }
     let (desired, deployed) = (services(&apps), cluster.services_in(&group));
-    let orphans: Vec<_> = deployed.keys().filter(|name| !desired.contains_key(*name)).collect();
+    let omitted = deployed.keys().filter(|name| !desired.contains_key(*name));
+    let (inactive, orphans): (Vec<&str>, Vec<&str>) =
+        omitted.partition(|it| loaded.is_inactive(it));
+    if let ([name, ..], [orphan, ..], true) = (&inactive[..], &orphans[..], args.remove_orphans) {
+        bail!(
+            "--remove-orphans would also remove /{group}/{name}, whose profile is not active. Add \
+             its --profile, or run `bramble rm /{group}/{orphan}`"
+        );
+    }
     for name in &orphans {
         match args.remove_orphans {
+            true if args.dry_run => {}
             true => note!("note: removing /{group}/{name}, which is not in the file"),
             false => note!(
                 "note: /{group}/{name} is not in the file and keeps running. Remove it with \
@@ -92,11 +107,15 @@ pub(crate) async fn translate(
             ),
         }
     }
+    let has_orphans = !orphans.is_empty();
+    let keeps_others = !inactive.is_empty() || (has_orphans && !args.remove_orphans);
+    let builder = Builder { args: &args.build, directory: &path, dry_run: args.dry_run };
+    builder.run(client, &builds, &mut apps).await?;
     // Deploying a group replaces all of its apps; deploying an array replaces only those listed.
-    Ok(match (orphans.is_empty(), args.remove_orphans) {
-        (true, _) => Translation::definition(apps),
+    Ok(match (keeps_others, has_orphans) {
+        (true, _) => json!(apps),
         (false, true) => json!({ "id": format!("/{group}"), "apps": apps }),
-        (false, false) => json!(apps),
+        (false, false) => Translation::definition(apps),
     })
 }
 

@@ -46,7 +46,7 @@ pub(super) async fn translate(
     client: &Client,
     input: Input<'_>,
     cluster: &Cluster,
-) -> Result<Vec<Value>> {
+) -> Result<Translation> {
     let translation = match bramble_compose::plan(input, cluster).context("translation failed")? {
         Plan::Ready(translation) => translation,
         Plan::Migration(migration) => {
@@ -57,11 +57,10 @@ pub(super) async fn translate(
             migration.decide(&problems).context("translation failed")?
         }
     };
-    let Translation { apps, notes } = translation;
-    for note in notes {
+    for note in &translation.notes {
         note!("note: {note}");
     }
-    Ok(apps)
+    Ok(translation)
 }
 
 fn problems(tunnels: &Tunnels) -> Vec<String> {

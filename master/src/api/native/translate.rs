@@ -6,7 +6,9 @@ use crate::api::error::ApiError;
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
-use bramble_compose::{Cluster, Input, Plan, TranslateError, Translation, looks_like_run, plan};
+use bramble_compose::{
+    Cluster, Input, Plan, Project, Sources, TranslateError, Translation, looks_like_run, plan,
+};
 use bramble_core::labels::LABEL_PROJECT;
 use bramble_core::model::{App, GroupId, State};
 use bramble_protocol::native::{TranslatedDefinition, Tunnels};
@@ -31,18 +33,18 @@ pub(in crate::api) async fn translate(
         let cluster =
             Cluster { apps: apps.iter().map(|app| json!(canonical(app))).collect(), ..cluster };
         match is_project {
-            // Do not leak this node's environment variables.
-            true => plan(
-                Input::Compose { text: &text, project: &project, variable: &|_| None },
-                &cluster,
-            ),
+            // The project must not read this node's files or environment variables.
+            true => {
+                let loaded = Project::load(Sources::of(&[("", &text)]))?;
+                plan(Input::Compose { project: &loaded, name: &project }, &cluster)
+            }
             false => plan(Input::RunLines(&text), &cluster),
         }
     };
     let invalid = |error: TranslateError| ApiError::Argument(error.to_string());
     // Translating a large file is slow enough to block the async runtime.
     let result = tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::TooManyRequests)?;
-    let Translation { mut apps, notes } = match result.map_err(invalid)? {
+    let Translation { mut apps, notes, .. } = match result.map_err(invalid)? {
         Plan::Ready(translation) => translation,
         Plan::Migration(migration) => {
             let problems = match tunnels::check(call).await {

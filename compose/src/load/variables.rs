@@ -21,8 +21,7 @@ impl<'a> Variables<'a> {
         Variables { value, unset: BTreeSet::new(), substituted_bytes: 0 }
     }
 
-    /// Interpolates variables in a YAML node and its descendants. Skips `x-...` extension keys,
-    /// which have no effect.
+    /// Interpolates variables in a YAML node and its descendants.
     pub(crate) fn interpolate(&mut self, node: &mut Node) -> Result<(), TranslateError> {
         let line = node.line;
         match &mut node.value {
@@ -35,7 +34,7 @@ impl<'a> Variables<'a> {
             Value::Text(_) => {}
             Value::List(items) => items.iter_mut().try_for_each(|item| self.interpolate(item))?,
             Value::Mapping(entries) => {
-                for (_, value) in entries.iter_mut().filter(|(name, _)| !name.starts_with("x-")) {
+                for (_, value) in entries {
                     self.interpolate(value)?;
                 }
             }
@@ -43,7 +42,7 @@ impl<'a> Variables<'a> {
         Ok(())
     }
 
-    fn expand(&mut self, text: &str, depth: usize) -> Result<String, String> {
+    pub(crate) fn expand(&mut self, text: &str, depth: usize) -> Result<String, String> {
         if depth > DEPTH_MAX {
             return Err("these variables are nested too deeply".into());
         }

@@ -1,0 +1,180 @@
+//! Finds and loads the files of a Compose project.
+
+use crate::output::note;
+use anyhow::{Context, Result};
+use bramble_compose::{Project, Sources};
+use bramble_core::text;
+use clap::Args;
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+/// The names that Compose looks for, in its order of preference.
+const DEFAULT_NAMES: [&str; 4] =
+    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const OVERRIDE_NAMES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
+/// Maximum size of a file that a project refers to. It ends the read of a device such as /dev/zero.
+const READ_BYTES_MAX: u64 = 16 << 20;
+
+#[derive(Args, Debug, Default)]
+pub struct FileArgs {
+    /// Compose file (repeatable); later files override earlier ones. No override file is added
+    #[arg(short = 'f', long = "file", value_name = "FILE", conflicts_with = "file")]
+    pub files: Vec<String>,
+    /// File with the variables for interpolation (repeatable) [default: .env in the project
+    /// directory]
+    #[arg(long = "env-file", value_name = "FILE")]
+    env_files: Vec<PathBuf>,
+    /// Also deploy the services with this profile (repeatable) [default: COMPOSE_PROFILES]
+    #[arg(long = "profile", value_name = "NAME")]
+    profiles: Vec<String>,
+    /// Base directory for relative paths [default: the first file's directory]
+    #[arg(long, value_name = "DIR")]
+    project_directory: Option<PathBuf>,
+}
+
+impl FileArgs {
+    /// Returns the files that replace `.env`, if any do.
+    fn env_files(&self) -> Vec<PathBuf> {
+        let is_disabled = variable("COMPOSE_DISABLE_ENV_FILE")
+            .is_some_and(|value| ["1", "t", "true"].contains(&value.to_lowercase().as_str()));
+        match variable("COMPOSE_ENV_FILES").filter(|list| !list.is_empty()) {
+            _ if !self.env_files.is_empty() => self.env_files.clone(),
+            Some(list) => list.split(',').map(PathBuf::from).collect(),
+            None => Vec::from_iter(is_disabled.then(|| "/dev/null".into())),
+        }
+    }
+}
+
+/// A file's name as the user gave it, and its text.
+pub struct InputFile {
+    pub name: String,
+    pub text: String,
+}
+
+impl InputFile {
+    /// Reads a file, or standard input if `name` is `-`.
+    pub fn read(name: &str) -> Result<InputFile> {
+        let mut file = InputFile { name: name.into(), text: String::new() };
+        let source = file.source().to_string();
+        let mut bytes = Vec::new();
+        let result = match name {
+            "-" => io::stdin().read_to_end(&mut bytes).map(drop),
+            _ => std::fs::read(name).map(|content| bytes = content),
+        };
+        result.with_context(|| format!("failed to read {source}"))?;
+        file.text =
+            text::read(&bytes).with_context(|| format!("{source}: save it as UTF-8"))?.into();
+        Ok(file)
+    }
+
+    /// Returns the name for messages.
+    pub fn source(&self) -> &str {
+        if self.name == "-" { "standard input" } else { &self.name }
+    }
+}
+
+/// Returns the files to deploy, given the command's positional argument.
+///
+/// # Errors
+/// No file is given, and none is found.
+pub fn select(path: Option<&str>, args: &FileArgs) -> Result<Vec<String>> {
+    let main = match path.map(Path::new) {
+        None if !args.files.is_empty() => return Ok(args.files.clone()),
+        Some(directory) if directory.is_dir() => find(directory, &DEFAULT_NAMES)
+            .with_context(|| format!("{} has no {}", directory.display(), DEFAULT_NAMES[0]))?,
+        Some(file) => file.into(),
+        None => {
+            let directory = args.project_directory.as_deref().unwrap_or(Path::new(""));
+            if let Some(files) = file_list(args, directory)? {
+                return Ok(files);
+            }
+            // Unlike Compose, do not search the parents: the user may mean to deploy another format.
+            find(directory, &DEFAULT_NAMES).context(
+                "no Compose file found in the current directory. Name the file to deploy",
+            )?
+        }
+    };
+    let has_default_name = DEFAULT_NAMES.iter().any(|name| main.file_name() == Some(name.as_ref()));
+    let directory = main.parent().filter(|_| has_default_name);
+    let overrides = directory.and_then(|directory| find(directory, &OVERRIDE_NAMES));
+    if let Some(overrides) = &overrides {
+        let (main, overrides) = (main.display(), overrides.display());
+        note!("note: also using {overrides}. To deploy without it, use `-f {main}`");
+    }
+    Ok([main].into_iter().chain(overrides).map(|path| path.to_string_lossy().into()).collect())
+}
+
+fn find(directory: &Path, names: &[&str]) -> Option<PathBuf> {
+    names.iter().map(|name| directory.join(name)).find(|path| path.is_file())
+}
+
+/// Returns the files in `COMPOSE_FILE`, which the environment or an env file sets.
+fn file_list(args: &FileArgs, directory: &Path) -> Result<Option<Vec<String>>> {
+    let mut values = BTreeMap::new();
+    let named = Some(args.env_files()).filter(|files| !files.is_empty());
+    for path in named.unwrap_or_else(|| vec![directory.join(".env")]) {
+        // Loading the project reports a missing file.
+        let bytes = read_limited(&path).unwrap_or_default();
+        let lookup = |name: &str| variable(name).or_else(|| values.get(name).cloned());
+        let parsed = bramble_compose::parse_env_file(&bytes, &lookup);
+        values.extend(parsed.with_context(|| path.display().to_string())?);
+    }
+    let mut get = |name: &str| variable(name).or(values.remove(name)).filter(|it| !it.is_empty());
+    let separator = get("COMPOSE_PATH_SEPARATOR").unwrap_or(":".into());
+    Ok(get("COMPOSE_FILE").map(|list| list.split(&separator).map(str::to_string).collect()))
+}
+
+fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(READ_BYTES_MAX).read_to_end(&mut bytes).map(|_| bytes)
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
+/// Expands a leading `~`.
+pub fn expand_home(path: &str) -> PathBuf {
+    match (path.strip_prefix('~'), variable("HOME")) {
+        (Some(rest), Some(home)) if rest.is_empty() || rest.starts_with('/') => {
+            (home + rest).into()
+        }
+        _ => path.into(),
+    }
+}
+
+/// Loads a project, and returns it with its directory. `name` is the value of `--project-name`.
+///
+/// # Errors
+/// A file is missing or invalid.
+pub fn load(
+    files: &[InputFile],
+    args: &FileArgs,
+    name: Option<&str>,
+) -> Result<(Project, PathBuf)> {
+    let first = files.first().map_or("-", |file| &file.name);
+    let directory = match &args.project_directory {
+        Some(directory) => directory.canonicalize().context("--project-directory")?,
+        None => std::path::absolute(first)?.parent().unwrap_or(Path::new("/")).into(),
+    };
+    // The last component of a path such as `../compose.yaml` is not the directory's name.
+    let directory = if directory.ends_with("..") { directory.canonicalize()? } else { directory };
+    let read = |path: &str| read_limited(&directory.join(expand_home(path)));
+    let absolute = |path: &PathBuf| Ok(std::path::absolute(path)?.to_string_lossy().into());
+    let project = Project::load(Sources {
+        files: &files.iter().map(|file| (file.source(), &*file.text)).collect::<Vec<_>>(),
+        env_files: &args.env_files().iter().map(absolute).collect::<Result<Vec<String>>>()?,
+        profiles: &args.profiles,
+        name,
+        directory_name: &directory.file_name().unwrap_or_default().to_string_lossy(),
+        variable: &variable,
+        read: Some(&read),
+    });
+    Ok((project?, directory))
+}

@@ -1,0 +1,186 @@
+//! Loads a Compose project as Docker Compose does: reads `.env`, interpolates and merges the files,
+//! resolves `extends`, `include` and `env_file`, and selects the services by profile.
+
+mod env_file;
+mod environment;
+mod extends;
+mod loader;
+mod merge;
+mod paths;
+mod variables;
+
+use crate::error::TranslateError;
+use crate::notes::{Notes, Topic};
+use crate::support;
+use crate::yaml::{Node, Value};
+use environment::Environment;
+use loader::Loader;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+pub(crate) use paths::is_url;
+
+/// Maximum number of services in a project, each of which is compared with all the others.
+const SERVICES_MAX: usize = 100;
+const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+
+/// Looks up an environment variable.
+pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+/// Reads a file. The path is absolute, starts with `~`, or is relative to the project directory.
+pub type ReadFile<'a> = &'a dyn Fn(&str) -> io::Result<Vec<u8>>;
+
+/// The inputs of a project.
+#[derive(Clone, Copy)]
+pub struct Sources<'a> {
+    /// The name and text of each Compose file. Later files override earlier ones.
+    pub files: &'a [(&'a str, &'a str)],
+    /// The files that replace `.env`.
+    pub env_files: &'a [String],
+    /// The profiles that replace `COMPOSE_PROFILES`.
+    pub profiles: &'a [String],
+    /// The name that overrides the project's own.
+    pub name: Option<&'a str>,
+    /// The last component of the project directory.
+    pub directory_name: &'a str,
+    pub variable: Lookup<'a>,
+    /// `None` if other files are not available. References to them then produce notes.
+    pub read: Option<ReadFile<'a>>,
+}
+
+impl<'a> Sources<'a> {
+    /// Returns the sources of a project that has nothing but these files.
+    pub fn of(files: &'a [(&'a str, &'a str)]) -> Self {
+        Sources {
+            files,
+            env_files: &[],
+            profiles: &[],
+            name: None,
+            directory_name: "compose",
+            variable: &|_| None,
+            read: None,
+        }
+    }
+}
+
+/// A loaded project, which no longer refers to variables or other Compose files.
+#[derive(Clone, Debug)]
+pub struct Project {
+    /// The merged model. It has only the active services, and only supported keys.
+    pub(crate) root: Node,
+    name: Option<String>,
+    /// The services whose profiles are not active.
+    pub(crate) inactive: BTreeSet<String>,
+    /// The variables that have neither a value nor a default.
+    pub(crate) unset: BTreeSet<String>,
+    pub(crate) notes: Notes,
+    /// Whether the caller has the project's other files.
+    pub(crate) has_files: bool,
+}
+
+impl Project {
+    /// Loads a project.
+    ///
+    /// # Errors
+    /// A file is missing or invalid. The message gives the location.
+    pub fn load(sources: Sources<'_>) -> Result<Project, TranslateError> {
+        let mut loader = Loader::new(sources.read);
+        let mut environment =
+            loader.environment(&Environment::of(sources.variable), sources.env_files, ".")?;
+        let documents = loader::parse_all(sources.files)?;
+        let name = match environment.get(PROJECT_NAME).filter(|name| !name.is_empty()) {
+            None => declared_name(&documents, &environment)?,
+            name => name,
+        };
+        let effective = sources.name.or(name.as_deref()).unwrap_or(sources.directory_name);
+        environment.set(PROJECT_NAME, crate::ids::project_name(effective));
+        let mut root = loader.model(documents, &environment, ".")?;
+
+        let profiles = match sources.profiles {
+            [] => environment.get("COMPOSE_PROFILES").unwrap_or_default(),
+            profiles => profiles.join(","),
+        };
+        let inactive = remove_inactive(&mut root, &profiles, &mut loader.notes)?;
+        for (name, service) in root.children_mut("services") {
+            loader.read_env_files(name, service, &environment)?;
+        }
+        let Loader { mut notes, unset, .. } = loader;
+        unset.iter().for_each(|name| notes.list(Topic::Unset, name));
+        support::remove_unsupported(&mut root, &mut notes)?;
+        Ok(Project { root, name, inactive, unset, notes, has_files: sources.read.is_some() })
+    }
+
+    /// Returns the name from `COMPOSE_PROJECT_NAME` or from the files.
+    pub fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    /// Returns whether an app's name is that of a service whose profile is not active.
+    pub fn is_inactive(&self, app_name: &str) -> bool {
+        self.inactive.iter().any(|service| crate::ids::part(service) == app_name)
+    }
+}
+
+/// Parses a file in the format of `.env`.
+///
+/// # Errors
+/// The file is invalid. The message gives the line.
+pub fn parse_env_file(
+    bytes: &[u8],
+    variable: Lookup<'_>,
+) -> Result<BTreeMap<String, String>, TranslateError> {
+    let mut file = env_file::EnvFile::default();
+    file.read(bytes, variable)?;
+    Ok(file.values)
+}
+
+/// Returns the last `name` in the files.
+fn declared_name(
+    documents: &[loader::Document],
+    environment: &Environment<'_>,
+) -> Result<Option<String>, TranslateError> {
+    let mut names = documents.iter().filter_map(|document| document.root.get("name"));
+    let Some(mut name) = names.next_back().cloned() else { return Ok(None) };
+    variables::Variables::new(&|name| environment.get(name)).interpolate(&mut name)?;
+    Ok(name.text().filter(|name| !name.is_empty()).map(str::to_string))
+}
+
+/// Removes the services that Compose would not start, and returns their names.
+fn remove_inactive(
+    root: &mut Node,
+    profiles: &str,
+    notes: &mut Notes,
+) -> Result<BTreeSet<String>, TranslateError> {
+    let count = root.get("services").and_then(Node::mapping).map_or(0, <[_]>::len);
+    let (1..=SERVICES_MAX, Some(Value::Mapping(services))) =
+        (count, root.get_mut("services").map(|services| &mut services.value))
+    else {
+        let problem = format!("expected 1 to {SERVICES_MAX} services");
+        return Err(TranslateError::at("services", problem));
+    };
+    let has_mapping = |service: &Node| service.get("profiles").and_then(Node::mapping).is_some();
+    if let Some((name, _)) = services.iter().find(|(_, service)| has_mapping(service)) {
+        return Err(TranslateError::at(&format!("services.{name}.profiles"), "expected a list"));
+    }
+    let enabled: Vec<&str> = profiles.split(',').map(str::trim).collect();
+    let is_enabled = |profile: &&str| enabled.contains(profile) || enabled.contains(&"*");
+    let mut inactive = BTreeSet::new();
+    services.retain(|(name, service)| {
+        let profiles = service.get("profiles").map(Node::texts).unwrap_or_default();
+        let Some(first) = profiles.first().filter(|_| !profiles.iter().any(is_enabled)) else {
+            return true;
+        };
+        notes.add(format!(
+            "services.{name}: not deployed, because its profile is not active. To deploy it, add \
+             `--profile {first}`"
+        ));
+        inactive.insert(name.clone());
+        false
+    });
+    match services.is_empty() {
+        true => Err(TranslateError::at(
+            "services",
+            "every service has an inactive profile: select one with --profile",
+        )),
+        false => Ok(inactive),
+    }
+}
