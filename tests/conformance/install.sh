@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Install a client that the conformance tests drive (python | dcos | shpkpr | chronos | page | npm) below DIRECTORY, for
-# itself alone. Versions and digests are pinned beside this; what is there already is left as it is.
+# Install a client that the conformance tests drive (python | dcos | shpkpr | chronos | page | npm | compose)
+# into its own directory below DIRECTORY. The versions are pinned beside this script.
 set -euo pipefail
 
-client=${1:?python, dcos, shpkpr, chronos, page or npm}
+client=${1:?python, dcos, shpkpr, chronos, page, npm or compose}
 directory=${2:?a directory}
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$directory"
@@ -15,6 +15,7 @@ case $client in
 python | dcos | shpkpr | chronos) pins=("$here/$client/requirements.txt") ;;
 page) pins=("$here/page/requirements.txt" "$here/page/package.json" "$here/page/package-lock.json") ;;
 npm) pins=("$here/npm/package.json" "$here/npm/package-lock.json") ;;
+compose) pins=("$here/compose/version") ;;
 *) echo "no such client: $client" >&2 && exit 2 ;;
 esac
 wanted=$(cat "${pins[@]}" | sha256sum)
@@ -37,6 +38,14 @@ chronos)
     python3 -m pip install --quiet --disable-pip-version-check --no-cache-dir --no-compile \
         --no-deps --no-binary chronos-python --require-hashes --target "$place.new" \
         --requirement "${pins[0]}"
+    ;;
+compose)
+    # Debian 12 has only version 1, which follows other rules.
+    command -v micromamba >/dev/null || { echo "micromamba is needed to install docker-compose" >&2 && exit 1; }
+    micromamba create --quiet --yes --root-prefix "$directory/$client.cache" --prefix "$place.new/prefix" \
+        --override-channels --channel conda-forge --no-deps "docker-compose=$(<"${pins[0]}")" >/dev/null
+    cp "$place.new/prefix/bin/docker-compose" "$place.new/"
+    rm -r "$place.new/prefix"
     ;;
 npm | page)
     cp "$here/$client"/package*.json "$place.new/"

@@ -6,6 +6,7 @@
 //! if `CI=true`.
 
 mod clients;
+mod compose;
 mod haproxy;
 mod marathon_lb;
 mod monitor;

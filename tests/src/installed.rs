@@ -43,6 +43,16 @@ impl Client {
         Self::install(test, "shpkpr", &["python3"])
     }
 
+    /// Docker Compose from conda-forge.
+    pub fn docker_compose(test: &str) -> Option<Self> {
+        Self::install(test, "compose", &[])
+    }
+
+    /// Returns the path of a file of the installation.
+    pub fn path(&self, file: &str) -> PathBuf {
+        self.directory.join(file)
+    }
+
     /// Chronos' client from PyPI, for the host's own Python.
     pub fn chronos(test: &str) -> Option<Self> {
         Self::install(test, "chronos", &["python3"])
