@@ -31,8 +31,8 @@ export -f simulate
 setsid tests/idle.sh bash -euc simulate > "$logs/simulation.log" 2>&1 < /dev/null &
 simulation=$!
 trap 'kill -- "-$simulation" 2>/dev/null || true' EXIT
-tests/run-as-root.sh cargo test --locked -j "$JOBS" --workspace --exclude bramble-simulation 2>&1 |
-    tee "$logs/tests.log"
+tests/run-as-root.sh cargo test --locked -j "$JOBS" --workspace --exclude bramble-simulation \
+    --no-fail-fast 2>&1 | tee "$logs/tests.log"
 wait "$simulation" || { cat "$logs/simulation.log" >&2; exit 1; }
 trap - EXIT
 grep -v Compiling "$logs/simulation.log"
