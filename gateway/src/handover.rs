@@ -83,8 +83,13 @@ fn receive(stream: &UnixStream, count: usize) -> Result<Vec<OwnedFd>, HandoverEr
     let mut buffers = [IoSliceMut::new(&mut byte)];
     let mut cmsg_buffer = cmsg_space!([RawFd; SOCKETS_MAX]);
     let flags = MsgFlags::MSG_CMSG_CLOEXEC;
-    let message = recvmsg::<()>(stream.as_raw_fd(), &mut buffers, Some(&mut cmsg_buffer), flags);
-    let message = message.map_err(io::Error::from)?;
+    let message = loop {
+        match recvmsg::<()>(stream.as_raw_fd(), &mut buffers, Some(&mut cmsg_buffer), flags) {
+            // The kernel does not restart a call on a socket that has a timeout.
+            Err(nix::Error::EINTR) => {}
+            result => break result.map_err(io::Error::from)?,
+        }
+    };
     let mut sockets = Vec::new();
     for part in message.cmsgs().map_err(io::Error::from)? {
         if let ControlMessageOwned::ScmRights(received) = part {

@@ -7,7 +7,7 @@ use boringtun::x25519;
 use nix::sched::{CloneFlags, setns, unshare};
 use rand::{Rng, SeedableRng};
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::process::Command;
@@ -137,8 +137,13 @@ fn send(from: &UdpSocket, to: &UdpSocket, message: &[u8]) {
 
 fn receive(socket: &UdpSocket) -> Vec<u8> {
     let mut buffer = vec![0; 65_536];
-    let length = socket.recv(&mut buffer).expect("a datagram arrives");
-    buffer[..length].to_vec()
+    loop {
+        match socket.recv(&mut buffer) {
+            // With a timeout, even SIGCHLD from a parallel test's child ends the call.
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            result => return buffer[..result.expect("a datagram arrives")].to_vec(),
+        }
+    }
 }
 
 /// Sends one datagram in each direction, without repeating it.

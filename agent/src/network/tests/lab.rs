@@ -197,8 +197,13 @@ pub fn udp(ip: Ipv4Addr, port: u16) -> io::Result<String> {
     socket.connect((ip, port))?;
     socket.send(b"who?")?;
     let mut reply = [0; 512];
-    let length = socket.recv(&mut reply)?;
-    Ok(String::from_utf8_lossy(&reply[..length]).into_owned())
+    loop {
+        match socket.recv(&mut reply) {
+            // With a timeout, even SIGCHLD from a parallel test's child ends the call.
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            length => return Ok(String::from_utf8_lossy(&reply[..length?]).into_owned()),
+        }
+    }
 }
 
 /// Runs a blocking call on the host without blocking its runtime, which the proxy needs.
