@@ -34,8 +34,8 @@ fail() {
 }
 
 # Always select the same packages and include a test, so that dependencies compile once (see
-# tests/build.sh). Workspace crates are compiled again for the binaries, because their test builds would not
-# fit in an update slot.
+# tests/build.sh). Workspace crates are compiled again for the binaries, because their test builds are much
+# larger.
 build() {
     # shellcheck source=cross/toolchain.sh
     source cross/toolchain.sh

@@ -10,8 +10,8 @@ set -euo pipefail
 # Cargo runs this script as the rustc wrapper for workspace crates, because a profile cannot link only
 # binaries statically. Cargo does not detect changes to these flags; run `cargo clean` after editing.
 if [[ -n ${BRAMBLE_ARCHIVES:-} ]]; then
-    # Most of a binary is generic code instantiated in workspace crates, so these flags make it fit in an
-    # update slot. Tests need unwinding.
+    # Most of a binary is generic code instantiated in workspace crates, so these flags make it much
+    # smaller. Tests need unwinding.
     flags=(-C debug-assertions=off -C overflow-checks=off)
     case " $* " in
     *" --crate-name bramble_tests "* | *" --test "*) ;;

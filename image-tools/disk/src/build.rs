@@ -28,6 +28,8 @@ use std::path::{Path, PathBuf};
 pub const STEPS: u64 = 8;
 /// Number of hex digits of the content digest in a version string.
 const VERSION_DIGITS: usize = 8;
+/// The size of a slot, less room for FAT's tables, directories and partly used clusters.
+const SLOT_CONTENT_BYTES_MAX: u64 = layout::SLOT_BYTES - (4 << 20);
 /// Maximum length of a user-supplied version, in characters.
 const RELEASE_CHARS_MAX: usize = 64;
 /// Copy buffer size. All-zero chunks are skipped, which keeps the image sparse.
@@ -241,7 +243,7 @@ fn build_slot(
     let digits = hex::encode(digest.finalize());
     let default_version = || format!("{}-{}", env!("CARGO_PKG_VERSION"), &digits[..VERSION_DIGITS]);
     let version = options.release.clone().unwrap_or_else(default_version);
-    let (tree, notes) = root::tree(&root::Parts {
+    let (tree, mut notes) = root::tree(&root::Parts {
         board,
         bramble: &options.bramble,
         init: &options.init,
@@ -255,14 +257,22 @@ fn build_slot(
         modules_directory: &parts.modules_directory,
     })?;
     let squashed = work.path(layout::ROOT_FILE);
-    tree.squash(&work.directory("squash")?, &squashed)?;
+    tree.squash(&work.directory("squash")?, &squashed, root::UNCOMPRESSED)?;
 
     let mut slot = Volume::new(layout::SLOT_A_LABEL);
     slot.add(layout::KERNEL_FILE, Content::Bytes(kernel));
     slot.add(layout::INITRAMFS_FILE, Content::Bytes(initramfs));
-    slot.add(layout::ROOT_FILE, Content::File(squashed));
+    slot.add(layout::ROOT_FILE, Content::File(squashed.clone()));
     if let Some(pi) = &parts.pi {
         pi.add_to_slot(&mut slot)?;
+    }
+    if slot.content_bytes().with_context(failed_to("read", &squashed))? > SLOT_CONTENT_BYTES_MAX {
+        tree.squash(&work.directory("compressed")?, &squashed, root::COMPRESSED)?;
+        notes.push(
+            "The root file system was compressed to fit in its slot, so the node boots more \
+             slowly. Use a release build of bramble."
+                .into(),
+        );
     }
     let mut files = BTreeMap::new();
     for (name, content) in slot.files() {

@@ -23,7 +23,9 @@ const MERGED: [&str; 4] = ["bin", "sbin", "lib", "lib64"];
 /// The squashfs is uncompressed because images and updates are compressed as a whole: xz reduces it
 /// to 11 MB, but a zstd squashfs only to 14 MB. Nodes also boot faster: an emulated PC read the
 /// bramble binary in 0.6 s uncompressed, 1.9 s with zstd and 9 s with xz.
-const UNCOMPRESSED_FLAGS: [&str; 3] = ["-noI", "-noD", "-noF"];
+pub const UNCOMPRESSED: &[&str] = &["-noI", "-noD", "-noF"];
+/// For a root file system that does not fit in a slot otherwise.
+pub const COMPRESSED: &[&str] = &["-comp", "zstd", "-Xcompression-level", "1"];
 
 /// The files of a root file system, keyed by path without the leading `/`.
 #[derive(Default)]
@@ -98,7 +100,7 @@ impl Tree {
     ///
     /// # Errors
     /// `mksquashfs` failed.
-    pub fn squash(&self, work_dir: &Path, image: &Path) -> Result<(), DiskError> {
+    pub fn squash(&self, work_dir: &Path, image: &Path, flags: &[&str]) -> Result<(), DiskError> {
         let root_dir = work_dir.join("root");
         self.write(&root_dir)?;
         let permissions = fs::Permissions::from_mode(0o755);
@@ -106,7 +108,7 @@ impl Tree {
         let mut command = tool("mksquashfs");
         command.arg(&root_dir).arg(image);
         command.args(["-noappend", "-no-progress", "-quiet", "-all-root", "-no-xattrs"]);
-        command.args(["-mkfs-time", "0", "-all-time", "0"]).args(UNCOMPRESSED_FLAGS);
+        command.args(["-mkfs-time", "0", "-all-time", "0"]).args(flags);
         run(&mut command)?;
         Ok(())
     }

@@ -77,6 +77,14 @@ impl Volume {
         self.files.iter().map(|(path, content)| (path.as_str(), content))
     }
 
+    /// Returns the total size of the files.
+    ///
+    /// # Errors
+    /// A file's size cannot be read.
+    pub fn content_bytes(&self) -> io::Result<u64> {
+        self.files().map(|(_, content)| content.len()).sum()
+    }
+
     /// Writes a file system of size `bytes` at the current position of `disk`. Free space is
     /// skipped.
     ///
