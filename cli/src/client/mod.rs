@@ -260,7 +260,8 @@ impl Client {
         headers: &[(&str, &str)],
         body: Body,
     ) -> Result<Response<Incoming>, ClientError> {
-        let Connection { io, host, token } = self.connect().await?;
+        // The TLS state is large, and every caller's future would hold copies of it.
+        let Connection { io, host, token } = Box::pin(self.connect()).await?;
         let mut request = Request::builder().method(method).uri(path).header("Host", host);
         if let Some(authorization) = self.authorization.clone().or(token.as_deref().map(bearer)) {
             request = request.header("Authorization", authorization);

@@ -91,7 +91,7 @@ impl Session {
             return;
         }
         let authorization = authorization.map_or_else(|| bearer(&login.token), str::to_string);
-        if let Some(nodes) = refresh(&login, &address, &authorization).await
+        if let Some(nodes) = Box::pin(refresh(&login, &address, &authorization)).await
             && let Some(current) = self.lock().as_mut()
         {
             current.login.nodes = nodes;

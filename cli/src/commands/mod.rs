@@ -306,3 +306,18 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Backup(args) => cluster::backup::run(client, global, args).await,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An unoptimised build keeps about twenty copies of this future on its 8 MiB stack.
+    #[test]
+    fn the_future_of_a_command_is_small() {
+        fn size<A, B, F>(_: fn(A, B) -> F) -> usize {
+            size_of::<F>()
+        }
+        let bytes = size(run);
+        assert!(bytes <= 64 << 10, "{bytes} bytes; box the largest future that commands await");
+    }
+}
