@@ -1,4 +1,4 @@
-//! The effect that a definition would have.
+//! The request and response of a deployment dry run.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -19,7 +19,7 @@ pub struct DeploymentPlan {
     pub changes: Vec<PlannedChange>,
 }
 
-/// What would happen to one app or pod.
+/// The planned change to one app or pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedChange {
@@ -31,7 +31,7 @@ pub struct PlannedChange {
     pub fields: Vec<String>,
     /// The container paths of the persistent volumes, or their names in a pod.
     pub volumes: Vec<String>,
-    /// Whether a new app would get the data that was retained when it was removed.
+    /// Whether a new app reuses the data that was retained when it was removed.
     pub reuses_data: bool,
 }
 
