@@ -6,14 +6,14 @@ export PATH := $(HOME)/.cargo/bin:$(PATH)
 ROOT := $(if $(filter 0,$(shell id -u)),,sudo --preserve-env=CI,PATH)
 # Concurrent compilers, or virtual machines.
 export JOBS ?= 2
-# Arguments of `make run` and `make bench`.
+# Arguments of `make run`, `make bench` and `make screenshots`.
 ARGS ?=
 # `make dist`: the CPUs to build for, and the URL at which the release will be published.
 TARGETS ?= x86_64 aarch64 armv7
 BASE_URL ?=
 # `make cross` and `make deb`: aarch64, armv7 or x86_64.
 TARGET ?=
-# `make acceptance`: any of image, package, package-docker, lab and arm (default: all).
+# `make acceptance`: any of image, network, volumes, package, package-docker, lab and arm (default: all).
 JOURNEY ?=
 # `make test-vm`: the number of power cuts.
 CUTS ?= 20
@@ -27,7 +27,7 @@ CASES ?= 250
 
 .PHONY: run help install dist check test test-boot acceptance bench soak lint fix
 .PHONY: build release cross deb test-vm test-arm fuzz verify deny advisories cargo-deny
-.PHONY: soak-simulation soak-corruption
+.PHONY: soak-simulation soak-corruption screenshots
 
 run: build ## Build an unoptimised binary and start a node (default)
 	@$(ROOT) $$(cat target/bramble-path) up $(ARGS)
@@ -61,6 +61,10 @@ bench: release ## Measure speed and memory
 	@if [[ "$(ARGS)" == *--only* ]]; then :; \
 	elif [[ -e $${CARGO_TARGET_DIR:-target}/dist/SHA256SUMS ]]; then tests/acceptance/run.sh timing; \
 	else echo "The node image was not measured: run 'make dist TARGETS=x86_64' first."; fi
+
+screenshots: release
+	@cross/prerequisites.sh screenshots
+	$(ROOT) python3 tests/bench/screenshots.py $$(cat target/bramble-path) $(ARGS)
 
 soak: soak-simulation $(if $(SEED),,soak-corruption) ## Run many simulation seeds and the corruption sweep
 

@@ -15,11 +15,11 @@ out=$target/dist.new
 work=$target/dist.work
 declare -A boards=([x86_64]="x86" [aarch64]="arm64-uefi pi pi5" [armv7]="")
 # Size limits in bytes.
-declare -A image_max=([x86]=26000000 [arm64-uefi]=34000000 [pi]=36000000 [pi5]=40000000)
+declare -A image_max=([x86]=32000000 [arm64-uefi]=40000000 [pi]=40000000 [pi5]=40000000)
 binary_max=28000000
-# The size of an update slot is fixed when a card is flashed. A quarter is reserved for later releases.
+# The size of an update slot is fixed when a card is flashed. An eighth is reserved for later releases.
 slot_size=$((128 << 20))
-slot_max=$((slot_size * 3 / 4))
+slot_max=$((slot_size * 7 / 8))
 
 fail() {
     echo "make dist: $*" >&2

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Install the missing prerequisites for a purpose:
-# run | check | test | lint | fresh | fuzz | vm | lab | image | deb | acceptance | bench | cross-TARGET |
-# emulate-TARGET.
+# run | check | test | lint | fresh | fuzz | vm | lab | image | deb | acceptance | file-servers | bench |
+# screenshots | cross-TARGET | emulate-TARGET.
 # Supports Debian, Ubuntu and Raspberry Pi OS. On other systems, it lists the missing packages.
 set -euo pipefail
 
@@ -32,7 +32,7 @@ if [[ $(printf '%s\n' "$rust_least" "${rust_here:-0}" | sort -V | head -n 1) != 
     exit 1
 fi
 case $purpose in
-run | test | bench)
+run | test | bench | screenshots)
     if [[ $(id -u) -ne 0 ]] && ! command -v sudo >/dev/null; then
         echo "Containers need root: run this as root, or install sudo." >&2
         exit 1
@@ -71,10 +71,10 @@ compiler_for() {
 }
 
 case $purpose in
-check | test | bench)
+check | test | bench | screenshots)
     need busybox busybox-static "test images"
     ;;&
-test | bench)
+test | bench | screenshots)
     need python3 python3 "reports"
     need tc iproute2 "slows links down while testing"
     need nsenter util-linux "enters the networks of hosts while testing"
@@ -106,6 +106,7 @@ test)
     need setpriv util-linux "stops servers when their test exits"
     need faketime faketime "a node that boots with a wrong clock"
     need haproxy haproxy "a load balancer fed from the task list"
+    need dnsmasq dnsmasq-base "a DNS server that runs as an app"
     need nghttpd nghttp2-server "an HTTP/2-only server, like gRPC servers"
     need nghttp nghttp2-client "a client that shows response trailers"
     need pebble pebble "an ACME test server"
@@ -116,6 +117,17 @@ test)
     need_pip "installs a third-party client for the tests"
     need chromium chromium "a browser for the web UI tests"
     need buildah buildah "builds the image of a Compose service"
+    need btrfs btrfs-progs "stores replicated volumes"
+    need setfattr attr "extended attributes in volumes"
+    need sqlite3 sqlite3 "a database that writes to a replicated volume"
+    need pg_ctlcluster postgresql "a database that writes to a replicated volume"
+    ;;
+screenshots)
+    need chromium chromium "takes the screenshots"
+    need_pip "installs the browser's driver"
+    need npm npm "installs the browser's driver"
+    need btrfs btrfs-progs "stores replicated volumes"
+    need /usr/share/doc/fonts-inter fonts-inter "the font of the screenshots"
     ;;
 bench)
     need haproxy haproxy "a load balancer to compare with"
@@ -126,6 +138,8 @@ bench)
     need wireguard-go wireguard-go "a WireGuard implementation to compare with"
     need wg wireguard-tools "configures wireguard-go"
     need ethtool ethtool "turns off segmentation offload on virtual links"
+    need btrfs btrfs-progs "stores replicated volumes"
+    need rsync rsync "a file transfer to compare with"
     ;;
 fresh)
     need mmdebstrap mmdebstrap "creates a fresh Debian root"
@@ -146,6 +160,12 @@ acceptance)
     need openssl openssl "the registry's certificate"
     need busybox busybox-static "the test image"
     need losetup mount "flashes images to loop devices"
+    ;;
+file-servers)
+    need sqlite3 sqlite3 "a database that writes to a replicated volume"
+    need smbd samba "an SMB server"
+    need ganesha.nfsd nfs-ganesha "an NFS server that needs no kernel module"
+    need /usr/lib/x86_64-linux-gnu/ganesha/libfsalvfs.so nfs-ganesha-vfs "exports a directory over NFS"
     ;;
 deb)
     need readelf binutils "checks the binary in a package"
@@ -237,11 +257,14 @@ one_qemu
 # Debian starts the services that it installs, which would expose a registry or a load balancer to the
 # network. Mask them during the installation and leave them disabled afterwards.
 quiet_services=()
-for service in docker-registry haproxy prometheus prometheus-node-exporter libvirt-daemon-system; do
+for service in docker-registry haproxy prometheus prometheus-node-exporter libvirt-daemon-system postgresql \
+    samba nfs-ganesha; do
     if [[ " ${packages[*]} " == *" $service "* && -d /run/systemd/system ]]; then
         case $service in
         # libvirtd would add a bridge and firewall rules to the host network; the lab has its own network.
         libvirt-daemon-system) quiet_services+=(libvirtd.service libvirtd.socket) ;;
+        samba) quiet_services+=(smbd.service nmbd.service) ;;
+        nfs-ganesha) quiet_services+=(nfs-ganesha.service rpcbind.service rpcbind.socket) ;;
         *) quiet_services+=("$service.service") ;;
         esac
     fi

@@ -105,6 +105,7 @@ pub struct AgentHandle {
     reach: watch::Receiver<AdvertisedAddress>,
     gateway: Gateway,
     meter: UsageMeter,
+    volumes: Volumes,
 }
 
 impl AgentHandle {
@@ -121,6 +122,7 @@ impl AgentHandle {
     /// The agent is no longer running, or its network cannot be removed.
     pub async fn stop_all(&self) -> Result<(), AgentError> {
         self.reconciling.stop_all().await?;
+        self.volumes.close().await;
         self.network.close().await.map(drop).map_err(AgentError::CloseNetwork)
     }
 
@@ -187,7 +189,6 @@ impl Agent {
         let watcher = HardwareWatcher::new(&config.sysfs, &config.data_dir, memory_limits);
         let (ledger, contents) = Ledger::open(&data, &config.run_dir)?;
         let sandboxes = Sandboxes::open(&config.data_dir, &config.run_dir)?;
-        let volumes = Volumes::open(&config.data_dir)?;
         let runtime = Runtime::open(RuntimeConfig {
             run_dir: config.run_dir.clone(),
             executable: config.executable.clone(),
@@ -202,6 +203,7 @@ impl Agent {
             docker_config: config.docker_config,
         };
         let images = Arc::new(Images::open(&config.data_dir.join("images"), images)?);
+        let volumes = Volumes::open(&config.data_dir, &config.run_dir, Arc::clone(&images))?;
         let network = NetworkConfig {
             bridge: config.bridge,
             subnet: config.subnet,
@@ -279,6 +281,7 @@ impl Agent {
             reach: self.reach.subscribe(),
             gateway: self.gateway.clone(),
             meter: self.streams.meter.clone(),
+            volumes: self.streams.volumes.clone(),
         }
     }
 
@@ -333,6 +336,8 @@ impl Agent {
         let image_gc_task =
             tokio::spawn(garbage_collect_images(streams.images.clone(), streams.runtime.clone()));
         let directory = Arc::clone(links.directory());
+        let volumes = streams.volumes.clone();
+        volumes.connect(Arc::clone(&links));
         streams.images.enable_peer_fetch(links, NodeId::new(agent.id.as_str()));
         // Cannot already be set, because `serve` consumes the agent.
         let _ = streams.endpoint.set(endpoint.clone());
@@ -354,6 +359,7 @@ impl Agent {
         if let Err(error) = session.await {
             tracing::error!(%error, "session task exited unexpectedly");
         }
+        volumes.stop_replication();
         gateway_task.abort();
         gateway_to_save.save();
         hardware_task.abort();
@@ -449,7 +455,7 @@ fn withheld(config: &AgentConfig) -> Withheld {
         (Permission::HostVolumes, config.allow_host_volumes),
     ];
     let denied = allowed.into_iter().filter(|(_, allowed)| !allowed).map(|(it, _)| it).collect();
-    Withheld { ports: config.own_ports.clone(), denied }
+    Withheld { ports: config.own_ports.clone(), denied, api_port: config.api_port }
 }
 
 /// Returns the record that this agent registers with, and whether memory limits are enforced.
@@ -469,6 +475,7 @@ fn record(config: &AgentConfig, node_id: &NodeId) -> Result<(AgentRecord, bool),
         reachable: true,
         reach: <_>::default(),
         tunnel: None,
+        storage: None,
     };
     Ok((record, detected.memory_cgroup))
 }

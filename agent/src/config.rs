@@ -48,6 +48,8 @@ pub struct AgentConfig {
     pub advertise_host: Option<String>,
     /// Ports used by the node itself, which are not offered to tasks.
     pub own_ports: Vec<u16>,
+    /// The port at which the API listens on loopback, for the executors of frameworks.
+    pub api_port: Option<u16>,
     pub attributes: BTreeMap<String, String>,
     /// Resources set by the user. The rest are detected.
     pub resources: ResourceOverrides,

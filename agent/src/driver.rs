@@ -4,12 +4,14 @@
 //! Owns the order of the steps that create and remove a task. The reconciler decides which tasks
 //! should exist.
 
+mod command_check;
 mod connect;
+mod external;
 mod image_check;
 mod pod;
 mod recover;
 
-use crate::checks::CommandRunner;
+use crate::error_chain::chain;
 use crate::fetch::Fetcher;
 use crate::gateway::Gateway;
 use crate::hardware::{Claims, Hardware};
@@ -21,8 +23,7 @@ use crate::reconciler::{
 };
 use crate::runtime::ConfigError;
 use crate::runtime::{
-    ExecRequest, ExecStreams, Launch, LaunchDevice, LaunchImage, PodContext, Runtime, RuntimeError,
-    TaskHandle,
+    Launch, LaunchDevice, LaunchImage, PodContext, Runtime, RuntimeError, TaskHandle,
 };
 use crate::sandboxes::{LogError, LogReader, Sandboxes};
 use crate::secrets::{SecretStore, SecretsError};
@@ -38,7 +39,6 @@ use std::error::Error;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 
 /// Maximum lines and bytes of stderr reported for a failed task. They are stored in the cluster
@@ -151,30 +151,6 @@ impl Container for ManagedContainer {
     }
 }
 
-impl CommandRunner for ContainerDriver {
-    async fn run_inside(&self, task_id: &TaskId, line: &str) -> Result<i32, String> {
-        let command = ["/bin/sh", "-c", line].map(str::to_string).to_vec();
-        let request = ExecRequest { command, tty: false, rows: 0, columns: 0 };
-        let session = self.runtime.exec(task_id.as_str(), request).await;
-        let mut session = session.map_err(|error| runtime_failure(&error).message)?;
-        let Some(ExecStreams::Pipes { mut stdin, mut stdout, mut stderr }) = session.take_streams()
-        else {
-            return Err("the command has no stdio pipes".into());
-        };
-        // Close stdin so that a check that reads it does not hang. Drain the output, because a full
-        // pipe would block the check. I/O errors here do not affect the exit code.
-        let _ = stdin.shutdown().await;
-        drop(stdin);
-        let (mut stdout_sink, mut stderr_sink) = (tokio::io::sink(), tokio::io::sink());
-        let (exit, _, _) = tokio::join!(
-            session.wait(),
-            tokio::io::copy(&mut stdout, &mut stdout_sink),
-            tokio::io::copy(&mut stderr, &mut stderr_sink),
-        );
-        exit.map_err(|error| runtime_failure(&error).message)
-    }
-}
-
 impl Driver for ContainerDriver {
     /// One entry for an app, or one per container for a pod, in definition order.
     type Image = Vec<Option<ImageOnDisk>>;
@@ -188,12 +164,16 @@ impl Driver for ContainerDriver {
         self.secret_store.seal_assignments(set, current)
     }
 
+    async fn wait_for_volumes(&self, assignment: &Assignment, progress: Progress<'_>) {
+        self.volumes.wait_for(&assignment.spec, progress).await;
+        external::wait_for_servers(&assignment.spec, progress).await;
+    }
+
     async fn fetch(
         &self,
         assignment: &Assignment,
         progress: Progress<'_>,
     ) -> Result<Vec<Option<ImageOnDisk>>, TerminalStatus> {
-        self.volumes.wait_for(&assignment.spec, progress).await;
         if assignment.spec.pod.is_empty() {
             return Ok(vec![self.fetch_one(assignment, progress).await?]);
         }
@@ -238,13 +218,21 @@ impl Driver for ContainerDriver {
         clean_runtime(&self.runtime, task_id).await;
         self.remove_work(task_id);
         self.claims.release(task_id);
+        self.volumes.users().remove(task_id);
     }
 
     async fn recover(
         &self,
         assignments: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> BTreeMap<TaskId, RecoveredTask<TaskContainers<ManagedContainer>>> {
-        recover::recover(self, assignments).await
+        let tasks = recover::recover(self, assignments).await;
+        for (task_id, task) in &tasks {
+            let is_live = matches!(task, RecoveredTask::Created(_) | RecoveredTask::Running(_));
+            if let Some(assignment) = assignments.get(task_id).filter(|_| is_live) {
+                self.volumes.users().add(task_id, &assignment.spec);
+            }
+        }
+        tasks
     }
 
     async fn last_output(&self, task_id: &TaskId) -> String {
@@ -264,9 +252,7 @@ impl Driver for ContainerDriver {
     }
 
     async fn remove_volumes(&self, ids: BTreeSet<VolumeId>) -> BTreeSet<VolumeId> {
-        let volumes = self.volumes.clone();
-        let removed = tokio::task::spawn_blocking(move || volumes.remove_all(ids)).await;
-        removed.unwrap_or_default()
+        self.volumes.remove_all(ids).await
     }
 }
 
@@ -278,6 +264,7 @@ impl ContainerDriver {
     ) -> Result<Option<ImageOnDisk>, TerminalStatus> {
         // Fetch files before the image, because they may contain the registry credentials.
         self.fetch_files(assignment, progress).await?;
+        external::fetch_files_images(self, &assignment.spec, progress).await?;
         let Some(image) = &assignment.spec.image else { return Ok(None) };
         let login = self.secret_store.login(&assignment.spec);
         let login = login.map_err(|error| secrets_failure(&error))?;
@@ -317,7 +304,7 @@ impl ContainerDriver {
         fetched.map_err(|error| TerminalStatus::failed(chain(&error)))
     }
 
-    fn launch(
+    async fn launch(
         &self,
         assignment: &Assignment,
         image: Option<ImageOnDisk>,
@@ -330,6 +317,8 @@ impl ContainerDriver {
         // Remove files left by an earlier, interrupted creation.
         self.sandboxes.remove_work(task_id).map_err(|error| failed(&error))?;
         let (sandbox, work_dir) = self.sandboxes.create(task_id).map_err(|error| failed(&error))?;
+        self.volumes.users().add(task_id, &assignment.spec);
+        let external = Box::pin(external::resolve(self, &assignment.spec, &work_dir)).await?;
         let volumes = assignment.spec.local_volumes.iter().map(|volume| {
             let directory = self.volumes.ensure(&volume.id);
             directory.map(|directory| (volume.container_path.clone(), directory))
@@ -342,6 +331,7 @@ impl ContainerDriver {
             sandbox,
             work_dir,
             volumes,
+            external,
             hostname: if bridged { assignment.instance_id.hostname() } else { self.name.clone() },
             secrets,
             devices,
@@ -378,7 +368,7 @@ impl ContainerDriver {
         let spec = &assignment.spec;
         let check =
             image.as_ref().and_then(|i| image_check::from_image(&i.config.healthcheck, spec));
-        let created = match self.launch(assignment, image, pod) {
+        let created = match self.launch(assignment, image, pod).await {
             Ok(launch) => {
                 self.runtime.create(launch).await.map_err(|error| runtime_failure(&error))
             }
@@ -394,6 +384,7 @@ impl ContainerDriver {
             Err(failure) => {
                 self.remove_work(task_id);
                 self.claims.release(task_id);
+                self.volumes.users().remove(task_id);
                 Err(failure)
             }
         }
@@ -494,18 +485,6 @@ fn runtime_failure(error: &RuntimeError) -> TerminalStatus {
         ) => TerminalStatus::error(chain(error)),
         error => TerminalStatus::failed(chain(error)),
     }
-}
-
-/// Formats an error and its causes on one line, for a status message.
-pub(crate) fn chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }
 
 #[cfg(test)]

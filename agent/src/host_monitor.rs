@@ -42,11 +42,22 @@ impl HostMonitor {
 
     fn storage_alerts(&self) -> Vec<HostAlert> {
         let alert = |kind, detail| HostAlert { kind, detail, command: String::new() };
-        let missing = self.volumes.missing().into_iter();
-        let missing = missing.map(|id| alert(HostAlertKind::VolumeMissing, id.to_string()));
+        let missing_ids = self.volumes.missing();
+        let missing =
+            missing_ids.iter().map(|id| alert(HostAlertKind::VolumeMissing, id.to_string()));
         let ledger_lost = self.allocated.borrow().generation == 0 && self.damaged_ledger.exists();
         let path = self.damaged_ledger.display().to_string();
-        missing.chain(ledger_lost.then(|| alert(HostAlertKind::LedgerLost, path))).collect()
+        self.volumes.scan();
+        let reports = self.volumes.reports().borrow().clone();
+        let failed = reports.into_iter().filter_map(|(id, report)| {
+            let error =
+                report.error.filter(|_| report.data.is_some() || !missing_ids.contains(&id))?;
+            Some(alert(HostAlertKind::VolumeFailed, format!("volume {id}: {error}")))
+        });
+        missing
+            .chain(failed)
+            .chain(ledger_lost.then(|| alert(HostAlertKind::LedgerLost, path)))
+            .collect()
     }
 
     async fn check_host(&self) {

@@ -10,6 +10,7 @@ pub mod clock;
 mod clock_sync;
 pub mod config;
 pub mod driver;
+mod error_chain;
 pub mod executor;
 pub mod fetch;
 mod gateway;

@@ -17,6 +17,8 @@ pub struct Withheld {
     pub ports: Vec<u16>,
     /// Permissions that the node's owner has not granted.
     pub denied: BTreeSet<Permission>,
+    /// The one of `ports` at which the API listens on loopback.
+    pub api_port: Option<u16>,
 }
 
 /// Creates the offers of one session.
@@ -99,6 +101,7 @@ impl Offers {
             occupied_ports: self.occupied_services.clone(),
             denied: self.withheld.denied.clone(),
             supports_jobs: true,
+            api_port: self.withheld.api_port,
             tunnels: self.tunnels.clone(),
         };
         offer.mark_devices(&allocated.devices, true);
@@ -130,6 +133,7 @@ mod tests {
     fn offers() -> Offers {
         Offers::new(
             Agent {
+                storage: None,
                 id: AgentId::new("n1"),
                 name: "one".into(),
                 total: Resources { cpus_milli: 1000, ..Resources::default() },
@@ -139,7 +143,7 @@ mod tests {
                 reach: <_>::default(),
                 tunnel: None,
             },
-            &Withheld { ports: vec![8080], denied: <_>::default() },
+            &Withheld { ports: vec![8080], ..<_>::default() },
         )
     }
 

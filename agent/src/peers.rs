@@ -71,8 +71,6 @@ impl PeerServer {
     /// Serves requests on one link until it closes.
     pub async fn serve(self: &Arc<Self>, link: Link) {
         let peer = link.peer.as_ref().map(|peer| &peer.node_id);
-        let local_streams = self.local_streams.as_ref().filter(|(node, _)| Some(node) == peer);
-        let local_streams = local_streams.map(|(_, streams)| streams.clone());
         let mut serving = JoinSet::new();
         loop {
             tokio::select! {
@@ -83,9 +81,9 @@ impl PeerServer {
                         let _ = send.reset(REFUSED.into());
                         continue;
                     };
-                    let (peers, local_streams) = (Arc::clone(self), local_streams.clone());
+                    let (peers, peer) = (Arc::clone(self), peer.cloned());
                     serving.spawn(async move {
-                        if let Err(error) = peers.handle_request(&mut send, receive, local_streams).await {
+                        if let Err(error) = peers.handle_request(&mut send, receive, peer).await {
                             let error: &dyn std::error::Error = &error;
                             tracing::debug!(error, "peer request failed");
                             // Reset the stream so that the peer does not mistake a partial response
@@ -106,8 +104,10 @@ impl PeerServer {
         &self,
         send: &mut SendStream,
         mut receive: RecvStream,
-        local_streams: Option<Arc<Streams>>,
+        peer: Option<NodeId>,
     ) -> Result<(), PeerError> {
+        let local = self.local_streams.as_ref().filter(|(node, _)| Some(node) == peer.as_ref());
+        let local_streams = local.map(|(_, streams)| streams);
         // Requests from this node to itself have the same size limit as requests from the leader.
         let bytes_max =
             if local_streams.is_some() { REQUEST_BYTES_MAX } else { PEER_REQUEST_BYTES_MAX };
@@ -138,6 +138,14 @@ impl PeerServer {
             (PeerRequest::Node(request), Some(streams)) => {
                 Ok(streams.handle_request(request, send, receive).await?)
             }
+            (PeerRequest::Volume(request), _) => match self.local_streams.as_ref().zip(peer) {
+                Some(((_, streams), peer)) => {
+                    let serving =
+                        streams.volumes.serve_transfer(request, &peer, send, &mut receive);
+                    Ok(serving.await.map_err(StreamError::from)?)
+                }
+                None => Ok(write_frame(send, &PeerReply::NotUnderstood).await?),
+            },
             // Only this node may send such requests here; masters use the agent's session.
             (PeerRequest::Node(_), None) => Ok(write_frame(send, &PeerReply::NotUnderstood).await?),
         }

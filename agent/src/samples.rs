@@ -13,6 +13,7 @@ pub fn assignment(task_id: &str, run: bool) -> Assignment {
         app_id: AppId::new("/app"),
         app_version: Time(1),
         spec: TaskSpec {
+            named_volumes: <_>::default(),
             command: TaskCommand::Shell("sleep 100".into()),
             image: None,
             user: None,

@@ -92,6 +92,9 @@ impl SecretStore {
                     opened.env.push((variable.clone(), value));
                 }
                 SecretUse::File(path) => opened.files.push((path.clone(), self.value(secret)?)),
+                SecretUse::SharePassword(path) => {
+                    opened.share_passwords.push((path.clone(), self.value(secret)?));
+                }
                 SecretUse::PullConfig => {}
             }
         }

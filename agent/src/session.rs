@@ -9,6 +9,7 @@ mod messages;
 mod rejections;
 #[cfg(feature = "simulation")]
 pub mod simulated;
+mod volume_reporter;
 
 use crate::gateway::Gateway;
 use crate::hardware::Hardware;
@@ -245,6 +246,7 @@ async fn session(
         address::advertised_address(advertised, &peer_addresses(), &session_context.reach.borrow());
     session_context.reach.send_replace(agent.reach.clone());
     agent.tunnel = Some(session_context.gateway.tunnel_endpoint().await);
+    agent.storage = Some(crate::volumes::Volumes::support());
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(classify_error)?;
     let handshake_result = messages::handshake(
@@ -285,6 +287,7 @@ async fn session(
         withheld,
         gateway,
         reach: detect_address,
+        volumes: Some(&streams.volumes),
     };
     let mut stream_tasks = JoinSet::new();
     let result = tokio::select! {

@@ -5,6 +5,7 @@
 //! other streams.
 
 mod exec;
+mod files;
 mod images;
 mod logs;
 mod os;
@@ -37,7 +38,7 @@ pub enum StreamError {
     Write(#[source] std::io::Error),
     #[error("failed to read the log")]
     Log(#[from] LogError),
-    #[error("failed to list volumes")]
+    #[error("failed to serve a volume request")]
     Volumes(#[from] VolumeError),
     #[error("the request was cancelled because bramble is shutting down")]
     Stopped,
@@ -84,7 +85,7 @@ impl Streams {
         &self,
         request: StreamRequest,
         send: &mut SendStream,
-        receive: RecvStream,
+        mut receive: RecvStream,
     ) -> Result<(), StreamError> {
         match request {
             StreamRequest::Logs { task_id, stderr, follow, tail_lines, since, timestamps } => {
@@ -113,6 +114,20 @@ impl Streams {
                         }
                     }
                     Err(error) => send_error(send, &error).await,
+                }
+            }
+            StreamRequest::File { task_id, path, request } => {
+                let sandbox = self.sandboxes.sandbox(&task_id).map_err(std::io::Error::other);
+                let read =
+                    tokio::task::spawn_blocking(move || files::read(&sandbox?, &path, &request));
+                match read.await.map_err(|_| StreamError::Stopped)? {
+                    Ok(reply) => {
+                        write_frame(send, &StreamReply::Ready).await?;
+                        Ok(write_frame(send, &reply).await?)
+                    }
+                    Err(error) => {
+                        Ok(write_frame(send, &StreamReply::NotFound(error.to_string())).await?)
+                    }
                 }
             }
             StreamRequest::LoadImage => {
@@ -160,9 +175,12 @@ impl Streams {
             StreamRequest::ListVolumes => {
                 let volumes = self.volumes.clone();
                 let listing = tokio::task::spawn_blocking(move || volumes.list()).await;
-                let listing = listing.map_err(|_| StreamError::Stopped)??;
+                let listing = listing.map_err(|_| StreamError::Stopped)?;
                 write_frame(send, &StreamReply::Ready).await?;
                 Ok(write_frame(send, &listing).await?)
+            }
+            StreamRequest::Volume { id, request } => {
+                Ok(self.volumes.serve_request(&id, request, send, &mut receive).await?)
             }
             StreamRequest::Measure => {
                 write_frame(send, &StreamReply::Ready).await?;
@@ -194,7 +212,7 @@ async fn send_error(
 ) -> Result<(), StreamError> {
     let reply = match error {
         crate::runtime::RuntimeError::NoTask(_) => StreamReply::NotFound(error.to_string()),
-        error => StreamReply::Failed(crate::driver::chain(error)),
+        error => StreamReply::Failed(crate::error_chain::chain(error)),
     };
     Ok(write_frame(send, &reply).await?)
 }

@@ -30,11 +30,12 @@ const CONFIG_FILE: &str = "/etc/bramble/bramble.toml";
 
 /// Default for `--data-dir`.
 pub const DATA_DIR: &str = "/var/lib/bramble";
-const KEYS: [(&str, &str); 33] = [
+const KEYS: [(&str, &str); 34] = [
     ("data-dir", DATA_DIR),
     ("run-dir", RUN_DIR),
     ("http", "[::]:8080"),
     ("chronos", ""),
+    ("mesos", ""),
     ("quic", "0.0.0.0:7443"),
     ("wireguard-port", ""),
     ("name", ""),
@@ -89,7 +90,8 @@ pub struct NodeConfig {
     pub http: SocketAddr,
     /// Whether the API listen address is the default, rather than set by the user.
     pub default_http: bool,
-    pub chronos: Option<SocketAddr>,
+    /// The listen addresses for Chronos and Mesos clients.
+    pub additional_http: Vec<SocketAddr>,
     pub quic: SocketAddr,
     pub wireguard_port: u16,
     pub name: String,
@@ -222,10 +224,14 @@ impl Settings {
             run_dir: directory("run-dir")?,
             http: self.parsed("http", "ADDRESS:PORT, for example 0.0.0.0:8080 or [::1]:8080")?,
             default_http: self.is_default("http"),
-            chronos: match self.get("chronos") {
-                "" => None,
-                _ => Some(self.parsed("chronos", "ADDRESS:PORT, for example 0.0.0.0:4400")?),
-            },
+            additional_http: [
+                ("chronos", "ADDRESS:PORT, for example 0.0.0.0:4400"),
+                ("mesos", "ADDRESS:PORT, for example 0.0.0.0:5050"),
+            ]
+            .into_iter()
+            .filter(|(name, _)| !self.get(name).is_empty())
+            .map(|(name, expected)| self.parsed(name, expected))
+            .collect::<Result<_, _>>()?,
             quic,
             wireguard_port: match (self.get("wireguard-port"), quic.port()) {
                 ("", 0 | u16::MAX) => WIREGUARD_PORT,

@@ -9,7 +9,7 @@ const GROUPS: [(&str, &str); 6] = [
         "deploy run apps ps logs exec inspect scale stop start restart rm pods deployments \
          rollback promote withdraw versions history",
     ),
-    ("Jobs", "jobs job"),
+    ("Jobs and frameworks", "jobs job frameworks roles"),
     (
         "Cluster",
         "up down status nodes token drain undrain rm-node agents masters network settings os \

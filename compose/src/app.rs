@@ -1,12 +1,14 @@
 //! Intermediate representation of an app between Docker options and Marathon JSON.
 
 use crate::build::Build;
+use crate::declaration::{PendingMount, SecretUpload};
 use crate::health::Health;
 use crate::ids;
 use crate::membership::{Alias, Membership, NetworkMode};
 use crate::notes::Notes;
 use crate::ports::Port;
-use bramble_core::labels::{LABEL_OMIT_ENV, LABEL_SERVICE, is_autoscale_label};
+use bramble_core::labels::ReadyWhen;
+use bramble_core::labels::{LABEL_GLOBAL, LABEL_OMIT_ENV, LABEL_SERVICE, is_autoscale_label};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +26,10 @@ pub(crate) enum Volume {
     Host { path: String, read_only: bool },
     /// A file that contains the secret with this key.
     Secret(String),
+    /// A named volume, a network share or uploaded files.
+    External { provider: String, name: String, read_only: bool, options: BTreeMap<String, String> },
+    /// A mount whose translation depends on the cluster and on the other apps.
+    Pending(Box<PendingMount>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +86,8 @@ pub(crate) struct AppDraft {
     /// The Docker volume names and local directories that the volumes replace, used to detect
     /// sharing between apps.
     pub shared: Vec<String>,
+    /// The location of a volume whose declaration the cluster does not support.
+    pub unsupported_volume: Option<String>,
     pub network_mode: NetworkMode,
     /// The networks from `--network` or `network_mode`, as written.
     pub named_networks: Vec<String>,
@@ -100,11 +108,25 @@ pub(crate) struct AppDraft {
     pub instances: Option<u32>,
     pub kill_grace: Option<u64>,
     pub dependencies: Vec<String>,
+    pub lifecycle: Lifecycle,
+    /// The secrets whose values the input provides, with the note to print if they are not sent.
+    pub secret_uploads: Vec<(SecretUpload, String)>,
     pub constraints: Vec<Vec<String>>,
     pub build: Option<Build>,
     /// The fields from `x-bramble`, as a JSON merge patch for the app.
     pub overrides: Map<String, Value>,
     pub notes: Notes,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Lifecycle {
+    /// The location of the setting that keeps a container from restarting after it has succeeded.
+    pub finishes: Option<String>,
+    pub always_restarts: bool,
+    /// The location of `mode: global`.
+    pub global: Option<String>,
+    /// The `depends_on` conditions, by the id of each dependency.
+    pub conditions: Vec<(String, ReadyWhen)>,
 }
 
 impl AppDraft {
@@ -179,8 +201,10 @@ impl AppDraft {
     /// makes it differ from the input.
     pub(crate) fn keep_deployed_values(&self, app: &mut Value, deployed: &Value) -> Option<String> {
         let volumes = deployed["container"]["volumes"].as_array().into_iter().flatten();
-        // The reservation of an app with volumes cannot change. Earlier versions reserved the limit.
-        if volumes.into_iter().any(|volume| volume["persistent"].is_object()) {
+        // Earlier versions reserved the limit, and cannot change the reservation of an app with
+        // persistent volumes.
+        let stays_resident = self.volumes.values().any(|volume| *volume == Volume::Persistent);
+        if stays_resident && volumes.into_iter().any(|volume| volume["persistent"].is_object()) {
             let mem = (self.mem.limit.map(|mib| mib as f64), self.mem.reserved.is_some());
             let cpus = (self.cpus.limit, self.cpus.reserved.is_some());
             for (key, (limit, is_explicit)) in [("mem", mem), ("cpus", cpus)] {
@@ -192,7 +216,8 @@ impl AppDraft {
             }
         }
         let count = deployed["instances"].as_u64().filter(|count| *count != 1)?;
-        let is_autoscaled = self.labels.keys().any(|name| is_autoscale_label(name));
+        let is_autoscaled =
+            self.labels.keys().any(|name| is_autoscale_label(name) || name == LABEL_GLOBAL);
         (self.instances.is_none() && !is_autoscaled).then(|| {
             let id = self.id();
             format!(
@@ -321,7 +346,15 @@ impl EnvValue {
 impl Volume {
     fn json(&self, path: &str) -> Value {
         match self {
-            Volume::Persistent => {
+            Volume::External { provider, name, read_only, options } => {
+                let mut external = json!({ "provider": provider, "name": name });
+                if !options.is_empty() {
+                    external["options"] = json!(options);
+                }
+                let mode = if *read_only { "RO" } else { "RW" };
+                json!({ "containerPath": path, "mode": mode, "external": external })
+            }
+            Volume::Persistent | Volume::Pending(_) => {
                 json!({ "containerPath": path, "persistent": { "size": VOLUME_SIZE } })
             }
             Volume::Host { path: host, read_only } => {

@@ -111,9 +111,9 @@ impl AppDraft {
             }
             "pull" => self.pull = value == "always",
             "restart" if value == "no" || value.starts_with("on-failure") => {
-                self.notes.list(Topic::OneOff, format!("{location} {value}"));
+                self.lifecycle.finishes = Some(format!("{location} {value}"));
             }
-            "restart" => {}
+            "restart" => self.lifecycle.always_restarts = true,
             _ => self.apply_flag(name, flag(value).ok_or_else(|| invalid("true or false"))?),
         }
         Ok(())

@@ -17,6 +17,45 @@ pub struct Cluster {
     pub networks: BTreeMap<String, bool>,
     /// The known problems of the tunnels between nodes, each with its fix.
     pub tunnel_problems: Vec<String>,
+    /// `None` unless all nodes support named volumes. Each instance then gets its own volumes.
+    pub storage: Option<Storage>,
+}
+
+/// The data in the cluster, and the files on the client.
+#[derive(Clone, Debug, Default)]
+pub struct Storage {
+    pub volumes: Vec<ExistingVolume>,
+    /// The paths that exist on the client. `None` if the caller cannot upload files.
+    pub paths: Option<BTreeMap<String, PathKind>>,
+    /// The absolute mount sources that refer to the client, with their project-relative paths.
+    pub relative_sources: BTreeMap<String, String>,
+    /// Set if the caller cannot create volumes, so existing persistent volumes stay in use.
+    pub keeps_persistent_volumes: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ExistingVolume {
+    pub id: String,
+    /// `None` for a persistent volume of an instance.
+    pub name: Option<String>,
+    /// The app of a persistent volume.
+    pub app: Option<String>,
+    /// The node and the state, for users who must choose between volumes.
+    pub description: String,
+}
+
+/// The purpose for which a project refers to a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PathUse {
+    Mount,
+    Config,
+    Secret,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PathKind {
+    File,
+    Directory,
 }
 
 impl Cluster {

@@ -1,22 +1,24 @@
 //! Translates the services of a loaded Compose project.
 
 use crate::app::AppDraft;
-use crate::declared_networks::ProjectNetworks;
+use crate::declared_networks::{ProjectNetworks, name_prefix};
 use crate::error::TranslateError;
 use crate::file::ComposeFile;
 use crate::load::Project;
+use crate::notes::Notes;
 use crate::yaml::Node;
-use crate::{Addressing, Translated, finish, ids, legacy, service};
+use crate::{Addressing, ids, legacy, service};
 use std::collections::BTreeSet;
 
 pub(crate) fn translate(
     project: &Project,
     name: &str,
     addressing: Addressing<'_>,
-) -> Result<Translated, TranslateError> {
+) -> Result<(Vec<AppDraft>, Notes), TranslateError> {
     let (root, mut notes) = (&project.root, project.notes.clone());
     let project_name = if name.is_empty() { project.name().unwrap_or("compose") } else { name };
-    let file = ComposeFile { group: format!("/{}", ids::part(project_name)), project };
+    let (group, prefix) = (format!("/{}", ids::part(project_name)), name_prefix(project_name));
+    let file = ComposeFile { group, prefix, project };
     let mut drafts: Vec<AppDraft> = Vec::new();
     for (name, service) in root.get("services").and_then(Node::mapping).unwrap_or_default() {
         let draft = service::draft(name, service, &file);
@@ -33,7 +35,7 @@ pub(crate) fn translate(
     if matches!(addressing, Addressing::ServicePorts) {
         legacy::note_declared_networks(root, &mut notes);
     }
-    finish(drafts, notes)
+    Ok((drafts, notes))
 }
 
 /// Adds unset variables to an error about an image name or a port, because they are the usual

@@ -27,7 +27,7 @@ pub(crate) struct ProjectNetworks<'a> {
 impl<'a> ProjectNetworks<'a> {
     pub(crate) fn new(project: &str, root: &'a Node, cluster: &'a Cluster) -> Self {
         let declared = root.get("networks").and_then(Node::mapping).unwrap_or_default();
-        Self { prefix: prefix(project), declared, cluster }
+        Self { prefix: name_prefix(project), declared, cluster }
     }
 
     /// Puts a service on its networks.
@@ -123,7 +123,7 @@ impl<'a> ProjectNetworks<'a> {
 
 /// Returns the project's name as Docker normalizes it. If that could be the name of a project in
 /// another group, as `ab` is for `a.b`, returns the group's name instead.
-fn prefix(project: &str) -> String {
+pub(crate) fn name_prefix(project: &str) -> String {
     let (name, group) = (ids::project_name(project), ids::part(project));
     if !name.is_empty() && ids::part(&name) == group { name } else { group }
 }

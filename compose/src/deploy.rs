@@ -3,7 +3,6 @@
 use crate::amounts::cpus;
 use crate::app::AppDraft;
 use crate::error::TranslateError;
-use crate::notes::Topic;
 use crate::yaml::{Node, text};
 
 impl AppDraft {
@@ -15,19 +14,19 @@ impl AppDraft {
             None | Some("replicated") => {}
             Some("global") => {
                 self.constrain(&["hostname", "UNIQUE"]);
-                self.notes.add(format!(
-                    "{location}.mode: the number of tasks does not follow the number of nodes. Each \
-                     node runs at most one; set the count with `bramble scale`"
-                ));
+                self.lifecycle.global = Some(format!("{location}.mode"));
             }
-            Some(mode) => self.notes.list(Topic::OneOff, format!("{location}.mode {mode}")),
+            Some(mode) => self.lifecycle.finishes = Some(format!("{location}.mode {mode}")),
         }
         if let Some(placement) = value.get("placement") {
             self.placement(placement, &format!("{location}.placement"))?;
         }
         let condition = value.get("restart_policy").and_then(|policy| policy.get("condition"));
-        if let Some(condition @ ("none" | "on-failure")) = condition.and_then(Node::text) {
-            self.notes.list(Topic::OneOff, format!("{location}.restart_policy {condition}"));
+        match condition.and_then(Node::text) {
+            Some(condition @ ("none" | "on-failure")) => {
+                self.lifecycle.finishes = Some(format!("{location}.restart_policy {condition}"));
+            }
+            _ => self.lifecycle.always_restarts |= value.get("restart_policy").is_some(),
         }
         let Some(resources) = value.get("resources") else { return Ok(()) };
         self.resources(resources, &format!("{location}.resources"))

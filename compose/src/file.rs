@@ -6,6 +6,8 @@ use crate::yaml::Node;
 pub(crate) struct ComposeFile<'a> {
     /// The path of the project's group, such as `/shop`.
     pub group: String,
+    /// The prefix of the project's volume names.
+    pub prefix: String,
     pub project: &'a Project,
 }
 

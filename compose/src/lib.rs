@@ -12,6 +12,7 @@ mod apply_option;
 mod build;
 mod cluster;
 mod compose;
+mod declaration;
 mod declared_networks;
 mod deploy;
 mod error;
@@ -20,6 +21,7 @@ mod file;
 mod health;
 mod ids;
 mod legacy;
+mod lifecycle;
 mod load;
 mod long_syntax;
 mod membership;
@@ -37,6 +39,7 @@ mod published;
 mod routes;
 mod run;
 mod service;
+mod storage;
 mod support;
 mod traefik;
 mod volumes;
@@ -45,11 +48,13 @@ mod yaml;
 mod yaml_limits;
 
 pub use build::Build;
-pub use cluster::Cluster;
+pub use cluster::{Cluster, ExistingVolume, PathKind, PathUse, Storage};
+pub use declaration::{SecretUpload, Source};
 pub use error::TranslateError;
 pub use load::{Lookup, Project, ReadFile, Sources, parse_env_file};
 pub use migration::Migration;
 pub use plan::{Input, Plan, plan};
+pub use storage::{Files, PlannedVolume, Resources};
 
 use app::AppDraft;
 use notes::{Notes, Topic};
@@ -66,6 +71,8 @@ pub struct Translation {
     pub notes: Vec<String>,
     /// The images that the services build from source.
     pub builds: Vec<Build>,
+    /// The volumes, files and secrets to create before the apps are deployed.
+    pub resources: Resources,
 }
 
 impl Translation {
@@ -117,7 +124,20 @@ pub fn project_id(name: &str) -> String {
 /// The file cannot be parsed or is invalid. The message gives the location.
 pub fn services(project: &Project, name: &str) -> Result<Vec<Value>, TranslateError> {
     let input = Input::Compose { project, name };
-    Ok(input.translate(Addressing::ServicePorts)?.translation.apps)
+    Ok(input.translate(Addressing::ServicePorts, None)?.translation.apps)
+}
+
+/// Returns the paths that the services of a project mount, or that its secrets and configs name.
+/// The caller looks them up for [`Storage::paths`].
+///
+/// # Errors
+/// As [`services`].
+pub fn mounted_paths(
+    project: &Project,
+    name: &str,
+) -> Result<Vec<(String, PathUse)>, TranslateError> {
+    let (drafts, _) = compose::translate(project, name, Addressing::ServicePorts)?;
+    Ok(drafts.iter().flat_map(storage::paths).collect())
 }
 
 /// Returns whether a text starts with `docker run`, optionally preceded by `sudo`, a shell prompt,
@@ -142,7 +162,13 @@ struct Translated {
 }
 
 /// Runs the steps that need all apps at once, and builds the result.
-fn finish(mut drafts: Vec<AppDraft>, mut notes: Notes) -> Result<Translated, TranslateError> {
+fn finish(
+    (mut drafts, mut notes): (Vec<AppDraft>, Notes),
+    storage: Option<&Storage>,
+    is_project: bool,
+) -> Result<Translated, TranslateError> {
+    let resources = storage::resolve(&mut drafts, storage)?;
+    lifecycle::apply(&mut drafts, storage.is_some(), is_project);
     let mut used_ports = published::PortSet::new();
     drafts.iter_mut().for_each(|draft| draft.add_published_mappings(&mut used_ports));
     networks::connect(&mut drafts)?;
@@ -157,7 +183,10 @@ fn finish(mut drafts: Vec<AppDraft>, mut notes: Notes) -> Result<Translated, Tra
         notes.append(std::mem::take(&mut draft.notes));
     }
     let builds = drafts.iter().filter_map(|draft| draft.build.clone()).collect();
-    Ok(Translated { translation: Translation { apps, notes: notes.sentences(), builds }, drafts })
+    Ok(Translated {
+        translation: Translation { apps, notes: notes.sentences(), builds, resources },
+        drafts,
+    })
 }
 
 #[cfg(test)]

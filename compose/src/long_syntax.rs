@@ -2,6 +2,7 @@
 
 use crate::amounts::flag;
 use crate::app::{AppDraft, EnvValue, Volume};
+use crate::declaration::{Declaration, PendingMount, SecretUpload, Source};
 use crate::error::TranslateError;
 use crate::file::ComposeFile;
 use crate::mount::Mount;
@@ -47,32 +48,11 @@ impl AppDraft {
             None => Mount::short(text(volume, location)?),
             Some(_) => long_mount(volume, location)?,
         };
-        // A named volume may be a bind mount of a host directory.
-        let options = file.shared("volumes", &mount.source).and_then(|v| v.get("driver_opts"));
-        let option = |key: &str| options.and_then(|options| options.get(key)?.text());
-        let driver = file.shared("volumes", &mount.source).and_then(|it| it.get("driver")?.text());
-        if driver.is_some_and(|driver| driver != "local") {
-            let location = format!("volumes.{}.driver", mount.source);
-            self.notes.ignore(location, "Each instance gets its own local volumes.");
-        }
-        if options.is_some() && option("device").is_none() {
-            let location = format!("volumes.{}.driver_opts", mount.source);
-            self.notes.ignore(location, "Only the options of a bind mount are supported.");
-        }
-        if let Some(device) = option("device") {
-            if option("o").is_some_and(|o| o.split(',').any(|o| ["bind", "rbind"].contains(&o))) {
-                mount.source = device.into();
-            } else {
-                self.notes.add(format!(
-                    "{location}: bramble does not mount {device}. Mount it on the host and use \
-                     that directory as hostPath"
-                ));
-            }
-        }
-        self.mount(&mount, location)
+        let declaration = Declaration::of(&mut mount, file)?;
+        self.mount_declared(&mount, declaration, location)
     }
 
-    /// Translates `secrets` and `configs` into files stored as cluster secrets.
+    /// Translates a reference to a secret or a config.
     pub(crate) fn secret_file(
         &mut self,
         kind: &str,
@@ -91,20 +71,40 @@ impl AppDraft {
             Some(target) => format!("/{target}"),
             None => default_target,
         };
-        let (key, stored) = self.secret(source);
         let definition = file.shared(kind, source);
-        let from = definition.and_then(|definition| definition.get("file")?.text());
-        let content = definition.is_some_and(|definition| definition.get("content").is_some());
-        let hint = match from {
-            Some(path) => format!("`bramble secret put {stored} {path}`"),
-            None if content => {
-                format!("`bramble secret put {stored}` with {kind}.{source}.content")
+        let setting = |key: &str| Some(definition?.get(key)?.text()?.to_string());
+        let value = setting("file").map(Source::Path).or(setting("content").map(Source::Text));
+        match value {
+            Some(value) if kind == "configs" => {
+                let mount =
+                    Mount { source: source.into(), target: target.clone(), ..Mount::default() };
+                let declaration = Declaration { config: Some(value), ..Declaration::default() };
+                let pending = PendingMount { mount, declaration, location: location.into() };
+                self.volumes.insert(target, Volume::Pending(Box::new(pending)));
+            }
+            value => self.mount_secret(source, target, value),
+        }
+        Ok(())
+    }
+
+    /// Mounts the secret `name`, whose value the input may provide.
+    pub(crate) fn mount_secret(&mut self, name: &str, target: String, value: Option<Source>) {
+        let (key, stored) = self.secret(name);
+        let hint = match &value {
+            Some(Source::Path(path)) => format!("`bramble secret put {stored} {path}`"),
+            Some(Source::Text(_)) => {
+                format!("`bramble secret put {stored}` with the content of {name}")
             }
             None => format!("`bramble secret put {stored}`"),
         };
-        self.notes.list(Topic::RequiredSecrets, hint);
+        match value {
+            Some(source) => {
+                let upload = SecretUpload { name: stored, source, is_variable: false };
+                self.secret_uploads.push((upload, hint));
+            }
+            None => self.notes.list(Topic::RequiredSecrets, hint),
+        }
         self.volumes.insert(target, Volume::Secret(key));
-        Ok(())
     }
 
     /// Replaces variables such as `PASSWORD_FILE=/run/secrets/x` with `PASSWORD`, set to the
@@ -121,10 +121,13 @@ impl AppDraft {
             let (name, setting) = match (base_name, self.volumes.get(path)) {
                 (Some(base_name), Some(Volume::Secret(key))) if !base_name.is_empty() => {
                     self.notes.add(format!(
-                        "{name} of {}: replaced by {base_name}, set to the secret's value. \
-                         Store the secret without a trailing newline",
+                        "{name} of {}: replaced by {base_name}, set to the secret's value",
                         self.name
                     ));
+                    let stored = self.secrets.get(key);
+                    for (upload, _) in self.secret_uploads.iter_mut() {
+                        upload.is_variable |= Some(&upload.name) == stored;
+                    }
                     (base_name.to_string(), EnvValue::Secret(key.clone()))
                 }
                 _ => (name, setting),
@@ -153,6 +156,7 @@ fn long_mount(volume: &Node, location: &str) -> Result<Mount, TranslateError> {
         source,
         target: get("target").unwrap_or_default().into(),
         read_only: get("read_only").and_then(flag) == Some(true),
+        no_copy: volume.get("volume").and_then(|it| flag(it.get("nocopy")?.text()?)) == Some(true),
         tmpfs: (get("type") == Some("tmpfs")).then(|| option("size").unwrap_or_default()),
     })
 }

@@ -54,17 +54,20 @@ pub(crate) fn known_port(image: &str) -> Option<u16> {
     KNOWN_PORTS.iter().find(|(name, _)| *name == image).map(|(_, port)| *port)
 }
 
-/// Returns whether an image is a database, whose data should persist.
-pub(crate) fn has_data(image: &str) -> bool {
-    const DATABASES: [u16; 9] = [3306, 5432, 5984, 7687, 8086, 8123, 9000, 9200, 27017];
-    known_port(image).is_some_and(|port| DATABASES.contains(&port))
-}
-
 fn is_name_char(character: char) -> bool {
     character.is_ascii_alphanumeric() || "._-".contains(character)
 }
 
 impl AppDraft {
+    /// Returns whether the container is a database, whose data should persist.
+    pub(crate) fn has_data(&self) -> bool {
+        const DATABASES: [u16; 9] = [3306, 5432, 5984, 7687, 8086, 8123, 9000, 9200, 27017];
+        // Redis is usually a cache, unless it has persistence enabled.
+        let saves = || self.texts().any(|it| it.contains("--appendonly") || it.contains("--save"));
+        known_port(crate::ids::of_image(&self.image))
+            .is_some_and(|port| DATABASES.contains(&port) || (port == 6379 && saves()))
+    }
+
     /// Returns the container's environment values, arguments and labels.
     fn texts(&self) -> impl Iterator<Item = &str> {
         let settings = self.env.values().filter_map(|setting| match setting {

@@ -9,6 +9,8 @@ pub(crate) struct Mount {
     pub source: String,
     pub target: String,
     pub read_only: bool,
+    /// Whether an empty volume stays empty instead of getting the image's files.
+    pub no_copy: bool,
     /// Set for a tmpfs mount, with options such as `size=64m`.
     pub tmpfs: Option<String>,
 }
@@ -31,8 +33,9 @@ impl Mount {
             return Mount { target: source.into(), ..Mount::default() };
         };
         let (target, options) = rest.split_once(':').unwrap_or((rest, ""));
-        let read_only = options.split(',').any(|option| option == "ro");
-        Mount { source: source.into(), target: target.into(), read_only, ..Mount::default() }
+        let has = |name: &str| options.split(',').any(|option| option == name);
+        let (read_only, no_copy) = (has("ro"), has("nocopy"));
+        Mount { source: source.into(), target: target.into(), read_only, no_copy, tmpfs: None }
     }
 
     /// Parses the `--mount` syntax, such as `type=bind,source=/a,target=/b,readonly`.
@@ -46,6 +49,7 @@ impl Mount {
                 "source" | "src" => mount.source = value.into(),
                 "target" | "dst" | "destination" => mount.target = value.into(),
                 "readonly" | "ro" => mount.read_only = flag(value).unwrap_or(true),
+                "volume-nocopy" => mount.no_copy = flag(value).unwrap_or(true),
                 _ => {}
             }
         }

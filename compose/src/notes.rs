@@ -15,6 +15,14 @@ pub(crate) enum Topic {
     RequiredSecrets,
     /// Local directories that are replaced by a persistent volume.
     ReplacedByVolume,
+    /// Writable local directories, which populate a named volume.
+    Seeded,
+    /// Local directories that do not exist.
+    MissingDirectories,
+    /// Local paths of different services, one inside the other.
+    NestedPaths,
+    /// Local files that are mounted writable.
+    WritableFiles,
     /// Host directories, files and devices.
     HostPaths,
     /// Privileges that the node must allow.
@@ -68,10 +76,22 @@ impl Topic {
                  volume instead, initialized from the image. To mount files from a node, use \
                  an absolute path as hostPath"
             }
+            Topic::Seeded => {
+                "a writable directory is copied into a volume once, and later edits are not sent. \
+                 To send them with each deployment, mount it read-only (:ro)"
+            }
+            Topic::MissingDirectories => "not found, so the volume starts empty",
+            Topic::NestedPaths => {
+                "nested local paths do not share data. To share it, mount the same path or a \
+                 named volume in both services"
+            }
+            Topic::WritableFiles => {
+                "each task gets its own copy of these files, and its changes are lost when it \
+                 stops. To keep them, mount the file's directory"
+            }
             Topic::HostPaths => {
                 "host paths and devices require the allow-host-volumes setting on the node. \
-                 With several nodes, pin the app to one. In a Compose file, add \
-                 node.hostname==NAME to deploy.placement.constraints"
+                 To choose the node in a Compose file, add node.hostname==NAME to deploy.placement.constraints"
             }
             Topic::Privileged => {
                 "the app only runs on nodes with the allow-privileged setting. Remove this \

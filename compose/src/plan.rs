@@ -1,16 +1,16 @@
 //! Decides whether an input uses networks on a given cluster, and checks the result against it.
 
 use crate::app::AppDraft;
-use crate::cluster::{Cluster, DeployedApp};
+use crate::cluster::{Cluster, DeployedApp, Storage};
 use crate::error::TranslateError;
 use crate::load::Project;
 use crate::membership::NetworkMode;
 use crate::migration::{self, Migration};
 use crate::yaml::checked_input;
-use crate::{Addressing, Translated, Translation, compose, ids, port_checks, run};
+use crate::{Addressing, Translated, Translation, compose, finish, ids, port_checks, run};
 use std::collections::BTreeSet;
 
-/// Why a cluster has no networks, and the fix.
+/// Why a cluster has no networks or named volumes, and the fix.
 const UNSUPPORTED: &str = "not every node supports them. Upgrade all nodes, then deploy again";
 
 /// Text or arguments in one of Docker's formats.
@@ -38,10 +38,15 @@ pub enum Plan {
 /// # Errors
 /// The input is invalid, or cannot work on this cluster. The message gives the location.
 pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError> {
-    let on_bridge = input.translate(Addressing::ServicePorts)?;
+    let storage = cluster.storage.as_ref();
+    let on_bridge = input.translate(Addressing::ServicePorts, storage)?;
+    if let Some(location) = on_bridge.drafts.iter().find_map(|it| it.unsupported_volume.as_ref()) {
+        let problem = format!("its settings need named volumes, but {UNSUPPORTED}");
+        return Err(TranslateError::at(location, problem));
+    }
     if !on_bridge.drafts.iter().any(|draft| input.wants_networks(draft)) {
         let translated = match input {
-            Input::Compose { .. } => input.translate(Addressing::Networks(cluster))?,
+            Input::Compose { .. } => input.translate(Addressing::Networks(cluster), storage)?,
             _ => on_bridge,
         };
         return input.checked(translated, cluster).map(Plan::Ready);
@@ -53,7 +58,7 @@ pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError>
         let staying = input.checked(on_bridge, cluster)?;
         return Ok(Plan::Ready(migration::without_networks(staying, UNSUPPORTED)));
     }
-    let on_networks = input.translate(Addressing::Networks(cluster));
+    let on_networks = input.translate(Addressing::Networks(cluster), storage);
     if has_moved || !deployed.iter().any(|app| app.is_on_bridge()) {
         let mut translation = input.checked(on_networks?, cluster)?;
         if !cluster.tunnel_problems.is_empty() {
@@ -84,13 +89,15 @@ impl Input<'_> {
     pub(crate) fn translate(
         self,
         addressing: Addressing<'_>,
+        storage: Option<&Storage>,
     ) -> Result<Translated, TranslateError> {
-        match self {
+        let drafts = match self {
             Input::Compose { project, name } => compose::translate(project, name, addressing),
             Input::RunLines(text) => run::lines(checked_input(text)?, addressing),
             Input::RunArgs(words) => run::words(words, false, addressing),
             Input::OneOff(words) => run::words(words, true, addressing),
-        }
+        };
+        finish(drafts?, storage, self.is_project())
     }
 
     fn is_project(self) -> bool {

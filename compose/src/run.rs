@@ -6,7 +6,7 @@ use crate::ids;
 use crate::notes::{Notes, Topic};
 use crate::options::{handling, is_flag, long};
 use crate::words::{self, Command, Word};
-use crate::{Addressing, ParsedRunArgs, Translated, finish};
+use crate::{Addressing, ParsedRunArgs};
 
 const ENGINES: [&str; 3] = ["docker", "podman", "nerdctl"];
 /// Commands used to detect where a shell prompt ends.
@@ -26,7 +26,10 @@ const CONTAINERS_MAX: usize = 100;
 const NAME_PREFIX_MAX: usize = 50;
 
 /// Translates all `docker run` commands in a text.
-pub(crate) fn lines(text: &str, addressing: Addressing<'_>) -> Result<Translated, TranslateError> {
+pub(crate) fn lines(
+    text: &str,
+    addressing: Addressing<'_>,
+) -> Result<(Vec<AppDraft>, Notes), TranslateError> {
     let runs = find_runs(&without_prompts(text))?;
     if runs.is_empty() {
         return Err(TranslateError::NoRun);
@@ -60,7 +63,7 @@ pub(crate) fn lines(text: &str, addressing: Addressing<'_>) -> Result<Translated
             line.trim()
         ));
     }
-    finish(drafts, notes)
+    Ok((drafts, notes))
 }
 
 /// Translates the arguments that follow `run`.
@@ -68,7 +71,7 @@ pub(crate) fn words(
     words: &[String],
     is_one_off: bool,
     addressing: Addressing<'_>,
-) -> Result<Translated, TranslateError> {
+) -> Result<(Vec<AppDraft>, Notes), TranslateError> {
     let word = |text: &String| Word { text: text.clone(), placeholder: None };
     let words: Vec<Word> = words.iter().map(word).collect();
     let mut draft = draft(&words)?;
@@ -85,7 +88,7 @@ pub(crate) fn words(
     if is_one_off && draft.memberships.is_empty() && !draft.aliases.is_empty() {
         notes.add("--network-alias has no effect without --network NAME");
     }
-    finish(vec![draft], notes)
+    Ok((vec![draft], notes))
 }
 
 /// Parses the options in the arguments of `run`, and removes a `--` that follows the image.

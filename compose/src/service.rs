@@ -6,9 +6,9 @@ use crate::build::Build;
 use crate::error::TranslateError;
 use crate::file::ComposeFile;
 use crate::health;
-use crate::notes::Topic;
 use crate::words;
 use crate::yaml::{Node, Value, pairs, text};
+use bramble_core::labels::ReadyWhen;
 
 /// Compose keys whose `docker run` option has a different name.
 const RENAMED: [(&str, &str); 9] = [
@@ -231,11 +231,20 @@ impl AppDraft {
                 }
                 continue;
             }
-            let condition = setting("condition");
-            if condition == Some("service_completed_successfully") {
-                self.notes.list(Topic::OneOff, format!("services.{name}"));
-            }
+            let condition = match setting("condition") {
+                Some("service_completed_successfully") => ReadyWhen::Completed,
+                Some("service_healthy") => ReadyWhen::Healthy,
+                None | Some("service_started") => ReadyWhen::Started,
+                Some(other) => {
+                    let problem = format!(
+                        "unknown condition {other}: use service_started, service_healthy or \
+                         service_completed_successfully"
+                    );
+                    return Err(TranslateError::at(location, problem));
+                }
+            };
             let id = id(&file.group, name);
+            self.lifecycle.conditions.push((id.clone(), condition));
             if id == self.id() {
                 return Err(TranslateError::at(location, "a service cannot depend on itself"));
             }

@@ -6,6 +6,7 @@ mod loading;
 mod migration;
 mod networks;
 mod run;
+mod storage;
 mod support;
 
 use crate::{
@@ -28,7 +29,7 @@ fn run_line(line: &str) -> Result<Translation, TranslateError> {
 }
 
 fn without_networks(input: Input<'_>) -> Result<Translation, TranslateError> {
-    Ok(input.translate(Addressing::ServicePorts)?.translation)
+    Ok(input.translate(Addressing::ServicePorts, None)?.translation)
 }
 
 /// Returns an empty cluster that supports networks.

@@ -1,9 +1,9 @@
-//! Translates volumes: host directories, named volumes, and files that must be uploaded as secrets.
+//! Reads mounts, and translates those that `storage` cannot: to a persistent volume per instance, or
+//! to a secret that the user uploads.
 
 use crate::app::{AppDraft, Volume};
+use crate::declaration::{Declaration, PendingMount};
 use crate::error::TranslateError;
-use crate::ids;
-use crate::mentions::has_data;
 use crate::mount::{Mount, SourceKind};
 use crate::notes::{Notes, Topic};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,10 +37,19 @@ const CONFIG_EXTENSIONS: [&str; 26] = [
     "yaml",
     "yml",
 ];
-const WRITABLE_EXTENSIONS: [&str; 4] = ["db", "log", "sqlite", "sqlite3"];
+pub(crate) const WRITABLE_EXTENSIONS: [&str; 4] = ["db", "log", "sqlite", "sqlite3"];
 
 impl AppDraft {
     pub(crate) fn mount(&mut self, mount: &Mount, location: &str) -> Result<(), TranslateError> {
+        self.mount_declared(mount, Declaration::default(), location)
+    }
+
+    pub(crate) fn mount_declared(
+        &mut self,
+        mount: &Mount,
+        declaration: Declaration,
+        location: &str,
+    ) -> Result<(), TranslateError> {
         let Some(target) = absolute(&mount.target) else {
             let problem = format!("container path {:?} is not absolute", mount.target);
             return Err(TranslateError::at(location, problem));
@@ -56,6 +65,15 @@ impl AppDraft {
         if self.skip_irrelevant_mount(source, location) {
             return Ok(());
         }
+        let mount = Mount { source: source.into(), target: target.clone(), ..mount.clone() };
+        let pending = PendingMount { mount, declaration, location: location.into() };
+        self.volumes.insert(target, Volume::Pending(Box::new(pending)));
+        Ok(())
+    }
+
+    /// Translates a mount without named volumes or uploaded files.
+    pub(crate) fn mount_per_instance(&mut self, mount: &Mount, location: &str) {
+        let (source, target) = (mount.source.as_str(), mount.target.clone());
         let item = format!("{source} of {}", self.name);
         let volume = match mount.source_kind() {
             SourceKind::Named => {
@@ -73,7 +91,7 @@ impl AppDraft {
                         "{location} {source}: ignored: a writable volume must be a directory, \
                          not a file. Mount the directory of {target}"
                     ));
-                    return Ok(());
+                    return;
                 }
                 Some(_) => self.file(source),
                 None => {
@@ -88,7 +106,6 @@ impl AppDraft {
             self.notes.ignore(format!("{location} {source}:ro"), reason);
         }
         self.volumes.insert(target, volume);
-        Ok(())
     }
 
     /// Mounts a configuration file from a secret.
@@ -120,8 +137,11 @@ impl AppDraft {
 pub(crate) fn note_volume_problems(drafts: &[AppDraft], notes: &mut Notes) {
     let mut users: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for draft in drafts {
-        let is_persistent = |volume: &Volume| !matches!(volume, Volume::Secret(_));
-        if has_data(ids::of_image(&draft.image)) && !draft.volumes.values().any(is_persistent) {
+        let is_persistent = |volume: &Volume| match volume {
+            Volume::External { provider, .. } => provider != bramble_core::model::PROVIDER_FILES,
+            other => !matches!(other, Volume::Secret(_)),
+        };
+        if draft.has_data() && !draft.volumes.values().any(is_persistent) {
             notes.list(Topic::DataNotPersisted, &draft.name);
         }
         for volume in draft.shared.iter().filter(|volume| !volume.is_empty()) {
@@ -152,7 +172,7 @@ fn absolute(path: &str) -> Option<String> {
 }
 
 /// Returns a known file extension, or `None` for a directory.
-fn known_extension(path: &str) -> Option<String> {
+pub(crate) fn known_extension(path: &str) -> Option<String> {
     let name = path.rsplit(['/', '\\']).next().unwrap_or(path);
     // Matches names such as Caddyfile and Dockerfile.
     if name.ends_with("file") && name.starts_with(char::is_uppercase) {

@@ -1,8 +1,8 @@
-//! Alerts: the affected node, app or job, the problem, and the remedy.
+//! Alerts: the affected node, app, job or volume, the problem, and the remedy.
 
 use crate::model::{
-    AgentId, AppId, AppRecord, Instance, JobName, JobRecord, Occurrence, State, Time, Trigger,
-    Vitals,
+    AgentId, AppId, AppRecord, Instance, JobName, JobRecord, Occurrence, ReplicaState, State, Time,
+    Trigger, Vitals, VolumeFormat, VolumeRecord,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +41,8 @@ pub enum AlertKind {
     JobFailed,
     /// A run cannot be scheduled.
     JobPending,
+    /// A replicated volume has fewer current copies than it should.
+    VolumeDegraded,
 }
 
 /// The subject of an alert.
@@ -49,6 +51,7 @@ pub enum AlertSubject {
     Node { id: AgentId, name: String },
     App(AppId),
     Job(JobName),
+    Volume(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +66,7 @@ impl AlertSubject {
     /// Returns the display name.
     pub fn name(&self) -> &str {
         match self {
-            AlertSubject::Node { name, .. } => name,
+            AlertSubject::Node { name, .. } | AlertSubject::Volume(name) => name,
             AlertSubject::App(id) => id.as_str(),
             AlertSubject::Job(name) => name.as_str(),
         }
@@ -72,7 +75,7 @@ impl AlertSubject {
 
 impl AlertKind {
     /// Every value of [`Self::kind`], for metrics.
-    pub const KINDS: [&'static str; 11] = [
+    pub const KINDS: [&'static str; 12] = [
         "machine-away",
         "undervoltage",
         "throttled",
@@ -84,6 +87,7 @@ impl AlertKind {
         "waits-for-you",
         "job-failed",
         "job-waits",
+        "volume-degraded",
     ];
 
     /// Returns the machine-readable name.
@@ -100,6 +104,7 @@ impl AlertKind {
             AlertKind::AwaitingPromotion => "waits-for-you",
             AlertKind::JobFailed => "job-failed",
             AlertKind::JobPending => "job-waits",
+            AlertKind::VolumeDegraded => "volume-degraded",
         }
     }
 }
@@ -132,6 +137,7 @@ impl Alert {
             }
             AlertKind::JobFailed => format!("the last run of this job failed: {}", self.detail),
             AlertKind::JobPending => "job run is waiting for a node with enough capacity".into(),
+            AlertKind::VolumeDegraded => format!("volume is degraded: {}", self.detail),
         }
     }
 
@@ -156,6 +162,7 @@ impl Alert {
                 format!("bramble promote {name}, or bramble withdraw {name}")
             }
             AlertKind::JobFailed => format!("bramble job logs {name}"),
+            AlertKind::VolumeDegraded => format!("bramble volume inspect {name}"),
         }
     }
 }
@@ -188,7 +195,42 @@ pub fn active_alerts(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Tim
     let pending_alert =
         |name: &JobName| Alert::new(AlertSubject::Job(name.clone()), AlertKind::JobPending);
     let waiting = waiting.into_iter().map(pending_alert);
-    agent_alerts.chain(apps).chain(jobs).chain(waiting).collect()
+    let volumes = state.volumes.values().filter_map(|volume| {
+        let (subject, kind) =
+            (AlertSubject::Volume(volume.name.clone()), AlertKind::VolumeDegraded);
+        Some(Alert { subject, kind, detail: degradation(state, volume)? })
+    });
+    agent_alerts.chain(apps).chain(jobs).chain(waiting).chain(volumes).collect()
+}
+
+/// Describes why a volume lacks current copies. A first copy in progress raises no alert.
+pub fn degradation(state: &State, volume: &VolumeRecord) -> Option<String> {
+    if let Some(failure) = volume.failure.as_ref().filter(|_| volume.replication.is_none())
+        && failure.concerns_replication
+    {
+        return Some(failure.message.clone());
+    }
+    if !volume.provisioned || volume.format != VolumeFormat::Btrfs {
+        return None;
+    }
+    let problem = volume.active_replicas().find_map(|(agent_id, replica)| {
+        let node = state.agent_name(agent_id);
+        match replica.state {
+            ReplicaState::Stale => Some(format!("the copy on {node} is stale")),
+            _ if state.is_reachable(agent_id) => None,
+            _ => Some(format!("the copy on {node} is unreachable")),
+        }
+    });
+    let (active, desired) = (volume.active_replicas().count(), volume.desired_replicas());
+    problem.or_else(|| {
+        let (copies, desired_copies) = (active + 1, desired + 1);
+        (active < desired).then(|| {
+            format!(
+                "it has {copies} of {desired_copies} copies, and no other node has btrfs and \
+                 enough disk space"
+            )
+        })
+    })
 }
 
 /// Returns the job of a run that has been unschedulable for too long. One-off runs are excluded,
@@ -256,6 +298,7 @@ mod tests {
         let mut state = State::default();
         for name in ["pi-1", "pi-2", "pi-3"] {
             let agent = Agent {
+                storage: None,
                 id: AgentId::new(name),
                 name: name.into(),
                 total: Resources::default(),

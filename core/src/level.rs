@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::model::{AgentId, State};
 
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = 7;
+pub const LEVEL: u32 = 9;
 
 /// Data of removed apps is retained for a while.
 pub(crate) const RETAINED_DATA: u32 = 1;
@@ -50,6 +50,11 @@ pub const EXIT_REASONS: u32 = 6;
 pub(crate) const WORKING_DIR_LABEL: u32 = 6;
 /// Networks, and the settings for them and for gateways.
 pub const NETWORKS: u32 = 7;
+/// Volumes are objects in the state. Apps can use external volumes, add persistent volumes, run to
+/// completion, and run on every node.
+pub const VOLUMES: u32 = crate::model::VOLUMES_LEVEL;
+/// Mesos frameworks, and the weights and quotas of roles.
+pub const FRAMEWORKS: u32 = 9;
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
 /// it could not read the log.
@@ -62,6 +67,9 @@ pub(crate) fn raise(state: &mut State, level: u32) -> Result<Vec<Event>, Rejecti
     }
     if before < NETWORKS && state.level >= NETWORKS {
         state.overlay.since = Some(state.now);
+    }
+    if before < VOLUMES && state.level >= VOLUMES {
+        state.record_all_reservations();
     }
     Ok(Vec::new())
 }

@@ -27,10 +27,12 @@ pub mod scaling;
 pub mod scheduler;
 mod secret_users;
 pub mod services;
+pub mod sharing;
 pub mod state_machine;
 pub mod taskenv;
 pub mod text;
 pub mod typo;
 pub mod validate;
+pub mod volumes;
 
 pub use model::tasks::lease;

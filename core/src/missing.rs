@@ -70,7 +70,7 @@ fn count(state: &State, record: &AppRecord, (version, desired): (Time, u32)) -> 
 /// Returns up to `count` parked instances whose volumes the app can reuse. Instances on reachable
 /// agents come first, and among them the most recently parked, because their data is newest.
 fn parked(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
-    let fits = |r: &Reservation| r.fits(app);
+    let fits = |r: &Reservation| state.fits(r, app);
     let is_reachable = |i: &Instance| {
         let agent = i.reservation.as_ref().and_then(|r| state.agents.get(&r.agent_id));
         agent.is_some_and(|agent| agent.reachable)
@@ -95,7 +95,7 @@ fn new_instance_capacity(state: &State, app: &App, max_instances: u32) -> usize 
     };
     let counts = |i: &&Instance| match i.goal {
         Goal::Running => has_volumes(i),
-        Goal::Stopped => i.reservation.as_ref().is_some_and(|r| r.fits(app)),
+        Goal::Stopped => i.reservation.as_ref().is_some_and(|r| state.fits(r, app)),
         Goal::Decommissioned => false,
     };
     let existing = state.instances_of(&app.id).filter(counts).count();
@@ -109,7 +109,7 @@ fn reusable_retained(state: &State, app: &App, count: usize) -> Vec<InstanceId> 
         let agent = state.agents.get(&data.reservation.agent_id);
         agent.is_some_and(|agent| agent.reachable)
     };
-    let fits = |data: &RetainedData| data.app_id == app.id && data.reservation.fits(app);
+    let fits = |data: &RetainedData| data.app_id == app.id && state.fits(&data.reservation, app);
     let mut usable: Vec<_> =
         state.retained_data.iter().filter(|(_, data)| fits(data) && is_reachable(data)).collect();
     usable.sort_by_key(|(id, data)| (Reverse(data.since), *id));

@@ -15,7 +15,9 @@ impl State {
     pub(crate) fn has_healthy_task(&self, app_id: &AppId) -> bool {
         let Some(record) = self.apps.get(app_id) else { return false };
         let is_healthy = |instance: &Instance| {
-            let Some(task) = &instance.task else { return false };
+            let Some(task) = &instance.task else {
+                return instance.completed && record.is_current(instance.version);
+            };
             record.is_current(instance.assigned_version())
                 && record.app.is_ready(task)
                 && self.proven_at(&record.app, task).is_some_and(|at| at <= self.now)

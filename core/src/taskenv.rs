@@ -7,12 +7,13 @@
 mod job;
 mod pod;
 
-use crate::labels::{LABEL_DRAIN_TIMEOUT, LABEL_OMIT_ENV, duration_ms};
+use crate::labels::{LABEL_DRAIN_TIMEOUT, LABEL_OMIT_ENV, duration_ms, runs_to_completion};
 use crate::model::{
     AgentId, App, AppId, Assignment, BYTES_PER_MIB, ContainerKind, DeviceRequest, DisconnectPolicy,
-    EnvValue, ExitPolicy, Goal, GroupId, HeldDevice, Instance, Limit, LinuxInfo, PortDefinition,
-    PortMapping, Protocol, PublishedPort, ReadinessCheck, ReadinessProbe, Resources, State, Task,
-    TaskCommand, TaskDevice, TaskId, TaskImage, TaskNetwork, TaskSpec,
+    EnvValue, ExitPolicy, FAILOVER_AFTER_MIN_MS, Goal, GroupId, HeldDevice, Instance, Limit,
+    LinuxInfo, Owner, PortDefinition, PortMapping, Protocol, PublishedPort, ReadinessCheck,
+    ReadinessProbe, Resources, State, Task, TaskCommand, TaskDevice, TaskId, TaskImage,
+    TaskNetwork, TaskSpec,
 };
 use crate::services::restricted_host_ports;
 use std::collections::BTreeMap;
@@ -34,9 +35,10 @@ pub(crate) const EXEC_STRING_BYTES_MAX: usize = 128 * 1024 - 1;
 /// contract, section 6.1). Secrets are omitted because their values are not known here; see
 /// [`App::task_secrets`].
 pub fn environment(app: &App, instance: &Instance, task: &Task) -> Vec<(String, String)> {
-    let mut env = match instance.owner.run() {
-        Some(run) => job::environment(run, instance, task),
-        None => app_environment(app, task),
+    let mut env = match &instance.owner {
+        Owner::App => app_environment(app, task),
+        Owner::Job(run) => job::environment(run, instance, task),
+        Owner::Framework(_) => plain_variables(app).collect(),
     };
     let omitted = app.labels.get(LABEL_OMIT_ENV).into_iter().flat_map(|names| names.split(','));
     for name in omitted.map(str::trim).filter(|name| !app.env.contains_key(*name)) {
@@ -59,12 +61,16 @@ fn app_environment(app: &App, task: &Task) -> Vec<(String, String)> {
     for (name, value) in resource_variables("MARATHON_APP", &app.resources) {
         set(name, value);
     }
-    for (name, value) in &app.env {
-        if let EnvValue::Plain(value) = value {
-            set(name.clone(), value.clone());
-        }
-    }
+    env.extend(plain_variables(app));
     env.into_iter().collect()
+}
+
+/// The variables of a definition that are not secrets.
+fn plain_variables(app: &App) -> impl Iterator<Item = (String, String)> {
+    app.env.iter().filter_map(|(name, value)| match value {
+        EnvValue::Plain(value) => Some((name.clone(), value.clone())),
+        EnvValue::Secret(_) => None,
+    })
 }
 
 /// The variables that every task gets, for an app or for a container of a pod.
@@ -314,13 +320,17 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         local_volumes: local_volumes.to_vec(),
         pod: Vec::new(),
         secrets: app.task_secrets(),
-        disconnect: DisconnectPolicy { after_end: exit_policy(instance), ..disconnect_policy(app) },
+        disconnect: DisconnectPolicy {
+            after_end: exit_policy(app, instance),
+            ..disconnect_policy(app, task)
+        },
         devices: devices(app, task),
         check_ports: ports(app, task).into_iter().map(|port| port.listen_port).collect(),
         probe_early: crate::labels::policy(app).0.is_some(),
         subnet: None,
         overlay: None,
         drain_ms: None,
+        named_volumes: task.volumes.clone(),
     }
 }
 
@@ -336,21 +346,35 @@ fn devices(app: &App, task: &Task) -> Vec<TaskDevice> {
 
 /// Returns how a disconnected agent treats a task of `app`. An invalid label, which validation
 /// rejects, is ignored.
-fn disconnect_policy(app: &App) -> DisconnectPolicy {
+fn disconnect_policy(app: &App, task: &Task) -> DisconnectPolicy {
+    let stop_after_ms = crate::disconnected::on_partition(app).unwrap_or_default();
+    let extension_ms = task.fenced_after_ms.map(|ms| ms.saturating_sub(FAILOVER_AFTER_MIN_MS));
+    let fenced = app.id.is_job() && app.labels.contains_key(crate::model::LABEL_ON_PARTITION);
+    // The cluster waits that long before it replaces a fenced run.
+    let extension_ms =
+        extension_ms.or(stop_after_ms.filter(|_| fenced && !app.is_singleton() && app.is_fenced()));
+    let may_be_replaced = app.is_fenced() || extension_ms.is_some();
     DisconnectPolicy {
         backoff: app.backoff,
-        leased: app.is_single_instance(),
-        irreplaceable: app.is_resident() && !app.is_singleton(),
-        stop_after_ms: crate::disconnected::on_partition(app).unwrap_or_default(),
+        leased: app.is_resident() || may_be_replaced,
+        irreplaceable: app.has_local_data() && !may_be_replaced && !app.id.is_job(),
+        stop_after_ms,
         after_end: ExitPolicy::Always,
-        fenced: app.id.is_job() && app.labels.contains_key(crate::model::LABEL_ON_PARTITION),
+        fenced,
+        lease_extension_ms: extension_ms.map(|ms| ms.min(stop_after_ms.unwrap_or(u64::MAX))),
     }
 }
 
 /// Returns the restart policy for an instance's task.
-fn exit_policy(instance: &Instance) -> ExitPolicy {
-    let Some(run) = instance.owner.run() else { return ExitPolicy::Always };
-    ExitPolicy::Retry { times: run.retries.saturating_add(1).saturating_sub(instance.incarnation) }
+fn exit_policy(app: &App, instance: &Instance) -> ExitPolicy {
+    match instance.owner.run() {
+        Some(run) => ExitPolicy::Retry {
+            times: run.retries.saturating_add(1).saturating_sub(instance.incarnation),
+        },
+        None if !instance.owner.is_app() => ExitPolicy::Retry { times: 0 },
+        None if runs_to_completion(app) => ExitPolicy::Retry { times: u32::MAX },
+        None => ExitPolicy::Always,
+    }
 }
 
 /// The upper limit of a resource: the requested amount if no limit is given.

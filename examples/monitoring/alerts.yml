@@ -248,6 +248,16 @@ groups:
             {{ end -}}
             `bramble job history JOB` lists the runs, and `bramble job logs JOB` shows the output of the last one.
 
+      - alert: BrambleVolumeDegraded
+        expr: max by (job) (bramble_problems{job="bramble", kind="volume-degraded"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A replicated volume has a stale or missing copy
+          description: >-
+            `bramble volume ls` shows the volume, and `bramble volume inspect NAME` shows the state of each copy.
+
   - name: bramble-http
     rules:
       - alert: BrambleRequestsFail

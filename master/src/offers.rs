@@ -4,6 +4,7 @@
 //! placed later are subtracted here until the agent's next offer includes them, so that the same
 //! resources are not used twice. `core::state_machine` checks again when it applies the assignment.
 
+use crate::volume_reports::VolumeReportBook;
 use bramble_core::model::{AgentId, HeldDevice, Offer, Resources, without_ports};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -33,6 +34,8 @@ struct AgentOffer {
 pub struct OfferBook {
     agents: Mutex<BTreeMap<AgentId, AgentOffer>>,
     changed: watch::Sender<u64>,
+    /// The agents' volume reports, which also last for one session.
+    pub volumes: VolumeReportBook,
     #[cfg(feature = "simulation")]
     trusting: bool,
 }
@@ -42,6 +45,7 @@ impl Default for OfferBook {
         Self {
             agents: Mutex::default(),
             changed: watch::Sender::new(0),
+            volumes: VolumeReportBook::default(),
             #[cfg(feature = "simulation")]
             trusting: false,
         }
@@ -71,11 +75,13 @@ impl OfferBook {
     /// ignored.
     pub fn open(&self, agent_id: &AgentId, floor: u64) {
         self.agents().insert(agent_id.clone(), AgentOffer { floor, ..AgentOffer::default() });
+        self.volumes.clear(agent_id);
     }
 
     /// Drops an agent's offer when its session ends.
     pub fn close(&self, agent_id: &AgentId) {
         self.agents().remove(agent_id);
+        self.volumes.clear(agent_id);
         self.changed.send_modify(|n| *n += 1);
     }
 
@@ -106,6 +112,11 @@ impl OfferBook {
                 entry.pending.push(pending);
             }
         }
+    }
+
+    /// Returns one agent's offer minus pending placements.
+    pub fn of(&self, agent_id: &AgentId) -> Option<Offer> {
+        self.agents().get(agent_id)?.effective()
     }
 
     /// Returns the current offers minus pending placements, ordered by agent id.
@@ -149,6 +160,7 @@ mod tests {
             occupied_ports: vec![],
             denied: <_>::default(),
             supports_jobs: true,
+            api_port: None,
             tunnels: <_>::default(),
         }
     }

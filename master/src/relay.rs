@@ -61,6 +61,7 @@ impl Relay {
             propose: no_master.clone(),
             streams: Arc::new(LocalAgent { node: config.key.node_id(), links: config.links }),
             queue: no_master.clone(),
+            frameworks: Arc::default(),
             offers: Arc::new(OfferBook::default()),
             events: Arc::new(Hub::new(store.clock().clone())),
             vault: Arc::new(Vault::new(config.key, store, no_master.clone())),

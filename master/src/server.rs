@@ -210,7 +210,9 @@ impl Master {
             incarnation: config.endpoint.incarnation(),
             decode_errors: <_>::default(),
         });
+        let frameworks = Arc::new(crate::frameworks::Frameworks::default());
         let control = Control {
+            frameworks: frameworks.clone(),
             store: store.clone(),
             propose: propose.clone(),
             offers: offers.clone(),
@@ -281,6 +283,7 @@ impl Master {
             propose,
             streams: dispatcher.clone(),
             queue: diagnostics,
+            frameworks,
             offers,
             events: hub,
             vault,

@@ -4,6 +4,7 @@
 //! still a member.
 
 mod bootstrap_file;
+mod chunks;
 mod close_reason;
 mod directory;
 mod discovery;
@@ -24,6 +25,7 @@ mod tls;
 mod transport;
 
 pub use bootstrap_file::{BootstrapFile, BootstrapFileError};
+pub use chunks::{end_data, read_data, write_data};
 pub use close_reason::CloseReason;
 pub use directory::Directory;
 pub use discovery::{

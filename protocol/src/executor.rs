@@ -95,6 +95,27 @@ pub struct ExecutorSpec {
     /// expires. The executor enforces this itself, because the agent may be dead or stopped.
     #[serde(default)]
     pub leased: bool,
+    /// Network shares to mount in the executor's mount namespace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shares: Vec<ShareMount>,
+    /// The layers of files images that the container mounts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mounted_layers: Vec<String>,
+}
+
+/// Returns where the executor mounts the share at `index` of [`ExecutorSpec::shares`].
+pub fn share_mount_point(task_dir: &std::path::Path, index: usize) -> std::path::PathBuf {
+    task_dir.join(format!("share-{index}"))
+}
+
+/// The arguments of `mount(2)` for an NFS or SMB share, without its password.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShareMount {
+    /// The path from the app definition, which identifies the share.
+    pub container_path: String,
+    pub file_system: String,
+    pub source: String,
+    pub options: Vec<String>,
 }
 
 /// Secrets for a container. They must never be written to the task's directory.
@@ -104,11 +125,14 @@ pub struct ExecutorSecrets {
     pub env: Vec<(String, Secret)>,
     /// File contents, by absolute path in the container.
     pub files: Vec<(String, Secret)>,
+    /// Passwords, by [`ShareMount::container_path`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub share_passwords: Vec<(String, Secret)>,
 }
 
 impl ExecutorSecrets {
     pub fn is_empty(&self) -> bool {
-        self.env.is_empty() && self.files.is_empty()
+        self.env.is_empty() && self.files.is_empty() && self.share_passwords.is_empty()
     }
 }
 

@@ -7,14 +7,17 @@ pub mod executor;
 pub mod gateway;
 pub mod json;
 pub mod lines;
+pub mod mesos;
 pub mod message;
 pub mod native;
+mod observation;
 pub mod peer;
 pub mod rest;
 pub mod secret;
 pub mod setting;
 pub mod timestamp;
 pub mod usage;
+pub mod volume;
 
 /// Name of the secret with the CA that signs HTTPS certificates.
 pub const HTTPS_CA_SECRET: &str = "https-authority";

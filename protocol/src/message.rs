@@ -5,17 +5,16 @@
 //! bidirectional streams on the same connection: one [`StreamRequest`] frame, one [`StreamReply`]
 //! frame back, then the data of each kind.
 
+pub use crate::observation::NodeObservation;
 use crate::secret::Secret;
 use crate::usage::Span;
-use bramble_core::model::{
-    Agent, AppId, Assignment, NodeId, NodeRole, Offer, TaskId, TaskStatus, VolumeId,
-};
+use crate::volume::{VolumeAssignments, VolumeReportUpdate, VolumeRequest};
+use bramble_core::model::{Agent, AppId, Assignment, NodeId, Offer, TaskId, TaskStatus, VolumeId};
 use bramble_core::services::{
     AcmeChallenge, ClusterNetwork, Members, NodeAddress, Service, ServiceTable,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Maximum number of images that an agent reports, newest first.
@@ -57,6 +56,8 @@ pub enum ToMaster {
     Resync,
     /// The data of these volumes has been removed.
     VolumesRemoved(Vec<VolumeId>),
+    /// Sent only after [`ToAgent::Volumes`], which shows that the leader supports it.
+    Volumes(VolumeReportUpdate),
     /// Requests a lease for this agent's tasks. `requested_ms` is the time of the request on the
     /// agent's clock.
     Renew {
@@ -89,6 +90,9 @@ pub enum ToAgent {
     /// The full list of released volumes, whose data must be removed. A volume that is not listed
     /// is never removed.
     RemoveVolumes(Vec<VolumeId>),
+    /// Sent before the assignments that depend on it, and only to agents that registered with
+    /// storage support.
+    Volumes(VolumeAssignments),
     /// Response to [`ToMaster::Renew`], sent only after the leader has confirmed its leadership
     /// since the request. Leased tasks may run until `requested_ms + ttl_ms` on the agent's clock.
     Lease {
@@ -311,14 +315,6 @@ pub struct HeldImage {
     pub created_unix_s: u64,
 }
 
-/// A node and its known addresses, the most recently seen one first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeObservation {
-    pub node_id: NodeId,
-    pub role: NodeRole,
-    pub addresses: Vec<SocketAddr>,
-}
-
 /// The tasks assigned to an agent, as a full set or a delta.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignmentSet {
@@ -396,6 +392,11 @@ pub enum StreamRequest {
     /// Fetches a loaded image from peers, and replies when the fetch has finished. Older agents do
     /// not support this request.
     FetchImage { reference: String, digests: Vec<String> },
+    /// Only for agents that registered with storage support.
+    Volume { id: VolumeId, request: VolumeRequest },
+    /// Read a file or a directory in a task's sandbox. The response is one
+    /// [`crate::mesos::files::FileReply`].
+    File { task_id: TaskId, path: String, request: crate::mesos::files::FileRequest },
 }
 
 /// Requests to a node that runs from a system image.

@@ -31,6 +31,8 @@ pub enum PeerRequest {
     /// request to itself.
     #[serde(rename = "Machine")]
     Node(StreamRequest),
+    /// Sends data of a volume.
+    Volume(crate::volume::TransferRequest),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 import concurrent.futures
 
 import release
+import replication
 import wifi
 import workload
 from lan import Lan
@@ -35,6 +36,7 @@ def smoke_test(lan, disk, options, page_size):
     client = workload.Client(release.bramble(), "--url", f"http://{node.address}:8080")
     workload.smoke_test(node, client)
     assert client.json("agents")[0]["hardware"]["pageSize"] == page_size
+    replication.check_rollback(client)
     if disk.stem == "pi5":
         wifi.check(node, client)
     node.cut_power()

@@ -26,13 +26,14 @@ def archive(members):
     return packed.getvalue()
 
 
-def save(path, name, architecture="amd64"):
-    """Writes the image in the format of `docker save`."""
+def save(path, name, architecture="amd64", files=None):
+    """Writes the image, with additional `files`, in the format of `docker save`."""
     busybox = RESULTS / "arm64/bin/busybox" if architecture == "arm64" else shutil.which("busybox")
     layer = archive({
         "bin/busybox": pathlib.Path(busybox).read_bytes(),
         **{f"bin/{applet}": "busybox" for applet in APPLETS},
         "www/index.html": PAGE.encode(),
+        **(files or {}),
     })
     command = "httpd -p 80 -h /www; trap exit QUIT; while :; do sleep 3600 & wait; done"
     config = {

@@ -28,7 +28,7 @@ nss=libnss-mdns,libnss-myhostname,libnss-resolve
 bootstrap trixie "$directory/trixie" "$nss"
 root=$directory/root
 bootstrap bookworm "$root" "$nss,systemd-sysv,systemd-resolved,dbus,udev,avahi-daemon,apparmor,openssh-server,\
-ca-certificates,curl,nftables,procps,needrestart,busybox-static,docker.io,ufw,linux-image-cloud-amd64"
+ca-certificates,curl,nftables,procps,needrestart,busybox-static,btrfs-progs,docker.io,ufw,linux-image-cloud-amd64"
 echo debian > "$root/etc/hostname"
 printf '127.0.0.1 localhost\n127.0.1.1 debian\n' > "$root/etc/hosts"
 echo '/dev/vda / ext4 defaults 0 0' > "$root/etc/fstab"

@@ -12,11 +12,13 @@ import lab
 import network
 import package
 import timing
+import volumes
 from release import RESULTS
 
 JOURNEYS = {
     "image": image.run,
     "network": network.run,
+    "volumes": volumes.run,
     "package": functools.partial(package.run, docker=False),
     "package-docker": functools.partial(package.run, docker=True),
     "lab": lab.run,

@@ -7,9 +7,10 @@ import subprocess
 
 import lan as network
 import release
+import replication
 import storage
 import workload
-from nodes import Node, x86
+from nodes import Node, flash, x86
 from steps import attempt, step, until
 from steps import run as execute
 
@@ -37,6 +38,8 @@ def run(work, docker):
     if not docker:
         check_storage(host, client)
     resolve_in_debian_13(host)
+    if not docker:
+        replicate_to_node_image(host, client)
     host.ssh("apt-get purge -y bramble; test ! -e /var/lib/bramble")
     step("purge has removed the data")
 
@@ -133,6 +136,18 @@ def check_storage(host, client):
     storage.check_restore(host, client)
     storage.check_full_disk(host, client)
     assert executors(host) == before, "tasks were replaced"
+
+
+def replicate_to_node_image(host: Node, client: workload.Client) -> None:
+    """Leaves the volume mounted, for the purge that follows."""
+    assert "btrfs-progs" in host.ssh("dpkg-query --show --showformat '${Recommends}' bramble")
+    disk = flash(host.lan, release.bramble_image(), release.artifact("x86.img.xz"), "card", "--role", "agent",
+                 "--token", host.ssh("bramble token").strip(), "--ca-cert", host.lan.ca)
+    card = Node(host.lan, disk, x86(256)).power_on()
+    until("two agents", lambda: client.json("agents") or [],
+          lambda agents: sum(agent["connected"] for agent in agents) > 1)
+    replication.check_moves(client, "debian", "card")
+    card.cut_power()
 
 
 def check_isolation(host, client):

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Run user journeys against the output of `make dist`, under QEMU. Requires root.
 #
-#   tests/acceptance/run.sh [JOURNEY...]     image network package package-docker lab arm; default: all
+#   tests/acceptance/run.sh [JOURNEY...]     image network volumes package package-docker lab arm; default: all
 #
 # Two more are not part of the default: `boot`, CI's short journey for a debug image, and `timing`.
 # Each journey has its own network, mount and PID namespaces, so nothing outlives it.
@@ -14,7 +14,7 @@ results=$TARGET_DIR/acceptance
 # Preparation is cached and does not count.
 journey_seconds_max=1200
 journeys=("$@")
-[[ $# -gt 0 ]] || journeys=(image network package package-docker lab arm)
+[[ $# -gt 0 ]] || journeys=(image network volumes package package-docker lab arm)
 
 fail() {
     echo "make acceptance: $*" >&2
@@ -30,6 +30,7 @@ prepare() {
         PREVIOUS=$(tests/acceptance/previous.sh)
         tests/acceptance/debian.sh "$results/debian"
         ;;
+    volumes) cross/prerequisites.sh file-servers ;;
     lab) cross/prerequisites.sh lab ;;
     arm)
         cross/prerequisites.sh emulate-aarch64
@@ -37,15 +38,15 @@ prepare() {
         ;;
     esac
     case $1 in
-    image) python3 tests/acceptance/release.py x86 ;;
+    image | volumes) python3 tests/acceptance/release.py x86 ;;
     arm) python3 tests/acceptance/release.py pi ;;
     esac
     export PREVIOUS
 }
 
 for journey in "${journeys[@]}"; do
-    [[ " image network package package-docker lab arm boot timing " == *" $journey "* ]] ||
-        fail "there is no journey '$journey'; choose image, network, package, package-docker, lab or arm"
+    [[ " image network volumes package package-docker lab arm boot timing " == *" $journey "* ]] ||
+        fail "there is no journey '$journey'; choose image, network, volumes, package, package-docker, lab or arm"
     [[ $journey == boot || -e $TARGET_DIR/dist/SHA256SUMS ]] || fail "there is no release; run 'make dist' first"
 done
 [[ $(uname -m) == x86_64 ]] || fail "the journeys run on x86_64 hosts only"

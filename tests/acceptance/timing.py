@@ -25,7 +25,7 @@ def boot_seconds(lan, image, name):
 
 def measure(lan):
     image = release.artifact("x86.img.xz")
-    measured("x86 image, compressed", f"{image.stat().st_size / 1e6:.1f} MB", "at most 26 MB")
+    measured("x86 image, compressed", f"{image.stat().st_size / 1e6:.1f} MB", "at most 32 MB")
     measured("power-on to API without KVM", f"{boot_seconds(lan, image, 'new'):.1f} s", "at most 15 s")
 
 

@@ -4,6 +4,7 @@ The caller must already be in a private network namespace. The bridge is created
 benchmark reaches every host and nothing else.
 """
 
+import glob
 import http.client
 import json
 import os
@@ -32,9 +33,9 @@ def cgroup_directories(parent):
 class Host:
     """A machine with one bramble, started by `verb`."""
 
-    def __init__(self, binary, root, number, verb, log):
+    def __init__(self, binary, root, number, verb, log, prefix="n"):
         self.binary, self.number, self.verb = binary, number, verb
-        self.name = f"n{number}"
+        self.name = f"{prefix}{number}"
         self.root = f"{root}/{self.name}"
         self.log = log
         os.makedirs(self.root)
@@ -96,6 +97,9 @@ class Host:
         # The kernel removes the namespace asynchronously, so the link may already be gone.
         subprocess.run(["ip", "link", "del", f"p{self.number}"], check=False,
                        stderr=subprocess.DEVNULL)
+        # Hosts share this mount namespace, so their replicated volumes stay mounted.
+        for volume in glob.glob(f"{self.root}/run/volumes/*"):
+            subprocess.run(["umount", "--lazy", volume], check=False, stderr=subprocess.DEVNULL)
         shutil.rmtree(f"{self.root}/run", ignore_errors=True)
 
     def end_tasks(self):
@@ -152,14 +156,14 @@ class Host:
 class Lab:
     """Masters (each an agent too) and agents on one bridge."""
 
-    def __init__(self, binary, root, masters, agents):
+    def __init__(self, binary, root, masters, agents, prefix="n"):
         run("ip", "link", "add", "br0", "type", "bridge", "mcast_snooping", "0",
             "forward_delay", "0")
         run("ip", "addr", "add", f"{NETWORK}.254/24", "brd", "+", "dev", "br0")
         run("ip", "link", "set", "br0", "up")
         verbs = ["up"] * masters + ["agent"] * agents
         # Logs are outside the host directories, so that they survive a failed run.
-        self.hosts = [Host(binary, root, n + 1, verb, f"{root}/n{n + 1}.log")
+        self.hosts = [Host(binary, root, n + 1, verb, f"{root}/n{n + 1}.log", prefix)
                       for n, verb in enumerate(verbs)]
         self.masters = self.hosts[:masters]
         self.agents = self.hosts[masters:]
@@ -190,15 +194,14 @@ class Lab:
         if len(named) != 1:
             return None
         name = named.pop()
-        return next((host for host in self.masters if host.name == name), None)
+        return next((host for host in self.masters if name in (host.name, host.address)), None)
 
     @staticmethod
     def said_leader(host):
         status, answer = host.try_call("GET", "/v2/leader")
         if status != 200:
             return None
-        place = answer["leader"].rsplit(":", 1)[0]
-        return f"n{place.rsplit('.', 1)[1]}" if place.startswith(NETWORK) else place
+        return answer["leader"].rsplit(":", 1)[0]
 
     def voters(self):
         """The number of voters in the most recently logged membership change."""

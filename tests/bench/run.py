@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
 """Measure bramble on this machine and print a report with medians. Run by `make bench`.
 
-usage: run.py BINARY [--quick] [--only one|many|gateway|services|jobs|scaling|network] [--idle SECONDS]
+usage: run.py BINARY [--quick] [--only one|many|gateway|services|jobs|scaling|network|volumes]
+              [--idle SECONDS]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
-autoscaling (`scaling`), and the cluster network beside nebula and wireguard-go (`network`).
+autoscaling (`scaling`), the cluster network beside nebula and wireguard-go (`network`), and replicated
+volumes beside rsync (`volumes`).
 `--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
 idle nodes are measured.
 
@@ -15,9 +17,7 @@ Targets are printed beside what was measured; nothing passes or fails here.
 
 import argparse
 import functools
-import hashlib
 import http.client
-import io
 import json
 import os
 import shutil
@@ -25,7 +25,6 @@ import signal
 import statistics
 import subprocess
 import sys
-import tarfile
 import tempfile
 import time
 
@@ -37,45 +36,19 @@ import jobs  # noqa: E402
 import network  # noqa: E402
 import scaling  # noqa: E402
 import services  # noqa: E402
+import volumes  # noqa: E402
+from image import busybox_image  # noqa: E402
 
 parser = argparse.ArgumentParser(description="Measure bramble on this machine.")
 parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
-parser.add_argument("--only", choices=["one", "many", "gateway", "services", "jobs", "scaling", "network"])
+parser.add_argument("--only",
+                    choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes"])
 parser.add_argument("--idle", type=int, metavar="SECONDS")
 OPTIONS = parser.parse_args()
 QUICK = OPTIONS.quick
 ROUNDS = 5 if QUICK else 20
 IDLE_SECONDS = 10 if QUICK else 60
-
-
-def busybox_image(path):
-    """A docker-save archive around /bin/busybox."""
-    layer = io.BytesIO()
-    with tarfile.open(fileobj=layer, mode="w") as tar:
-        tar.add("/bin/busybox", "bin/busybox")
-        for name in ("sh", "sleep"):
-            link = tarfile.TarInfo(f"bin/{name}")
-            link.type, link.linkname = tarfile.SYMTYPE, "busybox"
-            tar.addfile(link)
-    layer = layer.getvalue()
-    digest = hashlib.sha256(layer).hexdigest()
-    arch = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}[os.uname().machine]
-    config = json.dumps({
-        "architecture": arch, "os": "linux",
-        "config": {"Cmd": ["sleep", "100000"], "Env": ["PATH=/bin"]},
-        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
-    }).encode()
-    name = hashlib.sha256(config).hexdigest()
-    manifest = json.dumps([{
-        "Config": f"{name}.json", "RepoTags": ["bench:1"], "Layers": [f"{digest}/layer.tar"],
-    }]).encode()
-    with tarfile.open(path, "w") as tar:
-        for member, content in ((f"{name}.json", config), (f"{digest}/layer.tar", layer),
-                                ("manifest.json", manifest)):
-            entry = tarfile.TarInfo(member)
-            entry.size = len(content)
-            tar.addfile(entry, io.BytesIO(content))
 
 
 class Node:
@@ -315,6 +288,8 @@ def main():
             in_a_directory(scaling.measure, binary, rows)
         if OPTIONS.only in (None, "network"):
             in_a_directory(functools.partial(network.measure, image=busybox_image), binary, rows)
+        if OPTIONS.only in (None, "volumes"):
+            in_a_directory(volumes.measure, binary, rows)
     finally:
         report(rows)
 

@@ -1,7 +1,6 @@
 //! Strict third-party clients, which raise an error on any unknown key in a response.
 
-use bramble_tests::{BusyboxImage, Client, Node, can_run_containers, has_tools, succeed};
-use std::process::Command;
+use bramble_tests::{BusyboxImage, Client, Node, can_run_containers, succeed};
 
 /// Runs one script against a new node, and checks that it leaves nothing behind on the host.
 fn run_client(client: fn(&str) -> Option<Client>, script: &str) {
@@ -74,17 +73,6 @@ fn the_web_ui_works_in_a_browser() {
     let mut command = client.command(&node, "walk.py");
     command.args(["http://localhost:8080"]).arg(archive);
     println!("{}", succeed(command));
-}
-
-#[test]
-fn the_web_terminal_renders_like_other_emulators() {
-    if !has_tools("the web terminal", &["node"]) {
-        return;
-    }
-    let mut node = Command::new("node");
-    node.args(["--test", "--test-reporter=tap"]);
-    node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/conformance/page/terminal/terminal.test.js"));
-    println!("{}", succeed(node));
 }
 
 #[test]

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Install a client that the conformance tests drive (python | dcos | shpkpr | chronos | page | npm | compose)
-# into its own directory below DIRECTORY. The versions are pinned beside this script.
+# Install a client that the conformance tests drive into its own directory below DIRECTORY. The versions
+# are pinned beside this script.
 set -euo pipefail
 
-client=${1:?python, dcos, shpkpr, chronos, page, npm or compose}
+client=${1:?python, dcos, shpkpr, chronos, page, npm, compose or mesos}
 directory=${2:?a directory}
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$directory"
@@ -12,7 +12,7 @@ exec 9>"$directory/$client.lock"
 flock 9
 
 case $client in
-python | dcos | shpkpr | chronos) pins=("$here/$client/requirements.txt") ;;
+python | dcos | shpkpr | chronos | mesos) pins=("$here/$client/requirements.txt") ;;
 page) pins=("$here/page/requirements.txt" "$here/page/package.json" "$here/page/package-lock.json") ;;
 npm) pins=("$here/npm/package.json" "$here/npm/package-lock.json") ;;
 compose) pins=("$here/compose/version") ;;
@@ -21,6 +21,13 @@ esac
 wanted=$(cat "${pins[@]}" | sha256sum)
 place=$directory/$client
 [[ -e $place/pins && $(<"$place/pins") == "$wanted" ]] && exit 0
+
+# conda_forge PREFIX PACKAGE...
+conda_forge() {
+    command -v micromamba >/dev/null || { echo "micromamba is needed to install $client" >&2 && exit 1; }
+    micromamba create --quiet --yes --root-prefix "$directory/$client.cache" --override-channels \
+        --channel conda-forge --prefix "$@" >/dev/null
+}
 
 # Made beside and moved, so that half an installation is never taken for one.
 rm -rf "$place" "$place.new"
@@ -39,11 +46,18 @@ chronos)
         --no-deps --no-binary chronos-python --require-hashes --target "$place.new" \
         --requirement "${pins[0]}"
     ;;
+mesos)
+    # These environments contain their own path, so they cannot be moved.
+    conda_forge "$place/python" python=3.10
+    "$place/python/bin/python" -m venv "$place/venv"
+    "$place/venv/bin/pip" install --quiet --disable-pip-version-check --no-cache-dir --no-deps --use-pep517 \
+        --requirement "${pins[0]}"
+    echo "$wanted" >"$place/pins"
+    exit
+    ;;
 compose)
     # Debian 12 has only version 1, which follows other rules.
-    command -v micromamba >/dev/null || { echo "micromamba is needed to install docker-compose" >&2 && exit 1; }
-    micromamba create --quiet --yes --root-prefix "$directory/$client.cache" --prefix "$place.new/prefix" \
-        --override-channels --channel conda-forge --no-deps "docker-compose=$(<"${pins[0]}")" >/dev/null
+    conda_forge "$place.new/prefix" --no-deps "docker-compose=$(<"${pins[0]}")"
     cp "$place.new/prefix/bin/docker-compose" "$place.new/"
     rm -r "$place.new/prefix"
     ;;

@@ -25,13 +25,32 @@ const EVENTS: &str = "http://localhost:8080/v2/events?plan-format=light&\
     event_type=status_update_event&event_type=health_status_changed_event";
 /// An upper bound on HAProxy's startup time.
 const STARTUP_TIME: Duration = Duration::from_secs(2);
-/// A Lua service that lists HAProxy's worker processes (all children of its parent). There are
-/// several while workers with an older configuration drain their requests.
+/// Lua code about HAProxy's worker processes (all children of its parent). There are several while
+/// workers with an older configuration drain their requests.
+///
+/// shpkpr reads the list of workers and then the statistics. After a reload between the two, the
+/// new worker would report no requests while the old one still serves some. The `drained` action
+/// therefore delays the statistics until the older workers have exited.
 const PIDS: &str = r#"
+local function read(path)
+  local file = io.open(path)
+  local text = file:read("a")
+  file:close()
+  return text
+end
+-- This must not fork. A child would keep closed sockets in HAProxy's epoll set, and their events
+-- would abort the new connections that reuse the descriptors.
+local function workers()
+  local parent = read("/proc/self/status"):match("PPid:%s*(%d+)")
+  return (read("/proc/" .. parent .. "/task/" .. parent .. "/children"):gsub(" ", "\n"))
+end
+core.register_action("drained", {"http-req"}, function()
+  while core.get_info()["Stopping"] == 0 and workers():match("\n%d") do
+    core.msleep(50)
+  end
+end)
 core.register_service("pids", "http", function(applet)
-  local found = io.popen('grep -lsx "$(grep ^PPid /proc/$PPID/status)" /proc/[0-9]*/status')
-  local pids = found:read("a"):gsub("[^%d\n]", "")
-  found:close()
+  local pids = workers()
   applet:set_status(200)
   applet:add_header("content-length", #pids)
   applet:start_response()
@@ -126,9 +145,11 @@ fn healthy(app: &Value) -> Vec<&Value> {
 /// Each deployment group has one port, for all its apps.
 fn configuration(script: &Path, apps: &[Value]) -> String {
     let mut text = format!(
-        "{DEFAULTS}global\n  insecure-fork-wanted\n  lua-load {}\n\
+        "{DEFAULTS}  log stderr format raw daemon\n  option httplog\n  option dontlog-normal\n\
+         global\n  lua-load {}\n\
          listen stats\n  bind 127.0.0.1:9090\n  stats enable\n  \
-         http-request use-service lua.pids if {{ path /_haproxy_getpids }}\n",
+         http-request use-service lua.pids if {{ path /_haproxy_getpids }}\n  \
+         http-request lua.drained\n",
         script.display()
     );
     let mut groups: BTreeMap<_, Vec<&Value>> = BTreeMap::new();

@@ -95,8 +95,9 @@ fn shpkpr_replaces_an_app_and_no_request_fails() {
     for mut client in clients {
         assert!(
             client.wait().expect("the process exits").success(),
-            "a request failed:\n{}",
-            read_responses()
+            "a request failed:\n{}\n{}",
+            read_responses(),
+            std::fs::read_to_string(node.root().join("marathon-lb.log")).unwrap_or_default()
         );
     }
     assert_served_by(&node, port, &["two".to_string()].into());

@@ -40,6 +40,12 @@ fn the_web_ui_survives_master_failures() {
             "kill all others" => {
                 killed = everyone.into_iter().filter(|host| *host != ui_host).collect()
             }
+            "unplug this node" => cluster.lab.cut(ui_host),
+            "wait for a leader" => {
+                let others: Vec<usize> =
+                    everyone.into_iter().filter(|host| *host != ui_host).collect();
+                cluster.leader_among(&others);
+            }
             _ => {
                 cluster.lab.start(killed.drain(..));
                 cluster.leader_among(&everyone);

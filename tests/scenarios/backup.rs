@@ -21,7 +21,7 @@ fn ids(tasks: &[Value]) -> Vec<String> {
     tasks.iter().filter_map(|task| task["id"].as_str()).map(str::to_string).collect()
 }
 
-fn restore(node: &Node, file: &Path, passphrase: &Path, yes: bool) -> Output {
+pub fn restore(node: &Node, file: &Path, passphrase: &Path, yes: bool) -> Output {
     let mut command = node.inside(&bramble().display().to_string());
     command.arg("restore").arg(file).arg("--passphrase-file").arg(passphrase);
     command.arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());

@@ -4,7 +4,7 @@ use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually, has_tool
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-fn project(node: &Node, files: &[(&str, &str)]) -> PathBuf {
+pub fn project(node: &Node, files: &[(&str, &str)]) -> PathBuf {
     let directory = node.root().join("shop");
     std::fs::create_dir_all(&directory).expect("it is writable");
     for (name, text) in files {
@@ -13,13 +13,13 @@ fn project(node: &Node, files: &[(&str, &str)]) -> PathBuf {
     directory
 }
 
-fn deploy(node: &Node, directory: &Path, arguments: &[&str]) -> String {
+pub fn deploy(node: &Node, directory: &Path, arguments: &[&str]) -> String {
     let mut command = node.command(&[&["deploy"], arguments].concat());
     command.current_dir(directory);
     succeed(command)
 }
 
-fn exec(node: &Node, app: &str, command: &[&str]) -> String {
+pub fn exec(node: &Node, app: &str, command: &[&str]) -> String {
     eventually("the output of exec", || {
         let output = node.bramble(&[&["exec", app, "--"], command].concat());
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
@@ -71,7 +71,7 @@ fn a_dry_run_reports_the_changes_and_makes_none() {
         let text = format!("x-app: &app {base}\nservices: {{same: *app, {services}}}");
         project(&node, &[("compose.yaml", &text)])
     };
-    let db = "db: {<<: *app, volumes: ['data:/data']}";
+    let db = "db: {<<: *app, volumes: ['/data', 'logs:/logs']}";
     let first =
         file(&format!("{db}, changed: *app, more: *app, smaller: {{<<: *app, mem_limit: 64m}}"));
     deploy(&node, &first, &["--wait"]);
@@ -99,7 +99,7 @@ fn a_dry_run_reports_the_changes_and_makes_none() {
 
     node.succeeds(&["rm", "shop/db", "--wait"]);
     let text = deploy(&node, &file(db), &["--dry-run", "--project-name", "shop"]);
-    assert!(text.contains("/data: reused from the removed app"), "{text}");
+    assert!(text.contains("/data: reused from the removed app; shop_logs: kept"), "{text}");
     let others = [
         (
             json!({"id": "pod", "containers": [{"name": "a", "resources": {"cpus": 0.1, "mem": 32},

@@ -117,7 +117,7 @@ fn tasks_that_cannot_migrate_are_reported_and_keep_running() {
     let (stdout, error) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(stdout.starts_with(&format!("{name}: 2 tasks left\n")), "{stdout}");
-    for reason in ["its app has a persistent volume on this node", "there is no other agent"] {
+    for reason in ["its app has a volume on this node", "there is no other agent"] {
         assert!(stdout.contains(reason) && error.contains(reason), "{stdout}{error}");
     }
     let ids = |tasks: &[Value]| tasks.iter().map(|t| t["id"].clone()).collect::<Vec<_>>();

@@ -42,7 +42,7 @@ fn a_single_run_has_its_output_and_its_exit_code() {
     assert_eq!(run(&["tool"]), (Some(0), "the image's own\n".into(), String::new()));
     let (code, out, err) = run(&["tool", "no-such-program"]);
     assert!(code == Some(125) && out.is_empty() && err.contains("no-such-program"), "{err}");
-    let (code, _, err) = run(&["-v", "data:/data", "tool", "true"]);
+    let (code, _, err) = run(&["-v", "/data", "tool", "true"]);
     assert!(code == Some(125) && err.contains("/container"), "{err}");
     // Two runs are retained; the first was started with `--rm`.
     let all = node.get("/v1/bramble/jobs");

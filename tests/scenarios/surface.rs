@@ -120,7 +120,7 @@ fn pages_settings_and_headers_of_a_node() {
     let root = curl(&node, &["-L", &url("/")]);
     assert_eq!(root.status, 302, "curl shows the redirect first");
     assert_eq!(root.header("location"), Some("/ui/"));
-    assert!(root.body.contains("<title>Home - bramble</title>"), "{}", root.body);
+    assert!(root.body.contains("<title>Overview · bramble</title>"), "{}", root.body);
     let settings = node.get("/config");
     assert_eq!(settings["access-control-allow-origin"]["value"], "http://dash:3000");
     assert_eq!(settings["access-control-allow-origin"]["origin"], "flag");

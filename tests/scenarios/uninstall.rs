@@ -1,6 +1,8 @@
 //! `bramble uninstall` removes nothing without confirmation, and everything with it.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers, cgroup_processes, eventually};
+use bramble_tests::{
+    BusyboxImage, Node, can_run_containers, cgroup_processes, eventually, has_tools,
+};
 use std::path::Path;
 use std::process::Output;
 
@@ -92,6 +94,24 @@ fn keep_data_preserves_the_node_identity() {
     node.up();
     assert_eq!(node.get("/v1/bramble/agents")[0]["id"], id);
     node.running("plain", 1);
+}
+
+#[test]
+fn a_mounted_replicated_volume_does_not_prevent_an_uninstall() {
+    if !can_run_containers("uninstall") || !has_tools("uninstall", &["btrfs"]) {
+        return;
+    }
+    let mut node = Node::builder().name("owner").start();
+    eventually("the agent", || node.get("/v1/bramble/agents").get(0).map(drop));
+    node.succeeds(&["volume", "create", "db", "--size", "32M", "--copies", "1", "--node", "owner"]);
+    let snapshot = node.succeeds(&["volume", "snapshot", "db"]);
+    node.stop(nix::sys::signal::Signal::SIGTERM);
+    let done = node.uninstall(&["--yes", "--keep-data"]);
+    assert!(done.status.success() && !node.run_dir().exists(), "{}", text(&done));
+    node.up();
+    eventually("the snapshot", || {
+        node.succeeds(&["volume", "snapshots", "db"]).find(snapshot.trim())
+    });
 }
 
 #[test]

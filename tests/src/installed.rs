@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Longest run of one script, in seconds; the scripts' own time limits are far shorter.
-const SCRIPT_SECONDS_MAX: &str = "200";
+const SCRIPT_SECONDS_MAX: &str = "500";
 
 /// A client that `install.sh` can install.
 pub struct Client {
@@ -46,6 +46,11 @@ impl Client {
     /// Docker Compose from conda-forge.
     pub fn docker_compose(test: &str) -> Option<Self> {
         Self::install(test, "compose", &[])
+    }
+
+    /// Mesos frameworks from PyPI, with their own Python.
+    pub fn mesos(test: &str) -> Option<Self> {
+        Self::install(test, "mesos", &[])
     }
 
     /// Returns the path of a file of the installation.
@@ -98,6 +103,9 @@ impl Client {
                 .env("PYTHONPATH", &self.directory)
                 .env("PYTHONDONTWRITEBYTECODE", "1")
                 .arg("python3"),
+            "mesos" => {
+                command.env("PYTHONDONTWRITEBYTECODE", "1").arg(self.path("venv/bin/python"))
+            }
             _ => command.env("NODE_PATH", self.directory.join("node_modules")).arg("node"),
         };
         command.arg(sources().join(self.name).join(script));

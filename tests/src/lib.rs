@@ -16,6 +16,8 @@ mod node;
 mod process;
 mod registry;
 mod response;
+mod scheduler;
+mod volumes;
 mod wire;
 
 pub use binary::{bramble, previous};
@@ -27,6 +29,8 @@ pub use node::{Node, NodeBuilder};
 pub use process::{alive, cgroup_processes, is_zombie, processes_with_argument};
 pub use registry::{Protection, RunningRegistry, Server, has_registry_tools, skopeo_copy, succeed};
 pub use response::Response;
+pub use scheduler::{Scheduler, shell_task};
+pub use volumes::volume_app;
 pub use wire::{RequestError, request};
 
 use std::io::Write;

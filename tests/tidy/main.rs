@@ -170,15 +170,17 @@ fn the_wall_clock_has_one_reader_in_the_master() {
 fn stored_types_have_no_floats_and_no_usize() {
     let stored = |path: &str| {
         path.starts_with("core/src/model/")
-            || path == "core/src/command.rs"
+            || path.starts_with("core/src/command/")
             || path == "core/src/event.rs"
     };
     let mut violations = Vec::new();
     for source in sources().iter().filter(|source| stored(&source.path)) {
         for (number, line) in code(source).filter(|(_, line)| !is_comment(line)) {
             let field = line.trim_start();
-            let declares =
-                field.starts_with("pub ") && field.contains(": ") && !field.contains("fn ");
+            let declares = field.starts_with("pub ")
+                && field.contains(": ")
+                && !field.contains("fn ")
+                && !field.starts_with("pub const ");
             if declares && ["f32", "f64", "usize", "isize"].iter().any(|kind| field.contains(kind))
             {
                 violations.push(format!("{}:{number}: {field}", source.path));

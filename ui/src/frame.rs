@@ -1,154 +1,123 @@
-//! The page layout around each view, and the login page.
+//! The layout around each view: navigation, banners and shared dialogs.
 
-use crate::html::{Text, add};
-use crate::texts::{Language, Texts};
-use crate::{Request, View};
+use crate::components::{document_head, icon, languages, logo, sprite};
+use crate::context::{Context, View};
+use crate::{assets, format};
 use bramble_core::model::Role;
+use maud::{DOCTYPE, Markup, html};
 
-/// Renders a full page. `hash` identifies the view's content; the script sends it to long-poll for
-/// changes.
-pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
-    let texts = request.texts;
-    let mut html = head(&view.title, texts, view.assets);
-    add!(
-        html,
-        "<a class=\"skip\" href=\"#main\">{}</a><header><a class=\"brand\" href=\"/ui/\">bramble</a><nav aria-label=\"{}\">",
-        Text(texts.skip),
-        Text(texts.home)
-    );
-    let section = request.path.split('/').next().unwrap_or_default();
-    for (path, name) in [
-        ("apps", texts.apps),
-        ("jobs", texts.jobs),
-        ("machines", texts.nodes),
-        ("deployments", texts.deployments),
-        ("images", texts.images),
-        ("volumes", texts.volumes),
-        ("secrets", texts.secrets),
-        ("events", texts.events),
-        ("settings", texts.settings),
-        ("create", texts.create),
-    ] {
-        let is_visible = match path {
-            "images" | "volumes" | "events" => request.may(Role::View, "/"),
-            "create" => request.is_allowed_in_any_group(Role::Operate),
-            _ => true,
-        };
-        if !is_visible {
-            continue;
+/// The number of other nodes that the connection banner links to.
+const ALTERNATIVES_MAX: usize = 4;
+
+pub fn page(context: &Context<'_>, view: View) -> String {
+    let t = context.t;
+    format::document(html! {
+        (DOCTYPE)
+        html lang=(t.code()) data-version=(*assets::VERSION) {
+            (document_head(&view.title, view.script))
+            body {
+                a.sr.skip href="#main" { (t.skip()) }
+                div.shell {
+                    header.sidebar {
+                        a.brand.row href="/ui/" { (logo()) }
+                        button.button type="button" popovertarget="nav" { (icon("menu")) (t.menu()) }
+                        nav #nav popover aria-label=(t.menu()) { (navigation(context)) }
+                    }
+                    div {
+                        (banners(context))
+                        main #main data-static[view.script.is_some()] { (view.content) }
+                    }
+                }
+                div #notice .card.pad role="alert" hidden data-expired=(t.session_expired())
+                    data-offline=(t.no_response()) data-done=(t.done()) {}
+                dialog #confirm .card aria-labelledby="confirm-title" data-locked=(t.confirm_force())
+                    data-override=(t.override_deployment()) {
+                    form.stack method="dialog" {
+                        h2 #confirm-title {}
+                        p {}
+                        div.row.end {
+                            button.button value="" autofocus { (t.cancel()) }
+                            button.button.primary value="yes" {}
+                        }
+                    }
+                }
+                (sprite())
+            }
         }
-        let current = if section == path { " aria-current=\"page\"" } else { "" };
-        add!(html, "<a href=\"/ui/{path}\"{current}>{}</a>", Text(name));
-    }
-    add!(html, "</nav>{}", languages(texts));
-    if let Some((user, _)) = request.user {
-        add!(
-            html,
-            "<form method=\"post\" action=\"/ui/logout\"><span>{}</span> <button>{}</button></form>",
-            Text(user),
-            Text(texts.log_out)
-        );
-    }
-    // Views with their own script are static, so they are not polled.
-    let hash = if view.assets.is_empty() { hash } else { "" };
-    add!(
-        html,
-        "</header><p id=\"offline\" role=\"status\" hidden>{}</p>\
-        <p id=\"said\" role=\"alert\" hidden data-login=\"{}\" data-force=\"{}\"></p>\
-        <main id=\"main\" data-hash=\"{}\"><h1>{}</h1>{}</main></body></html>\n",
-        Text(texts.offline),
-        Text(texts.session_expired),
-        Text(texts.confirm_force),
-        Text(hash),
-        Text(&view.title),
-        view.html
-    );
-    html
+    })
 }
 
-/// State of the login page.
-#[derive(Clone, Copy)]
-pub struct LoginForm<'a> {
-    /// Redirect target after login.
-    pub next: &'a str,
-    /// The error from the previous attempt, and the username that was entered.
-    pub error: Option<(&'a str, &'a str)>,
-    /// Whether the cluster has no users yet, so the form creates the first one.
-    pub first: bool,
-}
-
-/// Renders the login page.
-pub fn login(texts: &'static Texts, form: LoginForm<'_>) -> String {
-    let LoginForm { next, error, first } = form;
-    let username = error.map_or("", |(_, username)| username);
-    let mut html = head(texts.log_in, texts, &[]);
-    add!(
-        html,
-        "<header><span class=\"brand\">bramble</span>{}</header><main class=\"login\"><h1>{}</h1>",
-        languages(texts),
-        Text(if first { texts.first_user } else { texts.log_in })
-    );
-    if let Some((error, _)) = error {
-        add!(html, "<p role=\"alert\" class=\"wrong\">{}</p>", Text(error));
-    }
-    let (action, password, button) = match first {
-        true => ("first-user", "new-password", texts.create_now),
-        false => ("login", "current-password", texts.log_in),
+fn navigation(context: &Context<'_>) -> Markup {
+    let (t, request, state) = (context.t, context.request, context.state);
+    let section = match request.segments().0 {
+        "alerts" => "",
+        "create" | "terminal" => "apps",
+        section => section,
     };
-    add!(
-        html,
-        "<form method=\"post\" action=\"/ui/{action}\"><input type=\"hidden\" name=\"next\" value=\"{}\">",
-        Text(next)
-    );
-    if first {
-        add!(
-            html,
-            "<label>{} <input name=\"code\" autocomplete=\"one-time-code\" required autofocus></label><p>{}</p>",
-            Text(texts.code),
-            Text(texts.code_hint)
-        );
-    }
-    add!(
-        html,
-        "<label>{} <input name=\"user\" autocomplete=\"username\" required value=\"{}\"{}></label>\
-        <label>{} <input name=\"password\" type=\"password\" autocomplete=\"{password}\" required{}></label>\
-        <button>{}</button></form>",
-        Text(texts.user),
-        Text(username),
-        if first || !username.is_empty() { "" } else { " autofocus" },
-        Text(texts.password),
-        if first || username.is_empty() { "" } else { " autofocus" },
-        Text(button)
-    );
-    if !first {
-        add!(html, "<p><small>{}</small></p>", Text(texts.no_user_yet));
-    }
-    html + "</main></body></html>\n"
-}
-
-fn head(title: &str, texts: &Texts, assets: &[&str]) -> String {
-    let mut html = format!(
-        "<!doctype html><html lang=\"{}\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
-         content=\"width=device-width, initial-scale=1\"><title>{} - bramble</title><link rel=\"icon\" \
-         href=\"/ui/icon.svg\">",
-        texts.language.code(),
-        Text(title)
-    );
-    for file in ["style.css", "script.js"].iter().chain(assets) {
-        match file.ends_with(".css") {
-            true => add!(html, "<link rel=\"stylesheet\" href=\"/ui/{file}\">"),
-            false => add!(html, "<script src=\"/ui/{file}\" defer></script>"),
+    let item = |path: &str, symbol: &str, label: &str, (tone, count): (&str, usize)| {
+        html! {
+            li { a href={ "/ui/" (path) } aria-current=[(section == path).then_some("page")] {
+                (icon(symbol)) (label)
+                @if count > 0 { span.badge.(tone) { (count) } }
+            } }
+        }
+    };
+    let none = ("", 0);
+    let failing = context.apps.iter().filter(|health| health.problem.is_some()).count();
+    let offline = state.agents.values().filter(|agent| !agent.reachable).count();
+    html! {
+        ul {
+            (item("", "overview", t.overview(), none))
+            (item("apps", "apps", t.apps(), ("bad", failing)))
+            (item("jobs", "jobs", t.jobs(), none))
+            @if request.may(Role::View, "/") {
+                (item("frameworks", "frameworks", t.frameworks(), none))
+            }
+            (item("deployments", "deployments", t.deployments(), ("busy", state.deployments.len())))
+        }
+        ul {
+            (item("machines", "nodes", t.nodes(), ("bad", offline)))
+            (item("networks", "networks", t.networks(), none))
+            (item("volumes", "volumes", t.volumes(), none))
+            @if request.may(Role::View, "/") { (item("images", "images", t.images(), none)) }
+            (item("secrets", "secrets", t.secrets(), none))
+        }
+        ul {
+            (item("events", "events", t.events(), none))
+            (item("settings", "settings", t.settings(), none))
+        }
+        div.account {
+            (languages(t))
+            @if let Some((user, _)) = request.user {
+                a href="/ui/settings" { (icon("user")) span.clip { (user) } }
+                form method="post" action="/ui/logout" { button { (icon("power")) (t.log_out()) } }
+            }
         }
     }
-    html + "</head><body>"
 }
 
-fn languages(texts: &Texts) -> String {
-    let mut html =
-        format!("<select id=\"language\" aria-label=\"{}\">", Text(texts.language_label));
-    for language in Language::ALL {
-        let selected = if language == texts.language { " selected" } else { "" };
-        add!(html, "<option value=\"{}\"{selected}>{}</option>", language.code(), language.name());
+/// The script shows these banners. It completes the links with the page's scheme, port and path.
+fn banners(context: &Context<'_>) -> Markup {
+    let (t, host) = (context.t, context.request.host.trim_matches(['[', ']']));
+    let (own, others): (Vec<_>, Vec<_>) = context.nodes().into_iter().partition(|agent| {
+        let name = host.strip_suffix(".local").unwrap_or(host);
+        agent.name == name || [&agent.reach.host, &agent.reach.ip].iter().any(|it| *it == host)
+    });
+    let others = others.into_iter().filter(|agent| agent.reachable && !agent.reach.host.is_empty());
+    let others: Vec<_> = others.take(ALTERNATIVES_MAX).collect();
+    html! {
+        div.banners role="status" {
+            p #offline .banner.warn hidden {
+                b { (t.connection_lost(own.first().map_or(host, |agent| &agent.name))) } " "
+                (t.reconnecting())
+                @if !others.is_empty() {
+                    " " (t.other_nodes())
+                    @for agent in others {
+                        " " a href="/ui/" data-host=(agent.reach.host) { (agent.name) }
+                    }
+                }
+            }
+            p #stale .banner.warn hidden { b { (t.no_leader()) } " " (t.no_leader_detail()) }
+        }
     }
-    html + "</select>"
 }

@@ -1,111 +1,139 @@
 //! HTML fragments whose data comes from agents and masters. The browser script loads them into
-//! views.
+//! pages.
 
-use crate::apps::cores;
-use crate::chart::{Line, line};
-use crate::html::{Action, TABLE_END, TableHead, Text, add, size};
-use crate::texts::Texts;
-use bramble_protocol::native::MasterView;
+use crate::components::{Action, Chart, Table, Tone, badge, empty};
+use crate::context::Request;
+use crate::format::{self, document};
+use crate::texts::Language;
+use crate::views;
+use bramble_core::model::{AppRecord, Limit, Resources};
+use bramble_protocol::native::{ImageView, MasterView, VolumeView};
 use bramble_protocol::usage::{Span, UsageStep};
+use maud::html;
+use std::collections::BTreeMap;
+use std::fmt::Write;
 
-pub use crate::images::list as images;
-pub use crate::volumes::list as volumes;
+/// A master counts as offline after this many seconds of silence.
+const SILENT_SECONDS: u64 = 5;
+/// The width of the blank border that a QR code needs, in modules.
+const QR_BORDER: usize = 4;
 
-/// Renders usage charts for an app or a node. Steps are ordered newest first.
-pub fn usage(texts: &Texts, hour: &[UsageStep], day: &[UsageStep], now_s: u64) -> String {
-    if hour.is_empty() && day.is_empty() {
-        return format!("<p>{}</p>", Text(texts.no_usage));
-    }
-    let mut html = charts(texts, Span::Hour, hour, now_s);
-    if !day.is_empty() {
-        add!(
-            html,
-            "<details><summary>{}</summary>{}</details>",
-            Text(texts.last_day),
-            charts(texts, Span::Day, day, now_s)
-        );
-    }
-    html
+/// The app or the node whose usage is shown.
+#[derive(Clone, Copy)]
+pub enum UsageOf<'a> {
+    App(&'a AppRecord),
+    Node(Resources),
 }
 
-fn charts(texts: &Texts, span: Span, steps: &[UsageStep], now_s: u64) -> String {
-    let step_s = span.step_s();
-    let begin = now_s.saturating_sub(step_s * span.steps() as u64);
-    let mut html = String::from("<div class=\"charts\">");
-    let mut chart = |name: &str,
-                     format_value: fn(f64) -> String,
-                     value: &dyn Fn(&UsageStep) -> f64| {
-        let at = |index: usize| now_s.saturating_sub(index as u64 * step_s);
-        let points = steps.iter().enumerate().rev().map(|(index, step)| (at(index), value(step)));
-        let points: Vec<(u64, f64)> = points.collect();
-        html += &line(&Line { name, points: &points, format_value }, begin, now_s, step_s * 2);
-    };
-    let rate = |count: u32| f64::from(count) / step_s as f64;
-    chart(texts.cpus, |value| cores(value as u64), &|step| f64::from(step.cpu_milli));
-    chart(texts.memory, |value| size(value as u64 * 1024), &|step| f64::from(step.memory_kib));
-    if steps.iter().any(|step| step.requests > 0) {
-        let per_second = |value: f64| format!("{value:.1}/s");
-        chart(texts.requests, per_second, &|step| rate(step.requests));
-        chart(texts.errors, per_second, &|step| rate(step.errors));
-        let ms = |value: f64| format!("{value:.0} ms");
-        chart(texts.latency, ms, &|step| f64::from(step.latency_ms));
+/// Renders usage charts. Steps are ordered newest first.
+pub fn usage(t: Language, of: UsageOf<'_>, span: Span, steps: &[UsageStep], now_s: u64) -> String {
+    if steps.is_empty() {
+        return document(empty(t.no_usage(), t.no_usage_hint(), html! {}));
     }
-    html + "</div>"
+    let (cpu_limit, memory_limit) = match of {
+        UsageOf::Node(total) => ((t.capacity(), total.cpus_milli), (t.capacity(), total.mem_bytes)),
+        UsageOf::App(AppRecord { app, .. }) => {
+            let (limits, instances) = (app.resource_limits.as_ref(), u64::from(app.instances));
+            let line = |limit: Option<Limit>, default, reserved: u64| match limit {
+                Some(Limit::At(limit)) => (t.limit(), limit.saturating_mul(instances)),
+                Some(Limit::Unlimited) => (t.reserved(), reserved.saturating_mul(instances)),
+                None => (default, reserved.saturating_mul(instances)),
+            };
+            (
+                line(limits.and_then(|it| it.cpus), t.reserved(), app.resources.cpus_milli),
+                line(limits.and_then(|it| it.mem), t.limit(), app.resources.mem_bytes),
+            )
+        }
+    };
+    let peak = steps.iter().map(|step| u64::from(step.memory_kib) << 10).max().unwrap_or_default();
+    let (unit_bytes, memory_unit) = format::unit_of(peak.max(memory_limit.1));
+    let chart =
+        |name, unit, limit: Option<(&'static str, f64)>, value: &dyn Fn(&UsageStep) -> f64| {
+            let (values, limit) =
+                (steps.iter().map(value).collect(), limit.filter(|it| it.1 > 0.0));
+            Chart { t, name, unit, values, limit, span, now_s }
+        };
+    let rate = |count: u32| f64::from(count) / span.step_s() as f64;
+    let (cpu_limit, memory_limit) = (
+        (cpu_limit.0, cpu_limit.1 as f64 / 1000.0),
+        (memory_limit.0, memory_limit.1 as f64 / unit_bytes),
+    );
+    document(html! { div.grid.charts {
+        (chart(t.cpu(), t.cores_unit(), Some(cpu_limit), &|step| f64::from(step.cpu_milli) / 1000.0))
+        (chart(t.memory(), memory_unit, Some(memory_limit),
+            &|step| f64::from(step.memory_kib) * 1024.0 / unit_bytes))
+        @if steps.iter().any(|step| step.requests > 0) {
+            (chart(t.requests(), t.per_second(), None, &|step| rate(step.requests)))
+            (chart(t.errors(), t.per_second(), None, &|step| rate(step.errors)))
+            (chart(t.latency(), "ms", None, &|step| f64::from(step.latency_ms)))
+        }
+    } })
 }
 
 /// Renders the masters and their Raft roles.
-pub fn masters(texts: &Texts, masters: &[MasterView]) -> String {
-    let mut html = TableHead(&[texts.node, texts.status, texts.address]).to_string();
+pub fn masters(t: Language, masters: &[MasterView]) -> String {
+    let mut table = Table::new(&[t.node(), t.status(), t.role(), t.address()]);
+    let mut masters: Vec<&MasterView> = masters.iter().collect();
+    masters.sort_by_key(|master| &master.name);
     for master in masters {
-        let status = match (master.leader, master.standing.as_str()) {
-            (true, _) => texts.leader,
-            (false, "voter") => texts.voter,
-            _ => texts.learner,
+        let role = match (master.leader, master.standing.as_str()) {
+            (true, _) => t.leader(),
+            (false, "voter") => t.voter(),
+            _ => t.learner(),
         };
         // The responding master has no last-contact time for itself.
-        let unreachable =
-            master.heard_seconds_ago.is_none_or(|seconds| seconds > 5) && !master.answers;
-        add!(
-            html,
-            "<tr><th scope=\"row\">{}</th><td>{}{}</td><td>{}</td></tr>",
-            Text(&master.name),
-            Text(status),
-            if unreachable { format!(", {}", Text(texts.node_unreachable)) } else { String::new() },
-            Text(master.addresses.first().map_or("", String::as_str))
+        let is_online =
+            master.answers || master.heard_seconds_ago.is_some_and(|it| it <= SILENT_SECONDS);
+        table.row(
+            &master.id,
+            [
+                html! { (master.name) },
+                if is_online { badge(Tone::Ok, t.online()) } else { badge(Tone::Bad, t.offline()) },
+                html! { (role) },
+                html! { code { (master.addresses.first().map_or("", String::as_str)) } },
+            ],
         );
     }
-    html + TABLE_END
+    document(table.finish(t))
 }
 
 /// Renders the instructions for joining a node, with the token as text and as a QR code.
-pub fn join(texts: &Texts, token: &str, qr_modules: &[Vec<bool>]) -> String {
-    let mut html = format!(
-        "<p>{}</p><pre tabindex=\"0\">bramble up --token {}</pre><p>{}</p>\
-         <pre tabindex=\"0\">bramble-image flash pi.img /dev/sdX --token {}</pre>",
-        Text(texts.join_hint),
-        Text(token),
-        Text(texts.join_card_hint),
-        Text(token)
-    );
-    let side = qr_modules.len() + 8;
-    add!(
-        html,
-        "<svg class=\"qr\" viewBox=\"0 0 {side} {side}\" role=\"img\" aria-label=\"{}\">\
-         <path class=\"ground\" d=\"M0 0h{side}v{side}H0z\"/><path d=\"",
-        Text(texts.token)
-    );
+pub fn join(t: Language, token: &str, qr_modules: &[Vec<bool>]) -> String {
+    let side = qr_modules.len() + 2 * QR_BORDER;
+    let mut path = String::new();
     for (y, row) in qr_modules.iter().enumerate() {
         for (x, _) in row.iter().enumerate().filter(|(_, dark)| **dark) {
-            add!(html, "M{} {}h1v1h-1z", x + 4, y + 4);
+            let _ = write!(path, "M{} {}h1v1h-1z", x + QR_BORDER, y + QR_BORDER);
         }
     }
-    let rotate = Action {
-        label: texts.new_token,
-        method: "POST",
-        path: "/v1/bramble/token/rotate".into(),
-        body: String::new(),
-        confirm: Some(texts.confirm_rotate_token.into()),
-    };
-    add!(html, "\"/></svg><p>{rotate}</p>");
-    html
+    let rotate = Action::new(t.new_token(), "POST", "/v1/bramble/token/rotate".into());
+    document(html! { div.stack {
+        p { (t.join_hint()) }
+        pre tabindex="0" { "bramble up --token " (token) }
+        p { (t.join_card_hint()) }
+        pre tabindex="0" { "bramble-image flash pi.img /dev/sdX --token " (token) }
+        div.row.spread {
+            svg.qr viewBox={ "0 0 " (side) " " (side) }
+            role="img" aria-label=(t.token()) { path d=(path) {} }
+            (rotate.confirm("", t.confirm_rotate_token()).button())
+        }
+    } })
+}
+
+/// Renders the image list. `names` maps node IDs to names.
+pub fn images(
+    request: Request<'_>,
+    images: &[ImageView],
+    names: &BTreeMap<String, String>,
+) -> String {
+    document(views::images::list(request, images, names))
+}
+
+/// Renders the volume list, or only the usage of the volume that the `id` parameter names.
+pub fn volumes(request: Request<'_>, volumes: &[VolumeView]) -> String {
+    document(match volumes.iter().find(|volume| volume.id == request.get("id")) {
+        Some(volume) => views::volumes::usage(request.language, volume),
+        None if request.get("id").is_empty() => views::volumes::list(request, volumes),
+        None => html! {},
+    })
 }

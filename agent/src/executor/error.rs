@@ -9,6 +9,8 @@ use thiserror::Error;
 
 #[derive(Debug, Error)]
 pub enum ExecutorError {
+    #[error("failed to mount {share}: {reason}")]
+    Share { share: String, reason: String },
     #[error("failed to read {path}")]
     Read {
         path: PathBuf,

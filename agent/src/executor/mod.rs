@@ -16,6 +16,7 @@ mod secrets;
 mod seed;
 mod serve;
 mod session;
+mod shares;
 mod stop;
 mod users;
 mod workload;
@@ -25,7 +26,7 @@ pub use error::ExecutorError;
 pub use exec::exec_main;
 
 use crate::runtime::cgroup::{Hierarchies, TaskCgroup};
-use bramble_core::model::InstanceId;
+use bramble_core::model::TaskId;
 use bramble_protocol::codec;
 use bramble_protocol::executor::{
     EXECUTOR_PROTOCOL, EXIT_FILE, ExecutorSecrets, ExecutorSpec, ExitRecord, FromExecutor,
@@ -84,7 +85,7 @@ fn prepare(task_dir: &Path) -> Result<(Session, ExecutorSpec), ExecutorError> {
     let spec = read_spec(task_dir)?;
     // Hundreds of jobs may start at once; lower their priority so that they do not delay apps.
     let name = task_dir.file_name().unwrap_or_default();
-    let is_job = name.as_encoded_bytes().starts_with(InstanceId::JOB_PREFIX.as_bytes());
+    let is_job = !TaskId::is_of_app(&name.to_string_lossy());
     let original_nice = is_job.then(session::lower_priority).flatten();
     let secrets = secrets::receive(&spec)?;
     let peers = Peers::bind(task_dir)?;

@@ -9,21 +9,7 @@ fn open(directory: &Path) -> Result<(Ledger, Contents), LedgerError> {
 }
 
 fn status(task: &str, sequence: u32, state: TaskState) -> TaskStatus {
-    TaskStatus {
-        reason: None,
-        task_id: TaskId::new(task),
-        sequence,
-        state,
-        message: String::new(),
-        healthy: None,
-        ip: None,
-        exit_code: None,
-        probes: None,
-        containers: Vec::new(),
-        size: None,
-        restarts: 0,
-        last_output: String::new(),
-    }
+    TaskStatus::new(TaskId::new(task), sequence, state)
 }
 
 fn task_record(sequence: u32) -> TaskRecord {

@@ -36,6 +36,6 @@ pub async fn self_test() -> Result<(), NetworkError> {
     let other_nodes = vec![(Ipv4Addr::new(10, 228, 0, 0), Ipv4Addr::new(10, 228, 255, 255))];
     let target = SocketAddrV4::new(container, 80);
     let maps = PortMaps::from([((Transport::Tcp, 80), target), ((Transport::Udp, 80), target)]);
-    let table = NftPublisher::new(BRIDGE, subnet, other_nodes);
+    let mut table = NftPublisher::new(BRIDGE, subnet, other_nodes);
     table.replace(&maps).await.map_err(NetworkError::Publish)
 }

@@ -1,6 +1,6 @@
 //! Concurrency limits for image fetches, container starts and probes on this node.
 
-use bramble_core::model::{InstanceId, TaskId};
+use bramble_core::model::TaskId;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
@@ -63,7 +63,7 @@ impl ConcurrencyLimits {
     /// Waits until a task may start. Apps take priority, because hundreds of job runs may be due at
     /// once.
     pub(super) async fn acquire_start(&self, task: &TaskId) -> StartPermit<'_> {
-        if !task.as_str().starts_with(InstanceId::JOB_PREFIX) {
+        if TaskId::is_of_app(task.as_str()) {
             let app = AppStart::begin(&self.apps);
             let permit = self.starts.acquire().await.ok();
             return StartPermit { _run_permit: None, _permit: permit, _app: Some(app) };

@@ -72,6 +72,15 @@ pub trait Driver: CommandRunner {
         current: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> Result<(), SealError>;
 
+    /// Waits until the task's volumes are usable, which may take indefinitely. Cancel-safe.
+    fn wait_for_volumes(
+        &self,
+        _assignment: &Assignment,
+        _progress: Progress<'_>,
+    ) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
+
     /// Fetches the image and files that the task needs. Cancel-safe.
     fn fetch(
         &self,

@@ -124,6 +124,7 @@ impl<P: Driver> TaskRunner<P> {
             }
         };
         let work = async {
+            self.driver.wait_for_volumes(&self.assignment, &progress).await;
             // `acquire` fails only on a closed semaphore, and this one is never closed. A command
             // task has no image, so it does not queue behind pulls from an unresponsive registry.
             let _permit = match has_image(&self.assignment.spec) {

@@ -67,7 +67,7 @@ pub fn oci_config(
     }
     let MountPlan { mounts, seeds, host_devices } = match &launch.image {
         Some(_) => mounts::of_image(launch, host, &parameters, task_dir, cgroup, privileged)?,
-        None => mounts::of_command(launch, host)?,
+        None => mounts::of_command(launch, host, task_dir)?,
     };
     let granted = capabilities(&parameters, privileged, launch, host)?;
     let confined = !privileged && !parameters.unconfined;

@@ -4,7 +4,7 @@ use super::cgroup::Hierarchies;
 use crate::hardware::DeviceNode;
 use bramble_core::model::{Assignment, VolumeMode};
 use bramble_oci::DirectoryOwner;
-use bramble_protocol::executor::{ExecutorSecrets, ProcessKey};
+use bramble_protocol::executor::{ExecutorSecrets, ProcessKey, ShareMount};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -20,6 +20,8 @@ pub struct Launch {
     pub work_dir: PathBuf,
     /// Host directory of each persistent volume, by the container path that the app sets.
     pub volumes: BTreeMap<String, PathBuf>,
+    /// The external volumes, by container path.
+    pub external: BTreeMap<String, ExternalMount>,
     pub hostname: String,
     /// The task's secrets, which are never written to disk.
     pub secrets: ExecutorSecrets,
@@ -30,6 +32,21 @@ pub struct Launch {
     /// Whether the node allows privileged containers.
     pub allow_privileged: bool,
     pub pod: PodContext,
+}
+
+/// The source of an external volume on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExternalMount {
+    /// A named volume. With `populate`, it gets the image's files while it is empty.
+    Volume {
+        directory: PathBuf,
+        populate: bool,
+    },
+    /// The layer of a files image, or the task's own copy of it.
+    Files {
+        root: PathBuf,
+    },
+    Share(ShareMount),
 }
 
 /// Resources that a container shares with the rest of its pod. Empty for an app.

@@ -26,7 +26,9 @@ mod usage;
 pub use error::{ConfigError, RuntimeError};
 pub use exec::{ExecRequest, ExecSession, ExecStreams};
 pub use handle::{Phase, TaskHandle};
-pub use launch::{Host, Launch, LaunchDevice, LaunchImage, PodContext, SharedDirectory};
+pub use launch::{
+    ExternalMount, Host, Launch, LaunchDevice, LaunchImage, PodContext, SharedDirectory,
+};
 pub use mounts::SANDBOX;
 pub use run_dir::tasks_in;
 pub use systemd::{executors_cgroup, stop_for_shutdown};
@@ -305,8 +307,8 @@ impl Runtime {
         let dirs = tasks.iter().filter_map(|task_id| self.task_dir(task_id).ok());
         let specs = dirs.filter_map(|dir| read_file::<ExecutorSpec>(&dir.join(SPEC_FILE)));
         let layers = specs.flat_map(|spec| match spec.rootfs {
-            RootFs::Overlay { layers, .. } => layers,
-            RootFs::Directory { .. } => Vec::new(),
+            RootFs::Overlay { layers, .. } => [layers, spec.mounted_layers].concat(),
+            RootFs::Directory { .. } => spec.mounted_layers,
         });
         layers.map(PathBuf::from).collect()
     }
@@ -428,7 +430,9 @@ impl Shared {
             owners: launch.image.iter().flat_map(|image| &image.owners).map(owner).collect(),
             init: configured.parameters.init,
             swaps: configured.parameters.memory_swap.is_some(),
-            volumes: launch.volumes.values().map(|directory| text(directory)).collect(),
+            volumes: mounts::owned_by_user(&launch).map(|directory| text(directory)).collect(),
+            shares: mounts::shares(&launch).cloned().collect(),
+            mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),
             leased: task.disconnect.needs_lease(),
         };
         let bytes = codec::to_bytes(&spec).map_err(RuntimeError::Frame)?;

@@ -3,10 +3,10 @@
 //! docs/guides/images.md lists.
 
 use super::error::ConfigError;
-use super::launch::{Host, Launch};
+use super::launch::{ExternalMount, Host, Launch};
 use bramble_core::docker::Parameters;
-use bramble_core::model::{TaskNetwork, Volume, VolumeMode};
-use bramble_protocol::executor::ExecutorSecrets;
+use bramble_core::model::{FILES_IMAGE_ENTRY, TaskNetwork, Volume, VolumeMode};
+use bramble_protocol::executor::{ExecutorSecrets, ShareMount, share_mount_point};
 use serde_json::{Value, json};
 use std::path::{Component, Path, PathBuf};
 
@@ -123,7 +123,7 @@ pub fn of_image(
         mounts.push(bind(&task_dir.join(name), &format!("/etc/{name}"), &name_files_options));
     }
     mounts.push(sandbox(launch));
-    let mut task_mounts = volumes(launch, parameters)?;
+    let mut task_mounts = volumes(launch, parameters, task_dir)?;
     for (path, options) in &parameters.tmpfs {
         let mut all = vec!["nosuid", "nodev", "noexec"];
         all.extend(options.iter().map(String::as_str));
@@ -148,10 +148,39 @@ fn depth(path: &str) -> usize {
 /// As in Docker, an image task's persistent volumes are populated with the image's files at that
 /// path.
 fn seeds(launch: &Launch) -> Result<Vec<(PathBuf, String)>, ConfigError> {
-    let volumes = launch.volumes.iter();
+    let named = launch.external.iter().filter_map(|(container_path, mount)| match mount {
+        ExternalMount::Volume { directory, populate: true } => Some((container_path, directory)),
+        _ => None,
+    });
+    let volumes = launch.volumes.iter().chain(named);
     volumes
         .map(|(container_path, directory)| Ok((directory.clone(), destination(container_path)?)))
         .collect()
+}
+
+/// Returns the volume directories that are given to the task's user: persistent volumes, and named
+/// volumes while they are empty. Other tasks may depend on the owner of a named volume.
+pub fn owned_by_user(launch: &Launch) -> impl Iterator<Item = &PathBuf> {
+    let is_empty = |path: &Path| std::fs::read_dir(path).is_ok_and(|mut it| it.next().is_none());
+    let named = launch.external.values().filter_map(move |mount| match mount {
+        ExternalMount::Volume { directory, .. } if is_empty(directory) => Some(directory),
+        _ => None,
+    });
+    launch.volumes.values().chain(named)
+}
+
+pub fn shares(launch: &Launch) -> impl Iterator<Item = &ShareMount> {
+    launch.external.values().filter_map(|mount| match mount {
+        ExternalMount::Share(share) => Some(share),
+        _ => None,
+    })
+}
+
+pub fn files_roots(launch: &Launch) -> impl Iterator<Item = &PathBuf> {
+    launch.external.values().filter_map(|mount| match mount {
+        ExternalMount::Files { root } => Some(root),
+        _ => None,
+    })
 }
 
 /// Handles the volumes that the image declares. With a writable root they are simply part of the
@@ -180,7 +209,7 @@ fn image_volumes(
 /// # Errors
 /// This node does not allow or support one of the volumes, or the data directory is under a path
 /// that command tasks can read.
-pub fn of_command(launch: &Launch, host: &Host) -> Result<MountPlan, ConfigError> {
+pub fn of_command(launch: &Launch, host: &Host, task_dir: &Path) -> Result<MountPlan, ConfigError> {
     for private in [&launch.sandbox, &launch.work_dir] {
         if let Some(root) = host_roots().iter().find(|root| private.starts_with(root)) {
             let (path, root) = (private.display().to_string(), root.display().to_string());
@@ -199,7 +228,7 @@ pub fn of_command(launch: &Launch, host: &Host) -> Result<MountPlan, ConfigError
     // Keep /tmp on disk, so that temporary files do not count against the task's memory limit.
     mounts.push(bind(&launch.work_dir.join("tmp"), "/tmp", &["rbind", "rw", "nosuid", "nodev"]));
     mounts.push(sandbox(launch));
-    let mut task_mounts = volumes(launch, &Parameters::default())?;
+    let mut task_mounts = volumes(launch, &Parameters::default(), task_dir)?;
     task_mounts.sort_by_key(|mount| depth(mount["destination"].as_str().unwrap_or_default()));
     mounts.extend(task_mounts);
     Ok(MountPlan { mounts, ..MountPlan::default() })
@@ -225,7 +254,11 @@ fn cgroup_view(host: &Host, cgroup: &str, access: &str) -> Vec<Value> {
     mounts
 }
 
-fn volumes(launch: &Launch, parameters: &Parameters) -> Result<Vec<Value>, ConfigError> {
+fn volumes(
+    launch: &Launch,
+    parameters: &Parameters,
+    task_dir: &Path,
+) -> Result<Vec<Value>, ConfigError> {
     let mut mounts = Vec::new();
     for volume in &launch.assignment.spec.volumes {
         mounts.push(match volume {
@@ -241,7 +274,18 @@ fn volumes(launch: &Launch, parameters: &Parameters) -> Result<Vec<Value>, Confi
                 let directory = directory.ok_or(ConfigError::VolumeKind("persistent"))?;
                 bind_volume(directory, container_path, *mode == VolumeMode::ReadWrite)?
             }
-            Volume::External { .. } => return Err(ConfigError::VolumeKind("external")),
+            Volume::External { container_path, mode, .. } => {
+                let source = match launch.external.get(container_path) {
+                    Some(ExternalMount::Volume { directory, .. }) => directory.clone(),
+                    Some(ExternalMount::Files { root }) => root.join(FILES_IMAGE_ENTRY),
+                    Some(ExternalMount::Share(share)) => share_mount_point(
+                        task_dir,
+                        shares(launch).take_while(|it| *it != share).count(),
+                    ),
+                    None => return Err(ConfigError::VolumeKind("external")),
+                };
+                bind_volume(&source, container_path, *mode == VolumeMode::ReadWrite)?
+            }
             // The executor mounts secrets ([`secrets`]) when it knows the task's user.
             Volume::Secret { .. } => continue,
         });
@@ -343,7 +387,7 @@ pub fn secrets(launch: &Launch) -> Result<ExecutorSecrets, ConfigError> {
     let files = launch.secrets.files.iter();
     let files = files.map(|(path, content)| Ok((destination(path)?, content.clone())));
     let files = files.collect::<Result<_, ConfigError>>()?;
-    Ok(ExecutorSecrets { env: launch.secrets.env.clone(), files })
+    Ok(ExecutorSecrets { files, ..launch.secrets.clone() })
 }
 
 /// Returns the paths under `/proc` and `/sys` to mask because they expose the host (Docker's list).

@@ -1,12 +1,14 @@
 //! The messages on a session's stream, over any pair of byte streams.
 
 use super::SessionError;
+use super::volume_reporter::VolumeReporter;
 use crate::clock::uptime_ms;
 use crate::gateway::Gateway;
 use crate::hardware::Hardware;
 use crate::images::{Exchange, HolderQuery, QuerySession};
 use crate::offers::{Offers, Withheld};
 use crate::reconciler::{ApplyOutcome, ReconcilerHandle};
+use crate::volumes::Volumes;
 use bramble_core::lease::{LEASE_MS, LEASE_RENEW_MS};
 use bramble_core::model::{AdvertisedAddress, Agent, VolumeId};
 use bramble_net::{Directory, Endpoint, FrameError, read_chunked, read_frame, write_frame};
@@ -68,6 +70,8 @@ pub(super) struct MessageContext<'a> {
     pub gateway: Option<&'a Gateway>,
     /// Detects this node's current advertised address. `None` in tests.
     pub reach: Option<DetectAddress<'a>>,
+    /// `None` in tests.
+    pub volumes: Option<&'a Volumes>,
 }
 
 /// Detects this node's current advertised address, given the previous result.
@@ -92,9 +96,11 @@ pub(super) async fn exchange_messages(
     receive: impl AsyncRead + Unpin,
 ) -> Result<(), SessionError> {
     let (resync, resyncs) = mpsc::channel(RESYNCS_MAX);
+    let (volumes_assigned, is_assigned) = watch::channel(false);
+    let volume_reporter = VolumeReporter::new(context.volumes.map(Volumes::reports), is_assigned);
     tokio::select! {
-        result = receive_loop(context, receive, resync) => result,
-        result = send_loop(agent, context, send, resyncs) => result,
+        result = receive_loop(context, receive, resync, volumes_assigned) => result,
+        result = send_loop(agent, context, send, resyncs, volume_reporter) => result,
     }
 }
 
@@ -103,6 +109,7 @@ async fn receive_loop(
     context: MessageContext<'_>,
     mut receive: impl AsyncRead + Unpin,
     resync: mpsc::Sender<()>,
+    volumes_assigned: watch::Sender<bool>,
 ) -> Result<(), SessionError> {
     let MessageContext { reconciling, directory, images, endpoint, gateway, .. } = context;
     while let Some(message) = read_chunked(&mut receive).await? {
@@ -144,6 +151,13 @@ async fn receive_loop(
             ToAgent::RemoveVolumes(ids) => {
                 reconciling.release_volumes(ids.into_iter().collect()).await
             }
+            ToAgent::Volumes(assignments) => {
+                assignments.peers.iter().for_each(|peer| directory.record_gossip(peer));
+                if let Some(volumes) = context.volumes {
+                    volumes.assign(assignments.volumes).await;
+                }
+                volumes_assigned.send_replace(true);
+            }
             ToAgent::Holders { request_id, holders } => images.respond(request_id, holders),
             ToAgent::Assignments(set) => {
                 let generation = set.generation;
@@ -172,6 +186,7 @@ async fn send_loop(
     context: MessageContext<'_>,
     mut send: impl AsyncWrite + Unpin,
     mut resyncs: mpsc::Receiver<()>,
+    mut volume_reporter: VolumeReporter,
 ) -> Result<(), SessionError> {
     let MessageContext { reconciling, images, .. } = context;
     let mut hardware = context.hardware.clone();
@@ -196,11 +211,13 @@ async fn send_loop(
     port_scans.reset();
     offers.scan_ports();
     let mut next_renewal = Instant::now();
-    let address_has_changed =
-        || context.reach.is_some_and(|detect| detect(&agent.reach) != agent.reach);
+    let host_has_changed = || {
+        context.reach.is_some_and(|detect| detect(&agent.reach) != agent.reach)
+            || context.volumes.is_some_and(|_| agent.storage != Some(Volumes::support()))
+    };
     let mut nodes = context.directory.changes();
     // A new node may have been discovered since the address was chosen.
-    let mut address_changed = address_has_changed();
+    let mut host_changed = host_has_changed();
     loop {
         statuses.mark_unchanged();
         loop {
@@ -219,9 +236,10 @@ async fn send_loop(
         reported_removed = all_removed;
         image_reporter.send_updates(&mut send).await?;
         let reading = hardware.borrow_and_update().clone();
-        let (reach, tunnel) = (agent.reach.clone(), agent.tunnel.clone());
-        let current_record = Agent { reach, tunnel, ..with_hardware(context.base_agent, &reading) };
-        if current_record != *agent || address_changed {
+        volume_reporter.send_updates(&mut send).await?;
+        if with_hardware(context.base_agent, &reading).attributes != agent.attributes
+            || host_changed
+        {
             // Attributes are part of the agent's record, which is updated only by a new session's
             // handshake.
             return Err(SessionError::Changed);
@@ -257,13 +275,14 @@ async fn send_loop(
             Ok(()) = is_table_numbered.changed() => {}
             Ok(()) = hardware.changed() => {}
             () = image_reporter.changed() => {}
+            () = volume_reporter.changed() => {}
             Some(()) = resyncs.recv() => write_frame(&mut send, &ToMaster::Resync).await?,
             _ = port_scans.tick() => {
                 offers.scan_ports();
-                address_changed = address_has_changed();
+                host_changed = host_has_changed();
             }
             // A new node's address may reveal which of this host's networks the cluster uses.
-            Ok(()) = nodes.changed() => address_changed = address_has_changed(),
+            Ok(()) = nodes.changed() => host_changed = host_has_changed(),
             () = tokio::time::sleep_until(next_renewal), if leased => {}
         }
     }

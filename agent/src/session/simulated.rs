@@ -40,6 +40,7 @@ pub async fn run_session(
         base_agent: agent,
         gateway: None,
         reach: None,
+        volumes: None,
     };
     messages::exchange_messages(agent, context, send, receive).await
 }

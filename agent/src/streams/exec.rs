@@ -61,7 +61,7 @@ pub(super) async fn serve(
         }
         let last = match exit {
             Ok(code) => ExecOutput::Exited(code),
-            Err(error) => ExecOutput::Failed(crate::driver::chain(&error)),
+            Err(error) => ExecOutput::Failed(crate::error_chain::chain(&error)),
         };
         let _ = outputs.send(last).await;
     };

@@ -103,6 +103,7 @@ impl Fixture {
             digests: vec![],
         });
         Launch {
+            external: <_>::default(),
             pod: PodContext::default(),
             assignment: assignment(id, command, task_image),
             image,
@@ -207,6 +208,7 @@ fn assignment(id: &str, command: TaskCommand, image: Option<TaskImage>) -> Assig
         app_id: AppId::new("/test"),
         app_version: Time(1),
         spec: TaskSpec {
+            named_volumes: <_>::default(),
             command,
             image,
             user: None,

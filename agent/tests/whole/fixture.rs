@@ -73,6 +73,7 @@ impl Fixture {
             executable: std::env::current_exe().expect("this binary has a path"),
             advertise_host: None,
             own_ports: vec![],
+            api_port: None,
             name: "box".into(),
             attributes: BTreeMap::new(),
             resources: ResourceOverrides::default(),
@@ -184,6 +185,7 @@ pub fn command_task(id: &str, line: &str) -> Assignment {
         app_id: AppId::new("/test"),
         app_version: Time(1),
         spec: TaskSpec {
+            named_volumes: <_>::default(),
             command: TaskCommand::Shell(line.into()),
             image: None,
             user: None,

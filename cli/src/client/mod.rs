@@ -12,6 +12,7 @@ mod paths;
 mod response;
 mod session;
 mod validation;
+mod volume_api;
 
 pub use error::{ClientError, EXIT_REFUSED};
 pub use https::{fetch_unverified_ca, is_fingerprint};

@@ -5,11 +5,11 @@ use super::marathon::DeploymentResult;
 use super::paths::{self, encode};
 use super::response::{ApiResponse, ApiResult};
 use bramble_protocol::native::{
-    AgentPatch, AgentView, AppHistory, DeploymentPlan, DeploymentView, DrainView, HostCertificates,
-    HttpsCaResponse, ImageView, JobDetails, JobSummary, LocalNode, MasterView, NetworkView,
-    Networks, NewNetwork, NewToken, NodeUsageView, OsView, PlanRequest, RemovedNode, RunStarted,
-    SecretView, Secrets, Status, TaskExitView, Token, Tunnels, UserView, Users, VolumeView, WhoAmI,
-    Why,
+    AgentPatch, AgentView, AppHistory, DeploymentPlan, DeploymentView, DrainView, FrameworkView,
+    HostCertificates, HttpsCaResponse, ImageView, JobDetails, JobSummary, LocalNode, MasterView,
+    NetworkView, Networks, NewNetwork, NewToken, NodeUsageView, OsView, PlanRequest, RemovedNode,
+    RoleUpdate, RoleView, RunStarted, SecretView, Secrets, Status, TaskExitView, Token, Tunnels,
+    UserView, Users, WhoAmI, Why,
 };
 use http::Method;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
 impl Client {
-    async fn native<T: DeserializeOwned>(
+    pub(super) async fn native<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -62,8 +62,10 @@ impl Client {
         self.native(Method::GET, &path, None).await
     }
 
-    pub async fn drain(&self, agent: &str) -> ApiResult<DrainView> {
-        let path = format!("{}/drain", paths::agent(agent));
+    /// With `move_volumes`, plain volumes move too.
+    pub async fn drain(&self, agent: &str, move_volumes: bool) -> ApiResult<DrainView> {
+        let query = if move_volumes { "?moveVolumes=true" } else { "" };
+        let path = format!("{}/drain{query}", paths::agent(agent));
         self.native(Method::POST, &path, None).await
     }
 
@@ -127,6 +129,27 @@ impl Client {
     /// Returns the changes that deploying a definition would make.
     pub async fn plan(&self, request: &PlanRequest) -> ApiResult<DeploymentPlan> {
         self.native(Method::POST, "/v1/bramble/plan", Some(&json!(request))).await
+    }
+
+    pub async fn frameworks(&self) -> ApiResult<Vec<FrameworkView>> {
+        self.native(Method::GET, "/v1/bramble/frameworks", None).await
+    }
+
+    pub async fn framework(&self, name: &str) -> ApiResult<FrameworkView> {
+        self.native(Method::GET, &format!("/v1/bramble/frameworks/{}", encode(name)), None).await
+    }
+
+    pub async fn remove_framework(&self, name: &str) -> ApiResult<FrameworkView> {
+        self.native(Method::DELETE, &format!("/v1/bramble/frameworks/{}", encode(name)), None).await
+    }
+
+    pub async fn roles(&self) -> ApiResult<Vec<RoleView>> {
+        self.native(Method::GET, "/v1/bramble/roles", None).await
+    }
+
+    pub async fn put_role(&self, name: &str, update: &RoleUpdate) -> ApiResult<RoleView> {
+        let path = format!("/v1/bramble/roles/{}", encode(name));
+        self.native(Method::PUT, &path, Some(&json!(update))).await
     }
 
     pub async fn networks(&self) -> ApiResult<Networks> {
@@ -258,15 +281,6 @@ impl Client {
     /// Like [`Client::remove_image`], for all unused images.
     pub async fn prune_images(&self) -> ApiResult<BTreeMap<String, Vec<String>>> {
         self.native(Method::DELETE, "/v1/bramble/images", None).await
-    }
-
-    pub async fn volumes(&self) -> ApiResult<Vec<VolumeView>> {
-        Ok(self.native(Method::GET, "/v1/bramble/volumes", None).await?.with_subject("volume list"))
-    }
-
-    pub async fn remove_volume(&self, id: &str) -> ApiResult<IgnoredAny> {
-        let path = format!("/v1/bramble/volumes/{}", encode(id));
-        self.native(Method::DELETE, &path, None).await
     }
 
     pub async fn https_ca(&self) -> ApiResult<HttpsCaResponse> {

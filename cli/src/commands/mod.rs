@@ -151,6 +151,16 @@ pub enum ClientCommand {
     Certificates,
     /// List and remove persistent volumes
     Volume(data::volumes::VolumeArgs),
+    /// List Mesos frameworks and their tasks, or tear one down
+    #[command(
+        after_help = "Examples:\n  bramble frameworks\n  bramble frameworks tasks toil\n  bramble frameworks teardown toil"
+    )]
+    Frameworks(batch::frameworks::FrameworksArgs),
+    /// Show or change the weights and quotas by which roles share the cluster
+    #[command(
+        after_help = "Examples:\n  bramble roles\n  bramble roles set batch --weight 0.5 --cpus 4 --mem 2048"
+    )]
+    Roles(batch::frameworks::RolesArgs),
     /// Manage networks
     ///
     /// Tasks that share a network reach each other by name, at any port and on any node. A network
@@ -257,6 +267,10 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Run(args) => deployment::docker::run(client, global, args).await,
         ClientCommand::Jobs(args) => batch::jobs::list(client, global, args).await,
         ClientCommand::Job(command) => batch::jobs::run(client, global, command).await,
+        ClientCommand::Frameworks(args) => {
+            batch::frameworks::frameworks(client, global, args).await
+        }
+        ClientCommand::Roles(args) => batch::frameworks::roles(client, global, args).await,
         ClientCommand::Settings(args) => cluster::settings::run(client, global, args).await,
         ClientCommand::Network(command) => cluster::network::run(client, global, command).await,
         ClientCommand::Apps => workloads::apps::list(client, global).await,

@@ -5,6 +5,7 @@ use crate::client::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::output::{escape_line, print, print_json};
 use anyhow::{Result, bail};
+use bramble_core::labels::LABEL_RESTART;
 use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, RolloutView};
 use bramble_protocol::timestamp;
 use clap::Args;
@@ -110,7 +111,10 @@ async fn wait_for_deployment(
         let mut reasons = Vec::new();
         for app in apps {
             let Some(status) = fetch_app(client, app).await? else { continue };
-            let shortfall = missing(&status, app);
+            let shortfall = match missing(&status, app) {
+                Some(_) if is_completed(client, &status).await? => None,
+                shortfall => shortfall,
+            };
             // If nothing changed, earlier failures of the current version count too.
             let since =
                 if finished && shortfall.is_some() { status.version.as_str() } else { version };
@@ -218,6 +222,15 @@ fn missing(app: &App, id: &str) -> Option<String> {
         return None;
     }
     Some(format!("{id}: {running}/{desired} running, {healthy} healthy"))
+}
+
+/// Returns whether the instances of a one-shot app that are not running have completed.
+async fn is_completed(client: &Client, app: &App) -> Result<bool> {
+    if !app.labels.contains_key(LABEL_RESTART) {
+        return Ok(false);
+    }
+    let completed = u64::from(client.why(&app.id).await?.parse()?.completed);
+    Ok(completed > 0 && completed + app.tasks_running >= app.instances)
 }
 
 /// Describes the last task failure, unless it belongs to an earlier version.

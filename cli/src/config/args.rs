@@ -16,6 +16,9 @@ pub struct NodeArgs {
     /// Additional API listen address for Chronos clients, e.g. 127.0.0.1:4400 [default: none]
     #[arg(long, value_name = "ADDR")]
     pub(super) chronos: Option<String>,
+    /// Additional API listen address for Mesos frameworks and tools, e.g. 0.0.0.0:5050 [default: none]
+    #[arg(long, value_name = "ADDR")]
+    pub(super) mesos: Option<String>,
     /// Listen address for cluster traffic (UDP) [default: 0.0.0.0:7443]
     #[arg(long, value_name = "ADDR")]
     pub(super) quic: Option<String>,
@@ -121,6 +124,7 @@ impl NodeArgs {
             "data-dir" => self.data_dir.clone(),
             "http" => self.http.clone(),
             "chronos" => self.chronos.clone(),
+            "mesos" => self.mesos.clone(),
             "quic" => self.quic.clone(),
             "wireguard-port" => self.wireguard_port.clone(),
             "name" => self.name.clone(),

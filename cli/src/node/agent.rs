@@ -80,8 +80,13 @@ fn agent_config(config: &NodeConfig) -> Result<AgentConfig> {
         advertise_host: config.advertise_host.clone(),
         own_ports: [config.http.port(), config.quic.port(), config.wireguard_port]
             .into_iter()
-            .chain(config.chronos.map(|address| address.port()))
+            .chain(config.additional_http.iter().map(|address| address.port()))
             .collect(),
+        api_port: Some(config.http.port()).filter(|port| {
+            *port != 0
+                && (config.http.ip().is_unspecified()
+                    || config.http.ip() == std::net::Ipv4Addr::LOCALHOST)
+        }),
         name: config.name.clone(),
         attributes: config.attributes.clone(),
         resources: config.resources.clone(),

@@ -319,7 +319,7 @@ async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, compon
 fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result<ApiConfig> {
     Ok(ApiConfig {
         http: config.http,
-        chronos: config.chronos,
+        additional_http: config.additional_http.clone(),
         socket: config.run_dir.join("bramble.sock"),
         open_api: config.open_api,
         open_to_external: !config.default_http,

@@ -52,6 +52,8 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
     }
     for (directory, markers) in &directories {
         check(directory, markers)?;
+        // Stopping the node unmounts its replicated volumes.
+        check_mounts(directory, (*directory == config.run_dir).then_some("volumes"))?;
     }
     if !options.yes && !confirm(&config, options).await? {
         bail!("nothing was removed");
@@ -80,6 +82,7 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
     cgroup.remove(&mut report)?;
     CgroupParent::of(&executors_cgroup(&config.cgroup_parent)).remove(&mut report)?;
     for (directory, _) in directories {
+        check_mounts(&directory, None)?;
         remove(&directory, &mut report)?;
     }
     if options.keep_data && config.data_dir.exists() {
@@ -112,26 +115,35 @@ fn check(directory: &Path, markers: &[&str]) -> Result<()> {
     {
         bail!("{display_path} is not a bramble directory; nothing was removed");
     }
+    Ok(())
+}
+
+/// Checks that nothing is mounted below a directory, except in the subdirectory `except`.
+fn check_mounts(directory: &Path, except: Option<&str>) -> Result<()> {
+    let (Ok(canonical), display_path) = (directory.canonicalize(), directory.display()) else {
+        return Ok(());
+    };
     let mounts =
         std::fs::read_to_string("/proc/self/mounts").context("failed to read the mount table")?;
     // Mounts of running tasks are in their own namespaces, so they do not appear in this table.
-    match mounted_below(&mounts, &canonical) {
+    match mounted_below(&mounts, &canonical, except) {
         Some(mount) => bail!(
             "{mount} is mounted below {display_path}, and its files would be lost; unmount it first. \
-             Nothing was removed"
+             No files were removed"
         ),
         None => Ok(()),
     }
 }
 
 /// Returns the first mount point below a directory. A mount on the directory itself is ignored.
-fn mounted_below(mounts: &str, directory: &Path) -> Option<String> {
+fn mounted_below(mounts: &str, directory: &Path, except: Option<&str>) -> Option<String> {
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
     // The kernel escapes spaces and tabs as octal sequences.
     let mut points = points.map(|point| point.replace("\\040", " ").replace("\\011", "\t"));
     points.find(|point| {
         let path = Path::new(point);
-        path.starts_with(directory) && path != directory
+        let is_excepted = except.is_some_and(|name| path.starts_with(directory.join(name)));
+        path.starts_with(directory) && path != directory && !is_excepted
     })
 }
 
@@ -292,10 +304,13 @@ mod tests {
     fn only_mounts_inside_count() {
         let mounts = "/dev/sda1 / ext4 rw 0 0\n/dev/sdb1 /var/lib/bramble ext4 rw 0 0\n";
         let data = Path::new("/var/lib/bramble");
-        assert_eq!(mounted_below(mounts, data), None);
+        assert_eq!(mounted_below(mounts, data, None), None);
         let with_nfs = format!("{mounts}nas:/x /var/lib/bramble/volumes/a\\040b nfs rw 0 0\n");
-        assert_eq!(mounted_below(&with_nfs, data).as_deref(), Some("/var/lib/bramble/volumes/a b"));
-        assert_eq!(mounted_below(&with_nfs, Path::new("/var/lib/bram")), None);
+        assert_eq!(
+            mounted_below(&with_nfs, data, None).as_deref(),
+            Some("/var/lib/bramble/volumes/a b")
+        );
+        assert_eq!(mounted_below(&with_nfs, Path::new("/var/lib/bram"), None), None);
     }
 
     #[test]

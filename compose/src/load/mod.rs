@@ -106,6 +106,17 @@ impl Project {
         let Loader { mut notes, unset, .. } = loader;
         unset.iter().for_each(|name| notes.list(Topic::Unset, name));
         support::remove_unsupported(&mut root, &mut notes)?;
+        for kind in ["secrets", "configs"] {
+            for (_, definition) in root.children_mut(kind) {
+                let variable = definition.get("environment").and_then(Node::text);
+                if let Some(value) = variable.and_then(|variable| environment.get(variable)) {
+                    definition.set(
+                        "content",
+                        Node::new(definition.line, crate::yaml::Value::Text(value)),
+                    );
+                }
+            }
+        }
         Ok(Project { root, name, inactive, unset, notes, has_files: sources.read.is_some() })
     }
 

@@ -72,7 +72,10 @@ fn every_error_reports_its_location() {
         ("a: b", "services: expected 1 to 100"),
         ("services:", "services: expected 1 to 100"),
         ("services: {a: {image: x, x-bramble: {id: b}}}", "services.a.x-bramble.id: cannot be set"),
-        ("services: {a: {image: x}}\nvolumes: {v: {x-bramble: {copies: 2}}}", "not replicated"),
+        (
+            "services: {a: {image: x, volumes: ['v:/v']}}\nvolumes: {v: {x-bramble: {copies: 2}}}",
+            "x-bramble.size: is required",
+        ),
         ("services: {a: {image: x, deploy: 5}}", "services.a.deploy: expected a mapping"),
         ("services: {a: {image: x, scale: 2, deploy: {replicas: 3}}}", "scale and deploy.replicas"),
         ("services: [a]", "services: expected a mapping of service names"),

@@ -4,14 +4,24 @@
 use super::*;
 
 /// Translates the first file. The others are available under their paths.
-pub(super) fn with_files(files: &[(&str, &str)]) -> Result<Translation, TranslateError> {
+fn with_files(files: &[(&str, &str)]) -> Result<Translation, TranslateError> {
+    with_storage(files, None)
+}
+
+pub(super) fn with_storage(
+    files: &[(&str, &str)],
+    storage: Option<crate::Storage>,
+) -> Result<Translation, TranslateError> {
     let read = |path: &str| {
         let found = files.iter().find(|(name, _)| *name == path.trim_start_matches("./"));
         found.map(|(_, text)| text.as_bytes().to_vec()).ok_or(std::io::ErrorKind::NotFound.into())
     };
     let project = Project::load(Sources { read: Some(&read), ..Sources::of(&files[..1]) })?;
     let networks = [("outer".to_string(), false)].into();
-    planned(Input::Compose { project: &project, name: "" }, &Cluster { networks, ..cluster() })
+    planned(
+        Input::Compose { project: &project, name: "" },
+        &Cluster { networks, storage, ..cluster() },
+    )
 }
 
 #[test]

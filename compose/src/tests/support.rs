@@ -1,8 +1,9 @@
 //! Tests that the manual's list of Compose keys is complete, and true.
 
-use super::loading::with_files;
+use super::loading::with_storage;
 use super::*;
 use crate::support::{KEYS, Support, child, has_children};
+use crate::{ExistingVolume, PathKind, Storage};
 use std::collections::BTreeSet;
 
 /// Files that use every implemented key, each with a value that differs from its default.
@@ -26,11 +27,17 @@ fn every_key_of_the_specification_is_implemented_or_reported() {
 #[test]
 fn every_implemented_key_changes_the_translation() {
     let translate = |file: &Value| {
-        with_files(&[
-            ("compose.yaml", &file.to_string()),
+        let files = [
+            ("compose.yaml", &*file.to_string()),
+            (".env", "S=value"),
             ("a.env", "A='1'"),
             ("base.yaml", "services: {base: {image: 'base:${A:-0}', volumes: [./b.conf:/b]}}"),
-        ])
+        ];
+        let outer = ExistingVolume { name: Some("outer".into()), ..ExistingVolume::default() };
+        let paths = ["s", "c", "./s", "./c"].map(|path| (path.to_string(), PathKind::File));
+        let storage =
+            Storage { volumes: vec![outer], paths: Some(paths.into()), ..Storage::default() };
+        [None, Some(storage)].map(|storage| with_storage(&files, storage))
     };
     let mut effective = BTreeSet::new();
     for sample in serde_json::from_str::<Vec<Value>>(SAMPLES).unwrap() {

@@ -3,8 +3,11 @@
 use super::instance_sets::InstanceSets;
 use super::migration::plan_migration;
 use super::reconcile::held_by;
-use crate::model::{AgentId, App, AppId, DeploymentId, Goal, Instance, InstanceId, State, Task};
+use crate::model::{
+    AgentId, App, AppId, DeploymentId, Goal, Instance, InstanceId, Reservation, State, Task,
+};
 use crate::scheduler::Reason;
+use crate::volumes::leaves_with_drain;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A task that is still on the agent.
@@ -62,9 +65,12 @@ pub fn remaining_tasks<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Remai
         if !instance.owner.is_app() {
             return DrainStatus::Run;
         }
-        let is_resident = state.app_of(instance).is_some_and(App::is_resident);
-        if is_resident || instance.reservation.is_some() {
-            return DrainStatus::Data;
+        let has_data = state.app_of(instance).is_some_and(App::has_local_data);
+        if has_data || instance.reservation.is_some() {
+            let reserved = instance.reservation.iter().flat_map(Reservation::volume_ids);
+            let mut volumes = reserved.chain(task.volumes.values());
+            let leaves = volumes.next().is_some_and(|id| leaves_with_drain(state, id));
+            return if leaves { DrainStatus::Migrating } else { DrainStatus::Data };
         }
         if state.is_unreachable(task) {
             return DrainStatus::Unreachable;

@@ -2,6 +2,7 @@
 
 use super::Moves;
 use super::select::has_valid_placement;
+use crate::labels::{ReadyWhen, ready_when};
 use crate::model::{App, AppId, Goal, Instance, InstanceId, State, Time};
 
 #[derive(Clone)]
@@ -57,10 +58,12 @@ impl<'a> InstanceSets<'a> {
             set.push(instance);
             // An old task is judged by the checks that it was started with.
             let instance_app = state.app_of(instance).or(app);
-            if let (Some(instance_app), Some(task)) = (instance_app, &instance.task)
-                && instance_app.is_ready(task)
-                && !state.is_unreachable(task)
-            {
+            let serves = instance_app.zip(instance.task.as_ref()).is_some_and(|(app, task)| {
+                app.is_ready(task)
+                    && !state.is_unreachable(task)
+                    && ready_when(state, app) != ReadyWhen::Completed
+            });
+            if serves || instance.completed {
                 sets.serving.push(&instance.id);
             }
         }
@@ -95,7 +98,8 @@ impl<'a> InstanceSets<'a> {
         let Some(app) = self.app else { return self.new_ready_count() };
         let proven = |i: &&&Instance| {
             let task = i.task.as_ref().filter(|_| self.is_ready(i));
-            task.and_then(|task| state.proven_at(app, task)).is_some_and(|at| at <= now)
+            i.completed
+                || task.and_then(|task| state.proven_at(app, task)).is_some_and(|at| at <= now)
         };
         u32::try_from(self.new.iter().filter(proven).count()).unwrap_or(u32::MAX)
     }
@@ -103,6 +107,15 @@ impl<'a> InstanceSets<'a> {
     /// Counts the ready instances with goal `Running`.
     pub fn ready_count(&self) -> u32 {
         self.new_ready_count() + self.count_ready(&self.old)
+    }
+
+    /// Counts the instances with goal `Running` whose task has started, healthy or not.
+    pub fn started_count(&self) -> u32 {
+        let has_started = |i: &&&Instance| {
+            i.completed || i.task.as_ref().is_some_and(|task| task.started_at.is_some())
+        };
+        u32::try_from(self.new.iter().chain(&self.old).filter(has_started).count())
+            .unwrap_or(u32::MAX)
     }
 
     /// Counts the ready instances among `instances`.

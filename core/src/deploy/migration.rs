@@ -43,9 +43,9 @@ pub(super) fn plan_migration<'a>(
     sets: &InstanceSets<'a>,
     plan: &mut Option<CapacityPlan<'a>>,
 ) -> Option<Migration<'a>> {
-    // Tasks with volumes or devices stay, because data cannot move and the state does not record
-    // which other agents have the device.
-    if app.is_resident() || app.wants_devices() {
+    // Tasks with volumes follow their volumes. Tasks with devices stay, because the state does not
+    // record which other agents have the device.
+    if app.has_local_data() || app.wants_devices() {
         return None;
     }
     let (mut candidates, cause) = migration_candidates(state, sets)?;

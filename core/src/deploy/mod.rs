@@ -6,6 +6,7 @@
 
 mod drain;
 mod expired;
+mod global;
 mod instance_sets;
 mod layers;
 mod migration;
@@ -25,6 +26,7 @@ mod upgrade;
 
 pub use drain::{DrainStatus, RemainingTask, remaining_tasks};
 pub use expired::{expired, next_expiry};
+pub use global::{global_instances, scale_global};
 pub use layers::is_cyclic;
 pub use plan::{plan, plan_with_restarts};
 pub use progress::{Progress, Stage, VersionProgress, progress};

@@ -231,6 +231,7 @@ fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<SettledApp<'a
     // The state does not record whether another node grants the permissions that the app needs.
     let is_pinned = opted_out
         || app.is_single_instance()
+        || app.has_local_data()
         || app.wants_devices()
         || !app.permissions().is_empty()
         || !allows_surge(app);

@@ -4,6 +4,7 @@ use super::Moves;
 use super::instance_sets::InstanceSets;
 use super::select::choose_to_stop;
 use super::upgrade::Bounds;
+use crate::labels::{ReadyWhen, ready_when};
 use crate::model::{App, State};
 
 /// Returns the next moves of a Scale action. Scaling up waits until all instances are ready.
@@ -11,7 +12,11 @@ use crate::model::{App, State};
 pub(super) fn moves(state: &State, app: &App, sets: &InstanceSets<'_>, scaling_up: bool) -> Moves {
     let Moves { add, stop, .. } = to_count(state, app, sets);
     let settled = sets.desired_count() == app.instances && sets.stopping == 0;
-    let is_ready = !scaling_up || sets.ready_count() >= app.instances;
+    let ready = match ready_when(state, app) {
+        ReadyWhen::Started => sets.started_count(),
+        ReadyWhen::Healthy | ReadyWhen::Completed => sets.ready_count(),
+    };
+    let is_ready = !scaling_up || ready >= app.instances;
     let done = add == 0 && stop.is_empty() && settled && is_ready;
     Moves { add, stop, done, ..Moves::default() }
 }
@@ -21,7 +26,8 @@ pub(super) fn to_count(state: &State, app: &App, sets: &InstanceSets<'_>) -> Mov
     let current = sets.desired_count();
     let surplus = current.saturating_sub(app.instances);
     // A single-instance app starts its next task only after the previous task has exited.
-    let still_stopping = if app.is_single_instance() { sets.stopping } else { 0 };
+    let is_exclusive = app.is_single_instance() || app.stops_before_start();
+    let still_stopping = if is_exclusive { sets.stopping } else { 0 };
     // The app's bounds apply during a migration, so a stopping task counts until it has exited.
     let headroom = match sets.leaving {
         false => u32::MAX,

@@ -155,6 +155,7 @@ fn state_with(app: App, rows: &[Row]) -> State {
     let mut state = State::default();
     for (agent, rack) in [("n1", "r1"), ("n2", "r2")] {
         let agent = Agent {
+            storage: None,
             id: AgentId::new(agent),
             name: agent.into(),
             total: Resources::default(),

@@ -20,7 +20,7 @@ pub fn unreachable_commands(
     let mut served: BTreeMap<&AppId, bool> = BTreeMap::new();
     for (instance, toleration) in state.unreachable_instances() {
         let id = instance.id.clone();
-        let leased = state.app_of(instance).is_some_and(App::is_single_instance);
+        let leased = state.app_of(instance).is_some_and(App::is_fenced);
         let expired = toleration.expunge.is_some_and(|at| at <= now);
         if expired && leased {
             let agent = instance.task.as_ref().map(|task| &task.agent_id);

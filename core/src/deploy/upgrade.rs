@@ -18,7 +18,7 @@ impl Bounds {
     /// extra instance, and an app with volumes or devices may have one fewer.
     pub fn of(app: &App) -> Bounds {
         let is_singleton = app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true");
-        let is_pinned = app.is_resident() || app.wants_devices();
+        let is_pinned = app.is_resident() || app.wants_devices() || app.stops_before_start();
         let (min_ppm, over_ppm) = match is_singleton {
             true => (0, 0),
             // Persistent data is on one agent, so an extra instance would have no data to start

@@ -117,7 +117,7 @@ pub(super) fn ulimit(text: &str) -> Option<Ulimit> {
 }
 
 /// Parses a size in Docker's units, such as `64m`, `1.5g`, `512KiB`, `100` or `100b`.
-pub(super) fn bytes(text: &str) -> Option<u64> {
+pub fn bytes(text: &str) -> Option<u64> {
     let lower = text.to_ascii_lowercase();
     let lower = lower.strip_suffix('b').unwrap_or(&lower);
     let lower = lower.strip_suffix('i').unwrap_or(lower);

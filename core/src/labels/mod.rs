@@ -1,14 +1,19 @@
 //! App labels that bramble interprets, and warnings about ineffective labels.
 
 mod autoscale;
+mod lifecycle;
+mod replication;
 mod rollout;
 
 pub use crate::model::LABEL_PROJECT;
 pub use autoscale::{LABEL_AUTOSCALE_IDLE, LABEL_AUTOSCALE_METRIC, is_autoscale_label, policy};
+pub use lifecycle::*;
+pub use replication::{LABEL_REPLICATION, ReplicationOptions, replication_label};
 pub use rollout::duration_ms;
 pub(crate) use rollout::ready_after_ms;
 pub use rollout::{BadLabel, RolloutOptions, rollout_options};
 
+use crate::model::App;
 use crate::model::{
     LABEL_BLUE_GREEN, LABEL_CANARY, LABEL_DEVICES, LABEL_ON_PARTITION, LABEL_READY_AFTER,
     LABEL_REBALANCE, LABEL_RESIZE, LABEL_ROLLBACK_AFTER, RESIZE_BY_RESTART,
@@ -18,6 +23,13 @@ use autoscale::{
     LABEL_AUTOSCALE_CONCURRENCY, LABEL_AUTOSCALE_CPU, LABEL_AUTOSCALE_LATENCY, LABEL_AUTOSCALE_MAX,
     LABEL_AUTOSCALE_MEM, LABEL_AUTOSCALE_MIN, LABEL_AUTOSCALE_RPS,
 };
+
+/// `true`: the app's tasks may subscribe as Mesos frameworks without credentials.
+pub const LABEL_FRAMEWORK: &str = "BRAMBLE_FRAMEWORK";
+
+pub fn may_run_frameworks(app: &App) -> bool {
+    app.labels.get(LABEL_FRAMEWORK).is_some_and(|value| value == "true")
+}
 
 const PREFIX: &str = "BRAMBLE_";
 /// The directory that a Compose project without a name was deployed from.
@@ -40,7 +52,7 @@ pub const LABEL_DRAIN_TIMEOUT: &str = "BRAMBLE_DRAIN_TIMEOUT";
 /// The variables that bramble does not add to a task's environment, separated by commas.
 pub const LABEL_OMIT_ENV: &str = "BRAMBLE_OMIT_ENV";
 
-const KNOWN: [&str; 24] = [
+const KNOWN: [&str; 29] = [
     LABEL_AUTOSCALE_CONCURRENCY,
     LABEL_AUTOSCALE_CPU,
     LABEL_AUTOSCALE_IDLE,
@@ -56,13 +68,18 @@ const KNOWN: [&str; 24] = [
     LABEL_CERTIFICATE,
     LABEL_DEVICES,
     LABEL_DRAIN_TIMEOUT,
+    LABEL_FRAMEWORK,
+    LABEL_GLOBAL,
     LABEL_HTTP_TIMEOUT,
     LABEL_OMIT_ENV,
     LABEL_ON_PARTITION,
     LABEL_PROXY_PROTOCOL,
     LABEL_READY_AFTER,
+    LABEL_READY_WHEN,
     LABEL_REBALANCE,
+    LABEL_REPLICATION,
     LABEL_RESIZE,
+    LABEL_RESTART,
     LABEL_ROLLBACK_AFTER,
     LABEL_SERVICE,
 ];
@@ -75,6 +92,11 @@ pub fn label_warning(name: &str, value: &str) -> Option<String> {
     match name {
         LABEL_RESIZE => expect_value(RESIZE_BY_RESTART),
         LABEL_REBALANCE => expect_value("never"),
+        LABEL_FRAMEWORK | LABEL_GLOBAL => expect_value("true"),
+        LABEL_RESTART if value != "always" => expect_value(RESTART_ON_FAILURE),
+        LABEL_READY_WHEN if ReadyWhen::parse(value).is_none() => {
+            Some(format!("{name} has no effect unless set to started, healthy or completed"))
+        }
         _ if name.to_ascii_uppercase().starts_with(PREFIX) && !KNOWN.contains(&name) => {
             let hint = match closest_match(name, KNOWN) {
                 Some(suggestion) => format!("did you mean {suggestion}?"),

@@ -107,7 +107,7 @@ fn blue_green_conflict(app: &App, options: &RolloutOptions) -> Option<String> {
     if options.canary.is_some() {
         return Some(format!("cannot be used together with {LABEL_CANARY}: choose one of them"));
     }
-    if app.is_resident() {
+    if app.is_resident() || app.stops_before_start() {
         let reason = "the new instances would need the data that the old ones hold";
         return Some(format!("cannot be used with persistent volumes: {reason}"));
     }

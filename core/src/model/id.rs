@@ -67,8 +67,13 @@ string_id!(
 );
 
 string_id!(
-    /// A persistent volume of one instance (Marathon's `persistenceId`).
+    /// A volume. For a persistent volume of an instance, this is Marathon's `persistenceId`.
     VolumeId
+);
+
+string_id!(
+    /// A Mesos framework: letters, digits, `.` and `-`.
+    FrameworkId
 );
 
 impl GroupId {
@@ -154,6 +159,11 @@ impl TaskId {
         let (rest, incarnation) = self.0.rsplit_once('.')?;
         let (instance, _container) = rest.rsplit_once('.')?;
         Some(TaskId(format!("{instance}.{name}.{incarnation}")))
+    }
+
+    /// Returns whether an app owns this task, rather than a job or a framework.
+    pub fn is_of_app(id: &str) -> bool {
+        !id.starts_with('@')
     }
 
     /// Returns the task's instance, if the id has the format that bramble generates.

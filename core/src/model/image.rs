@@ -43,13 +43,14 @@ fn without_tag(name: &str) -> (&str, Option<&str>) {
 }
 
 impl App {
-    /// Returns the fully qualified image names of the app or of a pod's containers.
+    /// Returns the fully qualified image names of the app, its files and a pod's containers.
     pub fn images(&self) -> impl Iterator<Item = String> {
         let docker = self.container.iter().filter_map(|container| container.docker.as_ref());
         let pod_images = self.pod.iter().flat_map(|pod| &pod.containers);
         let pod_images =
             pod_images.filter_map(|container| Some(container.image.as_ref()?.id.as_str()));
-        docker.map(|docker| docker.image.as_str()).chain(pod_images).map(qualified_name)
+        let images = docker.map(|docker| docker.image.as_str()).chain(pod_images);
+        images.chain(self.files_images()).map(qualified_name)
     }
 }
 
@@ -61,7 +62,13 @@ impl State {
             self.apps.values().filter(|record| record.app.instances > 0 || record.scaled_to_zero);
         let jobs = self.jobs.values().map(|record| &*record.job.app);
         let users = jobs.chain(apps.map(|record| &*record.app));
-        users.flat_map(|app| app.images().map(move |image| (image, app))).collect()
+        let images = users.flat_map(|app| app.images().map(move |image| (image, app)));
+        let unseeded = self.volumes.values().filter_map(|it| Some((&it.name, it.seed.as_ref()?)));
+        let seeds = unseeded.filter_map(|(name, seed)| {
+            let mounts = |app: &&App| app.named_mounts().any(|mount| mount.name == name);
+            Some((qualified_name(seed), self.apps.values().map(|it| &*it.app).find(mounts)?))
+        });
+        images.chain(seeds).collect()
     }
 
     /// Returns the digests of an image, if it was loaded into the cluster under this name.

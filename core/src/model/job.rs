@@ -61,11 +61,6 @@ impl fmt::Display for JobName {
     }
 }
 
-impl InstanceId {
-    /// The id prefix of all job runs.
-    pub const JOB_PREFIX: &str = "@jobs_";
-}
-
 impl AppId {
     /// Whether this is the path of a job.
     pub fn is_job(&self) -> bool {
@@ -247,29 +242,6 @@ impl RunCounts {
         match (self.last_success, self.last_error) {
             (None, None) => None,
             (success, error) => Some(success >= error),
-        }
-    }
-}
-
-/// The owner of an instance, which decides what happens when a task exits.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Owner {
-    /// An app, whose task is replaced.
-    #[default]
-    App,
-    /// A job run, which either completes or is retried.
-    Job(Arc<Run>),
-}
-
-impl Owner {
-    pub fn is_app(&self) -> bool {
-        *self == Owner::App
-    }
-
-    pub fn run(&self) -> Option<&Run> {
-        match self {
-            Owner::App => None,
-            Owner::Job(run) => Some(run),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The data types of the cluster, with the names that Mesos and Marathon use.
 
 mod deployment;
+mod framework;
 mod group;
 mod id;
 mod image;
@@ -18,8 +19,10 @@ pub mod tasks;
 mod time;
 mod timestamp;
 mod user;
+mod volumes;
 
 pub use deployment::*;
+pub use framework::*;
 pub use group::*;
 pub use id::*;
 pub use image::*;
@@ -54,9 +57,15 @@ pub use tasks::assignment::*;
 pub use tasks::exit_reason::*;
 pub use tasks::history::*;
 pub use tasks::instance::*;
+pub use tasks::owner::*;
 pub use tasks::pod_status::*;
 pub use tasks::probing::*;
 pub use tasks::reservation::*;
 pub use tasks::unreachable::*;
 pub use time::*;
 pub use user::*;
+pub use volumes::exchange::*;
+pub use volumes::external::*;
+pub use volumes::record::*;
+pub use volumes::snapshot::*;
+pub use volumes::users::*;

@@ -13,6 +13,8 @@ pub struct TaskCounts {
     /// Tasks without health checks count as neither healthy nor unhealthy.
     pub healthy: u32,
     pub unhealthy: u32,
+    /// Instances that have finished their work, and are not restarted.
+    pub completed: u32,
 }
 
 /// The resources in use on an agent.
@@ -66,16 +68,16 @@ impl State {
 
     /// Returns the definition that an instance runs: its app at the instance's version.
     pub fn app_of<'a>(&'a self, instance: &'a Instance) -> Option<&'a App> {
-        if let Some(run) = instance.owner.run() {
-            return Some(&run.app);
+        if let Some(app) = instance.owner.definition() {
+            return Some(app);
         }
         self.record(&instance.app_id)?.at_version(instance.version)
     }
 
     /// Returns the definition with which to schedule an instance, or `None` if its app was removed.
     pub fn app_to_place<'a>(&'a self, instance: &'a Instance) -> Option<&'a App> {
-        match instance.owner.run() {
-            Some(run) => Some(&run.app),
+        match instance.owner.definition() {
+            Some(app) => Some(app),
             None => self.apps.get(&instance.app_id)?.at_version(instance.version),
         }
     }
@@ -109,6 +111,15 @@ impl State {
         let range =
             self.instances.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix));
         range.map(|(_, instance)| instance)
+    }
+
+    /// Returns a unique instance id from the log index and the time. The time is needed because a
+    /// cluster restored from a backup reuses indexes.
+    pub(crate) fn unused_instance_id(&self, path: &AppId) -> InstanceId {
+        let (index, now) = (self.applied_index, self.now.0);
+        let ids = (0u32..).map(|n| InstanceId::compose(path, &format!("{index:x}-{n}-{now:x}")));
+        let mut unused = ids.filter(|id| !self.instances.contains_key(id));
+        unused.next().unwrap_or_else(|| InstanceId::compose(path, "0"))
     }
 
     /// Returns the task with this id and its instance, if it is the instance's current task.
@@ -244,7 +255,8 @@ impl State {
 
     /// Counts an app's tasks by state and health.
     pub fn counts(&self, app_id: &AppId) -> TaskCounts {
-        let mut counts = TaskCounts::default();
+        let completed = self.instances_of(app_id).map(|i| u32::from(i.completed)).sum();
+        let mut counts = TaskCounts { completed, ..TaskCounts::default() };
         let tasks = self.instances_of(app_id).filter_map(|i| i.task.as_ref());
         for task in tasks.filter(|task| !self.is_unreachable(task)) {
             match task.state {
@@ -273,7 +285,9 @@ impl State {
                 (self.delay_of(i).until <= now && !self.waits_for_run(i)).then_some((i, app))
             })
             .collect();
-        waiting.sort_by_key(|(i, _)| (i.reservation.is_none(), i.since));
+        waiting.sort_by_key(|(i, app)| {
+            (i.reservation.is_none() && app.named_mounts().next().is_none(), i.since)
+        });
         let apps: BTreeSet<&AppId> = waiting.iter().map(|(i, _)| &i.app_id).collect();
         let placements = self.places_of(&apps);
         let ineligible: BTreeMap<&AppId, BTreeMap<AgentId, Ineligibility>> =
@@ -284,11 +298,12 @@ impl State {
             self.apps.get(app_id).is_some_and(|record| record.same_config(first, other))
         };
         let without_addresses = LazyCell::new(|| self.agents_without_addresses());
-        let ineligible_for = |app: &App| {
+        let ineligible_for = |app: &App, reservation: Option<&Reservation>| {
             let mut agents = ineligible.get(&app.id).cloned().unwrap_or_default();
             if !self.attachments_of(app).is_empty() {
                 agents.extend(without_addresses.clone());
             }
+            agents.extend(self.volume_conflicts(app, reservation));
             agents
         };
         waiting
@@ -299,7 +314,7 @@ impl State {
                 reservation: instance.reservation.as_ref(),
                 missing_secrets: self.missing_secrets(app),
                 avoided: avoided.get(&instance.app_id).cloned().unwrap_or_default(),
-                ineligible: ineligible_for(app),
+                ineligible: ineligible_for(app, instance.reservation.as_ref()),
                 placed: placements
                     .get(&instance.app_id)
                     .into_iter()
@@ -354,7 +369,7 @@ impl State {
 impl Instance {
     /// Returns whether the instance should run but has not been scheduled yet.
     pub fn is_waiting(&self) -> bool {
-        self.goal == Goal::Running && self.task.is_none()
+        self.goal == Goal::Running && self.task.is_none() && !self.completed
     }
 }
 

@@ -107,8 +107,8 @@ impl Instance {
 impl State {
     /// The definition in the agent's assignment ([`Instance::assigned_version`]).
     pub fn assigned_app<'a>(&'a self, instance: &'a Instance) -> Option<&'a App> {
-        if let Some(run) = instance.owner.run() {
-            return Some(&run.app);
+        if let Some(app) = instance.owner.definition() {
+            return Some(app);
         }
         self.record(&instance.app_id)?.at_version(instance.assigned_version())
     }

@@ -3,7 +3,8 @@
 //! No type here can hold a plaintext value; only masters and agents encrypt and decrypt.
 
 use super::{
-    App, EnvValue, NodeId, Pod, PodContainer, State, TaskSpec, Time, Volume, VolumeSource,
+    App, EnvValue, NodeId, OPTION_PASSWORD_SECRET, Pod, PodContainer, State, TaskSpec, Time,
+    Volume, VolumeSource, driver_option,
 };
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -109,6 +110,8 @@ pub enum SecretUse {
     File(String),
     /// Not delivered to the task. The agent uses the secret to pull the image.
     PullConfig,
+    /// Not delivered to the task. The password of the SMB share at this path in the container.
+    SharePassword(String),
 }
 
 /// Returns a secret name without its leading `/`, or `None` if the name is invalid.
@@ -136,7 +139,15 @@ impl App {
         });
         let docker = self.container.as_ref().and_then(|c| c.docker.as_ref());
         let pull = docker.and_then(|docker| docker.pull_config_secret.as_ref());
-        self.secrets_for(&self.env, files, pull)
+        let mut secrets = self.secrets_for(&self.env, files, pull);
+        for volume in self.container.iter().flat_map(|c| &c.volumes) {
+            if let Volume::External { container_path, options, .. } = volume
+                && let Some(name) = driver_option(options, OPTION_PASSWORD_SECRET)
+            {
+                secrets.push(self.secret(name, SecretUse::SharePassword(container_path.clone())));
+            }
+        }
+        secrets
     }
 
     /// The secrets that one container of this pod gets, without their values.
@@ -153,19 +164,20 @@ impl App {
         self.secrets_for(&env, files, pull)
     }
 
-    /// Resolves secret references. A name that the app does not define (which validation rejects)
+    /// Resolves a secret reference. A name that the app does not define (which validation rejects)
     /// refers to the secret with that name.
+    fn secret(&self, name: &str, usage: SecretUse) -> TaskSecret {
+        let source = self.secrets.get(name).map_or(name, String::as_str);
+        TaskSecret { source: secret_name(source).unwrap_or(source).to_string(), usage, value: None }
+    }
+
     fn secrets_for<'a>(
         &self,
         env: &BTreeMap<String, EnvValue>,
         files: impl Iterator<Item = (&'a String, &'a String)>,
         pull: Option<&String>,
     ) -> Vec<TaskSecret> {
-        let secret = |name: &String, usage: SecretUse| {
-            let source = self.secrets.get(name).unwrap_or(name);
-            let source = secret_name(source).unwrap_or(source).to_string();
-            TaskSecret { source, usage, value: None }
-        };
+        let secret = |name: &String, usage: SecretUse| self.secret(name, usage);
         let variables = env.iter().filter_map(|(variable, value)| match value {
             EnvValue::Secret(name) => Some(secret(name, SecretUse::Env(variable.clone()))),
             EnvValue::Plain(_) => None,

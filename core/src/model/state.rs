@@ -101,6 +101,14 @@ pub struct State {
     pub dropouts: BTreeMap<AgentId, Time>,
     #[serde(default, skip_serializing_if = "super::Overlay::is_default")]
     pub overlay: super::Overlay,
+    /// Named volumes, and from [`crate::level::VOLUMES`] on the persistent volumes of instances.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes: BTreeMap<VolumeId, super::VolumeRecord>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub frameworks: BTreeMap<super::FrameworkId, super::Framework>,
+    /// The roles that have a weight or a quota.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub roles: BTreeMap<String, super::RoleSettings>,
     /// The feature level of all masters: see [`crate::level`].
     #[serde(default)]
     pub level: u32,

@@ -120,6 +120,8 @@ impl State {
         filtered.secrets.retain(|name, _| is_visible(name));
         filtered.retained_data.retain(|_, retained| is_app_visible(&retained.app_id));
         filtered.jobs.retain(|name, _| is_app_visible(&name.path()));
+        filtered.volumes.retain(|_, volume| is_visible(&volume.scope));
+        filtered.frameworks.retain(|id, _| is_app_visible(&id.path()));
         filtered.callbacks.clear();
         filtered.users.clear();
         filtered

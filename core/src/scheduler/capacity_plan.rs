@@ -168,6 +168,7 @@ fn extra_demand<'a>(state: &'a State, app: &'a App, excluded: Option<&InstanceId
     if !state.attachments_of(app).is_empty() {
         ineligible.extend(state.agents_without_addresses());
     }
+    ineligible.extend(state.volume_conflicts(app, None));
     Demand {
         instance_id: InstanceId::compose(&app.id, "paper"),
         app,
@@ -233,6 +234,7 @@ fn offers_from_state(state: &State) -> Vec<Offer> {
             occupied_ports: vec![],
             denied: <_>::default(),
             supports_jobs: true,
+            api_port: None,
             tunnels: <_>::default(),
         }
     };

@@ -5,10 +5,10 @@
 
 use super::{Offer, Policy, Reason, enrich_offers, place, without_reserved};
 use crate::model::{
-    AgentId, App, AppId, Demand, Goal, Instance, InstanceId, PortRange, Reservation, State,
-    TaskPlacement,
+    AgentId, App, AppId, Demand, Goal, Ineligibility, Instance, InstanceId, PortRange, Reservation,
+    State, TaskPlacement,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of instances considered, so that a mistyped count of millions cannot keep the
 /// leader busy.
@@ -68,7 +68,7 @@ fn simulate(
     let placed = task_placements(state, &current);
     let mut reservations = unused_reservations(state, app, &retained);
     let (missing, ineligible) = (state.missing_secrets(app), state.ineligible_agents(&app.id));
-    let demands: Vec<Demand<'_>> = (0..forecast.desired.min(INSTANCES_CONSIDERED_MAX))
+    let mut demands: Vec<Demand<'_>> = (0..forecast.desired.min(INSTANCES_CONSIDERED_MAX))
         .map(|number| Demand {
             instance_id: InstanceId::compose(&app.id, &number.to_string()),
             app,
@@ -79,6 +79,7 @@ fn simulate(
             avoided: BTreeMap::new(),
         })
         .collect();
+    exceed_quota(state, app, &replaced, &mut demands);
     let offers =
         enrich_offers(&state_without_replaced(state, &app.id, &retained), offers, &demands);
     let placement = place(&offers, &demands, &Policy::default());
@@ -90,6 +91,25 @@ fn simulate(
     forecast.blockers =
         placement.refused.into_iter().last().map(|r| r.per_agent).unwrap_or_default();
     forecast
+}
+
+/// Makes the demands ineligible that the quota of the app's role has no room for.
+fn exceed_quota(state: &State, app: &App, replaced: &[&Instance], demands: &mut [Demand<'_>]) {
+    let role = app.sharing_role();
+    let Some(settings) = state.roles.get(role) else { return };
+    let replaced: BTreeSet<&InstanceId> = replaced.iter().map(|instance| &instance.id).collect();
+    let kept = state.instances.values().filter(|instance| !replaced.contains(&instance.id));
+    let kept =
+        kept.filter(|instance| state.app_of(instance).is_some_and(|it| it.sharing_role() == role));
+    let tasks = kept.filter_map(|it| it.task.as_ref()).filter(|task| !state.is_unreachable(task));
+    let mut left = tasks.fold(settings.quota, |left, task| left.minus(&task.resources));
+    for demand in demands {
+        if !left.holds(&app.resources) {
+            let quota = Ineligibility::Quota { role: role.into() };
+            demand.ineligible.extend(state.agents.keys().map(|id| (id.clone(), quota.clone())));
+        }
+        left = left.minus(&app.resources);
+    }
 }
 
 /// Splits the scheduled instances into those that this definition retains and those that it
@@ -113,7 +133,7 @@ fn unused_reservations<'a>(
         .instances_of(&app.id)
         .filter(move |i| i.goal != Goal::Decommissioned && !retained.contains(&i.id))
         .filter_map(|i| i.reservation.as_ref())
-        .filter(|r| r.fits(app))
+        .filter(|r| state.fits(r, app))
 }
 
 fn return_resources(offers: &mut [Offer], instances: &[&Instance]) {

@@ -11,6 +11,7 @@ mod ports;
 mod reason;
 mod reserved;
 mod run;
+mod volumes;
 
 pub use crate::command::InstancePlacement;
 pub(crate) use capacity_plan::{AgentFit, CapacityPlan};
@@ -20,6 +21,7 @@ pub use ports::enrich_offers;
 pub use reason::Reason;
 pub use reserved::without_reserved;
 pub use run::run_pending_reason;
+pub(crate) use volumes::{free_resources, storage_conflict};
 
 use crate::model::{
     AgentId, App, AppId, Demand, Ineligibility, InstanceId, Offer, ROLE_ANY, Resources, State,
@@ -230,6 +232,14 @@ fn rejection_reasons(
         }
         Some(Ineligibility::AddressesExhausted { subnet }) => {
             reasons.push(Reason::AddressesExhausted { subnet: *subnet });
+        }
+        Some(Ineligibility::Volume(conflict)) => {
+            let host = candidate.offer.hostname.clone();
+            reasons.push(Reason::Volume { conflict: conflict.clone(), host });
+        }
+        Some(Ineligibility::Quota { role }) => reasons.push(Reason::Quota { role: role.clone() }),
+        Some(Ineligibility::FairShare { role }) => {
+            reasons.push(Reason::FairShare { role: role.clone() })
         }
         None => {}
     }

@@ -1,6 +1,6 @@
 //! The reasons for declining an offer, based on the list in Marathon's contract, section 2.5.
 
-use crate::model::{BYTES_PER_MIB, Ipv4Cidr, Permission, ROLE_ANY};
+use crate::model::{BYTES_PER_MIB, Ipv4Cidr, Permission, ROLE_ANY, VolumeConflict};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
@@ -25,6 +25,11 @@ pub enum Reason {
     },
     /// The instance's volumes are on the agent `host`.
     NoCorrespondingReservationFound {
+        host: String,
+    },
+    /// The task cannot use its volumes on the agent `host`.
+    Volume {
+        conflict: VolumeConflict,
         host: String,
     },
     /// The agent `host` is draining.
@@ -77,6 +82,12 @@ pub enum Reason {
         subnet: Option<Ipv4Cidr>,
     },
     DeclinedScarceResources,
+    Quota {
+        role: String,
+    },
+    FairShare {
+        role: String,
+    },
 }
 
 impl Reason {
@@ -97,7 +108,9 @@ impl Reason {
     /// Marathon's name.
     pub fn as_str(&self) -> &'static str {
         match self {
-            Reason::UnfulfilledRole { .. } => "UnfulfilledRole",
+            Reason::UnfulfilledRole { .. } | Reason::Quota { .. } | Reason::FairShare { .. } => {
+                "UnfulfilledRole"
+            }
             Reason::UnfulfilledConstraint { .. }
             | Reason::Forbidden { .. }
             | Reason::SecretMissing { .. }
@@ -106,7 +119,9 @@ impl Reason {
             | Reason::NetworksUnsupported { .. }
             | Reason::AddressesExhausted { .. }
             | Reason::TaskMigrating => "UnfulfilledConstraint",
-            Reason::NoCorrespondingReservationFound { .. } => "NoCorrespondingReservationFound",
+            Reason::NoCorrespondingReservationFound { .. } | Reason::Volume { .. } => {
+                "NoCorrespondingReservationFound"
+            }
             Reason::AgentMaintenance { .. } => "AgentMaintenance",
             Reason::InsufficientCpus { .. } => "InsufficientCpus",
             Reason::InsufficientMemory { .. } => "InsufficientMemory",
@@ -137,6 +152,7 @@ impl Reason {
             Reason::NoCorrespondingReservationFound { host } => {
                 format!("the instance's volumes are on {host}")
             }
+            Reason::Volume { conflict, .. } => conflict.describe(),
             Reason::AgentMaintenance { .. } => "node is draining".to_string(),
             Reason::TaskMigrating => "a task of the app is migrating off this node".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
@@ -177,6 +193,10 @@ impl Reason {
             Reason::AddressesExhausted { subnet: None } => {
                 "the cluster range has no subnet left for this node".to_string()
             }
+            Reason::Quota { role } => format!("the task would exceed the quota of role {role}"),
+            Reason::FairShare { role } => {
+                format!("role {role} has its fair share, and a framework is waiting")
+            }
             Reason::DeclinedScarceResources => {
                 "the agent reserves its scarce resources".to_string()
             }
@@ -207,6 +227,7 @@ impl Reason {
                      wipe=true"
                 )
             }
+            Reason::Volume { conflict, host } => conflict.suggested_fix(host),
             Reason::AgentMaintenance { host } => format!("bramble undrain {host}"),
             Reason::TaskMigrating => "wait for the migration to finish".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
@@ -244,7 +265,51 @@ impl Reason {
                  network-range=CIDR`"
                     .to_string()
             }
+            Reason::Quota { .. } => "raise the quota with `bramble roles set`".to_string(),
+            Reason::FairShare { .. } => {
+                "add a node, or raise the role's weight with `bramble roles set`".to_string()
+            }
             Reason::DeclinedScarceResources => "request the scarce resource".to_string(),
+        }
+    }
+}
+
+impl VolumeConflict {
+    pub fn describe(&self) -> String {
+        match self {
+            Self::Unsupported => "this version of bramble does not support these volumes".into(),
+            Self::Elsewhere { volume, host } => format!("volume {volume} is on {host}"),
+            Self::Split { volume, other, .. } => {
+                format!("volumes {volume} and {other} are on different nodes")
+            }
+            Self::Busy { volume, operation } => {
+                format!("a {operation} of volume {volume} is in progress")
+            }
+            Self::NoBtrfs { reason } => format!("replicated volumes are unavailable: {reason}"),
+            Self::NoSpace { need_bytes, free_bytes } => {
+                let resource = "disk for volumes";
+                describe_shortage(resource, *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
+            }
+            Self::Sharer { sharer } => {
+                format!("{sharer} shares a volume and cannot run on this node")
+            }
+        }
+    }
+
+    /// Suggests how to resolve the conflict on the agent `host`.
+    pub fn suggested_fix(&self, host: &str) -> String {
+        match self {
+            Self::Unsupported => format!("update bramble on {host}"),
+            Self::Elsewhere { volume, .. } => format!("bramble volume move {volume} {host}"),
+            Self::Split { volume, other_host, .. } => {
+                format!("bramble volume move {volume} {other_host}")
+            }
+            Self::Busy { volume, .. } => format!("wait, or see bramble volume inspect {volume}"),
+            Self::NoBtrfs { .. } => format!("install btrfs-progs and the btrfs module on {host}"),
+            Self::NoSpace { .. } => {
+                "choose a smaller size; a replicated volume reserves twice its size".into()
+            }
+            Self::Sharer { sharer } => format!("change the constraints of {sharer}"),
         }
     }
 }

@@ -228,6 +228,7 @@ fn offer(name: &str, cpus_milli: u64, mem_bytes: u64) -> Offer {
         occupied_ports: vec![],
         denied: <_>::default(),
         supports_jobs: true,
+        api_port: None,
         tunnels: <_>::default(),
     }
 }
@@ -366,6 +367,7 @@ fn fixed_ports_outside_the_range_are_available_unless_a_task_holds_them() {
     let mut state = State::default();
     let total = Resources { cpus_milli: 1000, mem_bytes: 1000, disk_bytes: 1000, gpus: 0 };
     let agent = Agent {
+        storage: None,
         id: AgentId::new("n1"),
         name: "n1".into(),
         total,

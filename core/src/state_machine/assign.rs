@@ -3,12 +3,13 @@
 //! Offers are not in the log, so each placement is revalidated against the replicated state. This
 //! prevents overcommitting even if the scheduler had stale data.
 
-use super::networks;
+use super::{networks, volumes};
 use crate::command::InstancePlacement;
 use crate::event::{Event, RefusedAssignment};
+use crate::level;
 use crate::model::{
-    Agent, AgentId, App, Goal, HeldDevice, OverlayAddress, Protocol, Reservation, State, Task,
-    TaskContainer, TaskId, Usage,
+    Agent, AgentId, App, Goal, HeldDevice, InstanceId, OverlayAddress, Protocol, Reservation,
+    Resources, State, Task, TaskContainer, TaskId, Usage,
 };
 use crate::scheduler;
 use ::core::net::Ipv4Addr;
@@ -22,16 +23,17 @@ pub(super) fn assign(state: &mut State, assignments: &[InstancePlacement]) -> Ve
         let used = usage.entry(agent_id.clone()).or_insert_with(|| state.used_on(&agent_id));
         let checked = check(state, placed, used);
         match checked.and_then(|task| Ok((task, address(state, placed, &mut addresses)?))) {
-            Ok(((task, reservation), address)) => {
+            Ok(((mut task, reservation), address)) => {
                 used.resources = used.resources.plus(&task.resources);
-                let volumes = reservation.as_ref().map(Reservation::resources);
-                used.resources = used.resources.plus(&volumes.unwrap_or_default());
+                let added = added_space(state, &placed.instance_id, reservation.as_ref());
+                used.resources = used.resources.plus(&added);
+                volumes::attach(state, &placed.instance_id, reservation.as_ref(), &mut task);
                 used.ports.extend(task.ports.iter().copied());
                 used.devices.extend(task.devices.iter().cloned());
                 let task_id = task.id.clone();
                 if let Some(instance) = state.instances.get_mut(&placed.instance_id) {
                     (instance.task, instance.address) = (Some(task), address);
-                    instance.reservation = reservation.or(instance.reservation.take());
+                    instance.reservation = reservation;
                     let instance = Box::new(instance.clone());
                     events.push(Event::TaskAssigned { task_id, agent_id, instance });
                 }
@@ -63,8 +65,14 @@ fn address(
     allocated.map(Some).ok_or(RefusedAssignment::NoAddress)
 }
 
-/// Validates a placement and returns the new task, plus the reservation if this is the instance's
-/// first task.
+/// Returns the disk space that `reservation` takes beyond the instance's current one.
+fn added_space(state: &State, id: &InstanceId, reservation: Option<&Reservation>) -> Resources {
+    let current = state.instances.get(id).and_then(|instance| instance.reservation.as_ref());
+    let space = |it: Option<&Reservation>| it.map(Reservation::resources).unwrap_or_default();
+    space(reservation).minus(&space(current))
+}
+
+/// Validates a placement, and returns the new task and the instance's reservation.
 fn check(
     state: &State,
     placed: &InstancePlacement,
@@ -72,7 +80,7 @@ fn check(
 ) -> Result<(Task, Option<Reservation>), RefusedAssignment> {
     let instance =
         state.instances.get(&placed.instance_id).ok_or(RefusedAssignment::InstanceGone)?;
-    if instance.task.is_some() {
+    if instance.task.is_some() || instance.completed {
         return Err(RefusedAssignment::AlreadyPlaced);
     }
     let app = state.app_to_place(instance).ok_or(RefusedAssignment::InstanceGone)?;
@@ -97,14 +105,20 @@ fn check(
     if fit.first_violation(app, &agent.name).is_some() {
         return Err(RefusedAssignment::Unsuitable);
     }
-    let new_reservation = match &instance.reservation {
-        Some(reservation) if reservation.agent_id != agent.id => {
-            return Err(RefusedAssignment::NotReserved);
-        }
-        Some(_) => None,
-        None => Reservation::of(app, &instance.id, agent),
-    };
-    let volumes = new_reservation.as_ref().map(Reservation::resources).unwrap_or_default();
+    let reservation =
+        match (instance.reservation.clone(), Reservation::of(app, &instance.id, agent)) {
+            (Some(reservation), _) if reservation.agent_id != agent.id => {
+                return Err(RefusedAssignment::NotReserved);
+            }
+            (Some(current), Some(wanted)) if state.level >= level::VOLUMES => {
+                Some(current.extended(wanted))
+            }
+            (current, wanted) => current.or(wanted),
+        };
+    if state.volume_conflicts(app, instance.reservation.as_ref()).contains_key(&agent.id) {
+        return Err(RefusedAssignment::NotReserved);
+    }
+    let volumes = added_space(state, &instance.id, reservation.as_ref());
     // Same accounting as the scheduler: an agent that now offers less than its tasks hold has none
     // of that resource left, but may still take a task that does not need it.
     if !agent.total.minus(&used.resources).holds(&app.resources.plus(&volumes)) {
@@ -120,7 +134,7 @@ fn check(
         Some(_) => instance.id.pod_task(instance.incarnation),
         None => instance.id.task(instance.incarnation),
     };
-    Ok((task(state, id, agent, app, placed), new_reservation))
+    Ok((task(state, id, agent, app, placed), reservation))
 }
 
 fn task(state: &State, id: TaskId, agent: &Agent, app: &App, placed: &InstancePlacement) -> Task {

@@ -2,7 +2,7 @@
 
 use super::groups;
 use crate::command::{AppChange, GroupChange, Rejection};
-use crate::labels::{LABEL_PROJECT, LABEL_WORKING_DIR, is_autoscale_label};
+use crate::labels::{LABEL_PROJECT, LABEL_WORKING_DIR, is_autoscale_label, is_lifecycle_label};
 use crate::level;
 use crate::model::{App, AppId, Goal, GroupId, GroupRecord, Instance, State, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,6 +162,7 @@ impl Draft {
                     (state.level >= level::JOBS && is_autoscale_label(label))
                         || (state.level >= level::PROJECT_LABEL && label == LABEL_PROJECT)
                         || (state.level >= level::WORKING_DIR_LABEL && label == LABEL_WORKING_DIR)
+                        || (state.level >= level::VOLUMES && is_lifecycle_label(label))
                 };
                 let resized = !restart && app.only_resizes(old, is_ignored_label);
                 let tasks = if resized { old.tasks_since() } else { version };

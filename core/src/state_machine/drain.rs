@@ -18,7 +18,7 @@ pub(super) fn drain(state: &mut State, agent_id: &AgentId) -> Result<Vec<Event>,
     if state.is_draining(agent_id) {
         return Ok(Vec::new());
     }
-    state.draining.insert(agent_id.clone(), Drain { since: state.now });
+    state.draining.insert(agent_id.clone(), Drain { since: state.now, moves_volumes: false });
     state.arrived.remove(agent_id);
     agents::mark_misplaced(state, agent_id);
     Ok(vec![Event::AgentDraining { agent_id: agent_id.clone(), draining: true }])

@@ -1,7 +1,7 @@
 //! Adds, stops and removes instances. An instance with volumes is parked between tasks, so that its
 //! data is kept.
 
-use super::{retention, runs};
+use super::{framework_tasks, retention, runs};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::level;
@@ -70,6 +70,7 @@ fn add_instances_of_version(
             .entry(id.clone())
             .or_insert_with(|| Instance::waiting(id.clone(), app_id.clone(), version, now));
         (instance.version, instance.goal, instance.since) = (version, Goal::Running, now);
+        instance.completed = false;
         let (instance_id, app_id) = (id.clone(), app_id.clone());
         events.push(Event::InstanceAdded { instance_id, app_id, version });
     }
@@ -94,7 +95,7 @@ fn stop(state: &mut State, ids: &[InstanceId], wipe: bool) -> Vec<Event> {
             retention::forget(state, id);
         }
         let Some(instance) = state.instances.get_mut(id) else { continue };
-        if !instance.owner.is_app() {
+        if instance.owner.run().is_some() {
             events.extend(runs::stop(state, std::slice::from_ref(id), false));
             continue;
         }
@@ -132,6 +133,16 @@ pub(super) fn retire(state: &mut State, id: &InstanceId, events: &mut Vec<Event>
     }
 }
 
+/// Gives up an instance whose task has an unknown outcome. A job run is retried if it has retries
+/// left.
+pub(super) fn lose(state: &mut State, id: &InstanceId, events: &mut Vec<Event>) {
+    if state.instances.get(id).is_some_and(|instance| instance.owner.run().is_some()) {
+        return events.extend(runs::lost(state, id));
+    }
+    framework_tasks::container_lost(state, id);
+    remove(state, id, events);
+}
+
 /// Removes an instance. If it was the last instance of a removed app, the app's record is dropped
 /// too.
 pub(super) fn remove(state: &mut State, id: &InstanceId, events: &mut Vec<Event>) {
@@ -152,7 +163,10 @@ pub(super) fn release_volume(
     agent_id: &AgentId,
     id: &VolumeId,
 ) -> Result<Vec<Event>, Rejection> {
-    let owns = |r: &Reservation| r.volumes.iter().any(|volume| volume.id == *id);
+    if state.volumes.get(id).is_some_and(|volume| volume.instance_of.is_none()) {
+        return Err(Rejection::VolumeInUse(id.clone()));
+    }
+    let owns = |r: &Reservation| r.holds(id);
     let owner = state.instances.values().find(|i| i.reservation.as_ref().is_some_and(owns));
     let owner = owner.map(|instance| (instance.id.clone(), instance.is_parked()));
     match owner.or_else(|| Some((retention::owner(state, id)?, true))) {

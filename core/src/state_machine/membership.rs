@@ -87,6 +87,9 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
     if state.level < level::NETWORKS {
         record.tunnel = None;
     }
+    if state.level < level::VOLUMES {
+        record.storage = None;
+    }
     let previous = state.agents.insert(agent.id.clone(), record);
     networks::allocate_subnets(state);
     if state.level >= level::SUBNETS {

@@ -12,6 +12,8 @@ mod callbacks;
 mod deployments;
 mod draft;
 mod drain;
+mod framework_tasks;
+mod frameworks;
 mod groups;
 mod images;
 mod instances;
@@ -31,6 +33,8 @@ mod service_ports;
 mod status;
 mod unreachable;
 mod users;
+mod volume_owners;
+mod volumes;
 
 pub use apps::{preview, preview_apps};
 pub(crate) use backoff::after_failure;
@@ -39,11 +43,12 @@ pub use deployments::DEPLOYMENTS_MAX;
 pub use secrets::{SECRETS_BYTES_MAX, SECRETS_MAX};
 pub use service_ports::{SERVICE_PORT_BEGIN, SERVICE_PORT_END};
 
-use crate::command::{Command, Entry, Rejection};
+use crate::command::{AppChange, Command, Entry, Rejection};
 use crate::event::Event;
 use crate::level;
-use crate::model::State;
+use crate::model::{App, State};
 use apps::{ChangeRequest, Unlocks};
+use std::sync::Arc;
 
 /// Applies a committed entry.
 ///
@@ -55,7 +60,9 @@ pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> 
     state.now = state.now.max(entry.now);
     state.applied_index = entry.index;
     let mut events = dispatch(state, &entry.command)?;
-    networks::follow(state, &entry.command);
+    let definitions = deployed_definitions(state, &entry.command);
+    networks::follow(state, &entry.command, &definitions);
+    volumes::follow(state, &definitions);
     if let Some(requester) = &entry.requester {
         audit::record_request(state, &entry.command, requester, &events);
     }
@@ -68,6 +75,20 @@ pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> 
         events.insert(0, Event::ChangeRequested { requester, command });
     }
     Ok(events)
+}
+
+/// Returns the definitions that an applied command may have put into effect.
+fn deployed_definitions(state: &State, command: &Command) -> Vec<Arc<App>> {
+    let current = |change: &AppChange| Some(state.apps.get(change.app_id())?.app.clone());
+    match command {
+        Command::ChangeApps { changes: apps, .. } | Command::ChangeGroup { apps, .. } => {
+            apps.iter().filter_map(current).collect()
+        }
+        Command::PutJob { job, .. } => vec![job.app.clone()],
+        Command::RunJob { app: Some(app), .. } => vec![Arc::new(App::clone(app))],
+        Command::RollBack { .. } => state.apps.values().map(|record| record.app.clone()).collect(),
+        _ => Vec::new(),
+    }
 }
 
 fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection> {
@@ -157,6 +178,11 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         }
         Command::RemoveNetwork { name } => networks::remove(state, name),
         Command::CheckTunnels => Ok(networks::check_tunnels(state)),
+        Command::ChangeVolume(change) => Ok(volumes::change(state, change)?),
+        Command::ChangeFramework { id, change } => Ok(frameworks::change(state, id, change)?),
+        Command::PutRole { name, settings } => {
+            Ok(frameworks::put_role(state, name, settings.clone())?)
+        }
         Command::RecordDropout { agent_id } => {
             if state.agents.contains_key(agent_id) {
                 state.dropouts.insert(agent_id.clone(), state.now);

@@ -11,6 +11,7 @@ use crate::model::{
 };
 use ::core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// How long a tunnel check lasts, in milliseconds.
 const CHECK_MS: u64 = 20_000;
@@ -72,28 +73,11 @@ pub(super) fn put_settings(state: &mut State, settings: &ClusterSettings) -> Vec
 
 /// Creates the networks that an applied command's definitions use for the first time, and removes
 /// the networks of Compose projects that have lost their last app.
-pub(super) fn follow(state: &mut State, command: &Command) {
+pub(super) fn follow(state: &mut State, command: &Command, definitions: &[Arc<App>]) {
     if state.level < level::NETWORKS {
         return;
     }
-    let ids: Vec<_> = match command {
-        Command::ChangeApps { changes: apps, .. } | Command::ChangeGroup { apps, .. } => {
-            apps.iter().map(AppChange::app_id).collect()
-        }
-        _ => Vec::new(),
-    };
-    let changed: Vec<_> =
-        ids.into_iter().filter_map(|id| Some(state.apps.get(id)?.app.clone())).collect();
-    changed.iter().for_each(|app| create_missing(state, app));
-    match command {
-        Command::PutJob { job, .. } => create_missing(state, &job.app),
-        Command::RunJob { app: Some(app), .. } => create_missing(state, app),
-        Command::RollBack { .. } => {
-            let all: Vec<_> = state.apps.values().map(|record| record.app.clone()).collect();
-            all.iter().for_each(|app| create_missing(state, app));
-        }
-        _ => {}
-    }
+    definitions.iter().for_each(|app| create_missing(state, app));
     let may_release = match command {
         Command::ChangeApps { changes, .. } => {
             changes.iter().any(|change| matches!(change, AppChange::Remove(_)))
@@ -108,7 +92,7 @@ pub(super) fn follow(state: &mut State, command: &Command) {
     }
 }
 
-fn create_missing(state: &mut State, app: &App) {
+pub(super) fn create_missing(state: &mut State, app: &App) {
     for Attachment { network, internal, .. } in state.attachments_of(app) {
         choose_range(state);
         if let Some(record) = state.overlay.networks.get_mut(&network) {

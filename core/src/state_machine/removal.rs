@@ -1,7 +1,7 @@
 //! Removes nodes, and replaces the keys that a removed node knew.
 
 use super::membership::rotate_token;
-use super::{instances, networks, runs};
+use super::{instances, networks, volume_owners};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{
@@ -40,6 +40,7 @@ pub(super) fn remove_node(
         cluster.rotation_due = true;
     }
     events.push(Event::NodeRemoved { node_id: node_id.clone(), name });
+    events.extend(volume_owners::leave_node(state, &agent_id));
     let is_on_node = |i: &&Instance| {
         let placed = i.task.as_ref().is_some_and(|task| task.agent_id == agent_id);
         placed || i.reservation.as_ref().is_some_and(|r| r.agent_id == agent_id)
@@ -47,10 +48,7 @@ pub(super) fn remove_node(
     let ids: Vec<InstanceId> =
         state.instances.values().filter(is_on_node).map(|i| i.id.clone()).collect();
     for id in ids {
-        match state.instances.get(&id).is_none_or(|instance| instance.owner.is_app()) {
-            true => instances::remove(state, &id, &mut events),
-            false => events.extend(runs::lost(state, &id)),
-        }
+        instances::lose(state, &id, &mut events);
     }
     state.agents.remove(&agent_id);
     state.unreachable_since.remove(&agent_id);
@@ -63,6 +61,7 @@ pub(super) fn remove_node(
     // The agent that could delete or restore the data is gone.
     state.released_volumes.remove(&agent_id);
     state.retained_data.retain(|_, data| data.reservation.agent_id != agent_id);
+    state.volumes.retain(|_, volume| volume.node.as_ref() != Some(&agent_id));
     Ok(events)
 }
 

@@ -24,10 +24,28 @@ pub(super) fn retain_or_release(state: &mut State, instance: Instance) {
     evict_oldest(state, &agent_id);
 }
 
-/// Marks the volumes for deletion by their agent. This is the only way in which data is deleted.
+/// Releases the volumes of a reservation, except those that have since become named volumes.
 pub(super) fn release(state: &mut State, reservation: Reservation) {
-    let released = state.released_volumes.entry(reservation.agent_id).or_default();
-    released.extend(reservation.volumes.into_iter().map(|v| (v.id, v.size_bytes)));
+    for volume in reservation.volumes {
+        match state.volumes.get(&volume.id) {
+            Some(record) if record.instance_of.is_none() => {}
+            Some(_) => release_record(state, &volume.id),
+            None if state.level >= level::VOLUMES => {}
+            None => {
+                let released = state.released_volumes.entry(reservation.agent_id.clone());
+                released.or_default().insert(volume.id, volume.size_bytes);
+            }
+        }
+    }
+}
+
+/// Removes a volume's record, and marks all its copies for deletion by their agents.
+pub(super) fn release_record(state: &mut State, id: &VolumeId) {
+    let Some(volume) = state.volumes.remove(id) else { return };
+    for agent_id in volume.holders().filter(|agent_id| state.agents.contains_key(agent_id)) {
+        let released = state.released_volumes.entry(agent_id.clone()).or_default();
+        released.insert(id.clone(), volume.reserved_bytes());
+    }
 }
 
 /// Releases the retained data of an instance.
@@ -73,11 +91,11 @@ pub(super) fn inherit(state: &mut State, app: &App) {
     if state.level < level::RETAINED_DATA {
         return;
     }
-    let agents = &state.agents;
-    let is_reachable =
-        |r: &Reservation| agents.get(&r.agent_id).is_some_and(|agent| agent.reachable);
-    for instance in state.instances.values_mut().filter(|i| i.app_id == app.id && !i.wiped) {
-        if instance.reservation.as_ref().is_some_and(|r| r.fits(app) && is_reachable(r)) {
+    let is_usable = |r: &Reservation| state.fits(r, app) && state.is_reachable(&r.agent_id);
+    let usable = state.instances_of(&app.id).filter(|i| !i.wiped);
+    let usable = usable.filter(|i| i.reservation.as_ref().is_some_and(is_usable));
+    for id in usable.map(|instance| instance.id.clone()).collect::<Vec<_>>() {
+        if let Some(instance) = state.instances.get_mut(&id) {
             instance.goal = Goal::Stopped;
         }
     }
@@ -85,6 +103,6 @@ pub(super) fn inherit(state: &mut State, app: &App) {
 
 /// Returns the instance whose retained data includes a volume.
 pub(super) fn owner(state: &State, volume: &VolumeId) -> Option<InstanceId> {
-    let has_volume = |data: &RetainedData| data.reservation.volumes.iter().any(|v| v.id == *volume);
-    state.retained_data.iter().find(|(_, data)| has_volume(data)).map(|(id, _)| id.clone())
+    let mut retained = state.retained_data.iter();
+    retained.find(|(_, data)| data.reservation.holds(volume)).map(|(id, _)| id.clone())
 }

@@ -81,7 +81,7 @@ pub(super) fn add(
         processed: 0,
     };
     let (path, now) = (name.path(), state.now);
-    let id = new_run_id(state, name);
+    let id = state.unused_instance_id(&path);
     let mut instance = Instance::waiting(id.clone(), path, run.app.version, now);
     instance.owner = Owner::Job(Arc::new(run));
     state.instances.insert(id.clone(), instance);
@@ -141,16 +141,6 @@ pub(super) fn requeue(state: &mut State, before: &Job) -> Vec<Event> {
         run.owner.clone_from(&job.owner);
     }
     events
-}
-
-/// Returns a unique run id from the log index and the time. The time is needed because a cluster
-/// restored from a backup reuses indexes.
-fn new_run_id(state: &State, name: &JobName) -> InstanceId {
-    let (index, now) = (state.applied_index, state.now.0);
-    let ids =
-        (0u32..).map(|n| InstanceId::compose(&name.path(), &format!("{index:x}-{n}-{now:x}")));
-    let mut unused = ids.filter(|id| !state.instances.contains_key(id));
-    unused.next().unwrap_or_else(|| InstanceId::compose(&name.path(), "0"))
 }
 
 /// Retries or finishes a run whose task has exited.

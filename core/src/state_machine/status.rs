@@ -1,10 +1,11 @@
 //! Applies task status updates, and decides what happens to an instance when its task exits.
 
-use super::{backoff, instances, resize, runs};
+use super::{backoff, framework_tasks, instances, resize, runs};
 use crate::event::Event;
+use crate::labels::runs_to_completion;
 use crate::level;
 use crate::model::{
-    AppId, BackoffStrategy, ExitReason, Goal, HealthCheck, HealthResult, Instance, InstanceId,
+    App, AppId, BackoffStrategy, ExitReason, Goal, HealthCheck, HealthResult, Instance, InstanceId,
     State, Task, TaskContainer, TaskExit, TaskFailure, TaskState, TaskStatus, Time,
 };
 
@@ -38,6 +39,7 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
         let exited = if new_state.is_terminal() { instance.task.take() } else { None };
         let failed_checks = newly_failing_checks(state, &changed, &was_failing);
         let id = changed.id.clone();
+        framework_tasks::container_changed(state, &changed, (was, was_healthy));
         events.push(Event::TaskStatusChanged {
             task_id,
             app_id: changed.app_id.clone(),
@@ -135,6 +137,10 @@ fn handle_exit(
     let Some(instance) = state.instances.get_mut(id) else { return };
     instance.since = now;
     instance.incarnation = instance.incarnation.saturating_add(1);
+    if instance.owner.framework().is_some() {
+        framework_tasks::container_exited(state, id, task, status);
+        return instances::remove(state, id, events);
+    }
     if !instance.owner.is_app() {
         return events.extend(runs::task_terminated(state, id, task, status));
     }
@@ -153,10 +159,16 @@ fn handle_exit(
     else {
         return instances::retire(state, id, events);
     };
-    if task.state.delays_launch() {
+    if task.state == TaskState::Finished && completes(state, app) {
+        state.instances.entry(id.clone()).and_modify(|instance| instance.completed = true);
+    } else if task.state.delays_launch() {
         let (strategy, is_stable_version) = (app.backoff, is_stable && !record.is_current(version));
         delay_launch(state, &app_id, &strategy, is_stable_version);
     }
+}
+
+fn completes(state: &State, app: &App) -> bool {
+    state.level >= level::VOLUMES && runs_to_completion(app)
 }
 
 /// Delays the next launch. With `is_stable_version`, only launches of a rollout's stable version
@@ -187,7 +199,8 @@ fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Task
         && (task.state, task.healthy, instance.goal)
             == (TaskState::Killed, Some(false), Goal::Running);
     let failed = matches!(task.state, TaskState::Failed | TaskState::Error | TaskState::Lost);
-    let exited = failed || unhealthy || task.state == TaskState::Finished;
+    let may_finish = state.app_of(instance).is_some_and(|app| completes(state, app));
+    let exited = failed || unhealthy || (task.state == TaskState::Finished && !may_finish);
     if !exited || !(failed || has_history) {
         return;
     }

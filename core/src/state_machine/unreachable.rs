@@ -1,6 +1,6 @@
 //! Updates tasks when their agent becomes unreachable or reconnects.
 
-use super::{drain, instances, runs};
+use super::{drain, framework_tasks, instances};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{AgentId, InstanceId, State};
@@ -34,6 +34,7 @@ pub(super) fn set_reachable(
         }
         if let Some(instance) = state.instances.get(&id) {
             let instance = Box::new(instance.clone());
+            framework_tasks::reachability_changed(state, &instance, reachable);
             events.push(Event::TaskReachable { instance, reachable });
         }
     }
@@ -62,10 +63,7 @@ pub(super) fn expunge(state: &mut State, ids: &[InstanceId]) -> Vec<Event> {
         let Some(instance) = state.instances.get(id) else { continue };
         let toleration = state.toleration(instance);
         if toleration.and_then(|p| p.expunge).is_some_and(|at| at <= state.now) {
-            match instance.owner.is_app() {
-                true => instances::remove(state, id, &mut events),
-                false => events.extend(runs::lost(state, id)),
-            }
+            instances::lose(state, id, &mut events);
         }
     }
     events

@@ -1,7 +1,7 @@
 //! The environment of a job's runs (Chronos).
 
-use super::{decimal, port_variables};
-use crate::model::{BYTES_PER_MIB, EnvValue, Instance, Run, Task};
+use super::{decimal, plain_variables, port_variables};
+use crate::model::{BYTES_PER_MIB, Instance, Run, Task};
 use std::collections::BTreeMap;
 
 /// Builds a run's environment. The job's variables never override those that identify the run and
@@ -9,10 +9,7 @@ use std::collections::BTreeMap;
 pub(super) fn environment(run: &Run, instance: &Instance, task: &Task) -> Vec<(String, String)> {
     let app = &run.app;
     let mut env: BTreeMap<String, String> = port_variables(app, task).into_iter().collect();
-    env.extend(app.env.iter().filter_map(|(name, value)| match value {
-        EnvValue::Plain(value) => Some((name.clone(), value.clone())),
-        EnvValue::Secret(_) => None,
-    }));
+    env.extend(plain_variables(app));
     let id = task.id.0.clone();
     let resources = &app.resources;
     env.extend(

@@ -27,7 +27,7 @@ pub(super) fn spec(app: &App, pod: &Pod, reserved: &[LocalVolume], task: &Task) 
         kill_grace_ms: grace.unwrap_or(KILL_GRACE_DEFAULT_MS),
         host_ports: task.ports.clone(),
         pod: containers,
-        disconnect: disconnect_policy(app),
+        disconnect: disconnect_policy(app, task),
         ..blank()
     }
 }
@@ -61,6 +61,7 @@ fn blank() -> TaskSpec {
         pod: Vec::new(),
         secrets: Vec::new(),
         disconnect: <_>::default(),
+        named_volumes: <_>::default(),
         devices: Vec::new(),
         check_ports: Vec::new(),
         probe_early: false,

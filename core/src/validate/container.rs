@@ -95,7 +95,7 @@ fn check_volume(app: &App, volume: &Volume, path: &str, violations: &mut Violati
             not_empty(violations, "hostPath", host_path);
         }
         Volume::Persistent { .. } => volume::persistent(app, volume, path, violations),
-        Volume::External { .. } => violations.add(format!("{path}/external"), volume::EXTERNAL),
+        Volume::External { .. } => volume::external(app, volume, path, violations),
         Volume::Secret { container_path, secret } => {
             not_empty(violations, "containerPath", container_path);
             violations.require(

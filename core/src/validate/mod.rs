@@ -81,6 +81,7 @@ pub fn validate_new(old: Option<&App>, new: &App) -> Vec<Violation> {
     exec_size::check(old, new, &mut violations);
     service::new_routes(old, new, &mut violations);
     network::new_networks(old, new, &mut violations);
+    volume::new_replication(old, new, &mut violations);
     violations.0
 }
 

@@ -1,9 +1,7 @@
 //! Rules for upgrades, scaling, retries and dependencies of an app.
 
 use super::{Violations, id_violations};
-use crate::model::{
-    App, LABEL_SINGLE_INSTANCE, PPM, Pod, PodVolume, UnreachableStrategy, Volume, VolumeSource,
-};
+use crate::model::{App, LABEL_SINGLE_INSTANCE, PPM, UnreachableStrategy, Volume};
 
 /// Maximum number of instances per app, so that a mistyped count cannot exhaust the memory of every
 /// master.
@@ -75,33 +73,18 @@ fn dependencies(app: &App, violations: &mut Violations) {
     }
 }
 
-/// Rejects changes that are not allowed for an app with persistent volumes, which is bound to its
-/// reservation.
+/// Rejects changes that leave the data of a persistent volume behind. Volumes may be added and may
+/// grow, and an external volume, which can take over the data, may replace one.
 pub(super) fn change(old: &App, new: &App, violations: &mut Violations) {
-    if !old.is_resident() {
-        return;
-    }
-    if let (Some(old), Some(new)) = (&old.pod, &new.pod) {
-        let persistent = |pod: &Pod| -> Vec<PodVolume> {
-            let is_persistent =
-                |v: &&PodVolume| matches!(v.source, VolumeSource::Persistent { .. });
-            pod.volumes.iter().filter(is_persistent).cloned().collect()
-        };
-        let unchanged = persistent(old) == persistent(new);
-        violations.require(unchanged, "/volumes", "Persistent volumes can not be changed!");
-    }
-    let persistent = |app: &App| -> Vec<Volume> {
-        let volumes = app.container.iter().flat_map(|c| c.volumes.iter());
-        volumes.filter(|v| matches!(v, Volume::Persistent { .. })).cloned().collect()
+    let is_kept = |(path, size): (&str, u64)| {
+        let mut volumes = new.container.iter().flat_map(|container| &container.volumes);
+        new.local_volumes().any(|(new_path, new_size)| new_path == path && new_size >= size)
+            || volumes.any(|it| matches!(it, Volume::External { container_path, .. } if container_path == path))
     };
     violations.require(
-        persistent(old) == persistent(new),
-        "/container/volumes",
-        "Persistent volumes can not be changed!",
-    );
-    violations.require(
-        old.resources == new.resources,
-        "/",
-        "Services with persistent volumes configured may not change resource requirements",
+        old.local_volumes().all(is_kept),
+        if old.is_pod() { "/volumes" } else { "/container/volumes" },
+        "Persistent volumes can not be changed! They can be added or enlarged, but not removed, \
+         renamed or shrunk",
     );
 }

@@ -1,11 +1,8 @@
-//! Validates persistent volumes. Unsupported settings are rejected instead of ignored.
+//! Validates persistent and external volumes. Unsupported settings are rejected instead of ignored.
 
 use super::{Violations, constraints};
-use crate::model::{App, Operator, Volume, VolumeMode};
-
-/// The message for external volumes: Marathon's text for a disabled feature, and an explanation.
-pub(super) const EXTERNAL: &str = "Feature external_volumes is not enabled: there are no volume \
-                                   drivers here; use a persistent volume, or a host volume";
+use crate::labels::{LABEL_REPLICATION, replication_label};
+use crate::model::{App, OPTION_PASSWORD_SECRET, Operator, Volume, VolumeMode, driver_option};
 
 /// A volume's id is the name of its directory, and file systems allow this many bytes.
 const VOLUME_ID_BYTES_MAX: usize = 255;
@@ -101,4 +98,43 @@ pub(super) fn persistent(app: &App, volume: &Volume, path: &str, violations: &mu
         violations.require(is_like, &path, "Operator must be one of LIKE, UNLIKE");
         constraints::one(constraint, &path, violations);
     }
+}
+
+pub(super) fn external(app: &App, volume: &Volume, path: &str, violations: &mut Violations) {
+    let Volume::External { container_path, options, size_mib, .. } = volume else { return };
+    if let Some(Err((field, message))) = volume.external_source() {
+        violations.add(format!("{path}/external/{field}"), message);
+    }
+    violations.require(
+        container_path.split('/').any(|part| !matches!(part, "" | "."))
+            && !container_path.split('/').any(|part| part == "..")
+            && !container_path.contains(char::is_control),
+        format!("{path}/containerPath"),
+        "must be a path below the root, without '..' segments or control characters",
+    );
+    violations.require(*size_mib != Some(0), format!("{path}/external/size"), "must be above 0");
+    violations.require(
+        driver_option(options, OPTION_PASSWORD_SECRET)
+            .is_none_or(|it| app.secrets.contains_key(it)),
+        format!("{path}/external/options/{OPTION_PASSWORD_SECRET}"),
+        "must refer to an existing secret",
+    );
+}
+
+/// Validates the replication label, unless the app already had it.
+pub(super) fn new_replication(old: Option<&App>, new: &App, violations: &mut Violations) {
+    let label = new.labels.get(LABEL_REPLICATION);
+    if label.is_none() || old.and_then(|old| old.labels.get(LABEL_REPLICATION)) == label {
+        return;
+    }
+    let path = format!("/labels/{LABEL_REPLICATION}");
+    if let Err(message) = replication_label(new) {
+        violations.add(&path, message);
+    }
+    violations.require(new.has_local_data(), &path, "requires a persistent or named volume");
+    violations.require(
+        new.named_mounts().all(|mount| mount.size_bytes > 0),
+        path,
+        "requires a size for each named volume",
+    );
 }

@@ -137,6 +137,7 @@ pub fn health_check() -> HealthCheck {
 
 pub fn agent(name: &str, cpus_milli: u64, mem_mib: u64) -> Agent {
     Agent {
+        storage: None,
         id: AgentId::new(name),
         name: name.to_string(),
         total: Resources {
@@ -187,6 +188,21 @@ impl TestCluster {
             cluster.must(Command::RegisterAgent { agent });
         }
         cluster
+    }
+
+    pub fn remove_node(&mut self, name: &str) {
+        self.state.cluster = Some(Cluster {
+            id: "id".into(),
+            ca_certificate: vec![1],
+            join_secret_sha256: "first".into(),
+            created_at: Time(0),
+            ca_key: None,
+            join_token: None,
+            previous: Vec::new(),
+            rotation_due: false,
+        });
+        let (node_id, join_secret_sha256) = (NodeId::new(name), "next".into());
+        self.must(Command::RemoveNode { node_id, join_secret_sha256, sealed: None });
     }
 
     pub fn apply(&mut self, command: Command) -> Result<Vec<Event>, Rejection> {
@@ -328,6 +344,7 @@ impl TestCluster {
                     occupied_ports: vec![],
                     denied: <_>::default(),
                     supports_jobs: true,
+                    api_port: None,
                     tunnels: <_>::default(),
                 };
                 offer.mark_devices(&allocated, true);
@@ -372,19 +389,9 @@ impl TestCluster {
         let instance = &self.state.instances[id];
         let task = instance.task.as_ref().expect("the instance has a task");
         let status = TaskStatus {
-            task_id: task.id.clone(),
-            sequence: task.last_sequence + 1,
-            state,
-            message: String::new(),
             healthy,
-            ip: None,
-            exit_code: None,
-            probes: None,
-            containers: Vec::new(),
             size: Some(SizeReport { version: instance.assigned_version(), refused: refusal }),
-            restarts: 0,
-            last_output: String::new(),
-            reason: None,
+            ..TaskStatus::new(task.id.clone(), task.last_sequence + 1, state)
         };
         self.must(Command::RecordStatus { statuses: vec![status] });
     }

@@ -292,22 +292,16 @@ fn status(state: &State, n: usize, to: u8, healthy: Option<bool>, skip: u32) -> 
     let to = [Staging, Starting, Running, Running, Finished, Failed, Killed, Lost][usize::from(to)];
     let task = nth(state.instances.values().filter_map(|i| i.task.as_ref()), n);
     TaskStatus {
-        task_id: task.map_or(TaskId::new("none"), |t| t.id.clone()),
-        sequence: task.map_or(1, |t| t.last_sequence + skip),
-        state: to,
-        message: String::new(),
         healthy,
-        ip: None,
-        exit_code: None,
-        probes: None,
-        containers: Vec::new(),
-        restarts: 0,
-        last_output: String::new(),
-        reason: None,
         size: task.and_then(|t| t.resizing()).map(|resize| SizeReport {
             version: resize.version,
             refused: (skip == 2).then(|| "in use".into()),
         }),
+        ..TaskStatus::new(
+            task.map_or(TaskId::new("none"), |t| t.id.clone()),
+            task.map_or(1, |t| t.last_sequence + skip),
+            to,
+        )
     }
 }
 
@@ -402,7 +396,7 @@ fn check_reservations(state: &State) -> Result<(), TestCaseError> {
         prop_assert_eq!(app.is_resident(), instance.reservation.is_some());
         if let Some(reservation) = &instance.reservation {
             prop_assert_eq!(&task.agent_id, &reservation.agent_id);
-            prop_assert!(reservation.fits(app));
+            prop_assert!(state.fits(reservation, app));
         }
     }
     Ok(())

@@ -149,19 +149,9 @@ fn a_status_is_applied_once_and_never_regresses() {
     cluster.place();
     let task_id = only_instance(&cluster, "/a").task.expect("placed").id;
     let status = |sequence, state, healthy| TaskStatus {
-        task_id: task_id.clone(),
-        sequence,
-        state,
         message: format!("report {sequence}"),
         healthy,
-        ip: None,
-        exit_code: None,
-        probes: None,
-        containers: Vec::new(),
-        size: None,
-        restarts: 0,
-        last_output: String::new(),
-        reason: None,
+        ..TaskStatus::new(task_id.clone(), sequence, state)
     };
     let mut report = |s: TaskStatus| {
         cluster.clock += 10;
@@ -346,7 +336,10 @@ fn counts_follow_tasks() {
     cluster.report(&ids[0], TaskState::Running, Some(true));
     cluster.report(&ids[1], TaskState::Running, Some(false));
     let counts = cluster.state.counts(&AppId::new("/a"));
-    assert_eq!(counts, TaskCounts { staged: 1, running: 2, healthy: 1, unhealthy: 1 });
+    assert_eq!(
+        counts,
+        TaskCounts { staged: 1, running: 2, healthy: 1, unhealthy: 1, completed: 0 }
+    );
 }
 
 #[test]

@@ -302,18 +302,7 @@ fn a_removed_node_loses_its_tunnels_and_frees_its_subnet() {
         BTreeMap::from([(last.clone(), Ineligibility::AddressesExhausted { subnet: None })]);
     assert_eq!(cluster.state.agents_without_addresses(), lacking);
     let subnet = cluster.state.overlay.subnets[&removed].cidr;
-    cluster.state.cluster = Some(Cluster {
-        id: "id".into(),
-        ca_certificate: vec![1],
-        join_secret_sha256: "first".into(),
-        created_at: Time(0),
-        ca_key: None,
-        join_token: None,
-        previous: Vec::new(),
-        rotation_due: false,
-    });
-    let (node_id, join_secret_sha256) = (NodeId::new("n0"), "next".into());
-    cluster.must(Command::RemoveNode { node_id, join_secret_sha256, sealed: None });
+    cluster.remove_node("n0");
     assert_eq!(cluster.state.overlay.subnets[&last].cidr, subnet);
     assert!(table(&cluster).cluster.nodes.iter().all(|node| node.id != removed));
 }

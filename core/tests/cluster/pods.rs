@@ -28,19 +28,9 @@ fn report_with_restarts(
     };
     let [first, second] = states;
     let status = TaskStatus {
-        task_id: task.id,
-        sequence: task.last_sequence + 1,
-        state: first.min(second),
-        message: String::new(),
-        healthy: None,
-        ip: None,
-        exit_code: None,
-        probes: None,
         containers: [("one", first), ("two", second), ("unknown", first)].map(container).into(),
-        size: None,
         restarts,
-        last_output: String::new(),
-        reason: None,
+        ..TaskStatus::new(task.id, task.last_sequence + 1, first.min(second))
     };
     cluster.must(Command::RecordStatus { statuses: vec![status] })
 }

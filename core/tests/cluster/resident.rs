@@ -121,6 +121,14 @@ fn a_wipe_releases_volumes_and_removing_the_app_retains_them() {
     assert!(cluster.state.terminating.is_empty() && released(&cluster).is_empty());
 }
 
+fn with_volume_at(path: &str, mut app: App) -> App {
+    let volume = app.container.as_mut().and_then(|container| container.volumes.first_mut());
+    if let Some(Volume::Persistent { container_path, .. }) = volume {
+        *container_path = path.into();
+    }
+    app
+}
+
 #[test]
 fn data_of_a_removed_app_is_retained_until_reused_or_expired() {
     let mut cluster = two_agents();
@@ -144,7 +152,7 @@ fn data_of_a_removed_app_is_retained_until_reused_or_expired() {
 
     // Another app does not get the data, nor does an app with other volumes.
     cluster.create(resident("/other", 1, 10));
-    cluster.create(resident("/db", 1, 11));
+    cluster.create(with_volume_at("logs", resident("/db", 1, 10)));
     cluster.finish();
     assert_eq!(retained(&cluster), old);
     remove(&mut cluster);
@@ -211,7 +219,8 @@ fn retained_data_is_limited_to_a_share_of_the_disk() {
     let mut cluster = TestCluster::with(vec![small]);
     let mut latest = BTreeSet::new();
     for (size, expected) in [(10, 1), (15, 2), (10, 2), (60, 1)] {
-        cluster.create(resident("/db", 1, size));
+        // An app with a volume at the same path gets the retained data back.
+        cluster.create(with_volume_at(&format!("data{size}"), resident("/db", 1, size)));
         cluster.finish();
         latest = volumes(&cluster);
         remove(&mut cluster);

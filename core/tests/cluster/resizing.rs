@@ -39,22 +39,11 @@ fn report_resizes(cluster: &mut TestCluster, refusal: Option<&str>) {
             continue;
         };
         let status = TaskStatus {
-            task_id: task.id.clone(),
-            sequence: task.last_sequence + 1,
-            state: TaskState::Running,
-            message: String::new(),
-            healthy: None,
-            ip: None,
-            exit_code: None,
-            probes: None,
-            containers: Vec::new(),
-            restarts: 0,
-            last_output: String::new(),
-            reason: None,
             size: Some(SizeReport {
                 version: instance.assigned_version(),
                 refused: refusal.map(str::to_string),
             }),
+            ..TaskStatus::new(task.id.clone(), task.last_sequence + 1, TaskState::Running)
         };
         cluster.must(Command::RecordStatus { statuses: vec![status] });
     }
@@ -208,19 +197,8 @@ fn a_later_resize_overrides_one_in_progress() {
     let task = stale.task.as_ref().expect("runs");
     let stale_report = SizeReport { version: stale.assigned_version(), refused: None };
     let status = TaskStatus {
-        task_id: task.id.clone(),
-        sequence: task.last_sequence + 1,
-        state: TaskState::Running,
-        message: String::new(),
-        healthy: None,
-        ip: None,
-        exit_code: None,
-        probes: None,
-        containers: Vec::new(),
         size: Some(stale_report),
-        restarts: 0,
-        last_output: String::new(),
-        reason: None,
+        ..TaskStatus::new(task.id.clone(), task.last_sequence + 1, TaskState::Running)
     };
     cluster.must(Command::RecordStatus { statuses: vec![status] });
     assert_eq!(cluster.state.deployments.len(), 1, "the report was for the earlier resize");

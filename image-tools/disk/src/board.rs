@@ -120,6 +120,22 @@ const ON_DEMAND: &[&str] = &[
     // Its dependencies include the CPU-specific ChaCha20, Poly1305 and Curve25519 modules.
     "wireguard",
     "fuse",
+    // Volumes. The kernel loads the checksum, character set and ciphers by name.
+    "loop",
+    "btrfs",
+    "crc32c",
+    "nfsv3",
+    "nfsv4",
+    "cifs",
+    "nls_utf8",
+    "cmac",
+    "ccm",
+    "gcm",
+    "ctr",
+    "ghash_generic",
+    "sha512_generic",
+    "hmac",
+    "md5",
     // USB network adapters
     "usbnet",
     "cdc_ether",
@@ -230,9 +246,16 @@ const ON_DEMAND_PI_5: &[&str] = &[
     "drivetemp",
     "virtio_net",
 ];
-/// Modules that some kernels lack: parts of brcmfmac that are new in Linux 6.2, and modules that
-/// only the Raspberry Pi vendor kernel has.
-const OPTIONAL_MODULES: &[&str] = &["brcmfmac_wcc", "brcmfmac_cyw", "raspberrypi_hwmon", "rp1"];
+/// Modules that some kernels lack: parts of brcmfmac that are new in Linux 6.2, modules that only
+/// the Raspberry Pi vendor kernel has, and hashes that newer kernels build in.
+const OPTIONAL_MODULES: &[&str] = &[
+    "brcmfmac_wcc",
+    "brcmfmac_cyw",
+    "raspberrypi_hwmon",
+    "rp1",
+    "ghash_generic",
+    "sha512_generic",
+];
 /// The modules required of a Raspberry Pi vendor kernel, whose configuration changes between
 /// releases: SD card, network and containers.
 const VENDOR_REQUIRED_MODULES: &[&str] = &[
@@ -263,6 +286,9 @@ pub struct Program {
 const PROGRAMS: &[Program] = &[
     Program { package: "nftables", path: "usr/sbin/nft" },
     Program { package: "e2fsprogs", path: "usr/sbin/e2fsck" },
+    Program { package: "btrfs-progs", path: "usr/bin/btrfs" },
+    Program { package: "btrfs-progs", path: "usr/sbin/mkfs.btrfs" },
+    Program { package: "tar", path: "usr/bin/tar" },
     Program { package: "dropbear-bin", path: "usr/sbin/dropbear" },
     Program { package: "dropbear-bin", path: "usr/bin/dropbearkey" },
 ];

@@ -4,12 +4,15 @@
 use super::error::ApiError;
 use bramble_core::command::Command;
 use bramble_core::docker::NetworkOption;
+use bramble_core::labels::LABEL_REPLICATION;
 use bramble_core::level;
 use bramble_core::model::{
-    App, NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, Network, Operator, State,
+    AgentId, App, NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, Network, Operator, Resources,
+    State,
 };
 use bramble_core::pattern::needs_ascii_classes;
 use bramble_protocol::rest::error::FieldError;
+use std::collections::BTreeMap;
 
 /// Total size of all current app, pod and job definitions. Every master holds them in memory.
 const DEFINITIONS_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -40,6 +43,12 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
     }
     if state.level < level::NETWORKS && definitions.iter().any(|app| needs_networks(app)) {
         return Err(ApiError::UpgradeFirst("networks"));
+    }
+    if state.level < level::VOLUMES && definitions.iter().any(|app| needs_volumes(state, app)) {
+        return Err(ApiError::UpgradeFirst("these volume settings"));
+    }
+    if let Some(message) = definitions.iter().find_map(|app| outgrows_node(state, app)) {
+        return refuse("/", message);
     }
     if let Some(message) = definitions.iter().find_map(|app| lacks_memory(state, app)) {
         return refuse("/mem", message);
@@ -106,6 +115,41 @@ fn needs_networks(app: &App) -> bool {
         || parameters.networks.iter().any(NetworkOption::is_named)
         || !parameters.network_aliases.is_empty()
         || app.networks.iter().any(has_labels)
+}
+
+/// Returns whether a definition uses or changes volumes in a way that earlier versions reject.
+fn needs_volumes(state: &State, app: &App) -> bool {
+    let old = state.apps.get(&app.id).map(|record| &*record.app);
+    let replicates = |app: &App| app.labels.contains_key(LABEL_REPLICATION);
+    let is_changed = |old: &App| {
+        old.is_resident()
+            && (old.resources != app.resources || old.local_volumes().ne(app.local_volumes()))
+    };
+    app.has_external_volumes()
+        || (replicates(app) && !old.is_some_and(replicates))
+        || old.is_some_and(is_changed)
+}
+
+/// Returns an error message if an app that cannot leave its nodes would no longer fit on them. Its
+/// tasks stop before their replacements start, so the change would take the app down.
+fn outgrows_node(state: &State, app: &App) -> Option<String> {
+    let old = &state.apps.get(&app.id).filter(|record| record.app.has_local_data())?.app;
+    let size = |app: &App| app.resources.plus(&app.volume_resources());
+    let growth = Some(size(app).minus(&size(old))).filter(|it| *it != Resources::default())?;
+    let mut needed: BTreeMap<&AgentId, Resources> = BTreeMap::new();
+    for task in state.instances_of(&app.id).filter_map(|instance| instance.task.as_ref()) {
+        let sum = needed.entry(&task.agent_id).or_default();
+        *sum = sum.plus(&growth);
+    }
+    let (agent, _) =
+        needed.into_iter().filter_map(|(id, it)| Some((state.agents.get(id)?, it))).find(
+            |(agent, needed)| !agent.total.minus(&state.used_on(&agent.id).resources).holds(needed),
+        )?;
+    Some(format!(
+        "{} does not fit on {}, which holds its volumes. Request less, free resources there, or \
+         move the data with `bramble volume move`",
+        app.id, agent.name
+    ))
 }
 
 fn has_new_pattern(app: &App) -> bool {

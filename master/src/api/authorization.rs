@@ -8,11 +8,11 @@ use super::endpoint::{Requirement, RouteMatch};
 use super::error::ApiError;
 use super::login::{self, Login};
 use super::network_permissions::denied_network;
-use bramble_core::command::{AppChange, Command, GroupChange, UserChange};
-use bramble_core::labels::LABEL_CERTIFICATE;
+use bramble_core::command::{AppChange, Command, GroupChange, UserChange, VolumeChange};
+use bramble_core::labels::{LABEL_CERTIFICATE, LABEL_REPLICATION, may_run_frameworks};
 use bramble_core::model::{
-    App, AppId, DeploymentId, GroupId, InstanceId, JobName, Permissions, Role, State, TaskId,
-    role_at,
+    App, AppId, DeploymentId, ExternalSource, GroupId, InstanceId, JobName, Permissions, Role,
+    State, TaskId, VolumeId, role_at,
 };
 use bramble_protocol::is_cluster_secret;
 
@@ -126,11 +126,11 @@ pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), Api
     }
 }
 
-/// Checks that the client may change a secret.
+/// Checks that the client may change a secret, or read or change the volumes in a scope.
 ///
 /// # Errors
 /// The user lacks the permission.
-pub(super) fn permit_secret(call: &RequestContext, name: &str) -> Result<(), ApiError> {
+pub(super) fn permit_name(call: &RequestContext, name: &str) -> Result<(), ApiError> {
     call.principal.user().map_or(Ok(()), |login| permit_path(login, name))
 }
 
@@ -250,7 +250,9 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
             let existing_secrets = existing_secrets.unwrap_or_default();
             let new_secrets =
                 secrets(&job.app).into_iter().filter(|secret| !existing_secrets.contains(secret));
-            [job.name.path().0].into_iter().chain(new_secrets).collect()
+            let existing = state.jobs.get(&job.name).map(|record| &*record.job.app);
+            let volumes = newly_mounted(state, existing, &job.app);
+            [job.name.path().0].into_iter().chain(new_secrets).chain(volumes).collect()
         }
         Command::RemoveJob { name }
         | Command::RunJob { name, .. }
@@ -260,8 +262,52 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
         Command::CreateNetwork { .. } | Command::RemoveNetwork { .. } | Command::CheckTunnels => {
             Vec::new()
         }
+        Command::ChangeVolume(change) => volume_scopes(state, change),
+        Command::ReleaseVolume { id, .. } => vec![scope_of(state, id)],
         _ => vec![CLUSTER_SCOPE.into()],
     }
+}
+
+/// Data without a record belongs to the cluster.
+fn scope_of(state: &State, id: &VolumeId) -> String {
+    state.volumes.get(id).map_or(CLUSTER_SCOPE, |volume| &volume.scope).into()
+}
+
+fn volume_scopes(state: &State, change: &VolumeChange) -> Vec<String> {
+    match change {
+        VolumeChange::Create(new) => {
+            let source = new.from.iter().map(|(id, _)| scope_of(state, id));
+            source.chain([new.scope.clone()]).collect()
+        }
+        VolumeChange::Update { id, .. } | VolumeChange::Remove { id, .. } => {
+            vec![scope_of(state, id)]
+        }
+        VolumeChange::Begin { id, .. } | VolumeChange::Failover { id, .. } => {
+            state.moves_with(id).into_iter().map(|id| scope_of(state, id)).collect()
+        }
+        VolumeChange::End { operation, .. } => {
+            let all = state.volumes.values();
+            let members =
+                all.filter(|it| it.operation.as_ref().is_some_and(|it| it.id == *operation));
+            members.map(|volume| volume.scope.clone()).collect()
+        }
+        _ => vec![CLUSTER_SCOPE.into()],
+    }
+}
+
+/// Returns the scopes of the existing volumes that a definition mounts for the first time, or with
+/// more access than before.
+fn newly_mounted(state: &State, old: Option<&App>, new: &App) -> Vec<String> {
+    let volumes = |app: &App| app.container.iter().flat_map(|it| it.volumes.clone()).collect();
+    let held: Vec<_> = old.map(volumes).unwrap_or_default();
+    let replication = |app: &App| app.labels.get(LABEL_REPLICATION).cloned();
+    let keeps_settings = old.and_then(replication) == replication(new);
+    let added = volumes(new).into_iter().filter(|it| !keeps_settings || !held.contains(it));
+    let scopes = added.filter_map(|volume| match volume.external_source()? {
+        Ok(ExternalSource::Named(mount)) => Some(state.volume_named(mount.name)?.1.scope.clone()),
+        _ => None,
+    });
+    scopes.collect()
 }
 
 /// Returns the apps of the deployments that a forced change cancels.
@@ -271,8 +317,7 @@ fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) 
     deployments.flat_map(|deployment| deployment.affected()).map(|id| id.0).collect()
 }
 
-/// Returns the app's path and the secrets that the change newly references, for its tasks or as its
-/// certificate.
+/// Returns the app's path and the secrets and volumes that the change newly references.
 fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
     let definition = match change {
         AppChange::Create(app) | AppChange::Update(app) => Some(app),
@@ -285,7 +330,20 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
         .into_iter()
         .flat_map(secrets)
         .filter(|secret| !existing_secrets.contains(secret));
-    [change.app_id().0.clone()].into_iter().chain(new_secrets).collect()
+    let existing = state.apps.get(change.app_id()).map(|record| &*record.app);
+    let volumes = definition.map(|app| newly_mounted(state, existing, app)).unwrap_or_default();
+    // A framework can run anything anywhere.
+    let cluster = definition
+        .into_iter()
+        .chain(existing)
+        .any(may_run_frameworks)
+        .then(|| CLUSTER_SCOPE.into());
+    [change.app_id().0.clone()]
+        .into_iter()
+        .chain(new_secrets)
+        .chain(volumes)
+        .chain(cluster)
+        .collect()
 }
 
 fn secrets(app: &App) -> Vec<String> {

@@ -8,7 +8,7 @@ use super::login::{Logins, Principal};
 use super::marathon::defaults::name_networks;
 use super::relay::{ForwardTarget, LeaderlessSince};
 use super::transport::query::Query;
-use super::web_ui::ViewCache;
+use super::web_ui::WebUi;
 use super::{Api, UsageSource};
 use crate::artifacts::Artifacts;
 use crate::masters::LeaderRoute;
@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Shared {
     pub(crate) api: Api,
     pub(crate) open_api: bool,
+    pub(crate) local_access: super::LocalAccess,
     /// Origins allowed to read responses (CORS).
     pub(crate) allow_origins: Vec<String>,
     pub(crate) artifacts: Option<Arc<Artifacts>>,
@@ -35,8 +36,7 @@ pub(crate) struct Shared {
     pub(crate) settings: serde_json::Value,
     /// Measures the resource usage of this host and its tasks.
     pub(crate) usage_source: UsageSource,
-    /// Rendered web UI views, shared between browsers.
-    pub(crate) view_cache: ViewCache,
+    pub(crate) web_ui: WebUi,
     /// The node's name.
     pub(crate) hostname: String,
     /// Default name for container networks that are defined without a name.
@@ -51,7 +51,6 @@ pub(crate) struct Shared {
     pub(crate) leaderless_since: LeaderlessSince,
     pub(crate) logins: Arc<Logins>,
     pub(super) requests: Semaphore,
-    pub(super) views: Semaphore,
     pub(crate) counts: Counts,
 }
 

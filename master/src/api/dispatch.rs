@@ -1,10 +1,11 @@
 //! The request pipeline: access check, limits, routing, handler and common headers, in that order.
 
-use super::access;
+use super::access::{self, Peer};
 use super::edit_locks::EditLocks;
 use super::endpoint::{self, PathBehavior, ResponseFormat, RouteMatch};
 use super::error::ApiError;
-use super::limits::{REQUESTS_MAX, STREAMS_MAX, VIEWS_MAX};
+use super::limits::{REQUESTS_MAX, STREAMS_MAX};
+use super::local_access::ConnectionTask;
 use super::login::revocation::{self, Access};
 use super::login::{self, Principal};
 use super::relay::{self, Forwarded, LeaderlessSince, Origin};
@@ -20,7 +21,7 @@ use crate::api::call::Shared;
 use axum::Router;
 use axum::body::Body;
 use axum::extract;
-use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,14 +38,16 @@ pub(crate) fn router(
     http: SocketAddr,
     shutdown: CancellationToken,
 ) -> Router {
+    let web_ui = web_ui::WebUi::start(&api.store, shutdown.clone());
     let shared = Shared {
         api,
         open_api: config.open_api,
+        local_access: config.local_access.clone(),
         allow_origins: config.allow_origins.clone(),
         artifacts: config.artifacts.clone(),
         settings: config.settings.clone(),
         usage_source: config.measured.clone(),
-        view_cache: <_>::default(),
+        web_ui,
         hostname: config.hostname.clone(),
         default_network_name: config.default_network_name.clone(),
         port: http.port(),
@@ -54,7 +57,6 @@ pub(crate) fn router(
         edit_locks: EditLocks::default(),
         leaderless_since: LeaderlessSince::default(),
         logins: <_>::default(),
-        views: Semaphore::new(VIEWS_MAX),
         requests: Semaphore::new(REQUESTS_MAX),
         counts: Counts::default(),
     };
@@ -106,15 +108,24 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     }
     let (method, headers) = (request.method(), request.headers());
     let target = endpoint::find(method, request.uri().path());
-    let is_public =
-        target.as_ref().is_some_and(|matched| matched.resource.behavior == PathBehavior::Public);
+    let behavior = target.as_ref().map(|matched| matched.resource.behavior);
+    let admits_guests = matches!(behavior, Some(PathBehavior::Guests | PathBehavior::TasksOnly));
+    let connection = request.extensions().get::<ConnectionTask>().cloned().unwrap_or_default();
     let principal = match forward_target {
         // Handlers of public paths do not depend on the client's identity.
-        _ if is_public => {
+        _ if behavior == Some(PathBehavior::Public) => {
             access::check(peer, method, headers, shared.open_api, true)?;
             Principal::Trusted
         }
+        None if behavior == Some(PathBehavior::TasksOnly) => {
+            guest(&shared, peer, (method, headers), &connection).await?
+        }
         None => match login::authenticate(&shared, peer, method, headers).await {
+            Err(ApiError::AccessDenied { .. } | ApiError::UntrustedLocal { .. })
+                if admits_guests =>
+            {
+                guest(&shared, peer, (method, headers), &connection).await?
+            }
             Err(error) if error.status() == StatusCode::UNAUTHORIZED && from_web_ui => {
                 let mut response = error.reply();
                 // The browser would show its own login dialog and cache those credentials
@@ -130,17 +141,15 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         },
         Some(_) => login::authenticate_forwarded(&shared, peer, user.as_deref(), headers).await?,
     };
+    if matches!(principal, Principal::Guest(_)) && !admits_guests {
+        return Err(ApiError::InvalidCredentials);
+    }
     let target = target.ok_or_else(|| {
         let is_metronome =
             METRONOME_PATHS.iter().any(|path| request.uri().path().starts_with(path));
         if is_metronome { ApiError::NoMetronome } else { ApiError::NoRoute }
     })?;
-    // Long-polling web UI requests must not use up the permits of ordinary requests.
-    let semaphore = match web_ui::is_long_poll(request.uri()) {
-        true => &shared.views,
-        false => &shared.requests,
-    };
-    let _permit = semaphore.try_acquire().map_err(|_| ApiError::TooManyRequests)?;
+    let _permit = shared.requests.try_acquire().map_err(|_| ApiError::TooManyRequests)?;
     let upgrade = request.extensions_mut().remove::<hyper::upgrade::OnUpgrade>();
     let hangup = request.extensions_mut().remove::<Hangup>().unwrap_or_default();
     let (parts, body) = request.into_parts();
@@ -161,6 +170,19 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     revocation::watch(&call);
     let reply = relay::route_request(target, &call, Content { body, upgrade }).await?;
     Ok(call.access.attach(reply))
+}
+
+async fn guest(
+    shared: &Shared,
+    peer: Peer,
+    (method, headers): (&Method, &HeaderMap),
+    connection: &ConnectionTask,
+) -> Result<Principal, ApiError> {
+    access::check(peer, method, headers, shared.open_api, true)?;
+    Ok(Principal::Guest(match peer {
+        Peer::UntrustedLocal(address, _) => shared.local_access.task_of(address, connection).await,
+        _ => None,
+    }))
 }
 
 /// Strips the scheme and host from a URI. Proxy-style requests include this node's scheme and host.

@@ -114,6 +114,10 @@ pub(crate) enum PathBehavior {
     Streamed,
     /// Does not require authentication.
     Public,
+    /// Clients without access reach the handler too, as [`super::login::Principal::Guest`].
+    Guests,
+    /// Every client is a guest, because only its task identifies it.
+    TasksOnly,
 }
 
 /// A path and its endpoints.
@@ -148,6 +152,7 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
     if segments.first().is_some_and(|first| first == "scheduler") {
         segments.insert(0, "v1".into());
     }
+    mesos_alias(&mut segments);
     let mut candidates = RESOURCES.iter().filter(|resource| {
         resource.behavior != PathBehavior::OwnMethodsOnly || resource.endpoint(method).is_some()
     });
@@ -155,6 +160,28 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
         let params = path::match_pattern(resource.path, &segments)?;
         Some(RouteMatch { resource, params })
     })
+}
+
+/// Mesos serves the endpoints of a master with and without `/master`, and DC/OS adds `/mesos`.
+fn mesos_alias(segments: &mut Vec<String>) {
+    let path = segments.join("/");
+    let name = path.trim_start_matches("mesos/").trim_start_matches("master/");
+    let is_state = ["state.json", "state-summary", "slaves", "frameworks", "tasks", "tasks.json"]
+        .contains(&&*path);
+    let own = [
+        "health",
+        "redirect",
+        "teardown",
+        "roles",
+        "version",
+        "metrics/snapshot",
+        "api/v1/scheduler",
+    ];
+    if is_state {
+        segments.insert(0, "master".into());
+    } else if own.contains(&name) {
+        *segments = name.split('/').map(String::from).collect();
+    }
 }
 
 impl Resource {

@@ -4,10 +4,12 @@
 
 use super::endpoint::{Endpoint, PathBehavior, Requirement, Resource, ResponseFormat, ServedBy};
 use super::marathon::{
-    apps, artifacts, deployments, events, groups, logging, mesos, pods, queue, system, tasks,
+    apps, artifacts, deployments, events, groups, logging, pods, queue, system, tasks,
 };
-use super::{jobs, metrics, native, static_pages, web_ui};
-use http::Method;
+use super::native::{frameworks, volumes};
+use super::transport::reply;
+use super::{jobs, mesos, metrics, native, static_pages, web_ui};
+use http::{Method, StatusCode};
 
 /// Syntax: `path, served_by[, behavior] { METHOD requirement[ format] => handler, ... }`
 macro_rules! resources {
@@ -37,12 +39,14 @@ macro_rules! resources {
 
 resources! {
     "/", Node { GET View Any => |_, _, _| Ok(static_pages::root()) }
-    "/ui/style.css", Node, Public { GET View Any => |_, _, _| web_ui::file("style.css") }
-    "/ui/script.js", Node, Public { GET View Any => |_, _, _| web_ui::file("script.js") }
-    "/ui/create.js", Node, Public { GET View Any => |_, _, _| web_ui::file("create.js") }
-    "/ui/terminal.js", Node, Public { GET View Any => |_, _, _| web_ui::file("terminal.js") }
-    "/ui/terminal.css", Node, Public { GET View Any => |_, _, _| web_ui::file("terminal.css") }
-    "/ui/icon.svg", Node, Public { GET View Any => |_, _, _| web_ui::file("icon.svg") }
+    // The leader serves the assets, so that they match its pages during a rolling upgrade.
+    "/ui/assets/{version}/{name+}", Leader, Public { GET View Any => |_, at, _| web_ui::asset(at.text(0), at.text(1)) }
+    "/ui/style.css", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "style.css") }
+    "/ui/script.js", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "script.js") }
+    "/ui/create.js", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "create.js") }
+    "/ui/terminal.js", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "terminal.js") }
+    "/ui/terminal.css", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "vendor/xterm.css") }
+    "/ui/icon.svg", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "icon.svg") }
     "/ui/login", Leader, Public {
         GET View Any => |call, _, _| web_ui::login_form(call),
         POST Own Any => |call, _, content| web_ui::log_in(call, content.body).await,
@@ -52,7 +56,7 @@ resources! {
     }
     "/ui/logout", Leader { POST Own Any => |call, _, _| web_ui::log_out(call).await }
     "/ui/part/images", Leader { GET ViewAll Any => |call, _, _| web_ui::images(call).await }
-    "/ui/part/volumes", Leader { GET ViewAll Any => |call, _, _| web_ui::volumes(call).await }
+    "/ui/part/volumes", Leader { GET View Any => |call, _, _| web_ui::volumes(call).await }
     "/ui/part/masters", Leader { GET View Any => |call, _, _| web_ui::masters(call) }
     "/ui/part/join", Leader { GET Trusted Any => |call, _, _| web_ui::join(call) }
     "/ui/part/usage/apps/{app+}", Leader {
@@ -62,7 +66,13 @@ resources! {
         GET View Any => |call, at, _| web_ui::usage_of_node(call, at.text(0)).await,
     }
     "/ui/backup", Leader { POST VerifiedAdmin Any => |call, _, content| web_ui::backup(call, content.body).await }
-    "/ui/{path*}", Leader { GET Own Any => |call, at, _| web_ui::view(call, at.text(0)).await }
+    "/ui/live/{path*}", Leader {
+        GET Own Stream => |call, at, content| web_ui::live(call, at.text(0), content.upgrade),
+    }
+    "/ui/logs/{app+}", Leader {
+        GET Own Stream => |call, at, content| web_ui::logs(call, at.text(0), content.upgrade),
+    }
+    "/ui/{path*}", Leader { GET Own Any => |call, at, _| web_ui::view(call, at.text(0)) }
     "/help", Node { GET View Any => |_, _, _| Ok(static_pages::help()) }
     "/api-console", Node { GET View Any => |_, _, _| Ok(static_pages::help()) }
     "/ping", Node { GET View Any => |call, _, _| Ok(system::ping(call)) }
@@ -249,12 +259,48 @@ resources! {
         DELETE Operate => |call, at, _| native::remove_image(call, at.text(0)).await,
     }
     "/v1/bramble/volumes", Leader {
-        /// List persistent volumes
-        GET ViewAll Stream => |call, _, _| native::volumes(call).await,
+        /// List volumes
+        GET View Stream => |call, _, _| volumes::list(call).await,
+        /// Create a named volume
+        POST Change => |call, _, content| volumes::create(call, content.body).await,
+    }
+    "/v1/bramble/volumes/{volume}/move", Leader, OwnMethodsOnly {
+        /// Move a volume to another node
+        POST Change => |call, at, content| volumes::move_to(call, at.text(0), content.body).await,
+    }
+    "/v1/bramble/volumes/{volume}/failover", Leader, OwnMethodsOnly {
+        /// Make a volume's newest copy the primary
+        POST Change => |call, at, content| volumes::fail_over(call, at.text(0), content.body).await,
+    }
+    "/v1/bramble/volumes/{volume}/rollback", Leader, OwnMethodsOnly {
+        /// Replace a volume's data with a snapshot
+        POST Change => |call, at, content| volumes::roll_back(call, at.text(0), content.body).await,
+    }
+    "/v1/bramble/volumes/{volume}/operation", Leader, OwnMethodsOnly {
+        /// Cancel a volume's move or conversion
+        DELETE Change => |call, at, _| volumes::cancel(call, at.text(0)).await,
+    }
+    "/v1/bramble/volumes/{volume}/archive", Leader, Streamed {
+        /// Export a volume as a tar archive
+        GET Change Any => |call, at, _| volumes::export(call, at.text(0)).await,
+        /// Replace a volume's data with a tar archive
+        PUT Change Stream => |call, at, content| volumes::import(call, at.text(0), content.body).await,
+    }
+    "/v1/bramble/volumes/{volume}/snapshots", Leader, OwnMethodsOnly {
+        /// Take a snapshot of a replicated volume
+        POST Change => |call, at, _| volumes::take_snapshot(call, at.text(0)).await,
+    }
+    "/v1/bramble/volumes/{volume}/snapshots/{snapshot}", Leader, OwnMethodsOnly {
+        /// Remove a snapshot
+        DELETE Change => |call, at, _| volumes::remove_snapshot(call, at.text(0), at.text(1)).await,
     }
     "/v1/bramble/volumes/{volume+}", Leader {
+        /// Show a volume with its copies and snapshots
+        GET View => |call, at, _| volumes::get(call, at.text(0)).await,
+        /// Change a volume's size or replication
+        PATCH Change => |call, at, content| volumes::update(call, at.text(0), content.body).await,
         /// Remove a volume that no app uses
-        DELETE Operate => |call, at, _| native::remove_volume(call, at.text(0)).await,
+        DELETE Change => |call, at, _| volumes::remove(call, at.text(0)).await,
     }
     "/v1/bramble/secrets", Leader {
         /// List secrets, without their values
@@ -432,6 +478,24 @@ resources! {
         /// Stop a job's runs
         DELETE Operate => |call, at, _| jobs::kill_runs(call, at.text(0)).await,
     }
+    "/v1/bramble/frameworks", Leader {
+        /// List Mesos frameworks
+        GET ViewAll => |call, _, _| Ok(frameworks::list(call)),
+    }
+    "/v1/bramble/frameworks/{framework+}", Leader {
+        /// Get a framework and its tasks
+        GET ViewAll => |call, at, _| frameworks::get(call, at.text(0)),
+        /// Tear down a framework, which kills its tasks
+        DELETE Operate => |call, at, _| frameworks::remove(call, at.text(0)).await,
+    }
+    "/v1/bramble/roles", Leader {
+        /// List roles with their weights, quotas and shares
+        GET ViewAll => |call, _, _| Ok(frameworks::roles(call)),
+    }
+    "/v1/bramble/roles/{role+}", Leader {
+        /// Set a role's weight and quota
+        PUT Admin => |call, at, content| frameworks::put_role(call, at.text(0), content.body).await,
+    }
     "/v1/bramble/runs", Leader {
         /// Run a command once
         POST Change => |call, _, content| jobs::run_once(call, content.body).await,
@@ -473,6 +537,16 @@ resources! {
     "/v1/scheduler/graph/dot", Leader { GET View Any => |call, _, _| Ok(jobs::dot(call)) }
     "/v1/scheduler/graph/csv", Leader { GET View Any => |call, _, _| Ok(jobs::csv(call)) }
 
+    "/api/v1/scheduler", LeaderOnly, Guests { POST Own => |call, _, content| mesos::scheduler(call, content.body).await }
+    "/api/v1/executor", LeaderOnly, TasksOnly { POST Own => |call, _, content| mesos::executor(call, content.body).await }
+    "/version", Node, Public { GET View => |_, _, _| Ok(mesos::version()) }
+    "/health", Node, Public { GET View Any => |_, _, _| Ok(reply::empty(StatusCode::OK)) }
+    "/redirect", Leader { GET View Any => |call, _, _| Ok(mesos::redirect(call)) }
+    "/teardown", Leader { POST Operate Any => |call, _, content| mesos::teardown(call, content.body).await }
+    "/roles", Leader { GET ViewAll => |call, _, _| Ok(mesos::roles(call)) }
+    "/metrics/snapshot", Leader { GET ViewAll => |call, _, _| Ok(mesos::metrics(call)) }
+    "/files/{action}", Leader { GET Operate Any => |call, at, _| mesos::files(call, at.text(0)).await }
+    "/state", Leader, Guests { GET View => |call, _, _| mesos::state(call) }
     "/master/{what}", Leader { GET View => |call, at, _| mesos::get(call, at.text(0)) }
     "/mesos/master/{what}", Leader { GET View => |call, at, _| mesos::get(call, at.text(0)) }
     "/mesos/{what}", Leader { GET View => |call, at, _| mesos::get(call, at.text(0)) }

@@ -73,8 +73,11 @@ pub(crate) enum ApiError {
     AgentUnknown(String),
     #[error("secret '{0}' does not exist")]
     SecretUnknown(String),
-    #[error("volume '{0}' does not exist")]
+    #[error("volume '{0}' does not exist. Run `bramble volume ls` to list volumes")]
     VolumeUnknown(String),
+    /// A volume's state does not allow the request, or its node could not serve it.
+    #[error("{0}")]
+    Volume(String),
     #[error("image '{0}' not found on any connected agent")]
     ImageUnknown(String),
     #[error("There is no leader")]
@@ -255,6 +258,7 @@ impl ApiError {
             | E::PluginUnknown(_)
             | E::NoArtifactStore
             | E::NoRoute => StatusCode::NOT_FOUND,
+            E::Volume(_) => StatusCode::CONFLICT,
             E::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             E::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
             E::MediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -433,6 +437,8 @@ fn rejection_status(rejection: &Rejection) -> StatusCode {
         | Rejection::UserUnknown(_)
         | Rejection::TokenUnknown { .. }
         | Rejection::NetworkUnknown(_)
+        | Rejection::Volume(bramble_core::command::VolumeRejection::Unknown(_))
+        | Rejection::Framework(bramble_core::command::FrameworkRejection::Unknown(_))
         | Rejection::SecretUnknown(_) => StatusCode::NOT_FOUND,
         Rejection::DependencyCycle
         | Rejection::JobCycle(_)

@@ -15,7 +15,7 @@ pub(crate) const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of concurrent requests (Marathon's `--http_max_concurrent_requests`).
 pub(crate) const REQUESTS_MAX: usize = 256;
-/// Maximum number of long-polling web UI requests. Clients over the limit must retry.
+/// Maximum number of web UI pages that receive updates. Clients over the limit must retry.
 pub(crate) const VIEWS_MAX: usize = 512;
 /// Maximum number of concurrent log, exec and image streams.
 pub(crate) const STREAMS_MAX: usize = 128;

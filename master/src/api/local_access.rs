@@ -4,11 +4,14 @@
 //! reach 127.0.0.1, so this module reads the owner of the client's socket from the kernel:
 //! `/proc/net/tcp` lists each socket with its user and an inode that its processes hold open.
 
+use bramble_core::model::TaskId;
 use nix::unistd::geteuid;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::OnceCell;
 
 /// Maximum number of attempts to find a socket.
 const LOOKUP_ATTEMPTS_MAX: usize = 3;
@@ -32,6 +35,10 @@ pub(crate) enum LocalClient {
     Unknown,
 }
 
+/// Remembers the task at the other end of a connection, because finding it is slow.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ConnectionTask(Arc<OnceCell<Option<TaskId>>>);
+
 /// A socket entry from `/proc/net/tcp`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
@@ -46,33 +53,42 @@ impl LocalAccess {
         if entry.uid != 0 && entry.uid != geteuid().as_raw() && Some(entry.uid) != self.owner {
             return LocalClient::User(entry.uid);
         }
-        match self.is_task_socket(entry.inode) {
-            Ok(true) => LocalClient::Task,
+        match self.task_with_socket(entry.inode) {
+            Ok(Some(_)) => LocalClient::Task,
             // If the socket has disappeared, the client may have been a task that did not wait for
             // the response.
-            Ok(false) if find_socket(client) == Some(entry) => LocalClient::Trusted,
+            Ok(None) if find_socket(client) == Some(entry) => LocalClient::Trusted,
             _ => LocalClient::Unknown,
         }
     }
 
-    fn is_task_socket(&self, inode: u64) -> io::Result<bool> {
-        let socket = format!("socket:[{inode}]");
-        for process in fs::read_dir("/proc")?.flatten() {
-            let path = process.path();
-            let is_process = process.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit);
-            if is_process && self.is_in_task_cgroup(&path) && has_open(&path, &socket) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+    /// Returns the task that connected from the local address `client`, whatever its user.
+    pub(crate) async fn task_of(
+        &self,
+        client: SocketAddr,
+        cache: &ConnectionTask,
+    ) -> Option<TaskId> {
+        let access = self.clone();
+        let find = move || access.task_with_socket(find_socket(client)?.inode).ok()?;
+        cache.0.get_or_init(async || tokio::task::spawn_blocking(find).await.ok()?).await.clone()
     }
 
-    /// Returns whether a process is in the tasks' cgroup, in any hierarchy.
-    fn is_in_task_cgroup(&self, process: &Path) -> bool {
+    fn task_with_socket(&self, inode: u64) -> io::Result<Option<TaskId>> {
+        let socket = format!("socket:[{inode}]");
+        let processes = fs::read_dir("/proc")?.flatten().filter(|process| {
+            process.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit)
+        });
+        let mut paths = processes.map(|process| process.path());
+        Ok(paths.find_map(|path| self.task_of_process(&path).filter(|_| has_open(&path, &socket))))
+    }
+
+    /// Returns the task whose cgroup a process is in, in any hierarchy.
+    fn task_of_process(&self, process: &Path) -> Option<TaskId> {
         let cgroups = fs::read_to_string(process.join("cgroup")).unwrap_or_default();
-        cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).any(|path| {
-            path.strip_prefix(&self.tasks)
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).find_map(|path| {
+            let rest =
+                path.strip_prefix(&self.tasks).filter(|it| it.is_empty() || it.starts_with('/'))?;
+            Some(TaskId::new(rest.split('/').nth(1).unwrap_or_default()))
         })
     }
 }

@@ -1,12 +1,14 @@
 //! This node's metrics, as Dropwizard JSON with Marathon's names and as Prometheus text.
 
 use super::call::RequestContext;
+use super::native::frameworks;
 use super::transport::accept::TEXT;
 use super::transport::reply::{self, Reply};
 use crate::masters::LeaderRoute;
 use bramble_core::alerts::{AlertKind, active_alerts};
 use bramble_core::model::{AgentId, AppId, Occurrence, State, TaskState};
 use bramble_protocol::gateway::AppTraffic;
+use bramble_protocol::native::FrameworkView;
 use bramble_protocol::usage::UsageReport;
 use http::{HeaderMap, StatusCode, header};
 use serde_json::{Map, Value, json};
@@ -245,6 +247,7 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
     let vitals: BTreeMap<_, _> =
         offers.iter().map(|offer| (offer.agent_id.clone(), offer.vitals.clone())).collect();
     let now = api.store.now();
+    framework_metrics(out, call);
     api.store.read(|state| {
         cluster_metrics(out, state);
         let alerts = active_alerts(state, &vitals, now);
@@ -263,6 +266,29 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
             out.value("bramble_problem", &labels, 1);
         }
     });
+}
+
+fn framework_metrics(out: &mut PrometheusText, call: &RequestContext) {
+    let all = frameworks::views(call);
+    let mut gauge = |name, help, value: fn(&FrameworkView) -> u64| {
+        out.head(name, "gauge", help);
+        all.iter()
+            .for_each(|it| out.value(name, &[("framework", &it.name), ("id", &it.id)], value(it)));
+    };
+    gauge("bramble_framework_connected", "1 while the scheduler is subscribed.", |it| {
+        it.connected.into()
+    });
+    gauge("bramble_framework_tasks", "Number of active tasks of a framework.", |it| {
+        it.active_tasks
+    });
+    out.head(
+        "bramble_role_dominant_share",
+        "gauge",
+        "Largest fraction of any resource that a role holds.",
+    );
+    for role in call.api().store.read(frameworks::role_views) {
+        out.value("bramble_role_dominant_share", &[("role", &role.name)], role.dominant_share);
+    }
 }
 
 fn cluster_metrics(out: &mut PrometheusText, state: &State) {
@@ -293,7 +319,8 @@ fn cluster_metrics(out: &mut PrometheusText, state: &State) {
         .map(|record| (record.app.id.as_str(), record.app.instances, state.counts(&record.app.id)))
         .collect();
     out.head("bramble_app_instances_wanted", "gauge", "Desired number of instances.");
-    for (app, desired, _) in &counts {
+    for (app, desired, counts) in &counts {
+        let desired = desired.saturating_sub(counts.completed);
         out.value("bramble_app_instances_wanted", &[("app", app)], desired);
     }
     out.head("bramble_app_instances_running", "gauge", "Number of running instances.");

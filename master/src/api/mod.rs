@@ -19,6 +19,7 @@ mod limits;
 mod local_access;
 mod login;
 mod marathon;
+mod mesos;
 mod metrics;
 mod native;
 mod network_permissions;
@@ -41,6 +42,7 @@ use crate::backup::BackupError;
 use crate::callers::Callers;
 use crate::events::Hub;
 use crate::findings::AppDiagnostics;
+use crate::frameworks::Frameworks;
 use crate::log_levels::LogLevels;
 use crate::masters::{Masters, Relayed};
 use crate::membership::administration::Administration;
@@ -71,8 +73,8 @@ use tokio_util::sync::CancellationToken;
 pub struct ApiConfig {
     /// TCP address to bind. Port 0 selects a free port (see [`Listeners::http`]).
     pub http: SocketAddr,
-    /// A second TCP address that serves the same API (`--chronos`).
-    pub chronos: Option<SocketAddr>,
+    /// More TCP addresses that serve the same API (`--chronos`, `--mesos`).
+    pub additional_http: Vec<SocketAddr>,
     /// Path of the local socket, which is created with mode 0600.
     pub socket: PathBuf,
     /// Accept requests from other hosts (`--open-api`).
@@ -138,6 +140,7 @@ pub struct Api {
     pub streams: Arc<dyn OpenStream>,
     pub queue: Arc<dyn AppDiagnostics>,
     pub offers: Arc<OfferBook>,
+    pub frameworks: Arc<Frameworks>,
     pub events: Arc<Hub>,
     pub vault: Arc<Vault>,
     /// Only on a master.

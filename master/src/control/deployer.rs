@@ -4,7 +4,7 @@ use super::{Control, RETRY_MS, sleep_or_never};
 use bramble_core::command::Command;
 use bramble_core::deploy::{self, IdSource};
 use bramble_core::lease::{LEASE_MARGIN_MS, LEASE_MS};
-use bramble_core::model::{AgentId, State};
+use bramble_core::model::{AgentId, State, Time};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,27 +66,35 @@ struct DeployPass {
 /// When this leader first saw each agent as unreachable. Tasks that must not run twice cannot rely
 /// on the replicated time: wall clocks can be changed, but this monotonic clock cannot.
 #[derive(Default)]
-struct UnreachableSince(BTreeMap<AgentId, Instant>);
+pub(super) struct UnreachableSince(BTreeMap<AgentId, (Time, Instant)>);
 
 impl UnreachableSince {
-    fn update(&mut self, state: &State) {
-        self.0.retain(|id, _| state.unreachable_since.contains_key(id));
-        for id in state.unreachable_since.keys() {
+    pub fn update(&mut self, state: &State) {
+        // An agent that returned between two passes has a new time in the state.
+        self.0.retain(|id, (since, _)| state.unreachable_since.get(id) == Some(since));
+        for (id, since) in &state.unreachable_since {
             if !self.0.contains_key(id) {
-                self.0.insert(id.clone(), Instant::now());
+                self.0.insert(id.clone(), (*since, Instant::now()));
             }
         }
     }
 
+    /// Returns for how many milliseconds each agent has been unreachable.
+    pub fn elapsed_ms(&self) -> BTreeMap<AgentId, u64> {
+        let ms = |since: &Instant| u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.0.iter().map(|(id, (_, since))| (id.clone(), ms(since))).collect()
+    }
+
     fn leases_expired(&self, id: &AgentId, now: Instant) -> bool {
-        self.0.get(id).is_some_and(|since| now >= *since + LEASE_EXPIRY)
+        self.0.get(id).is_some_and(|(_, since)| now >= *since + LEASE_EXPIRY)
     }
 
     /// Returns the time from `now` until the next agent's leases expire. Pass the same `now` as to
     /// the expiry check, or a lease that expires between the two would be missed until the next
     /// event.
     fn next_expiry(&self, now: Instant) -> Option<Duration> {
-        let remaining = |since: &Instant| (*since + LEASE_EXPIRY).checked_duration_since(now);
+        let remaining =
+            |(_, since): &(Time, Instant)| (*since + LEASE_EXPIRY).checked_duration_since(now);
         self.0.values().filter_map(remaining).filter(|remaining| !remaining.is_zero()).min()
     }
 }
@@ -126,6 +134,7 @@ fn reconcile(
         if control.rebalance && grace_remaining.is_zero() {
             commands.extend(deploy::rebalance(state, now));
         }
+        commands.extend(deploy::scale_global(state, &mut RandomIds));
         commands.extend(deploy::reconcile(state, &mut RandomIds));
         let until_unreachable = deploy::next_unreachable_deadline(state, now).map(|at| at.since_ms(now).max(1));
         let until_unreachable = until_unreachable.map(Duration::from_millis);
@@ -175,7 +184,7 @@ mod tests {
     #[test]
     fn a_lease_is_always_expired_or_awaited() {
         let (id, since) = (AgentId::new("n"), Instant::now());
-        let unreachable = UnreachableSince(BTreeMap::from([(id.clone(), since)]));
+        let unreachable = UnreachableSince(BTreeMap::from([(id.clone(), (Time(0), since))]));
         let millisecond = Duration::from_millis(1);
         let offsets = [Duration::ZERO, LEASE_EXPIRY - millisecond, LEASE_EXPIRY, LEASE_EXPIRY * 2];
         for (offset, expired) in offsets.into_iter().zip([false, false, true, true]) {

@@ -6,14 +6,17 @@ mod autopilot;
 mod autoscale;
 mod deployer;
 mod findings;
+mod frameworks;
 mod jobs;
 mod level;
 mod load;
 mod metric;
 mod scheduler;
+mod volumes;
 
 pub use findings::LoopDiagnostics;
 
+use crate::frameworks::Frameworks;
 use crate::offers::OfferBook;
 use crate::peer_contacts::PeerContacts;
 use crate::propose::Propose;
@@ -31,6 +34,7 @@ pub struct Control {
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
     pub offers: Arc<OfferBook>,
+    pub frameworks: Arc<Frameworks>,
     pub diagnostics: Arc<LoopDiagnostics>,
     /// Used to query agents for the resource usage of apps.
     pub streams: Arc<dyn OpenStream>,
@@ -58,7 +62,9 @@ pub async fn run(control: Control, stop: CancellationToken) {
         autopilot::run(&control, &stop),
         level::run(&control, &stop),
         autoscale::run(&control, &stop),
+        frameworks::run(&control, &stop),
         jobs::run(&control, &stop),
+        volumes::run(&control, &stop),
     );
 }
 

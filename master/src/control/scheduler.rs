@@ -1,4 +1,5 @@
-//! The scheduler: matches pending instances with current offers. Only this loop makes assignments.
+//! The scheduler: matches pending instances with current offers, and offers the rest to
+//! frameworks.
 
 use super::{Control, RETRY_MS, sleep_or_never};
 use crate::offers::Pending;
@@ -21,10 +22,12 @@ const REJECTED_RETRY_MS: u64 = 50;
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
     let mut offers = control.offers.watch();
+    let mut frameworks = control.frameworks.watch();
     let mut round = 0u64;
     loop {
         changes.mark_unchanged();
         offers.mark_unchanged();
+        frameworks.mark_unchanged();
         round += 1;
         let pass = schedule(control, round);
         if let Some(pause) = assign(control, pass.placement.decisions, &pass.needs).await {
@@ -39,6 +42,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             () = stop.cancelled() => return,
             changed = changes.changed() => if changed.is_err() { return },
             changed = offers.changed() => if changed.is_err() { return },
+            changed = frameworks.changed() => if changed.is_err() { return },
             () = sleep_or_never(pause) => {}
         }
     }
@@ -56,22 +60,21 @@ fn schedule(control: &Control, round: u64) -> SchedulePass {
     control.store.read(|state| {
         // Use the clock, because a launch delay may end while no entry is applied.
         let now = control.store.now();
-        let demands = state.demands(now);
+        let mut demands = state.demands(now);
         let offers =
             scheduler::without_reserved(state, scheduler::of_reachable_agents(state, offers));
         let offers = scheduler::enrich_offers(state, offers, &demands);
+        control.frameworks.restrict(state, &offers, &mut demands, now);
         let placement = scheduler::place(&offers, &demands, &Policy { port_seed: round });
         let requirements = demands
             .iter()
             .map(|demand| (demand.instance_id.clone(), demand.app.resources))
             .collect();
         control.diagnostics.record_placement(&placement, &offers, now);
-        let delayed = state.next_wake(now).map(|at| at.since_ms(now).max(1));
+        let next_round = control.frameworks.allocate(state, &offers, (&demands, &placement), now);
+        let wakes = state.next_wake(now).into_iter().chain(next_round);
         let retry_ms = (!placement.refused.is_empty()).then_some(POLL_INTERVAL_MS);
-        let next_ms = match (delayed, retry_ms) {
-            (Some(a), Some(b)) => Some(a.min(b)),
-            (a, b) => a.or(b),
-        };
+        let next_ms = wakes.map(|at| at.since_ms(now).max(1)).chain(retry_ms).min();
         SchedulePass { placement, needs: requirements, next_ms }
     })
 }

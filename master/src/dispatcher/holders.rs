@@ -1,4 +1,4 @@
-//! Finds the addresses of nodes that have an image, based on their sessions with this master.
+//! Finds the addresses of nodes that have an image or a volume, based on their sessions with this master.
 
 use super::Dispatcher;
 use bramble_core::model::{AgentId, NodeId};
@@ -13,7 +13,15 @@ pub(super) fn of(
     reference: &str,
     digest: Option<&str>,
 ) -> Vec<NodeObservation> {
-    let agents = dispatcher.holders.of(reference, digest, requester);
+    addresses(dispatcher, requester, &dispatcher.holders.of(reference, digest, requester))
+}
+
+/// Returns those of `agents` that are connected, with addresses that `requester` can use.
+pub(super) fn addresses(
+    dispatcher: &Dispatcher,
+    requester: &AgentId,
+    agents: &[AgentId],
+) -> Vec<NodeObservation> {
     let observed_address = |agent_id: &AgentId| {
         let sessions = dispatcher.sessions();
         let connection = sessions.get(agent_id).and_then(|session| session.link.connection());

@@ -112,6 +112,7 @@ async fn handle_frame(
             // If the queue is full, the pending request has the same effect.
             let _ = lease_requests.try_send(requested_ms);
         }
+        ToMaster::Volumes(update) => dispatcher.offers.volumes.apply(agent_id, update),
         ToMaster::Images(images) => dispatcher.holders.put(agent_id, images),
         ToMaster::FindHolders { request_id, reference, digest } => {
             let holders = holders::of(dispatcher, agent_id, &reference, digest.as_deref());
@@ -128,21 +129,7 @@ mod tests {
     use bramble_core::model::{TaskId, TaskState};
 
     fn status(sequence: u32) -> TaskStatus {
-        TaskStatus {
-            task_id: TaskId::new("a.instance-1._app.1"),
-            sequence,
-            state: TaskState::Running,
-            message: String::new(),
-            healthy: None,
-            ip: None,
-            exit_code: None,
-            probes: None,
-            containers: Vec::new(),
-            size: None,
-            restarts: 0,
-            last_output: String::new(),
-            reason: None,
-        }
+        TaskStatus::new(TaskId::new("a.instance-1._app.1"), sequence, TaskState::Running)
     }
 
     #[test]

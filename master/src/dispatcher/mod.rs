@@ -17,6 +17,7 @@ mod services;
 mod session;
 #[cfg(feature = "simulation")]
 mod simulated;
+mod volumes;
 
 use crate::callers::Callers;
 use crate::consensus::Leadership;

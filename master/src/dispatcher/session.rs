@@ -4,7 +4,7 @@
 use super::agent_link::AgentLink;
 use super::assignments::SentAssignments;
 use super::inbound::listen;
-use super::{DispatchError, Dispatcher, lease};
+use super::{DispatchError, Dispatcher, lease, volumes};
 use bramble_core::command::Command;
 use bramble_core::model::{Agent, AgentId, NodeId, NodeRole, State, TaskId, VolumeId};
 use bramble_core::services::ServiceTable;
@@ -208,6 +208,7 @@ async fn send_updates(
     let node_id = NodeId::new(agent_id.as_str());
     let mut sent = SentAssignments::default();
     let mut sent_released = Vec::new();
+    let mut sent_volumes = None;
     let mut sent_masters = Vec::new();
     let mut sent_members = None;
     let mut sent_services: Option<Arc<ServiceTable>> = None;
@@ -247,7 +248,7 @@ async fn send_updates(
         });
         // A task is stopped only after every gateway has stopped routing to it.
         let oldest_applied = applied_tables.borrow_and_update().values().min().copied();
-        let (set, recheck_at) = {
+        let ((set, volumes), recheck_at) = {
             let next_recheck = Cell::new(services.recheck_at);
             let is_routed = |task: &TaskId| {
                 let until = match services.stale {
@@ -258,9 +259,17 @@ async fn send_updates(
                 next_recheck.set(next_recheck.get().into_iter().chain(until).min());
                 until.is_some()
             };
-            let set = dispatcher.store.read(|state| sent.next(state, agent_id, vault, is_routed));
-            (set, next_recheck.get())
+            // Both come from the same state, so that no task arrives before its volume.
+            let desired = dispatcher.store.read(|state| {
+                (sent.next(state, agent_id, vault, is_routed), volumes::of(state, agent_id))
+            });
+            (desired, next_recheck.get())
         };
+        let volumes = volumes.map(|volumes| volumes::with_addresses(dispatcher, agent_id, volumes));
+        if let Some(volumes) = volumes.filter(|volumes| sent_volumes.as_ref() != Some(volumes)) {
+            frame::write_chunked(&mut send, &ToAgent::Volumes(volumes.clone())).await?;
+            sent_volumes = Some(volumes);
+        }
         if let Some(set) = set {
             tracing::debug!(%agent_id, generation = set.generation, put = set.put.len(),
                 remove = set.remove.len(), "sending assignments");

@@ -321,10 +321,7 @@ fn is_job_event(event: &Event) -> bool {
         Event::TaskAssigned { instance, .. }
         | Event::TaskStatusChanged { instance, .. }
         | Event::TaskReachable { instance, .. } => !instance.owner.is_app(),
-        Event::UnknownTaskEnded { task_id, .. } => {
-            let instance = task_id.instance();
-            instance.is_some_and(|id| id.as_str().starts_with(InstanceId::JOB_PREFIX))
-        }
+        Event::UnknownTaskEnded { task_id, .. } => !TaskId::is_of_app(task_id.as_str()),
         _ => false,
     }
 }

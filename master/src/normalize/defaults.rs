@@ -45,11 +45,9 @@ pub(super) fn for_kind(update: &AppUpdate, base: Option<&App>, app: &mut App) {
 }
 
 fn default_upgrade(app: &App) -> UpgradeStrategy {
-    let volumes = app.container.iter().flat_map(|c| &c.volumes);
-    let has_external = volumes.into_iter().any(|v| matches!(v, Volume::External { .. }));
     if app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true") {
         UPGRADE_SINGLE
-    } else if app.is_resident() || has_external {
+    } else if app.is_resident() || app.writes_shared_data() {
         UPGRADE_WITH_VOLUMES
     } else {
         UPGRADE_DEFAULT

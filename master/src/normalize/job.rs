@@ -223,8 +223,10 @@ fn app(
     let has_networks = reader.get("networks").is_some();
     reader.errors.extend(errors.into_iter().map(|error| with_job_path(error, has_networks)));
     if app.is_resident() {
-        reader
-            .add_error("container/volumes", "jobs cannot have persistent volumes. Use a hostPath");
+        reader.add_error(
+            "container/volumes",
+            "jobs cannot have persistent volumes. Use a named volume or a hostPath",
+        );
     }
     app
 }

@@ -40,6 +40,12 @@ pub struct AgentView {
     /// Service ports that the node cannot serve because other processes or tasks use them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub occupied_ports: Vec<u16>,
+    /// Whether named and external volumes can be used on the agent.
+    #[serde(default, rename = "namedVolumes")]
+    pub named_volumes: bool,
+    /// Whether the agent is connected and has the setting `allow-host-volumes`.
+    #[serde(default, rename = "hostVolumes")]
+    pub host_volumes: bool,
 }
 
 /// Resource amounts: `cpus` in cores, `mem` and `disk` in MiB, and whole `gpus`.
@@ -130,6 +136,9 @@ pub struct DrainView {
     pub since: Option<String>,
     /// Tasks still on the agent.
     pub tasks: Vec<DrainTask>,
+    /// The volumes that are moving off the agent or are about to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
 }
 
 /// A task that is still on a draining agent, with the reason.

@@ -33,6 +33,9 @@ pub struct PlannedChange {
     pub volumes: Vec<String>,
     /// Whether a new app reuses the data that was retained when it was removed.
     pub reuses_data: bool,
+    /// The named volumes that the app mounts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub named_volumes: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,6 +14,9 @@ pub struct Status {
     pub node: String,
     /// Version of bramble.
     pub version: String,
+    /// The cluster's feature level; 0 if the responding node is too old to report it.
+    #[serde(default)]
+    pub feature_level: u32,
     /// `host:port` of the leader's API; `None` while there is none.
     pub leader: Option<String>,
     /// Whether the responding node is the leader.

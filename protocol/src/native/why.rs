@@ -63,6 +63,9 @@ pub struct Why {
     pub staging: u32,
     /// Not placed yet.
     pub waiting: u32,
+    /// Instances that have exited with code 0 and are not restarted.
+    #[serde(default)]
+    pub completed: u32,
     /// Seconds until the next launch is allowed, after failures.
     pub delay_seconds: u64,
     /// IDs of the deployments that affect the app.

@@ -1,4 +1,4 @@
-"""Walk through the web UI in a browser, against a running node.
+"""Walk through the web UI's apps, images, jobs and settings in a browser, against one node.
 
 usage: walk.py URL ARCHIVE     ARCHIVE holds the image redis
 """
@@ -7,10 +7,12 @@ import json
 import re
 import sys
 
-from browser import browser, create, usable, watched
+from browser import (HOSTILE, browser, button, choose, confirm, create, fill, go, instances, link, row, scale,
+                     submit, title, usable, watched)
 from playwright.sync_api import Page, expect
 
-HOSTILE = "<img src=x onerror=alert(1)>"
+# More than the six connections that a browser opens to a host.
+TABS = 8
 COMPOSE = """services:
   web:
     image: redis
@@ -39,206 +41,368 @@ DROP = """(name) => {
 }"""
 
 
+def get(page: Page, path: str) -> dict:
+    return page.request.get(page.url.partition("/ui")[0] + path).json()
+
+
+def empty_cluster(page: Page) -> None:
+    expect(page.get_by_text("Run your first app")).to_be_visible()
+    expect(page.get_by_text("bramble up --token")).to_have_count(0)
+    usable(page, "an empty overview")
+    button(page, "Add node").click()
+    expect(page.get_by_text("bramble up --token")).to_be_visible()
+    token = page.locator("dialog pre").first.inner_text()
+    button(page, "Rotate token…").click()
+    confirm(page, "New nodes need the new token")
+    expect(page.locator("dialog pre").first).not_to_have_text(token)
+    button(page, "Close").click()
+
+
 def images(page: Page, archive: str) -> None:
-    page.get_by_role("link", name="Images").click()
+    go(page, "Images")
     page.locator("input[type=file]").set_input_files(archive)
-    output = page.locator("#load output")
-    expect(output).to_contain_text("redis", timeout=30_000)
-    expect(page.get_by_role("rowheader", name="redis")).to_be_visible(timeout=10_000)
-    page.evaluate(DROP, "none.tar")
-    expect(output).to_contain_text("none.tar: ", timeout=10_000)
+    prune = button(page, "Remove unused images…")
+    for remove in (lambda: choose(row(page, "redis"), "Remove…"), prune.click):
+        expect(row(page, "redis")).to_be_visible()
+        remove()
+        confirm(page, "from all nodes")
+        expect(page.get_by_text("No images yet")).to_be_visible()
+        page.locator("input[type=file]").set_input_files(archive)
+    expect(row(page, "redis")).to_be_visible()
+    page.evaluate(DROP, HOSTILE)
+    expect(page.locator("#upload output")).to_contain_text(f"{HOSTILE}: ")
     usable(page, "images")
 
 
-def one_app(page: Page) -> None:
-    create(page, "/shop/walk", "redis", f"while true; do echo 'it runs {HOSTILE}'; sleep 1; done")
-    rows = page.locator("main table").first.locator("tbody tr")
-    expect(rows.first).to_contain_text("running", timeout=20_000)
-    expect(page.locator("pre.log")).to_contain_text(f"it runs {HOSTILE}", timeout=10_000)
-    page.get_by_label("Instances").fill("2")
-    page.get_by_role("button", name="Scale").click()
-    expect(rows).to_have_count(2, timeout=20_000)
-    expect(rows.nth(1)).to_contain_text("running", timeout=20_000)
-    usable(page, "an app")
+def secrets_and_networks(page: Page) -> None:
+    go(page, "Secrets")
+    for name in ("shop/password", "spare"):
+        button(page, "Add secret").click()
+        submit(page, {"Name": name, "Value": HOSTILE}, "Save")
+    choose(row(page, "spare"), "Replace value…")
+    submit(page, {"Value": "other"}, "Save")
+    usable(page, "secrets")
+    choose(row(page, "spare"), "Delete…")
+    confirm(page, "cannot be recovered")
+    expect(row(page, "spare")).to_have_count(0)
+    go(page, "Networks")
+    button(page, "Create network").click()
+    fill(page, {"Name": HOSTILE})
+    button(page.get_by_role("dialog"), "Create").click()
+    expect(page.get_by_label("Name", exact=True)).to_have_attribute("aria-invalid", "true")
+    usable(page, "a dialog with an error")
+    page.get_by_label("Internal").check()
+    submit(page, {"Name": "backend"}, "Create")
+    expect(row(page, "backend")).to_contain_text("Blocked")
+    choose(row(page, "backend"), "Delete…")
+    confirm(page, "no data")
+    expect(page.get_by_text("No networks yet")).to_be_visible()
 
-    page.get_by_role("link", name="Terminal").first.click()
-    expect(page.locator("#terminal")).to_contain_text("#", timeout=15_000)
-    page.locator("#terminal").click()
+
+def logs_and_terminal(page: Page) -> None:
+    create(page, "/shop/walk", "redis", f"while :; do echo '{HOSTILE}'; echo warning >&2; sleep 0.2; done")
+    scale(page, 2)
+    lines = page.locator(".log li")
+    for colour in (1, 2):
+        expect(page.locator(f".log li:has(.i{colour})", has_text=HOSTILE).first).to_be_attached()
+    usable(page, "an app")
+    link(page, "Logs").click()
+    fill(page, {"Stream": "stderr"})
+    expect(lines.first).to_contain_text("warning")
+    fill(page, {"Filter logs": "img"})
+    expect(lines).to_have_count(0)
+    fill(page, {"Stream": "All streams"})
+    with page.expect_download() as download:
+        button(page, "Download").click()
+    saved = [line.split(" ", 3) for line in download.value.path().read_text().splitlines()]
+    times, names, _, texts = map(list, zip(*saved))
+    assert times == sorted(times) and len(set(names)) == 2 and set(texts) == {HOSTILE}, saved
+    fill(page, {"Instance": names[0]})
+    expect(lines.filter(has_not_text=names[0])).to_have_count(0)
+
+    link(page.locator(".tabs"), "Overview").click()
+    choose(instances(page), "Open terminal")
+    screen = page.locator(".xterm-rows")
+    expect(screen).to_contain_text("#")
     page.keyboard.type("echo $((6 * 7))0\n")
-    expect(page.locator("#terminal")).to_contain_text("420", timeout=10_000)
+    expect(screen).to_contain_text("420")
     usable(page, "a terminal")
     page.keyboard.type("exit 3\n")
-    expect(page.locator("#terminal-state")).to_contain_text("exited", timeout=10_000)
-    page.get_by_role("link", name="/shop/walk").click()
+    expect(page.locator("#terminal-state")).to_contain_text("exited")
+    button(page, "Reconnect").click()
+    expect(screen).not_to_contain_text("420")
+    link(page, "/shop/walk").click()
 
 
-def change(page: Page) -> None:
-    """Edit an app in the form, which preserves unknown fields, then roll back."""
-    page.get_by_role("link", name="Edit").click()
-    expect(page.get_by_label("JSON")).to_have_value(re.compile("walk"), timeout=10_000)
-    page.get_by_role("button", name="+ Labels").click()
-    row = page.locator("[data-map=labels] .row").last
-    row.get_by_label("Name").fill("note")
-    row.get_by_label("Value").fill(HOSTILE)
-    page.get_by_role("button", name="Preview placement").click()
-    expect(page.locator("#create output")).not_to_be_empty()
-    page.get_by_role("button", name="Save", exact=True).click()
-    expect(page.get_by_role("heading", level=1)).to_have_text("/shop/walk")
-    page.get_by_text("Versions").click()
-    expect(page.locator(".changes").first).to_contain_text("labels", timeout=20_000)
-    page.get_by_role("button", name="Roll back to this version").first.click()
-    page.get_by_role("link", name="Apps", exact=True).click()
-    expect(page.get_by_role("link", name="/shop")).to_be_visible()
+def many_tabs(page: Page) -> None:
+    tabs = [watched(page.context.new_page()) for _ in range(TABS)]
+    for tab in tabs:
+        tab.goto(page.url)
+        expect(tab.locator(".log li").first).to_be_attached()
+    choose(page.locator("main header"), "Suspend…")
+    confirm(page, "Volumes are kept")
+    for tab in tabs:
+        expect(tab.locator("h1 + .badge")).to_have_text("Suspended")
+        tab.close()
+    button(page, "Resume").click()
+    expect(instances(page).get_by_text("Running")).to_have_count(2)
+
+
+def edit_and_roll_back(page: Page) -> None:
+    expect(page.locator("h1 + .badge")).to_have_text("Running")
+    link(page, "Edit").click()
+    expect(page.get_by_label("App ID")).to_have_value("/shop/walk")
+    page.get_by_text("Advanced").click()
+    for name, values in {
+        "Add label": {"Name": "note", "Value": HOSTILE},
+        "Add variable": {"Name": "PASSWORD", "Source": "Secret", "Secret name": "shop/password"},
+        "Add port": {"Container port": "53", "Service port": "10053", "Protocol": "UDP"},
+        "Add volume": {"Volume name": "files", "Container path": "/data"},
+    }.items():
+        button(page, name).click()
+        fill(page.locator("[data-list]", has=page.get_by_role("button", name=name)).locator(".item"), values)
+    page.get_by_label("Enable autoscaling").check()
+    fill(page, {"Minimum instances": "2"})
+    expect(page.locator("#placement .badge")).to_have_text("Instances: 2")
+    usable(page, "the editor")
+    button(page, "Review changes").click()
+    expect(page.locator(".diff")).to_contain_text(f'labels.note"{HOSTILE}"')
+    submit(page, {}, "Save")
+    expect(title(page)).to_have_text("/shop/walk")
+    app = get(page, "/v2/apps/shop/walk")["app"]
+    assert app["secrets"][app["env"]["PASSWORD"]["secret"]] == {"source": "shop/password"}, app
+    (port,) = app["container"]["portMappings"]
+    assert (port["servicePort"], port["protocol"]) == (10053, "udp"), app
+    assert app["labels"]["BRAMBLE_AUTOSCALE_CPU"] == "70%" and app["container"]["volumes"][0]["external"], app
+    expect(page.locator("h1 + .badge")).to_have_text("Running")
+    link(page, "Configuration").click()
+    expect(row(page, "note")).to_contain_text(HOSTILE)
+    usable(page, "a configuration")
+    link(page, "Versions").click()
+    button(page, "Roll back…").click()
+    confirm(page, "labels")
+    expect(page.locator(".changes")).to_have_count(5)
+    usable(page, "versions")
 
 
 def preserves_fields(page: Page, url: str) -> None:
     """Editing one field leaves the others unchanged, including values that a one-line input cannot show."""
-    page.goto(f"{url}/ui/apps")
-    made = page.evaluate("(app) => page.ask('POST', '/v2/apps', JSON.stringify(app))", SPECIAL)
-    assert made, page.locator("#said").inner_text()
+    assert page.request.post(f"{url}/v2/apps", data=SPECIAL).ok
     page.goto(f"{url}/ui/create?of=/special")
-    text = page.get_by_label("JSON")
-    expect(text).to_have_value(re.compile("BEGIN"), timeout=10_000)
+    text = page.locator("[name='@json']")
+    expect(text).to_have_value(re.compile("BEGIN"))
     before = json.loads(text.input_value())
-    assert before["env"] == SPECIAL["env"] and before["healthChecks"][0]["protocol"] == "TCP", before
-    page.get_by_label("Memory (MiB)").fill("77")
-    expect(text).to_have_value(re.compile('"mem": 77'))
-    # An empty list means the same as none.
-    now, before = ({key: value for key, value in app.items() if value not in ([], {})}
-                   for app in (json.loads(text.input_value()), before))
-    assert now == before | {"mem": 77}, text.input_value()
-    # Invalid JSON is not overwritten with the values of the form fields.
+    fill(page, {"Memory (MiB)": "77"})
+    button(page, "Add variable").click()
+    fill(page.locator("[data-list=env] .item").last, {"Name": "NEW"})
+    assert json.loads(text.input_value()) == before | {"mem": 77, "env": SPECIAL["env"] | {"NEW": ""}}
+    button(page.locator("[data-list=ports]"), "Remove").click()
+    assert json.loads(text.input_value())["portDefinitions"] == [], "a missing list means one port"
+    # Invalid JSON is not overwritten with the values of the fields.
+    page.get_by_text("JSON", exact=True).click()
     text.fill('{"id": "/special",,}')
-    expect(page.get_by_label("Memory (MiB)")).to_be_disabled()
-    expect(text).to_have_value('{"id": "/special",,}')
+    expect(page.get_by_role("radio", name="Form")).to_be_disabled()
+    expect(page.locator("#summary")).to_contain_text("JSON")
     page.goto(f"{url}/ui/nothing")
-    expect(page.get_by_role("heading", level=1)).to_have_text("No results found.")
+    expect(title(page)).to_have_text("Not found")
 
 
-def import_compose(page: Page) -> None:
-    page.get_by_role("link", name="Create Application").click()
-    page.locator("#paste summary").click()
-    page.locator("#paste textarea").fill(COMPOSE)
-    page.get_by_role("button", name="Import").click()
-    expect(page.get_by_label("JSON")).to_have_value(re.compile("dependencies"), timeout=10_000)
-    usable(page, "the form")
-    page.get_by_role("button", name="Create", exact=True).click()
-    expect(page.get_by_role("heading", level=1)).to_have_text("Apps")
-    expect(page.get_by_role("cell", name="1 of 1").nth(1)).to_be_visible(timeout=30_000)
+def failures(page: Page, url: str) -> None:
+    create(page, "/crash", "", f"echo first; echo '{HOSTILE}' >&2; exit 3")
+    expect(page.locator(".alert.bad")).to_contain_text("Exit code 3")
+    expect(page.locator("main details pre").first).to_contain_text(HOSTILE)
+    expect(page.locator(".log .stderr").first).to_contain_text(HOSTILE)
+    usable(page, "a failing app")
+    go(page, "Events")
+    expect(page.locator(".events")).to_contain_text(re.compile("/crash failed on .*: Exit code 3."))
+    usable(page, "events")
+    go(page, "Overview")
+    expect(page.locator(".alert", has_text="/crash keeps failing")).to_be_visible()
+    usable(page, "the overview")
+    page.get_by_label("Language").select_option("ko")
+    expect(page.locator(".alert", has_text="/crash")).to_contain_text("종료 코드 3")
+    page.get_by_label("언어").select_option("en")
+    assert page.request.post(f"{url}/v2/apps", data={"id": "/big", "cmd": "true", "cpus": 999}).ok
+    go(page, "Deployments")
+    usable(page, "deployments")
+    button(page.locator("section", has_text="/big"), "Roll back…").click()
+    confirm(page, "are deleted")
+    expect(page.locator("section", has_text="/big")).to_have_count(0)
+    assert page.request.delete(f"{url}/v2/apps/crash?force=true").ok
 
 
-def everything_else(page: Page, url: str) -> None:
-    page.get_by_role("link", name="Secrets").click()
-    page.get_by_label("Name").fill("shop/password")
-    page.get_by_label("Value").fill("hidden")
-    page.get_by_role("button", name="Save").click()
-    expect(page.get_by_role("rowheader", name="shop/password")).to_be_visible(timeout=10_000)
-    page.get_by_role("link", name="Nodes").click()
-    expect(page.get_by_text("bramble up --token")).to_be_visible(timeout=10_000)
-    page.locator("main table a").first.click()
-    page.get_by_label("Name").fill("rack")
-    page.get_by_label("Value").fill("r1")
-    page.get_by_role("button", name="Save").click()
-    expect(page.get_by_text("rack:r1")).to_be_visible(timeout=10_000)
-    usable(page, "a node")
-    page.get_by_role("link", name="Settings").click()
-    add, change = (page.locator("form").filter(has_text=text) for text in ("Add user", "Change password"))
-    add.get_by_label("Name").fill("ann")
-    add.get_by_label("New password").fill("ann-password")
-    add.get_by_label("Permissions").select_option("admin")
-    add.get_by_role("button").click()
-    expect(page.get_by_role("rowheader", name="ann")).to_be_visible(timeout=10_000)
-    change.get_by_label("Name").fill("ann")
-    change.get_by_label("New password").fill("other-password")
-    change.get_by_role("button").click()
-    expect(change.locator("output")).not_to_be_empty(timeout=10_000)
-    assert page.request.get(f"{url}/v1/bramble/users").json()["users"][0]["rights"] == {"/": "admin"}
-    page.get_by_label("Passphrase").fill("long enough")
-    with page.expect_download() as backup:
-        page.get_by_role("button", name="Download").click()
-    assert backup.value.path().stat().st_size > 1000
-    for view in ("", "apps", "machines", "jobs", "deployments", "volumes", "secrets", "events", "settings"):
-        page.goto(f"{url}/ui/{view}")
-        page.wait_for_load_state("load")
-        usable(page, view or "home")
+def canary(page: Page, url: str) -> None:
+    app = {"id": "/canary", "labels": {"BRAMBLE_CANARY": "1", "BRAMBLE_READY_AFTER": "0s"}, "instances": 2,
+           "cpus": 0.1, "mem": 16}
+    for seconds, decision in ((1000, ""), (2000, "Withdraw…"), (3000, "Promote")):
+        assert page.request.put(f"{url}/v2/apps/canary", data=app | {"cmd": f"exec sleep {seconds}"}).ok
+        page.goto(f"{url}/ui/apps/canary")
+        if decision:
+            button(page, decision).click()
+        if decision.endswith("…"):
+            confirm(page, "previous version keeps running")
+        expect(page.locator("h1 + .badge")).to_have_text("Running")
+        expect(page.locator(".facts")).to_contain_text(f"sleep {1000 if seconds == 2000 else seconds}")
 
 
-def a_job(page: Page) -> None:
-    """Create a job and a dependent job, check the graph, run the job, read its output and edit it."""
-    page.get_by_role("link", name="Jobs", exact=True).click()
-    jobs = (("nightly", f"echo 'saved {HOSTILE}'", ""), ("report", "exit 3", "nightly"))
-    for name, command, parents in jobs:
-        page.get_by_label("Name", exact=True).fill(name)
-        page.get_by_label("Command", exact=True).fill(command)
-        page.get_by_label("Parent jobs").fill(parents)
-        page.get_by_role("button", name="Create", exact=True).click()
-        expect(page.get_by_role("link", name=name, exact=True).first).to_be_visible(timeout=10_000)
-    expect(page.locator("main svg")).to_contain_text("report")
+def compose_project(page: Page) -> None:
+    go(page, "Apps")
+    link(page, "Create app").click()
+    page.get_by_text("Compose or docker run").click()
+    fill(page, {"Compose file or docker run command": COMPOSE, "Project name": "blog"})
+    button(page, "Import").click()
+    expect(page.locator("[name='@json']")).to_have_value(re.compile("dependencies"))
+    button(page, "Create app").click()
+    expect(row(page, "Compose project")).to_contain_text("2 running")
+    usable(page, "apps")
+    link(page, "/blog").click()
+    expect(link(page, "db")).to_have_count(0)
+    link(page, "Instances").click()
+    expect(page.locator("tbody th a").first).to_have_text("/special")
+    link(page, "Name").click()
+    fill(page, {"Search apps": "blog"})
+    expect(row(page, "/special")).to_have_count(0)
+    choose(row(page, "/blog"), "Delete group…")
+    confirm(page, "Named volumes are kept")
+    expect(page.get_by_text("No results found")).to_be_visible()
+
+
+def a_pod(page: Page) -> None:
+    link(page, "Create app").click()
+    page.get_by_text("JSON", exact=True).click()
+    container = {"name": "main", "resources": {"cpus": 0.1, "mem": 16},
+                 "exec": {"command": {"shell": "echo in a pod; exec sleep 1000"}}}
+    page.locator("[name='@json']").fill(json.dumps({"id": "/pod", "containers": [container]}))
+    button(page, "Create app").click()
+    expect(page.locator(".log")).to_contain_text("in a pod")
+    name = instances(page).locator("code").first.inner_text()
+    choose(instances(page), "Stop instance…")
+    confirm(page, "replacement")
+    expect(instances(page).filter(has_text=name, has=page.get_by_text("Stopping"))).to_have_count(0)
+    expect(page.locator(".log li", has_text="in a pod")).to_have_count(2)
+
+
+def jobs(page: Page) -> None:
+    go(page, "Jobs")
+    for values in ({"Name": "nightly", "Command": f"echo '{HOSTILE}'", "Schedule": "0 3 * * *"},
+                   {"Name": "report", "Command": "exit 3", "Parent jobs": "nightly", "Retries": "0"}):
+        button(page, "Create job").click()
+        submit(page, values, "Create")
+    expect(row(page, "nightly")).to_contain_text("Every day at 03:00")
+    choose(row(page, "nightly"), "Run now")
+    expect(page.locator(".graph a", has_text="report")).to_contain_text("Failed")
     usable(page, "jobs")
-    page.get_by_role("link", name="nightly", exact=True).first.click()
-    run = page.get_by_role("button", name="Run now")
-    run.click()
-    expect(run).to_be_focused()
-    row = page.locator("main table tbody tr").first
-    expect(row).to_contain_text("succeeded", timeout=20_000)
-    with page.expect_popup() as output:
-        row.get_by_role("link").first.click()
-    expect(output.value.locator("body")).to_contain_text(f"saved {HOSTILE}")
-    output.value.close()
-    page.get_by_text("Definition", exact=True).click()
-    text = page.get_by_label("Definition")
+    link(page, "nightly").click()
+    expect(page.locator(".log")).to_contain_text(HOSTILE)
+    usable(page, "a job")
+    link(page, "Configuration").click()
+    text = page.locator("[name=definition]")
     job = json.loads(text.input_value())
     text.fill('{"name": "nightly",,}')
-    page.get_by_role("button", name="Save").click()
-    expect(page.locator("#said")).not_to_be_empty()
-    text.fill(json.dumps(job | {"description": HOSTILE}))
-    page.get_by_role("button", name="Save").click()
-    expect(page.locator("main dl")).to_contain_text(HOSTILE, timeout=10_000)
-    expect(text).to_have_value(re.compile("onerror"))
-    usable(page, "a job")
+    button(page, "Save").click()
+    expect(page.locator("main .error")).to_be_visible()
+    text.fill(json.dumps(job | {"description": HOSTILE, "command": "exec sleep 1000"}))
+    button(page, "Save").click()
+    expect(page.locator("main header")).to_contain_text(HOSTILE)
+    button(page, "Run now").click()
+    expect(page.locator("h1 + .badge")).to_have_text("Running")
+    choose(page.locator("main header"), "Stop runs…")
+    confirm(page, "active runs")
+    expect(page.locator("h1 + .badge")).to_have_text("Stopped")
+    choose(page.locator("main header"), "Disable")
+    expect(page.locator("h1 + .badge")).to_have_text("Disabled")
+    link(page, "report").click()
+    choose(page.locator("main header"), "Delete…")
+    confirm(page, "history")
+    expect(title(page)).to_have_text("Jobs")
 
 
 def by_keyboard(page: Page, url: str) -> None:
     page.goto(f"{url}/ui/create")
     page.keyboard.press("Tab")
     expect(page.locator(".skip")).to_be_focused()
-    field = page.get_by_label("ID", exact=True)
-    for _ in range(30):
-        page.keyboard.press("Tab")
-        if field.evaluate("(one) => one === document.activeElement"):
-            break
-    page.keyboard.type("/keys")
+    for key in ("Enter", "Tab", "Tab", "Tab", "Tab"):
+        page.keyboard.press(key)
+    page.keyboard.type("My Keys")
+    expect(page.locator(".field .error")).to_contain_text("Try my-keys.")
+    page.keyboard.press("Control+A")
+    page.keyboard.type("my-keys")
     page.keyboard.press("Tab")
-    page.keyboard.type("exec sleep 1000")
-    page.keyboard.press("Tab")
-    page.keyboard.press("Enter")
-    expect(page.get_by_role("heading", level=1)).to_have_text("/keys", timeout=10_000)
+    page.keyboard.type("exec sleep 1000\n")
+    expect(title(page)).to_have_text("/my-keys")
+    choose(page.locator("main header"), "Restart…")
+    confirm(page, "replaced")
+    choose(page.locator("main header"), "Delete…")
+    page.keyboard.press("Escape")
+    expect(page.locator("h1 + .badge")).to_have_text("Running")
+    choose(page.locator("main header"), "Delete…")
+    confirm(page, "Files in its containers are lost")
+    expect(title(page)).to_have_text("Apps")
+    expect(link(page, "/my-keys")).to_have_count(0)
 
 
-def in_korean(page: Page) -> None:
-    page.get_by_label("Language").select_option("ko")
-    expect(page.get_by_role("link", name="노드")).to_be_visible()
-    page.get_by_role("combobox").first.select_option("en")
-    expect(page.get_by_role("link", name="Nodes")).to_be_visible()
+def a_node(page: Page) -> None:
+    go(page, "Nodes")
+    usable(page, "nodes")
+    page.locator("tbody th a").click()
+    button(page, "Set attribute").click()
+    submit(page, {"Name": "rack", "Value": "r1"}, "Save")
+    expect(row(page, "rack")).to_contain_text("r1")
+    usable(page, "a node")
+    choose(row(page, "rack"), "Remove…")
+    confirm(page, "constraints")
+    expect(row(page, "rack")).to_have_count(0)
+
+
+def users(page: Page, url: str) -> None:
+    code = page.request.post(f"{url}/v1/bramble/first-user").json()["code"]
+    page.goto(f"{url}/ui/login")
+    fill(page, {"Setup code": HOSTILE, "Username": "ann", "Password": HOSTILE})
+    button(page, "Create user").click()
+    expect(page.get_by_role("alert")).to_have_text("Incorrect setup code.")
+    usable(page, "the first-run setup")
+    fill(page, {"Setup code": code, "Password": HOSTILE})
+    button(page, "Create user").click()
+    expect(title(page)).to_have_text("Log in")
+    page.goto(f"{url}/ui/settings")
+    button(page, "Add user").click()
+    submit(page, {"Username": "joe", "New password": HOSTILE, "Role": "Administrator"}, "Add user")
+    choose(row(page, "ann"), "Reset password…")
+    submit(page, {"New password": "other-password"}, "Reset password")
+    choose(row(page, "joe"), "Set role…")
+    submit(page, {"Role": "Viewer"}, "Set role")
+    rights = [user["rights"] for user in get(page, "/v1/bramble/users")["users"]]
+    assert rights == [{"/": "admin"}, {"/": "view"}], rights
+    usable(page, "settings")
+    choose(row(page, "joe"), "Delete…")
+    confirm(page, "sessions end")
+    expect(row(page, "joe")).to_have_count(0)
+    fill(page, {"Passphrase": "long enough"})
+    with page.expect_download() as backup:
+        button(page, "Download backup").click()
+    assert backup.value.path().stat().st_size > 1000
 
 
 def main() -> None:
     url, archive = sys.argv[1:3]
     with browser() as one:
-        page = watched(one.new_page(locale="en-US"))
+        page = watched(one.new_context(locale="en-US").new_page())
         page.goto(f"{url}/")
+        empty_cluster(page)
         images(page, archive)
-        one_app(page)
-        change(page)
+        secrets_and_networks(page)
+        logs_and_terminal(page)
+        many_tabs(page)
+        edit_and_roll_back(page)
         preserves_fields(page, url)
-        import_compose(page)
-        a_job(page)
+        failures(page, url)
+        canary(page, url)
+        compose_project(page)
+        a_pod(page)
+        jobs(page)
         by_keyboard(page, url)
-        in_korean(page)
-        page.get_by_role("button", name="Destroy").click()
-        expect(page.get_by_role("heading", level=1)).to_have_text("Apps")
-        expect(page.get_by_role("link", name="keys")).to_have_count(0, timeout=20_000)
-        everything_else(page, url)
+        a_node(page)
+        users(page, url)
 
 
 main()

@@ -156,6 +156,7 @@ impl MasterNode {
             propose,
             offers,
             diagnostics: Arc::default(),
+            frameworks: Arc::default(),
             streams: dispatcher.clone(),
             node_id: self.id,
             membership: Arc::new(Members(consensus.clone())),

@@ -74,6 +74,7 @@ fn record(node_index: NodeIndex) -> Agent {
         reachable: true,
         reach: <_>::default(),
         tunnel: None,
+        storage: None,
     }
 }
 

@@ -1,5 +1,4 @@
-//! Publishes ports in the kernel, through a dedicated nftables table that is always replaced as a
-//! whole.
+//! Publishes ports in the kernel, through a dedicated nftables table.
 //!
 //! Other tables are never modified, so this cannot override a table that drops forwarded packets.
 
@@ -23,6 +22,8 @@ pub struct NftPublisher {
     /// Address ranges of containers on other nodes, each as first and last address.
     remote_ranges: Vec<(Ipv4Addr, Ipv4Addr)>,
     table: String,
+    /// The ports that this process last wrote to the table.
+    written: Option<PortMaps>,
 }
 
 impl NftPublisher {
@@ -33,7 +34,7 @@ impl NftPublisher {
         remote_ranges: Vec<(Ipv4Addr, Ipv4Addr)>,
     ) -> NftPublisher {
         let (bridge, table) = (bridge.to_string(), table_name(bridge));
-        NftPublisher { bridge, subnet, remote_ranges, table }
+        NftPublisher { bridge, subnet, remote_ranges, table, written: None }
     }
 
     /// Returns chains that immediately reject connections to containers on other nodes, to which
@@ -62,7 +63,7 @@ impl NftPublisher {
         )
     }
 
-    /// Returns the nft script for the table. Priorities are numeric because nft 1.0.6 does not
+    /// Returns the declaration of the table. Priorities are numeric because nft 1.0.6 does not
     /// accept `dstnat` in the output hook.
     fn script(&self, maps: &PortMaps) -> String {
         let (table, bridge, subnet) = (&self.table, &self.bridge, self.subnet);
@@ -78,8 +79,6 @@ impl NftPublisher {
         // clients are masqueraded. Other clients keep their source address.
         format!(
             "\
-table ip {table} {{}}
-delete table ip {table}
 table ip {table} {{
 {tcp}{udp}{reject_chains}  chain guard {{
     type filter hook prerouting priority -300; policy accept;
@@ -105,6 +104,18 @@ table ip {table} {{
         )
     }
 
+    /// Returns a script that changes the table but keeps its maps. Deleting the table, even within
+    /// one transaction, makes lookups fail for a moment, which refuses new connections to any port.
+    fn update(&self, before: &PortMaps, maps: &PortMaps) -> String {
+        let table = &self.table;
+        let mut script = format!("flush table ip {table}\n");
+        for ((transport, port), _) in before.iter().filter(|(key, to)| maps.get(key) != Some(to)) {
+            let map = if *transport == Transport::Tcp { "tcp_ports" } else { "udp_ports" };
+            let _ = writeln!(script, "delete element ip {table} {map} {{ {port} }}");
+        }
+        script + &self.script(maps)
+    }
+
     pub fn bridge(&self) -> &str {
         &self.bridge
     }
@@ -113,9 +124,18 @@ table ip {table} {{
     ///
     /// # Errors
     /// nft is missing, or the kernel rejects the table.
-    pub async fn replace(&self, maps: &PortMaps) -> Result<(), PublishError> {
-        let result = nft(&self.script(maps)).await;
-        result.map_err(|source| PublishError::Table { table: self.table.clone(), source })?;
+    pub async fn replace(&mut self, maps: &PortMaps) -> Result<(), PublishError> {
+        // An update fails if another program has removed or changed the table.
+        let is_updated = match self.written.take() {
+            Some(before) => nft(&self.update(&before, maps)).await.is_ok(),
+            None => false,
+        };
+        if !is_updated {
+            let (table, declaration) = (self.table.clone(), self.script(maps));
+            let script = format!("table ip {table} {{}}\ndelete table ip {table}\n{declaration}");
+            nft(&script).await.map_err(|source| PublishError::Table { table, source })?;
+        }
+        self.written = Some(maps.clone());
         // Enable this only after writing the table, whose `guard` chain blocks container access to
         // the host's loopback.
         fs::write(self.route_localnet(), "1")
@@ -182,6 +202,22 @@ mod tests {
     fn table_names_hold_only_word_characters() {
         assert_eq!(table_name("bramble0"), "bramble_bramble0");
         assert_eq!(table_name("br-0.1"), "bramble_br_0_1");
+    }
+
+    #[test]
+    fn an_update_deletes_only_the_ports_that_changed() {
+        let subnet = "10.9.0.0/24".parse().unwrap();
+        let port =
+            |port, last| ((Transport::Tcp, port), SocketAddrV4::new([10, 9, 0, last].into(), 80));
+        let (before, after) = ([port(1, 2), port(2, 3), port(3, 4)], [port(1, 2), port(2, 5)]);
+        let script =
+            NftPublisher::new("b", subnet, Vec::new()).update(&before.into(), &after.into());
+        let deletions: Vec<_> =
+            script.lines().filter_map(|it| it.strip_prefix("delete ")).collect();
+        assert_eq!(
+            deletions,
+            ["element ip bramble_b tcp_ports { 2 }", "element ip bramble_b tcp_ports { 3 }"]
+        );
     }
 
     #[test]

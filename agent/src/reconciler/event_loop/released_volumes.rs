@@ -44,7 +44,7 @@ impl<P: Driver> Reconciler<P> {
             return;
         }
         let used: BTreeSet<&VolumeId> =
-            self.task_table.assignments.values().flat_map(|a| a.spec.volume_ids()).collect();
+            self.task_table.assignments.values().flat_map(|a| a.spec.mounted_volumes()).collect();
         let removed = self.released_volumes.removed.borrow().clone();
         let ready = |id: &&VolumeId| !used.contains(id) && !removed.contains(id);
         let ready: BTreeSet<VolumeId> =

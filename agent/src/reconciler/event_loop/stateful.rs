@@ -29,11 +29,10 @@ impl<P: Driver> Reconciler<P> {
     /// Returns whether another task may still be using one of this task's volumes. The volumes of a
     /// container without an assignment are unknown, so it counts as using all of them.
     pub(super) fn volume_is_busy(&self, task: &Assignment) -> bool {
-        task.spec.volume_ids().next().is_some()
+        task.spec.mounted_volumes().next().is_some()
             && (!self.discarding.is_empty()
                 || self.controls.iter().any(|(id, other)| {
-                    *id != task.task_id
-                        && other.assigned.borrow().spec.shares_volume_with(&task.spec)
+                    *id != task.task_id && other.assigned.borrow().conflicts_with(task)
                 }))
     }
 
@@ -46,15 +45,13 @@ impl<P: Driver> Reconciler<P> {
         };
         task.run
             && task.spec.disconnect.irreplaceable
-            && !upserts.iter().any(|new| new.spec.shares_volume_with(&task.spec))
+            && !upserts.iter().any(|new| new.conflicts_with(task))
     }
 
     /// Returns the assignments whose volumes are taken over by tasks in `upserts`.
     pub(super) fn superseded_by(&self, upserts: &[Arc<Assignment>]) -> Vec<TaskId> {
         let superseded = |current: &&Arc<Assignment>| {
-            upserts.iter().any(|new| {
-                new.task_id != current.task_id && new.spec.shares_volume_with(&current.spec)
-            })
+            upserts.iter().any(|new| new.task_id != current.task_id && new.conflicts_with(current))
         };
         self.task_table
             .assignments

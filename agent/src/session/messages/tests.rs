@@ -17,6 +17,7 @@ const PIPE_BYTES: usize = 256;
 
 fn record() -> Agent {
     Agent {
+        storage: None,
         id: AgentId::new("n1"),
         name: "one".into(),
         total: Resources { cpus_milli: 1000, ..Resources::default() },
@@ -49,6 +50,7 @@ impl Leader {
             let directory = Directory::default();
             let (base_record, (_, hardware)) = (record(), watch::channel(Arc::default()));
             let context = MessageContext {
+                volumes: None,
                 reconciling: &reconciling,
                 directory: &directory,
                 images: &images,

@@ -187,6 +187,8 @@ mod tests {
             assert!(attribute(bad).is_err(), "{bad:?}");
         }
         let agent = AgentView {
+            named_volumes: true,
+            host_volumes: false,
             id: "0123456789abcdef".into(),
             name: "pi-1".into(),
             reachable: true,

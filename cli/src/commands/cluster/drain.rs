@@ -15,6 +15,10 @@ pub struct DrainArgs {
     /// Agent name, ID or ID prefix
     #[arg(value_parser = crate::commands::args::name)]
     agent: String,
+    /// Also move plain volumes, which stops their apps while the data is copied. Replicated volumes
+    /// always move
+    #[arg(long)]
+    move_volumes: bool,
     /// Wait until no tasks remain. On timeout, list the remaining tasks and exit with 4
     #[arg(long)]
     wait: bool,
@@ -31,7 +35,7 @@ pub struct UndrainArgs {
 }
 
 pub async fn drain(client: &Client, global: &GlobalArgs, args: DrainArgs) -> Result<u8> {
-    let mut response = client.drain(&args.agent).await?;
+    let mut response = client.drain(&args.agent, args.move_volumes).await?;
     if !args.wait {
         return show(global, response);
     }
@@ -92,6 +96,7 @@ fn progress(view: &DrainView) -> String {
         return format!("{} was undrained\n", view.host);
     }
     let mut text = format!("{}: {} left\n", view.host, tasks(view.tasks.len()));
+    view.volumes.iter().for_each(|volume| text.push_str(&format!("  moving volume {volume}\n")));
     let blocked = view.tasks.iter().filter(|task| !task.goes);
     blocked.for_each(|task| text.push_str(&format!("  {}\n", line(task))));
     text

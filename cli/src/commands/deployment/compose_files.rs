@@ -2,7 +2,7 @@
 
 use crate::output::note;
 use anyhow::{Context, Result};
-use bramble_compose::{Project, Sources};
+use bramble_compose::{PathKind, PathUse, Project, Sources, Storage};
 use bramble_core::text;
 use clap::Args;
 use std::collections::BTreeMap;
@@ -149,6 +149,50 @@ pub fn expand_home(path: &str) -> PathBuf {
     }
 }
 
+/// Looks up the paths that a project refers to. The absolute source of a mount is on the node,
+/// unless it comes from `$PWD` and no deployed app mounts it from its node.
+pub fn find_local_paths(
+    storage: &mut Storage,
+    referenced: Vec<(String, PathUse)>,
+    (files, directory): (&[InputFile], &Path),
+    deployed: &[serde_json::Value],
+) {
+    let uses_pwd = files.iter().any(|it| it.text.contains("$PWD") || it.text.contains("${PWD"));
+    let pwd = variable("PWD").filter(|_| uses_pwd);
+    let mounts = deployed.iter().filter_map(|app| app["container"]["volumes"].as_array()).flatten();
+    let host_paths: Vec<&str> = mounts.filter_map(|mount| mount["hostPath"].as_str()).collect();
+    let kinds = storage.paths.get_or_insert_default();
+    for (mut path, usage) in referenced {
+        if usage == PathUse::Mount && path.starts_with('/') {
+            let pwd = pwd.as_deref().filter(|_| !host_paths.contains(&path.as_str()));
+            let Some(relative) = pwd.and_then(|pwd| relative_to(directory, pwd, &path)) else {
+                continue;
+            };
+            storage
+                .relative_sources
+                .insert(std::mem::replace(&mut path, relative.clone()), relative);
+        }
+        match std::fs::metadata(directory.join(expand_home(&path))) {
+            Ok(found) if found.is_dir() => kinds.insert(path, PathKind::Directory),
+            Ok(found) if found.is_file() => kinds.insert(path, PathKind::File),
+            _ => None,
+        };
+    }
+}
+
+/// Returns a path below `pwd` relative to `directory`, so that its volume has the same name in
+/// every checkout of the project.
+fn relative_to(directory: &Path, pwd: &str, path: &str) -> Option<String> {
+    let below = Path::new(path).strip_prefix(pwd).ok()?;
+    let (path, directory) =
+        (Path::new(pwd).canonicalize().ok()?.join(below), directory.canonicalize().ok()?);
+    let mut ancestors = directory.ancestors().enumerate();
+    let (levels, rest) =
+        ancestors.find_map(|(levels, it)| Some((levels, path.strip_prefix(it).ok()?)))?;
+    let start = if levels == 0 { "./".into() } else { "../".repeat(levels) };
+    Some(start + rest.to_str()?)
+}
+
 /// Loads a project, and returns it with its directory. `name` is the value of `--project-name`.
 ///
 /// # Errors
@@ -177,4 +221,15 @@ pub fn load(
         read: Some(&read),
     });
     Ok((project?, directory))
+}
+
+#[test]
+fn paths_below_the_working_directory_become_relative_to_the_project() {
+    let root = tempfile::tempdir().unwrap();
+    let (pwd, project) = (root.path().to_str().unwrap(), root.path().join("shop"));
+    std::fs::create_dir(&project).unwrap();
+    let relative = |path: &str| relative_to(&project, pwd, &path.replace("$PWD", pwd));
+    assert_eq!(relative("$PWD/shop/data").as_deref(), Some("./data"));
+    assert_eq!(relative("$PWD/data").as_deref(), Some("../data"));
+    assert_eq!(relative("/srv/data"), None);
 }

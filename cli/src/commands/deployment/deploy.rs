@@ -19,9 +19,6 @@ pub struct DeployArgs {
     /// Marathon JSON (app, pod, group or array of apps), Chronos JSON, a Compose file or `docker
     /// run` commands. Use `-` for standard input [default: compose.yaml]
     file: Option<String>,
-    /// Override a deployment in progress
-    #[arg(long)]
-    force: bool,
     #[command(flatten)]
     project: ProjectArgs,
     #[command(flatten)]
@@ -33,7 +30,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: DeployArgs) -> Resu
     if args.project.dry_run {
         return dry_run::run(client, global, definition).await;
     }
-    let force = args.force;
+    let force = args.project.force;
     let created = match &definition {
         Definition::One { kind: Kind::Pod, id, body } => {
             return pods::deploy(client, global, (id, body), force, &args.wait).await;

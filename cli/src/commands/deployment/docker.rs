@@ -2,7 +2,8 @@
 
 use super::compose_files::InputFile;
 use super::project::{self, ProjectArgs};
-use super::translation::{cluster, translate};
+use super::resources::Provisioner;
+use super::translation::{cluster, storage, translate};
 use crate::client::Client;
 use crate::client::marathon::Task;
 use crate::commands::args::GlobalArgs;
@@ -54,11 +55,27 @@ pub async fn read(client: &Client, files: &[InputFile], args: &ProjectArgs) -> R
     match files {
         [file] if bramble_compose::looks_like_run(&file.text) => {
             let cluster = cluster(client, client.apps().await?.json, true).await?;
-            let translation = translate(client, Input::RunLines(&file.text), &cluster).await?;
-            Ok(Translation::definition(translation.apps))
+            let cluster = Cluster { storage: storage(client).await?, ..cluster };
+            definition(client, Input::RunLines(&file.text), &cluster, args.dry_run).await
         }
         _ => project::translate(client, files, args).await,
     }
+}
+
+/// Translates `docker run` arguments, and prepares their volumes.
+async fn definition(
+    client: &Client,
+    input: Input<'_>,
+    cluster: &Cluster,
+    dry_run: bool,
+) -> Result<Value> {
+    let Translation { mut apps, resources, .. } = translate(client, input, cluster).await?;
+    if !matches!(input, Input::OneOff(_)) {
+        let provisioner = Provisioner { client, project: None, directory: Path::new(""), dry_run };
+        let prepared = provisioner.prepare(&resources, &mut apps, true).await?;
+        Box::pin(provisioner.apply(prepared)).await?;
+    }
+    Ok(Translation::definition(apps))
 }
 
 /// Returns the value of the last of these options.
@@ -96,8 +113,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
     }
     let has_network = option(&options, &NETWORK).is_some();
     let cluster = cluster(client, client.apps().await?.json, has_network).await?;
-    let app = translate(client, Input::RunArgs(&arguments), &cluster).await?;
-    let app = Translation::definition(app.apps);
+    let cluster = Cluster { storage: storage(client).await?, ..cluster };
+    let app = definition(client, Input::RunArgs(&arguments), &cluster, false).await?;
     let id = app["id"].as_str().unwrap_or_default();
     let response = match client.create_app(&app).await {
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
@@ -130,12 +147,15 @@ async fn run_once(
     // Add `-d`, because the notes on differences between apps and containers do not apply here.
     let arguments: Vec<String> = ["-d".to_string()].iter().chain(arguments).cloned().collect();
     let has_network = option(options, &NETWORK).is_some();
-    let cluster = match has_network || option(options, &["publish"]).is_some() {
+    let mut cluster = match has_network || option(options, &["publish"]).is_some() {
         true => cluster(client, Value::Null, has_network).await?,
         false => Cluster::default(),
     };
-    let app =
-        Translation::definition(translate(client, Input::OneOff(&arguments), &cluster).await?.apps);
+    if option(options, &["volume", "mount"]).is_some() {
+        // A run has no earlier persistent volumes, and may mount any volume by its name.
+        cluster.storage = storage(client).await?.map(|_| <_>::default());
+    }
+    let app = definition(client, Input::OneOff(&arguments), &cluster, false).await?;
     let response = client.start_one_off_run(&app).await?;
     let started = response.parse()?;
     if global.json {

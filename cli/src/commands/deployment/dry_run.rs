@@ -7,7 +7,7 @@ use crate::commands::batch::job_files;
 use crate::output::{note, print, print_json};
 use crate::table::Table;
 use anyhow::{Result, bail};
-use bramble_protocol::native::{PlanRequest, PlannedAction, PlannedChange};
+use bramble_protocol::native::{PlanRequest, PlannedAction, PlannedChange, VolumeView};
 use bramble_protocol::rest::parse::Kind;
 use http::StatusCode;
 use serde_json::json;
@@ -42,11 +42,15 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut definition: Definitio
         return print_json(&response.json).map(|()| 0);
     }
     let mut table = Table::new(&["APP", "ACTION", "INSTANCES", "DATA", "CHANGED FIELDS"]);
-    changes.iter().for_each(|change| table.row(row(change)));
+    let mut existing = Vec::new();
+    if changes.iter().any(|change| !change.named_volumes.is_empty()) {
+        existing = client.volume_records().await?.parse()?;
+    }
+    changes.iter().for_each(|change| table.row(row(change, &existing)));
     print(&format!("{}\nDry run: nothing was changed.\n", table.render())).map(|()| 0)
 }
 
-fn row(change: &PlannedChange) -> Vec<String> {
+fn row(change: &PlannedChange, existing: &[VolumeView]) -> Vec<String> {
     let PlannedChange { id, action, instances_before: before, instances, fields, .. } = change;
     let action = match action {
         PlannedAction::Create => "create",
@@ -61,16 +65,26 @@ fn row(change: &PlannedChange) -> Vec<String> {
         false => format!("{before} -> {instances}"),
     };
     let fields = if fields.is_empty() { "-".into() } else { fields.join(", ") };
-    vec![id.clone(), action.into(), count, data(change), fields]
+    vec![id.clone(), action.into(), count, data(change, existing), fields]
 }
 
-fn data(change: &PlannedChange) -> String {
+fn data(change: &PlannedChange, existing: &[VolumeView]) -> String {
     let outcome = match change.action {
-        _ if change.volumes.is_empty() => return "-".into(),
         PlannedAction::Create if change.reuses_data => "reused from the removed app",
         PlannedAction::Create => "new",
         PlannedAction::Remove => "deleted after 7 days",
         _ => "kept",
     };
-    format!("{}: {outcome}", change.volumes.join(", "))
+    let persistent = Some(&change.volumes).filter(|paths| !paths.is_empty());
+    let persistent = persistent.map(|paths| format!("{}: {outcome}", paths.join(", ")));
+    let has_old_data = existing.iter().any(|it| !it.named && it.app.as_ref() == Some(&change.id));
+    let named = change.named_volumes.iter().map(|name| {
+        match existing.iter().any(|volume| volume.name.as_ref() == Some(name)) {
+            true => format!("{name}: kept"),
+            false if has_old_data => format!("{name}: new or converted (see the notes)"),
+            false => format!("{name}: new"),
+        }
+    });
+    let all: Vec<String> = persistent.into_iter().chain(named).collect();
+    if all.is_empty() { "-".into() } else { all.join("; ") }
 }

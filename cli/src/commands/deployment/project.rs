@@ -6,19 +6,26 @@
 
 use super::build::{BuildArgs, Builder};
 use super::compose_files::{self, FileArgs, InputFile};
+use super::files_image::REPOSITORY;
+use super::resources::Provisioner;
 use super::translation;
 use crate::client::Client;
 use crate::client::marathon::App;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
-use bramble_compose::{Input, Translation, project_id};
+use bramble_compose::{Input, PathUse, Translation, project_id};
 use bramble_core::labels::{LABEL_PROJECT, LABEL_WORKING_DIR};
+use bramble_core::model::{Role, role_at};
+use bramble_protocol::native::WhoAmI;
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Args, Debug, Default)]
 pub struct ProjectArgs {
+    /// Override a deployment in progress
+    #[arg(long)]
+    pub force: bool,
     /// Print what would be created, changed, restarted and removed, and change nothing
     #[arg(long)]
     pub dry_run: bool,
@@ -27,8 +34,7 @@ pub struct ProjectArgs {
     /// Compose project name [default: COMPOSE_PROJECT_NAME, `name` in the file, or its directory]
     #[arg(short, long, value_name = "NAME")]
     project_name: Option<String>,
-    /// Remove the project's apps that are not in the Compose file; their data is retained for 7
-    /// days
+    /// Remove the project's apps that are not in the Compose file; their named volumes are kept
     #[arg(long)]
     remove_orphans: bool,
     #[command(flatten)]
@@ -78,8 +84,26 @@ pub(crate) async fn translate(
     // Network names keep the underscores that the group's name lacks.
     let spelling = spellings.into_iter().flatten().find(|name| project_id(name) == group);
     let input = Input::Compose { project: &loaded, name: spelling.unwrap_or(&group) };
-    let facts = translation::cluster(client, response.json, true).await?;
-    let Translation { mut apps, builds, .. } =
+    let mut facts = translation::cluster(client, response.json, true).await?;
+    facts.storage = translation::storage(client).await?;
+    if let Some(storage) = &mut facts.storage {
+        let referenced = bramble_compose::mounted_paths(&loaded, &group)?;
+        let needs_images = referenced.iter().any(|(path, usage)| {
+            *usage == PathUse::Config || (*usage == PathUse::Mount && !path.starts_with('/'))
+        });
+        // Without the permission, a project that already has uploaded files fails at the upload.
+        if !needs_images
+            || has_uploaded_files(&facts.apps, &group)
+            || may_load_images(client).await?
+        {
+            compose_files::find_local_paths(storage, referenced, (files, &path), &facts.apps);
+        } else {
+            note!(
+                "note: local files are not sent, because that requires the operate role for the whole cluster"
+            );
+        }
+    }
+    let Translation { mut apps, builds, resources, .. } =
         translation::translate(client, input, &facts).await?;
     for app in &mut apps {
         app["labels"][LABEL_PROJECT] = json!(project);
@@ -109,14 +133,30 @@ pub(crate) async fn translate(
     }
     let has_orphans = !orphans.is_empty();
     let keeps_others = !inactive.is_empty() || (has_orphans && !args.remove_orphans);
+    let project = Some((group.as_str(), project.as_str()));
+    let provisioner = Provisioner { client, project, directory: &path, dry_run: args.dry_run };
+    provisioner.pin_to_host_data(&resources.apps_with_host_data, &facts.apps, &mut apps).await?;
+    let prepared = provisioner.prepare(&resources, &mut apps, args.force).await?;
     let builder = Builder { args: &args.build, directory: &path, dry_run: args.dry_run };
     builder.run(client, &builds, &mut apps).await?;
+    Box::pin(provisioner.apply(prepared)).await?;
     // Deploying a group replaces all of its apps; deploying an array replaces only those listed.
     Ok(match (keeps_others, has_orphans) {
         (true, _) => json!(apps),
         (false, true) => json!({ "id": format!("/{group}"), "apps": apps }),
         (false, false) => Translation::definition(apps),
     })
+}
+
+fn has_uploaded_files(apps: &[Value], group: &str) -> bool {
+    let prefix = format!("{REPOSITORY}/{group}:");
+    let mut mounts = apps.iter().filter_map(|app| app["container"]["volumes"].as_array()).flatten();
+    mounts.any(|it| it["external"]["name"].as_str().is_some_and(|name| name.starts_with(&prefix)))
+}
+
+async fn may_load_images(client: &Client) -> Result<bool> {
+    let WhoAmI { user, rights } = client.whoami().await?.parse()?;
+    Ok(user.is_none() || role_at(&rights, "/") >= Some(Role::Operate))
 }
 
 /// The deployed apps, and the IDs of all apps that have volumes, including removed apps.
@@ -133,8 +173,12 @@ impl Cluster {
         let is_stateful =
             |app: &&App| app.container.volumes.iter().any(|volume| volume.persistent.is_some());
         let stateful = apps.iter().filter(is_stateful).map(|app| app.id.clone());
-        let with_data =
-            volumes.into_iter().flatten().filter_map(|volume| volume.app).chain(stateful).collect();
+        let with_data = volumes
+            .into_iter()
+            .flatten()
+            .flat_map(|it| it.users.into_iter().chain(it.app))
+            .chain(stateful)
+            .collect();
         Self { apps, with_data }
     }
 

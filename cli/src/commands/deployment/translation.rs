@@ -3,8 +3,8 @@
 use crate::client::{Client, ClientError};
 use crate::output::note;
 use anyhow::{Context, Result};
-use bramble_compose::{Cluster, Input, Plan, Translation};
-use bramble_protocol::native::Tunnels;
+use bramble_compose::{Cluster, ExistingVolume, Input, Plan, Storage, Translation};
+use bramble_protocol::native::{Tunnels, VolumeState};
 use http::StatusCode;
 use serde_json::Value;
 
@@ -36,6 +36,39 @@ pub(super) async fn cluster(client: &Client, mut apps: Value, networks: bool) ->
         Ok(None) | Err(_) => {}
     }
     Ok(cluster)
+}
+
+/// Reads the cluster's volumes. Returns `None` unless all nodes support named volumes.
+///
+/// # Errors
+/// A request fails.
+pub(super) async fn storage(client: &Client) -> Result<Option<Storage>> {
+    let agents = client.agents().await?.parse()?;
+    let is_supported = match agents.is_empty() {
+        // A new cluster answers requests before its first agent has registered.
+        true => client.status().await?.parse()?.feature_level >= bramble_core::level::VOLUMES,
+        false => agents.iter().all(|agent| agent.named_volumes),
+    };
+    if !is_supported {
+        return Ok(None);
+    }
+    let mut volumes = client.volume_records().await?.parse()?;
+    volumes.retain(|volume| volume.state != VolumeState::GivenUp);
+    let volumes = volumes.into_iter().map(|volume| {
+        let state = if volume.state == VolumeState::Used { "in use" } else { "retained" };
+        let app = volume.app.filter(|_| !volume.named);
+        ExistingVolume {
+            description: format!(
+                "{} on {}, {state}",
+                app.as_deref().unwrap_or_default(),
+                volume.host
+            ),
+            id: volume.id,
+            name: volume.name.filter(|_| volume.named),
+            app,
+        }
+    });
+    Ok(Some(Storage { volumes: volumes.collect(), ..Storage::default() }))
 }
 
 /// Translates an input, and prints its differences from Docker to standard error.

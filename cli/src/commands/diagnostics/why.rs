@@ -46,6 +46,9 @@ fn render(why: &Why) -> String {
         "{}: {}/{} running, {} starting, {} pending",
         why.app, why.running, why.instances, why.staging, why.waiting
     )];
+    if why.completed > 0 {
+        lines[0].push_str(&format!(", {} completed with exit code 0", why.completed));
+    }
     if let Some(outage) = &why.outage {
         lines[0].push_str(" (last known state)");
         return format!("{}\n{}\n  {}\n", lines[0], outage.what, outage.remedy);
@@ -84,7 +87,7 @@ fn render(why: &Why) -> String {
 }
 
 fn has_no_problems(why: &Why) -> bool {
-    let ready = why.running.saturating_sub(why.not_ready);
+    let ready = why.running.saturating_sub(why.not_ready) + why.completed;
     let no_recent_exits = why.ends.iter().all(|exit| exit.seconds_ago >= RECENT_EXIT_S);
     let settled = why.deployments.is_empty() && why.taken_back.is_none();
     why.lost_ports.is_empty()

@@ -33,7 +33,8 @@ pub struct AppArgs {
 pub struct RemoveArgs {
     #[command(flatten)]
     pub(crate) app: AppArgs,
-    /// Delete persistent volume data now instead of retaining it for 7 days
+    /// Delete persistent volume data now instead of retaining it for 7 days. With --group, also
+    /// delete the named volumes of the Compose project
     #[arg(long)]
     volumes: bool,
     /// Remove a group and everything in it
@@ -191,6 +192,16 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
     if group && app.trim_matches('/').is_empty() {
         bail!("cannot remove the root group. Specify a subgroup");
     }
+    // A project's named volumes can be removed only after its tasks have exited.
+    let has_named =
+        |volumes: Vec<bramble_protocol::native::VolumeView>| volumes.iter().any(|it| it.named);
+    let removes_named = group
+        && volumes
+        && client
+            .volume_records()
+            .await
+            .is_ok_and(|response| response.parse().is_ok_and(has_named));
+    let wait = WaitArgs { wait: wait.wait || removes_named, ..wait };
     // Removal is always forced, as in Marathon, because users often remove an app whose deployment
     // is stuck.
     let response = match group {
@@ -214,6 +225,9 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
         }
         response => wait::report(client, global, &response?, &[], &wait).await?,
     };
+    if removes_named {
+        volumes::remove_unused_of_group(client, &app).await?;
+    }
     if !global.json && !volumes && !group {
         match volumes::retention_notice(client, &app).await {
             Ok(notice) => print(&notice)?,

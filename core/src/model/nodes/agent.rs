@@ -1,6 +1,6 @@
 //! Agents as the state stores them. Values that change every second are in offers instead.
 
-use crate::model::{AgentId, PortRange, Resources, TunnelEndpoint};
+use crate::model::{AgentId, PortRange, Resources, StorageSupport, TunnelEndpoint};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,9 @@ pub struct Agent {
     /// `None` if the agent's version does not support networks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tunnel: Option<TunnelEndpoint>,
+    /// `None` if the agent's version supports only persistent volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageSupport>,
 }
 
 /// The address at which clients on other hosts reach an agent's tasks. Both fields are empty while

@@ -11,10 +11,13 @@ pub const LABEL_REBALANCE: &str = "BRAMBLE_REBALANCE";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
     pub since: Time,
+    /// Whether plain volumes move too. Replicated volumes always do.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moves_volumes: bool,
 }
 
 /// Why an agent with free capacity is ineligible for an app.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ineligibility {
     /// The agent is draining.
     Draining,
@@ -24,6 +27,46 @@ pub enum Ineligibility {
     NetworksUnsupported,
     /// The app joins a network, and the agent's subnet is full, or no subnet was left for it.
     AddressesExhausted { subnet: Option<crate::model::Ipv4Cidr> },
+    /// The app's volumes rule the agent out.
+    Volume(VolumeConflict),
+    /// The app's role has used up its quota.
+    Quota { role: String },
+    /// The app's role has its fair share, and a framework is waiting for the rest.
+    FairShare { role: String },
+}
+
+/// Why a task cannot use its volumes on an agent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum VolumeConflict {
+    /// The agent's version does not support external volumes.
+    Unsupported,
+    /// The volume is on the node `host`, or has to join other volumes there.
+    Elsewhere {
+        volume: String,
+        host: String,
+    },
+    /// The task needs two volumes that are on different nodes.
+    Split {
+        volume: String,
+        other: String,
+        other_host: String,
+    },
+    /// An operation needs the volume's tasks to be stopped.
+    Busy {
+        volume: String,
+        operation: &'static str,
+    },
+    NoBtrfs {
+        reason: String,
+    },
+    NoSpace {
+        need_bytes: u64,
+        free_bytes: u64,
+    },
+    /// The app `sharer` also mounts a volume that has no node yet, and cannot run on the agent.
+    Sharer {
+        sharer: AppId,
+    },
 }
 
 impl State {

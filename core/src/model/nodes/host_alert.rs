@@ -27,6 +27,8 @@ pub enum HostAlertKind {
     WifiPowerSave,
     /// The directory of a persistent volume has disappeared.
     VolumeMissing,
+    /// The node cannot serve a volume, or the volume is almost full. The detail says which.
+    VolumeFailed,
     /// The agent's ledger was damaged, and no master has sent the assignments since.
     LedgerLost,
     /// The host has a route to a network inside the cluster range. The detail names both.
@@ -59,7 +61,8 @@ impl HostAlert {
 
     /// Whether data is missing or damaged.
     pub fn concerns_storage(&self) -> bool {
-        matches!(self.kind, HostAlertKind::VolumeMissing | HostAlertKind::LedgerLost)
+        use HostAlertKind::{LedgerLost, VolumeFailed, VolumeMissing};
+        matches!(self.kind, VolumeMissing | VolumeFailed | LedgerLost)
     }
 
     /// Describes the problem and its effect.
@@ -119,7 +122,7 @@ impl HostAlert {
             HostAlertKind::ClusterAddressFailed => {
                 format!("it cannot hold the cluster address: {detail}")
             }
-            HostAlertKind::Unknown => detail.clone(),
+            HostAlertKind::VolumeFailed | HostAlertKind::Unknown => detail.clone(),
         }
     }
 
@@ -142,9 +145,10 @@ impl HostAlert {
                 "disable it in the network manager (wifi.powersave=2), or until the next boot"
             }
             HostAlertKind::VolumeMissing => {
-                "mount the disk that holds it; to discard the data, run `bramble rm APP \
-                 --volumes`"
+                "mount the disk that holds it; to discard the data, run `bramble volume rm \
+                 --force NAME`"
             }
+            HostAlertKind::VolumeFailed => "see `bramble volume inspect NAME`",
             HostAlertKind::LedgerLost => "it recovers when it reaches a leader; check its disk",
             HostAlertKind::RangeOverlap => {
                 "remove the route, or choose a free range with `bramble settings \

@@ -49,6 +49,10 @@ pub struct Offer {
     pub supports_jobs: bool,
     #[serde(default)]
     pub tunnels: TunnelReport,
+    /// The port at which tasks on the host network reach the node's API over loopback. `None` if
+    /// they cannot, or if the agent's version has no executor API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_port: Option<u16>,
 }
 
 impl Offer {

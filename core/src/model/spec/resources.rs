@@ -51,6 +51,11 @@ impl Resources {
         }
     }
 
+    /// Returns the smaller amount of each resource.
+    pub fn within(&self, limit: &Resources) -> Resources {
+        self.minus(&self.minus(limit))
+    }
+
     /// Returns whether every resource is sufficient for `required`.
     pub fn holds(&self, required: &Resources) -> bool {
         self.cpus_milli >= required.cpus_milli

@@ -6,6 +6,7 @@ use crate::model::{
     Time, Volume, VolumeId, VolumeMode,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
@@ -82,6 +83,18 @@ pub struct TaskSpec {
     /// How long open connections may delay the stop signal; `None` = the agent's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_ms: Option<u64>,
+    /// The named volumes in `volumes`, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub named_volumes: BTreeMap<String, VolumeId>,
+}
+
+impl Assignment {
+    /// Whether both tasks use the same data and therefore must not overlap. Tasks of different
+    /// instances may share a named volume.
+    pub fn conflicts_with(&self, other: &Assignment) -> bool {
+        self.spec.shares_volume_with(&other.spec)
+            || (self.instance_id == other.instance_id && !self.spec.named_volumes.is_empty())
+    }
 }
 
 impl TaskSpec {
@@ -91,8 +104,13 @@ impl TaskSpec {
         self.local_volumes.iter().chain(pod_volumes).map(|volume| &volume.id)
     }
 
+    /// The persistent and named volumes of the task.
+    pub fn mounted_volumes(&self) -> impl Iterator<Item = &VolumeId> {
+        self.volume_ids().chain(self.named_volumes.values())
+    }
+
     /// Whether both tasks mount the same persistent volume.
-    pub fn shares_volume_with(&self, other: &TaskSpec) -> bool {
+    fn shares_volume_with(&self, other: &TaskSpec) -> bool {
         self.volume_ids().any(|volume_id| other.volume_ids().any(|id| id == volume_id))
     }
 
@@ -123,6 +141,9 @@ pub struct DisconnectPolicy {
     /// stops even if its agent is down. Older agents ignore this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,
+    /// How long a `leased` task may outlast its agent's lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease_extension_ms: Option<u64>,
 }
 
 impl DisconnectPolicy {
@@ -132,8 +153,8 @@ impl DisconnectPolicy {
 
     /// Returns the task's deadline when its agent's lease expires at `until_ms`; 0 means no lease.
     pub fn deadline(&self, until_ms: u64) -> u64 {
-        let extension_ms = self.stop_after_ms.filter(|_| !self.leased && until_ms != 0);
-        until_ms.saturating_add(extension_ms.unwrap_or_default())
+        let extension_ms = if self.leased { self.lease_extension_ms } else { self.stop_after_ms };
+        until_ms.saturating_add(extension_ms.filter(|_| until_ms != 0).unwrap_or_default())
     }
 }
 
@@ -157,6 +178,7 @@ impl Default for DisconnectPolicy {
             stop_after_ms: None,
             after_end: ExitPolicy::Always,
             fenced: false,
+            lease_extension_ms: None,
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use crate::model::{
     AdvertisedAddress, AgentId, AppId, HeldDevice, InstanceId, OverlayAddress, Owner, ProbeReport,
-    Reservation, Resize, Resources, SizeReport, TaskId, TaskProbes, Time,
+    Reservation, Resize, Resources, SizeReport, TaskId, TaskProbes, Time, VolumeId,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A replica of an app or a run of a job. It has one task at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +35,10 @@ pub struct Instance {
     /// agent gets it again, because many clients resolve a name only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<OverlayAddress>,
+    /// The last task exited with code 0, and the app restarts only after failures. The instance
+    /// counts as running, and has no task.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub completed: bool,
 }
 
 impl Instance {
@@ -52,6 +57,7 @@ impl Instance {
             wiped: false,
             owner: Owner::App,
             address: None,
+            completed: false,
         }
     }
 }
@@ -111,6 +117,13 @@ pub struct Task {
     /// Devices of the agent that the task holds, in the order of the app's label.
     #[serde(default)]
     pub devices: Vec<HeldDevice>,
+    /// The named volumes that the task mounts, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes: BTreeMap<String, VolumeId>,
+    /// Set if a volume of the task may fail over automatically: the task has certainly stopped
+    /// when its agent has been unreachable for this many milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fenced_after_ms: Option<u64>,
 }
 
 impl Task {
@@ -137,6 +150,8 @@ impl Task {
             containers: Vec::new(),
             restarts: 0,
             devices: Vec::new(),
+            volumes: BTreeMap::new(),
+            fenced_after_ms: None,
         }
     }
 
@@ -258,6 +273,27 @@ pub struct TaskStatus {
     /// Set only in a terminal status, and only by agents that support it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<crate::model::ExitReason>,
+}
+
+impl TaskStatus {
+    /// An update without any of the optional details.
+    pub fn new(task_id: TaskId, sequence: u32, state: TaskState) -> Self {
+        Self {
+            task_id,
+            sequence,
+            state,
+            message: String::new(),
+            healthy: None,
+            ip: None,
+            exit_code: None,
+            probes: None,
+            containers: Vec::new(),
+            size: None,
+            restarts: 0,
+            last_output: String::new(),
+            reason: None,
+        }
+    }
 }
 
 /// The status of one container of a pod.

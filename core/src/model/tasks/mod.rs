@@ -5,6 +5,7 @@ pub(super) mod exit_reason;
 pub(super) mod history;
 pub(super) mod instance;
 pub mod lease;
+pub(super) mod owner;
 pub(super) mod pod_status;
 pub(super) mod probing;
 pub(super) mod reservation;

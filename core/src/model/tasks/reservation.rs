@@ -6,10 +6,13 @@
 
 use crate::model::{
     Agent, AgentId, App, AppId, BYTES_PER_MIB, Goal, Instance, InstanceId, Resources, State, Time,
-    Volume, VolumeId, VolumeSource,
+    VOLUME_NAME_BYTES_MAX, Volume, VolumeId, VolumeRecord, VolumeSource,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// The feature level from which volumes have records.
+pub(crate) const VOLUMES_LEVEL: u32 = 8;
 
 /// Space on an agent that is reserved for one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,10 +98,15 @@ impl Reservation {
         disk(self.volumes.iter().map(|v| v.size_bytes))
     }
 
-    /// Returns whether the reserved volumes match the app's definition.
-    pub fn fits(&self, app: &App) -> bool {
-        let reserved = self.volumes.iter().map(|v| (v.container_path.as_str(), v.size_bytes));
-        reserved.eq(app.local_volumes())
+    /// Adds the volumes of `wanted` that the reservation lacks, and grows those that are smaller.
+    pub fn extended(mut self, wanted: Reservation) -> Self {
+        for volume in wanted.volumes {
+            match self.volumes.iter_mut().find(|it| it.container_path == volume.container_path) {
+                Some(existing) => existing.size_bytes = existing.size_bytes.max(volume.size_bytes),
+                None => self.volumes.push(volume),
+            }
+        }
+        self
     }
 }
 
@@ -135,13 +143,60 @@ impl Instance {
 }
 
 impl State {
-    /// Returns the reservations on each agent apart from tasks: volumes of instances and removed
-    /// apps, and released volumes that the agent has not deleted yet.
+    /// Returns whether an instance of an app can use a reservation's data.
+    pub fn fits(&self, reservation: &Reservation, app: &App) -> bool {
+        let mut reserved =
+            reservation.volumes.iter().map(|v| (v.container_path.as_str(), v.size_bytes));
+        match self.level >= VOLUMES_LEVEL {
+            true => reserved.any(|(path, _)| app.local_volumes().any(|(other, _)| other == path)),
+            false => reserved.eq(app.local_volumes()),
+        }
+    }
+
+    /// Adds a record for each volume of a reservation that has none, and returns their ids.
+    pub(crate) fn record_reservation(
+        &mut self,
+        app_id: &AppId,
+        reservation: &Reservation,
+    ) -> Vec<VolumeId> {
+        let mut added = Vec::new();
+        for volume in reservation.volumes.iter().filter(|_| self.level >= VOLUMES_LEVEL) {
+            if self.volumes.contains_key(&volume.id) {
+                continue;
+            }
+            let name = generated_name(app_id, volume);
+            let record = VolumeRecord {
+                instance_of: Some(app_id.clone()),
+                node: Some(reservation.agent_id.clone()),
+                size_bytes: volume.size_bytes,
+                ..VolumeRecord::new(name, app_id.to_string(), self.now)
+            };
+            added.push((volume.id.clone(), record));
+        }
+        let ids = added.iter().map(|(id, _)| id.clone()).collect();
+        self.volumes.extend(added);
+        ids
+    }
+
+    /// Adds records for the volumes that existed before [`VOLUMES_LEVEL`].
+    pub(crate) fn record_all_reservations(&mut self) {
+        let active = self.instances.values().map(|it| (&it.app_id, it.reservation.as_ref()));
+        let retained = self.retained_data.values().map(|it| (&it.app_id, Some(&it.reservation)));
+        let all = active.chain(retained).filter_map(|(id, it)| Some((id.clone(), it?.clone())));
+        for (app_id, reservation) in all.collect::<Vec<_>>() {
+            self.record_reservation(&app_id, &reservation);
+        }
+    }
+
+    /// Returns the reservations on each agent apart from tasks: all copies of volumes, and released
+    /// volumes that the agent has not deleted yet.
     pub fn reserved(&self) -> BTreeMap<&AgentId, Resources> {
-        let active = self.instances.values().filter_map(|i| i.reservation.as_ref());
-        let retained =
-            active.chain(self.retained_data.values().map(|retained| &retained.reservation));
-        let retained = retained.map(|r| (&r.agent_id, r.resources()));
+        let unrecorded = self.reservations().filter(|_| self.level < VOLUMES_LEVEL);
+        let copies = self.volumes.values().flat_map(|volume| {
+            let resources = disk([volume.reserved_bytes()].into_iter());
+            volume.holders().map(move |agent_id| (agent_id, resources))
+        });
+        let retained = unrecorded.map(|r| (&r.agent_id, r.resources())).chain(copies);
         let released =
             self.released_volumes.iter().map(|(id, sizes)| (id, disk(sizes.values().copied())));
         let mut reserved: BTreeMap<&AgentId, Resources> = BTreeMap::new();
@@ -151,6 +206,18 @@ impl State {
         }
         reserved
     }
+}
+
+/// Returns `<app>_<path>_<start of the instance's UUID>`, shortened to a valid volume name.
+fn generated_name(app_id: &AppId, volume: &LocalVolume) -> String {
+    const UUID_CHARS: usize = 13;
+    let path = volume.container_path.trim_start_matches('/');
+    let prefix = format!("{}_{path}", app_id.safe());
+    let valid = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '_' | '.') { c } else { '-' };
+    let skipped = prefix.chars().count().saturating_sub(VOLUME_NAME_BYTES_MAX - UUID_CHARS - 1);
+    let prefix: String = prefix.chars().skip(skipped).map(valid).collect();
+    let uuid: String = volume.id.uuid().chars().take(UUID_CHARS).map(valid).collect();
+    format!("{}_{uuid}", prefix.trim_start_matches(['_', '.', '-']))
 }
 
 fn disk(sizes: impl Iterator<Item = u64>) -> Resources {

@@ -54,10 +54,10 @@ impl State {
         let since = *self.unreachable_since.get(&task.agent_id)?;
         let immediate = Toleration { inactive: Some(since), expunge: Some(since) };
         let Some(app) = self.app_of(instance) else { return Some(immediate) };
-        if instance.reservation.is_some() || app.is_resident() {
+        if instance.reservation.is_some() || app.has_local_data() {
             return Some(FOREVER);
         }
-        let is_singleton = app.is_singleton();
+        let is_singleton = app.is_fenced();
         let expunge_at = if is_singleton { certainly_expired_at(since) } else { since };
         // A fenced run blocks the job's next run, even after it was killed.
         let fenced = self.level >= FENCED_RUNS_LEVEL

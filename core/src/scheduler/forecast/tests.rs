@@ -7,6 +7,7 @@ fn state(agents: &[&str]) -> State {
     let mut state = State::default();
     for name in agents {
         let agent = Agent {
+            storage: None,
             id: AgentId::new(*name),
             name: name.to_string(),
             total: Resources { cpus_milli: 4000, mem_bytes: 1 << 30, disk_bytes: 0, gpus: 0 },
@@ -37,6 +38,7 @@ fn offer(agent: &str, cpus_milli: u64) -> Offer {
         occupied_ports: vec![],
         denied: <_>::default(),
         supports_jobs: true,
+        api_port: None,
         tunnels: <_>::default(),
     }
 }

@@ -90,6 +90,7 @@ fn removing_a_node_deletes_its_agent_state() {
     let mut state = three_nodes();
     let agent_id = AgentId::new("c");
     let agent = Agent {
+        storage: None,
         id: agent_id.clone(),
         name: "pi-c".into(),
         total: Resources::default(),

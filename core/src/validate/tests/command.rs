@@ -151,8 +151,8 @@ fn containers_and_volumes_are_checked() {
         ),
         (
             volume(external("v")),
-            "/container/volumes(0)/external",
-            "Feature external_volumes is not enabled",
+            "/container/volumes(0)/external/provider",
+            "the volume driver 'dvdi' is not supported",
         ),
         (
             with(resident(), |a| container(a).volumes.push(persistent())),

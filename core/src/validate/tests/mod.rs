@@ -284,12 +284,12 @@ fn all_violations_are_reported_at_once() {
 }
 
 #[test]
-fn resident_apps_cannot_change_their_reservation() {
+fn resident_apps_can_change_resources_but_not_remove_volumes() {
     let old = resident();
     assert_eq!(validate_change(&old, &with(resident(), |a| a.instances = 3)), []);
     assert_eq!(validate_change(&app(), &with(app(), |a| a.resources.cpus_milli = 5)), []);
     let bigger = with(resident(), |a| a.resources.mem_bytes = 1);
-    assert_eq!(validate_change(&old, &bigger)[0].path, "/");
+    assert_eq!(validate_change(&old, &bigger), []);
     let without_volumes = with(resident(), |a| container(a).volumes.clear());
     assert_eq!(validate_change(&old, &without_volumes)[0].path, "/container/volumes");
 }

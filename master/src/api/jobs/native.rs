@@ -230,7 +230,7 @@ pub(in crate::api) async fn run_once(call: &RequestContext, body: Body) -> Resul
         return Err(ApiError::NotValid { details: errors });
     }
     if app.is_resident() || app.pod.is_some() {
-        let message = "a one-off run cannot have persistent volumes. Mount a host directory, or \
+        let message = "a one-off run cannot have persistent volumes. Mount a named volume, or \
              deploy it as an app";
         return Err(ApiError::NotValid { details: vec![FieldError::new("/container", message)] });
     }

@@ -21,7 +21,7 @@ use super::transport::reply::Reply;
 use super::{endpoint, relay};
 use crate::api::call::RequestContext;
 use crate::store::Store;
-use bramble_core::model::{Permissions, State, Time};
+use bramble_core::model::{Permissions, State, TaskId, Time};
 use bramble_protocol::native::WhoAmI;
 use bramble_protocol::secret::Secret;
 use credentials::Credentials;
@@ -45,6 +45,9 @@ pub(crate) enum Principal {
     User(Arc<Login>),
     /// A client with credentials that only a master can verify.
     Unverified,
+    /// A client without access, on a path whose handler decides for itself. It has the client's task,
+    /// if it is one on the node that it contacted.
+    Guest(Option<TaskId>),
 }
 
 /// An authenticated user.
@@ -67,7 +70,7 @@ impl Principal {
     pub(crate) fn user(&self) -> Option<&Login> {
         match self {
             Principal::User(login) => Some(login),
-            Principal::Trusted | Principal::Unverified => None,
+            Principal::Trusted | Principal::Unverified | Principal::Guest(_) => None,
         }
     }
 }
@@ -137,6 +140,9 @@ pub(crate) async fn authenticate_forwarded(
             let credentials = Credentials::of(headers).ok_or(ApiError::InvalidCredentials)?;
             verify(shared, peer, &credentials).await.map(Principal::User)
         }
+        Some(name) if name.starts_with(relay::GUEST) => Ok(Principal::Guest(
+            name.strip_prefix(relay::GUEST).filter(|it| !it.is_empty()).map(TaskId::new),
+        )),
         Some(name) => {
             let login = shared.api.store.read(|state| login(state, name));
             login.map(Principal::User).ok_or(ApiError::InvalidCredentials)

@@ -7,7 +7,6 @@ pub(super) mod deployments;
 pub(super) mod events;
 pub(super) mod groups;
 pub(super) mod logging;
-pub(super) mod mesos;
 pub(super) mod pods;
 pub(super) mod queue;
 pub(super) mod selector;

@@ -155,6 +155,10 @@ fn view(state: &State, agent: &Agent, live: &LiveAgents) -> AgentView {
         hardware: offer.map(|offer| hardware(&offer.vitals)),
         devices: devices.iter().map(|device| device_view(state, &agent.id, device)).collect(),
         occupied_ports: offer.map(|offer| offer.occupied_ports.clone()).unwrap_or_default(),
+        named_volumes: agent.storage.is_some(),
+        host_volumes: offer.is_some_and(|offer| {
+            !offer.denied.contains(&bramble_core::model::Permission::HostVolumes)
+        }),
     }
 }
 
@@ -188,11 +192,21 @@ pub(super) fn drain_state(state: &State, agent_id: &AgentId) -> &'static str {
     match (state.is_draining(agent_id), state.tasks_on(agent_id).next()) {
         (false, _) => "open",
         (true, Some(_)) => "draining",
+        (true, None) if leaving_volumes(state, agent_id).next().is_some() => "draining",
         (true, None) => "drained",
     }
 }
 
-fn amounts(resources: &Resources) -> Amounts {
+/// Returns the volumes that a drain is moving off an agent, or is about to.
+pub(super) fn leaving_volumes<'a>(
+    state: &'a State,
+    agent_id: &'a AgentId,
+) -> impl Iterator<Item = &'a bramble_core::model::VolumeRecord> {
+    let owned = state.volumes.iter().filter(move |(_, it)| it.node.as_ref() == Some(agent_id));
+    owned.filter(|(id, _)| bramble_core::volumes::leaves_with_drain(state, id)).map(|(_, it)| it)
+}
+
+pub(super) fn amounts(resources: &Resources) -> Amounts {
     Amounts {
         cpus: resources.cpus_milli as f64 / 1000.0,
         mem: resources.mem_bytes as f64 / BYTES_PER_MIB as f64,
@@ -208,6 +222,7 @@ mod tests {
 
     fn agent(id: &str, name: &str) -> Agent {
         Agent {
+            storage: None,
             id: AgentId::new(id),
             name: name.into(),
             total: Resources::default(),

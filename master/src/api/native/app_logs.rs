@@ -28,30 +28,26 @@ const INSTANCE_CHARS: usize = 6;
 
 /// A task whose output is read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Source {
-    task_id: TaskId,
-    agent_id: AgentId,
-    host: String,
+pub(in crate::api) struct Source {
+    pub task_id: TaskId,
+    pub agent_id: AgentId,
+    pub host: String,
 }
+
+/// Returns the prefix of the lines of a task's standard output, or of its standard error.
+pub(in crate::api) type Prefix = fn(&Source, bool) -> String;
 
 /// `GET logs/{app}?follow=&tail=&since=&timestamps=`: standard output and standard error.
 pub(in crate::api) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     if !call.api().store.read(|state| state.apps.contains_key(id)) {
         return Err(ApiError::AppUnknown(id.clone()));
     }
-    let permit = stream_permit(&call.shared)?;
-    let (chunks, output) = mpsc::channel(CHUNKS_MAX);
-    let (shared, id) = (call.shared.clone(), id.clone());
-    let options = LogOptions::of(call)?;
-    tokio::spawn(async move {
-        let _permit = permit;
-        tokio::select! {
-            () = shared.shutdown.cancelled() => {}
-            // The client has disconnected.
-            () = chunks.closed() => {}
-            () = gather(&shared, &id, options, &chunks) => {}
-        }
-    });
+    let id = id.clone();
+    let prefix: Prefix = |source, _| {
+        let instance = source.task_id.as_str().split_once(".instance-").map_or("", |(_, id)| id);
+        format!("{} {} | ", source.host, instance.chars().take(INSTANCE_CHARS).collect::<String>())
+    };
+    let output = merge(call, move |state| sources(state, &id), prefix)?;
     let next = |mut output: mpsc::Receiver<Vec<u8>>| async move {
         let chunk = output.recv().await?;
         Some((Ok::<_, Infallible>(Bytes::from(chunk)), output))
@@ -65,10 +61,35 @@ pub(in crate::api) fn logs_of_app(call: &RequestContext, id: &AppId) -> Result<R
     Ok(response)
 }
 
+/// Starts reading the tasks that `select` returns, and returns chunks of complete lines.
+///
+/// # Errors
+/// The request's options are invalid, or too many streams are open.
+pub(in crate::api) fn merge(
+    call: &RequestContext,
+    select: impl Fn(&State) -> Vec<Source> + Send + Sync + 'static,
+    prefix: Prefix,
+) -> Result<mpsc::Receiver<Vec<u8>>, ApiError> {
+    let (permit, options) = (stream_permit(&call.shared)?, LogOptions::of(call)?);
+    let (chunks, output) = mpsc::channel(CHUNKS_MAX);
+    let shared = call.shared.clone();
+    tokio::spawn(async move {
+        let _permit = permit;
+        tokio::select! {
+            () = shared.shutdown.cancelled() => {}
+            // The client has disconnected.
+            () = chunks.closed() => {}
+            () = gather(&shared, &select, prefix, options, &chunks) => {}
+        }
+    });
+    Ok(output)
+}
+
 /// Reads the output of each task. With `follow`, also picks up tasks that start later.
 async fn gather(
     shared: &Arc<Shared>,
-    id: &AppId,
+    select: &(dyn Fn(&State) -> Vec<Source> + Sync),
+    prefix: Prefix,
     options: LogOptions,
     chunks: &mpsc::Sender<Vec<u8>>,
 ) {
@@ -77,14 +98,20 @@ async fn gather(
     let mut changes = shared.api.store.watch();
     loop {
         changes.mark_unchanged();
-        let current = shared.api.store.read(|state| sources(state, id));
+        let current = shared.api.store.read(select);
         for source in current {
             if reading.len() >= TASKS_MAX * 2 || !tracked.insert(source.clone()) {
                 continue;
             }
             for stderr in [false, true] {
                 let request = options.request(source.task_id.clone(), stderr);
-                reading.spawn(copy(shared.clone(), source.clone(), request, chunks.clone()));
+                reading.spawn(copy(
+                    shared.clone(),
+                    source.agent_id.clone(),
+                    prefix(&source, stderr),
+                    request,
+                    chunks.clone(),
+                ));
             }
         }
         tokio::select! {
@@ -99,7 +126,8 @@ async fn gather(
     }
 }
 
-fn sources(state: &State, id: &AppId) -> Vec<Source> {
+/// Returns the started tasks of an app or a job, or their containers for a pod.
+pub(in crate::api) fn sources(state: &State, id: &AppId) -> Vec<Source> {
     let tasks = state.instances_of(id).filter_map(|instance| instance.task.as_ref());
     let started = tasks.filter(|task| task.started_at.is_some());
     let all = started.flat_map(|task| {
@@ -118,15 +146,14 @@ fn sources(state: &State, id: &AppId) -> Vec<Source> {
 
 async fn copy(
     shared: Arc<Shared>,
-    source: Source,
+    agent_id: AgentId,
+    prefix: String,
     request: StreamRequest,
     chunks: mpsc::Sender<Vec<u8>>,
 ) {
     // A task without output has no log yet.
-    let Ok(mut stream) = open(&shared.api, &source.agent_id, request).await else { return };
-    let instance = source.task_id.as_str().split_once(".instance-").map_or("", |(_, id)| id);
-    let instance: String = instance.chars().take(INSTANCE_CHARS).collect();
-    let mut lines = LinePrefixer::new(format!("{} {instance} | ", source.host));
+    let Ok(mut stream) = open(&shared.api, &agent_id, request).await else { return };
+    let mut lines = LinePrefixer::new(prefix);
     while let Ok(Some(chunk)) = stream.receive.read_chunk(RELAY_BYTES, true).await {
         let complete_lines = lines.push(&chunk.bytes);
         if !complete_lines.is_empty() && chunks.send(complete_lines).await.is_err() {

@@ -1,11 +1,11 @@
 //! Starts and stops draining an agent, and lists its remaining tasks.
 
-use super::agents::{drain_state, find};
+use super::agents::{drain_state, find, leaving_volumes};
 use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
-use bramble_core::command::Command;
+use bramble_core::command::{Command, VolumeChange};
 use bramble_core::deploy::{self, DrainStatus, RemainingTask};
 use bramble_core::model::{AgentId, State};
 use bramble_core::scheduler::Reason;
@@ -27,11 +27,19 @@ pub(in crate::api) async fn change(
 ) -> Result<Reply, ApiError> {
     let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
     tracing::info!(%agent_id, draining = draining, "changing agent drain state");
+    let moves_volumes = draining && call.query.flag("moveVolumes", false);
+    if moves_volumes {
+        super::volumes::require_level(call)?;
+    }
+    let evacuate = Command::ChangeVolume(VolumeChange::Evacuate { agent_id: agent_id.clone() });
     let command = match draining {
         true => Command::Drain { agent_id },
         false => Command::Undrain { agent_id },
     };
     change::commit(call, command).await?;
+    if moves_volumes {
+        change::commit(call, evacuate).await?;
+    }
     one(call, name)
 }
 
@@ -44,6 +52,7 @@ fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
         state: drain_state(state, &agent.id).into(),
         since: state.draining.get(&agent.id).map(|drain| timestamp::format(drain.since)),
         tasks: tasks.iter().map(|remaining| task(state, &agent.id, remaining)).collect(),
+        volumes: leaving_volumes(state, &agent.id).map(|volume| volume.name.clone()).collect(),
     })
 }
 
@@ -66,7 +75,9 @@ fn describe_drain_status(state: &State, agent_id: &AgentId, status: &DrainStatus
         DrainStatus::Unreachable => {
             "its agent is unreachable; the app's unreachableStrategy applies".into()
         }
-        DrainStatus::Data => "cannot migrate: its app has a persistent volume on this node".into(),
+        DrainStatus::Data => "cannot migrate: its app has a volume on this node. Drain with \
+             --move-volumes, or run `bramble volume move`"
+            .into(),
         DrainStatus::Device => {
             "cannot migrate: it uses a device on this node. Unplug the device to move the \
              task"

@@ -1,13 +1,14 @@
 //! bramble's own endpoints, `/v1/bramble/*`.
 
 mod agents;
-mod app_logs;
+pub(super) mod app_logs;
 mod backup;
 mod certificates;
 mod deployments;
 mod drain;
 mod exec;
 mod forecast;
+pub(super) mod frameworks;
 mod history;
 mod images;
 mod logs;
@@ -26,7 +27,7 @@ mod translate;
 pub(super) mod tunnels;
 mod usage;
 mod users;
-mod volumes;
+pub(super) mod volumes;
 mod wake;
 mod why;
 
@@ -55,12 +56,12 @@ pub(super) use secrets::{
 pub(super) use status::{own_node, status, token};
 pub(super) use terminal::terminal;
 pub(super) use translate::translate;
-pub(super) use usage::{steps_of_app, steps_of_node, usage};
+pub(super) use usage::{measure, steps_of_app, steps_of_node, usage};
 pub(super) use users::{
     first_user_code, own_tokens, put_administrator, put_own_password, put_own_token, put_token,
     put_user, remove_own_token, remove_token, remove_user, users, whoami,
 };
-pub(super) use volumes::{list as volumes, remove as remove_volume, views as volume_views};
+pub(super) use volumes::views as volume_views;
 pub(super) use wake::wake;
 pub(super) use why::{ended, why};
 
@@ -75,7 +76,11 @@ use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// Opens a stream to an agent, with a timeout.
-async fn open(api: &Api, agent: &AgentId, request: StreamRequest) -> Result<AgentStream, ApiError> {
+pub(super) async fn open(
+    api: &Api,
+    agent: &AgentId,
+    request: StreamRequest,
+) -> Result<AgentStream, ApiError> {
     tokio::time::timeout(AGENT_TIMEOUT, api.streams.open(agent, request))
         .await
         .map_err(|_| ApiError::AgentTimeout)?
@@ -110,6 +115,6 @@ async fn query_agent<T: DeserializeOwned>(
 }
 
 /// Acquires a permit for a new stream, or fails if the limit has been reached.
-fn stream_permit(shared: &Shared) -> Result<OwnedSemaphorePermit, ApiError> {
+pub(super) fn stream_permit(shared: &Shared) -> Result<OwnedSemaphorePermit, ApiError> {
     shared.streams.clone().try_acquire_owned().map_err(|_| ApiError::TooManyStreams)
 }

@@ -99,7 +99,10 @@ fn find(call: &RequestContext, name: &str) -> Result<NetworkView, ApiError> {
 
 /// Returns the selected networks that the client may see. A network that only other groups use is
 /// hidden, because its name reveals their projects.
-fn views(call: &RequestContext, is_selected: impl Fn(&str) -> bool) -> Vec<NetworkView> {
+pub(in crate::api) fn views(
+    call: &RequestContext,
+    is_selected: impl Fn(&str) -> bool,
+) -> Vec<NetworkView> {
     let is_filtered = call.api_override.is_some();
     let in_use = is_filtered.then(|| call.shared.api.store.read(State::network_users));
     call.api().store.read(|state| {

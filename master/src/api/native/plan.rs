@@ -78,6 +78,7 @@ fn change(state: &State, id: &AppId, new: Option<&App>) -> Option<PlannedChange>
         instances: new.map_or(0, |app| app.instances),
         fields,
         volumes: app.local_volumes().map(|(path, _)| path.to_string()).collect(),
+        named_volumes: app.named_mounts().map(|mount| mount.name.to_string()).collect(),
         reuses_data: old.is_none() && has_retained_data(state, app),
     })
 }
@@ -87,7 +88,7 @@ fn has_retained_data(state: &State, app: &App) -> bool {
     let retained = state.retained_data.values().filter(|data| data.app_id == app.id);
     let stopping = state.instances_of(&app.id).filter(|instance| !instance.wiped);
     let stopping = stopping.filter_map(|instance| instance.reservation.as_ref());
-    retained.map(|data| &data.reservation).chain(stopping).any(|it| it.fits(app))
+    retained.map(|data| &data.reservation).chain(stopping).any(|it| state.fits(it, app))
 }
 
 fn definition(app: &App) -> Value {

@@ -33,7 +33,7 @@ pub(in crate::api) async fn put(
     body: Body,
 ) -> Result<Reply, ApiError> {
     let name = validate_name(name)?;
-    authorization::permit_secret(call, name)?;
+    authorization::permit_name(call, name)?;
     let bytes = body::read(&call.headers, body).await?;
     let value = Secret::new(if has_json_content_type(&call.headers) {
         value_from_json(&bytes)?
@@ -77,7 +77,7 @@ fn cross_signed(call: &RequestContext, new_ca: Secret) -> Result<Secret, ApiErro
 /// `DELETE secrets/{name}`. Running tasks keep the secret; new tasks that need it stay pending.
 pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let name = validate_name(name)?;
-    authorization::permit_secret(call, name)?;
+    authorization::permit_name(call, name)?;
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
     let view = view.ok_or_else(|| ApiError::SecretUnknown(name.into()))?;
     if name == HTTPS_CA_SECRET && !call.query.flag("force", false) {

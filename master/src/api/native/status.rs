@@ -21,6 +21,7 @@ pub(in crate::api) async fn status(call: &RequestContext) -> Result<Reply, ApiEr
         cluster: state.cluster.as_ref().map(|cluster| cluster.id.clone()),
         node: shared.hostname.clone(),
         version: env!("CARGO_PKG_VERSION").to_string(),
+        feature_level: state.level,
         leader: elected.then(|| shared.address()),
         elected,
         cluster_address: state.settings.cluster_address.map(|ip| ip.to_string()),

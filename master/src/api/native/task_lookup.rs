@@ -42,6 +42,7 @@ impl TaskMatch {
 /// - an app id, which selects its longest-running task, otherwise any of its tasks, otherwise the
 ///   task that exited last;
 /// - a pod id followed by a container name, which is optional if the pod has only one container;
+/// - a framework's id for one of its tasks;
 /// - a unique task id prefix.
 ///
 /// # Errors
@@ -65,6 +66,16 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
             name,
             of_app(state, record).into_iter().filter(is_container).collect(),
         );
+    }
+    let of_frameworks = state.frameworks.values().filter_map(|framework| framework.any_task(name));
+    let of_frameworks = of_frameworks.map(|task| TaskMatch {
+        task_id: task.container(),
+        agent_id: task.agent_id.clone(),
+        running: state.task(&task.container()).is_some_and(|it| it.1.state == TaskState::Running),
+    });
+    let of_frameworks: Vec<TaskMatch> = of_frameworks.collect();
+    if !of_frameworks.is_empty() {
+        return unique_match(name, of_frameworks);
     }
     unique_match(
         name,

@@ -5,23 +5,18 @@ use super::exec::begin;
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::limits::LINGER_TIMEOUT;
-use crate::api::transport::reply::{self, Reply};
+use crate::api::transport::reply::Reply;
+use crate::api::transport::websocket::{Handshake, WebSocket};
 use crate::streams::AgentStream;
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::message::{ExecInput, ExecOutput};
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
-use http::{HeaderValue, StatusCode, header};
-use hyper::upgrade::{OnUpgrade, Upgraded};
-use hyper_util::rt::TokioIo;
+use hyper::upgrade::OnUpgrade;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::{Message, Role};
-
-type Browser = WebSocketStream<TokioIo<Upgraded>>;
+use tokio_tungstenite::tungstenite::Message;
 
 /// A terminal resize message from the browser.
 #[derive(Deserialize)]
@@ -36,37 +31,15 @@ pub(in crate::api) async fn terminal(
     name: &str,
     upgrade: Option<OnUpgrade>,
 ) -> Result<Reply, ApiError> {
-    const WEBSOCKET: &str = "websocket";
-    let is_websocket =
-        |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(WEBSOCKET.as_bytes());
-    let upgrade = upgrade.filter(|_| call.headers.get(header::UPGRADE).is_some_and(is_websocket));
-    let key = call.headers.get(header::SEC_WEBSOCKET_KEY);
-    let (Some(upgrade), Some(key)) = (upgrade, key) else {
-        return Err(ApiError::UpgradeNeeded(WEBSOCKET));
-    };
-    let accept = derive_accept_key(key.as_bytes());
+    let handshake = Handshake::of(call, upgrade)?;
     let (permit, stream) = begin(call, name, true).await?;
-    let access = call.access.clone();
-    tokio::spawn(async move {
-        let (_permit, access) = (permit, access);
-        let Ok(upgraded) = upgrade.await else { return };
-        let browser = Browser::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await;
-        tokio::select! {
-            () = access.revoked.cancelled() => {}
-            () = relay_session(browser, stream) => {}
-        }
-    });
-    let mut response = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
-    let headers = response.headers_mut();
-    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static(WEBSOCKET));
-    if let Ok(accept) = HeaderValue::from_str(&accept) {
-        headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
-    }
-    Ok(response)
+    Ok(handshake.accept(call, async move |browser| {
+        let _permit = permit;
+        relay_session(browser, stream).await;
+    }))
 }
 
-async fn relay_session(browser: Browser, agent: AgentStream) {
+async fn relay_session(browser: WebSocket, agent: AgentStream) {
     let (to_browser, mut from_browser) = browser.split();
     let AgentStream { mut send, mut receive } = agent;
     {
@@ -86,7 +59,7 @@ async fn relay_session(browser: Browser, agent: AgentStream) {
 }
 
 /// Forwards the browser's input to the command until the browser disconnects.
-async fn forward_input(browser: &mut SplitStream<Browser>, command: &mut quinn::SendStream) {
+async fn forward_input(browser: &mut SplitStream<WebSocket>, command: &mut quinn::SendStream) {
     while let Some(Ok(message)) = browser.next().await {
         let input = match message {
             Message::Binary(bytes) => ExecInput::Stdin(bytes.to_vec()),
@@ -103,7 +76,10 @@ async fn forward_input(browser: &mut SplitStream<Browser>, command: &mut quinn::
 }
 
 /// Forwards the command's output to the browser until the command exits.
-async fn forward_output(command: &mut quinn::RecvStream, mut browser: SplitSink<Browser, Message>) {
+async fn forward_output(
+    command: &mut quinn::RecvStream,
+    mut browser: SplitSink<WebSocket, Message>,
+) {
     loop {
         let (message, last) = match read_frame::<ExecOutput>(command).await {
             Ok(Some(ExecOutput::Stdout(bytes) | ExecOutput::Stderr(bytes))) => {

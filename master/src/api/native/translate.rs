@@ -7,9 +7,11 @@ use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_compose::{
-    Cluster, Input, Plan, Project, Sources, TranslateError, Translation, looks_like_run, plan,
+    Cluster, ExistingVolume, Input, Plan, Project, Sources, Storage, TranslateError, Translation,
+    looks_like_run, plan,
 };
 use bramble_core::labels::LABEL_PROJECT;
+use bramble_core::level;
 use bramble_core::model::{App, GroupId, State};
 use bramble_protocol::native::{TranslatedDefinition, Tunnels};
 use bramble_protocol::rest::app::canonical;
@@ -32,19 +34,18 @@ pub(in crate::api) async fn translate(
     let work = move || {
         let cluster =
             Cluster { apps: apps.iter().map(|app| json!(canonical(app))).collect(), ..cluster };
-        match is_project {
-            // The project must not read this node's files or environment variables.
-            true => {
-                let loaded = Project::load(Sources::of(&[("", &text)]))?;
-                plan(Input::Compose { project: &loaded, name: &project }, &cluster)
-            }
-            false => plan(Input::RunLines(&text), &cluster),
-        }
+        // The project must not read this node's files or environment variables.
+        let loaded = is_project.then(|| Project::load(Sources::of(&[("", &text)]))).transpose()?;
+        let input = match &loaded {
+            Some(loaded) => Input::Compose { project: loaded, name: &project },
+            None => Input::RunLines(&text),
+        };
+        plan(input, &cluster)
     };
     let invalid = |error: TranslateError| ApiError::Argument(error.to_string());
     // Translating a large file is slow enough to block the async runtime.
     let result = tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::TooManyRequests)?;
-    let Translation { mut apps, notes, .. } = match result.map_err(invalid)? {
+    let Translation { mut apps, mut notes, resources, .. } = match result.map_err(invalid)? {
         Plan::Ready(translation) => translation,
         Plan::Migration(migration) => {
             let problems = match tunnels::check(call).await {
@@ -54,6 +55,16 @@ pub(in crate::api) async fn translate(
             migration.decide(&problems).map_err(invalid)?
         }
     };
+    for (name, volume) in resources.volumes.iter().filter(|(_, it)| !it.settings.is_empty()) {
+        let verb = if volume.exists { "update" } else { "create" };
+        let settings = volume.settings.iter();
+        let flags = settings.map(|(key, value)| format!(" --{} {value}", key.replace('_', "-")));
+        let flags: String = flags.collect();
+        notes.push(format!(
+            "volume {name}: only `bramble deploy` applies x-bramble. Use it, or first run \
+             `bramble volume {verb} {name}{flags}`"
+        ));
+    }
     if is_project {
         apps.iter_mut().for_each(label_with_project);
     }
@@ -72,6 +83,7 @@ fn cluster(call: &RequestContext) -> (Vec<Arc<App>>, Cluster) {
             supports_networks: tunnels.supported,
             networks: networks.map(|(name, record)| (name.clone(), record.internal)).collect(),
             tunnel_problems: problems(&tunnels),
+            storage: storage(state),
         };
         (state.apps.values().map(|record| record.app.clone()).collect(), cluster)
     };
@@ -80,6 +92,22 @@ fn cluster(call: &RequestContext) -> (Vec<Arc<App>>, Cluster) {
     call.api().store.read(|state| match limited {
         Some(login) => read(&state.filtered_for_user(&login.name, &login.permissions)),
         None => read(state),
+    })
+}
+
+fn storage(state: &State) -> Option<Storage> {
+    let volumes = state.volumes.iter().map(|(id, volume)| ExistingVolume {
+        id: id.to_string(),
+        name: volume.instance_of.is_none().then(|| volume.name.clone()),
+        app: volume.instance_of.as_ref().map(ToString::to_string),
+        description: String::new(),
+    });
+    let is_supported =
+        state.level >= level::VOLUMES && state.agents.values().all(|agent| agent.storage.is_some());
+    is_supported.then(|| Storage {
+        volumes: volumes.collect(),
+        keeps_persistent_volumes: true,
+        ..Storage::default()
     })
 }
 

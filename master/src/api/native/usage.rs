@@ -15,7 +15,7 @@ use http::StatusCode;
 pub(in crate::api) async fn usage(call: &RequestContext) -> Result<Reply, ApiError> {
     let api = &call.shared.api;
     let agents = api.streams.connected();
-    let reports = |agent| query_agent::<UsageReport>(api, agent, StreamRequest::Measure);
+    let reports = |agent| measure(call, agent);
     let reports = join_all(agents.iter().map(reports)).await;
     // Filter to the apps that the user may see.
     let response: Vec<NodeUsageView> = call.api().store.read(|state| {
@@ -29,6 +29,17 @@ pub(in crate::api) async fn usage(call: &RequestContext) -> Result<Reply, ApiErr
         agents.iter().zip(reports).filter_map(to_view).collect()
     });
     Ok(reply::json(StatusCode::OK, &response))
+}
+
+/// Returns the cumulative usage of a node and its tasks.
+///
+/// # Errors
+/// The node's agent does not respond.
+pub(in crate::api) async fn measure(
+    call: &RequestContext,
+    agent: &AgentId,
+) -> Result<UsageReport, ApiError> {
+    query_agent(&call.shared.api, agent, StreamRequest::Measure).await
 }
 
 /// Returns an app's usage summed over all nodes, newest step first.

@@ -72,7 +72,7 @@ pub(in crate::api) fn whoami(call: &RequestContext) -> Result<Reply, ApiError> {
         Principal::User(login) => {
             WhoAmI { user: Some(login.name.clone()), rights: login.permissions.clone() }
         }
-        Principal::Trusted | Principal::Unverified => WhoAmI::default(),
+        Principal::Trusted | Principal::Unverified | Principal::Guest(_) => WhoAmI::default(),
     };
     Ok(reply::json(StatusCode::OK, &response))
 }

@@ -30,10 +30,15 @@ const PROGRESS_MAX: usize = 10;
 pub(in crate::api) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let offers = call.api().offers.current();
     let store = &call.api().store;
-    let lacking = match store.read(|state| is_on_networks(state, id)) {
+    let mut lacking = match store.read(|state| is_on_networks(state, id)) {
         true => without_addresses(call),
         false => BTreeMap::new(),
     };
+    // Only the scheduler knows which frameworks are waiting.
+    for (agent_id, reasons) in call.api().queue.refusals(id).map(|it| it.last).unwrap_or_default() {
+        let reason = reasons.into_iter().find(|it| matches!(it, Reason::FairShare { .. }));
+        lacking.extend(reason.map(|reason| (agent_id, reason)));
+    }
     let response = store.read(|state| explain(state, (offers, &lacking), id, store.now()));
     let mut response = response.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
     response.outage = super::outage::outage(call).await;
@@ -99,6 +104,7 @@ fn explain(
     for instance in state.instances_of(id) {
         let Some(task) = &instance.task else {
             why.waiting += u32::from(instance.is_waiting());
+            why.completed += u32::from(instance.completed);
             continue;
         };
         let instance_app = state.app_of(instance).unwrap_or(&record.app);
@@ -115,7 +121,7 @@ fn explain(
             _ => continue,
         }
         let resize = sizes.iter().find(|(id, _)| *id == instance.id).map(|(_, resize)| resize);
-        let resident = instance_app.is_resident();
+        let resident = instance_app.has_local_data();
         let describe_move = |why: &String| match resident {
             true => format!("cannot move because its data is on this node, although {why}"),
             false => format!("will move when another node is available: {why}"),

@@ -4,7 +4,7 @@
 //! through, and each side notices when the other closes.
 
 use super::content::ReplayableContent;
-use super::head::{self, ForwardTarget, NOT_LEADER_HEADER, UNCHECKED};
+use super::head::{self, ForwardTarget, GUEST, NOT_LEADER_HEADER, UNCHECKED};
 use super::splice::splice;
 use super::{Attempt, Forwarded};
 use crate::api::call::RequestContext;
@@ -96,9 +96,13 @@ fn request(
     let local_address = call.shared.address();
     let user = match &call.principal {
         Principal::Trusted => None,
-        Principal::User(login) => Some(login.name.as_str()),
-        Principal::Unverified => Some(UNCHECKED),
+        Principal::User(login) => Some(login.name.clone()),
+        Principal::Unverified => Some(UNCHECKED.into()),
+        Principal::Guest(task) => {
+            Some(format!("{GUEST}{}", task.as_ref().map_or("", |it| it.as_str())))
+        }
     };
+    let user = user.as_deref();
     let mut request = Request::new(content.body());
     *request.method_mut() = call.method.clone();
     *request.uri_mut() = call.uri.clone();

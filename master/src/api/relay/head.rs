@@ -21,6 +21,8 @@ const LEADER_FOR_USER: &str = "leader-for-user";
 const MASTER_FOR_USER: &str = "master-for-user";
 /// Sent instead of a user name when the forwarding node could not verify the credentials.
 pub(crate) const UNCHECKED: &str = "?";
+/// Precedes the task id, if any, that is sent instead of a user name for a client without access.
+pub(crate) const GUEST: &str = "?guest:";
 /// Set on a response to signal that this node is not the leader and made no changes.
 pub(crate) const NOT_LEADER_HEADER: HeaderName = HeaderName::from_static("x-bramble-not-leader");
 /// The nodes that forwarded a request or response (Marathon's contract, section 1.1).

@@ -22,7 +22,7 @@ mod stale_state;
 pub use probe::is_responsive;
 
 pub(crate) use head::{
-    ForwardTarget, NOT_LEADER_HEADER, Origin, UNCHECKED, origin, strip_internal_headers,
+    ForwardTarget, GUEST, NOT_LEADER_HEADER, Origin, UNCHECKED, origin, strip_internal_headers,
 };
 
 use super::call::{Content, RequestContext};

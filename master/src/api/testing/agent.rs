@@ -180,7 +180,10 @@ async fn handle_stream(
             write_frame(&mut send, &vec![step; 3]).await.unwrap();
         }
         StreamRequest::StageOs => load(send, receive, uploads_tx).await,
-        StreamRequest::Probe(_) | StreamRequest::FetchImage { .. } => {
+        StreamRequest::Probe(_)
+        | StreamRequest::File { .. }
+        | StreamRequest::FetchImage { .. }
+        | StreamRequest::Volume { .. } => {
             unreachable!("only the leader's loops send these")
         }
     }

@@ -170,7 +170,7 @@ impl Node {
     pub(crate) async fn set_up(setup: Setup) -> Node {
         let directory = tempfile::tempdir().unwrap();
         let config = ApiConfig {
-            chronos: None,
+            additional_http: Vec::new(),
             http: "127.0.0.1:0".parse().unwrap(),
             socket: directory.path().join("bramble.sock"),
             open_api: false,
@@ -217,6 +217,7 @@ impl Node {
             propose: memory.clone(),
             streams: agents.clone(),
             queue: refusals.clone(),
+            frameworks: Arc::default(),
             offers: offers.clone(),
             events: hub.clone(),
             vault,

@@ -22,6 +22,7 @@ async fn node() -> Node {
 
 fn other() -> Agent {
     Agent {
+        storage: None,
         id: AgentId::new("agent-2"),
         name: "node2".into(),
         total: Resources { cpus_milli: 50, mem_bytes: 1024 * BYTES_PER_MIB, ..<_>::default() },
@@ -131,7 +132,13 @@ async fn a_task_with_a_persistent_volume_reports_that_it_cannot_migrate() {
     });
     let view = node.request("POST", PATH, "").await.json();
     let message = messages(&view)[1];
-    assert_eq!(message, (false, "cannot migrate: its app has a persistent volume on this node"));
+    assert_eq!(
+        message,
+        (
+            false,
+            "cannot migrate: its app has a volume on this node. Drain with --move-volumes, or run `bramble volume move`"
+        )
+    );
     let why = node.get("/v1/bramble/why/p").await.json();
     let expected = "cannot move because its data is on this node, although its agent is drained";
     assert_eq!(why["progress"][0][1], expected);

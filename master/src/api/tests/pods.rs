@@ -79,19 +79,15 @@ async fn report(node: &Node, id: &InstanceId, healthy: Option<bool>, states: [Ta
         exit_code: state.is_terminal().then_some(3),
     };
     let status = TaskStatus {
-        task_id: task.id.clone(),
-        sequence: task.last_sequence + 1,
-        state: if states.contains(&TaskState::Failed) { TaskState::Failed } else { states[0] },
         message: if states.contains(&TaskState::Failed) { "side failed".into() } else { "".into() },
         healthy,
         ip: Some("172.30.0.2".into()),
-        exit_code: None,
-        probes: None,
-        size: None,
-        restarts: 0,
-        last_output: String::new(),
-        reason: None,
         containers: [("web", states[0], healthy), ("side", states[1], None)].map(container).into(),
+        ..TaskStatus::new(
+            task.id.clone(),
+            task.last_sequence + 1,
+            if states.contains(&TaskState::Failed) { TaskState::Failed } else { states[0] },
+        )
     };
     apply(node, Command::RecordStatus { statuses: vec![status] }).await;
 }

@@ -94,16 +94,17 @@ async fn one_task_is_wiped_by_its_id() {
 }
 
 #[tokio::test]
-async fn reserved_resources_cannot_change() {
+async fn persistent_volumes_cannot_shrink_or_be_removed() {
     let node = node().await;
+    let too_early = node.request("PUT", "/v2/apps/db?force=true", r#"{"mem":32}"#).await;
+    assert_eq!(too_early.status, 409, "{}", too_early.text);
+    node.edit(|state| state.level = bramble_core::level::VOLUMES);
     let volumes = |size: u32| {
         json!({"container": {"type": "MESOS", "volumes":
             [{"containerPath": "data", "mode": "RW", "persistent": {"size": size}}]}})
     };
     let rows = [
-        (json!({"cpus": 0.2}), "/", "may not change resource requirements"),
-        (json!({"mem": 32}), "/", "may not change resource requirements"),
-        (volumes(20), "/container/volumes", "Persistent volumes can not be changed!"),
+        (volumes(5), "/container/volumes", "Persistent volumes can not be changed!"),
         (json!({"container": {"type": "MESOS"}}), "/container/volumes", "can not be changed!"),
     ];
     for (change, path, message) in rows {
@@ -163,7 +164,10 @@ async fn rolling_back_to_a_version_without_the_volumes_is_rejected() {
 async fn unsupported_volume_types_are_rejected() {
     let node = Node::start().await;
     let rows = [
-        (json!({"external": {"name": "v", "provider": "dvdi", "options": {}}}), "/external"),
+        (
+            json!({"external": {"name": "v", "provider": "dvdi", "options": {}}}),
+            "/external/provider",
+        ),
         (json!({"persistent": {"size": 1, "type": "path"}}), "/persistent/type"),
         (json!({"persistent": {"size": 1, "type": "mount"}}), "/persistent/type"),
         (json!({"persistent": {"size": 1, "profileName": "x"}}), "/persistent/profileName"),

@@ -217,7 +217,7 @@ async fn the_web_ui_has_a_session_login() {
     assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"), "{cookie}");
     let cookie = cookie.split(';').next().expect("its value");
     let page = client.request("GET", "/ui/", &[("Cookie", cookie), html], "").await;
-    assert!(page.status == 200 && page.text.contains("<span>joe</span>"), "{page:?}");
+    assert!(page.status == 200 && page.text.contains(">joe</span>"), "{page:?}");
     assert!(page.header("content-security-policy").contains("default-src 'none'"));
     // Another site can make a browser send the cookie, but cannot forge the Origin header.
     let app = r#"{"id": "/shop/web", "cmd": "true"}"#;
@@ -228,6 +228,18 @@ async fn the_web_ui_has_a_session_login() {
         let headers = if origin.is_empty() { &headers[..2] } else { &headers[..] };
         let response = client.request("POST", "/v2/apps", headers, app).await;
         assert_eq!(response.status, status, "{origin}: {response:?}");
+    }
+    for (path, origin, status) in [
+        ("/ui/live/", "http://localhost:8080", 101),
+        ("/ui/live/", "http://localhost:8000", 403),
+        ("/ui/logs/shop/web", "http://localhost:8080", 101),
+        ("/ui/logs/bank/web", "http://localhost:8080", 404),
+    ] {
+        let upgrade =
+            [("Connection", "Upgrade"), ("Upgrade", "websocket"), ("Sec-WebSocket-Key", "a2V5")];
+        let headers = [&upgrade[..], &[("Cookie", cookie), ("Origin", origin)]].concat();
+        let response = Client::tcp(node.http).await.open("GET", path, &headers, "").await;
+        assert_eq!(response.status(), status, "{path} from {origin}");
     }
     let origin = ("Origin", "http://localhost:8080");
     let logout = client.request("POST", "/ui/logout", &[("Cookie", cookie), origin], "").await;
@@ -309,4 +321,41 @@ async fn a_client_that_times_out_during_the_password_check_succeeds_later() {
         sleep(client_timeout).await;
     }
     panic!("the login never succeeds");
+}
+
+#[tokio::test]
+async fn volumes_are_protected_by_the_permissions_of_their_group() {
+    const VOLUMES: &str = "/v1/bramble/volumes";
+    let node = node_with_users().await;
+    node.edit(|state| state.level = level::VOLUMES);
+    let (joe, ann) = (basic("joe", "joe-password"), basic("ann", "ann-password"));
+    assert_eq!(root(&node, "POST", VOLUMES, &json!({"name": "payroll"})).await.status, 201);
+    for (group, status) in [("/", 403), ("/shop", 201)] {
+        let volume = json!({"name": "cart", "group": group}).to_string();
+        assert_eq!(with(&node, &joe, "POST", VOLUMES, &volume).await.status, status, "{group}");
+    }
+    for (login, count) in [(&joe, 1), (&ann, 2)] {
+        let listed = with(&node, login, "GET", VOLUMES, "").await.json();
+        assert_eq!(listed.as_array().unwrap().len(), count, "{listed}");
+        for (method, path, body) in [
+            ("GET", "/archive", ""),
+            ("PUT", "/archive", ""),
+            ("POST", "/snapshots", ""),
+            ("DELETE", "/snapshots/1.1", ""),
+            ("POST", "/rollback", r#"{"snapshot": "1.1"}"#),
+            ("PATCH", "", r#"{"size": "1G"}"#),
+            ("DELETE", "?force=true", ""),
+        ] {
+            let path = format!("{VOLUMES}/payroll{path}");
+            let response = with(&node, login, method, &path, body).await;
+            assert_eq!(response.status, 403, "{method} {path}: {response:?}");
+        }
+    }
+    for (volume, status) in [("payroll", 403), ("cart", 201)] {
+        let mount = json!({"containerPath": "data", "mode": "RO", "external": {"name": volume}});
+        let container = json!({"type": "MESOS", "volumes": [mount]});
+        let app = json!({"id": "/shop/web", "cmd": "true", "container": container}).to_string();
+        let response = with(&node, &joe, "POST", "/v2/apps", &app).await;
+        assert_eq!(response.status, status, "{volume}: {response:?}");
+    }
 }

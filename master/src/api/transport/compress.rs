@@ -46,7 +46,7 @@ pub(crate) async fn gzip(request: &HeaderMap, response: Reply) -> Reply {
     Reply::from_parts(parts, Body::from(compressed))
 }
 
-fn encode(uncompressed: &[u8]) -> std::io::Result<Vec<u8>> {
+pub(crate) fn encode(uncompressed: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(uncompressed)?;
     encoder.finish()
@@ -55,7 +55,7 @@ fn encode(uncompressed: &[u8]) -> std::io::Result<Vec<u8>> {
 fn is_compressible(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let kind = kind.split(';').next().unwrap_or_default();
-    [accept::JSON, accept::TEXT, accept::HTML].contains(&kind)
+    [accept::JSON, accept::TEXT, accept::HTML, "text/css", "text/javascript"].contains(&kind)
         && !headers.contains_key(CONTENT_ENCODING)
         && !headers.contains_key(CONTENT_RANGE)
 }

@@ -6,7 +6,7 @@
 use crate::api::access::{self, Peer};
 use crate::api::call::Hangup;
 use crate::api::limits::{CONNECTIONS_MAX, HEADER_TIMEOUT, SHUTDOWN_TIMEOUT};
-use crate::api::local_access::{LocalAccess, LocalClient};
+use crate::api::local_access::{ConnectionTask, LocalAccess, LocalClient};
 use crate::api::relay::{self, Origin};
 use crate::api::{ApiConfig, ServeError, TlsSource};
 use crate::masters::Relayed;
@@ -49,7 +49,7 @@ const BACKLOG: i32 = 1024;
 pub enum BindError {
     #[error(
         "the HTTP address {address} is in use by another process. Choose another with \
-         --http or --chronos"
+         --http, --chronos or --mesos"
     )]
     AddressInUse { address: SocketAddr },
     #[error("failed to bind the HTTP address {address}")]
@@ -72,7 +72,7 @@ pub enum BindError {
 #[derive(Debug)]
 pub struct Listeners {
     pub(crate) tcp: TcpListener,
-    second: Option<TcpListener>,
+    additional: Vec<TcpListener>,
     pub(crate) unix: UnixListener,
     socket: PathBuf,
     http: SocketAddr,
@@ -101,7 +101,7 @@ pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
     };
     let address = config.http;
     let tcp = bound(address)?;
-    let second = config.chronos.map(bound).transpose()?;
+    let additional = config.additional_http.iter().copied().map(bound).collect::<Result<_, _>>()?;
     let http = tcp.local_addr().map_err(|source| BindError::Tcp { address, source })?;
     let path = config.socket.as_path();
     if std::os::unix::net::UnixStream::connect(path).is_ok() {
@@ -112,7 +112,7 @@ pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
     let (open_to_external, local_access) = (config.open_to_external, config.local_access.clone());
     Ok(Listeners {
         tcp,
-        second,
+        additional,
         unix,
         socket: path.to_path_buf(),
         http,
@@ -175,7 +175,8 @@ pub(crate) async fn run(
     (router, tls): (Router, TlsSource),
     shutdown: CancellationToken,
 ) -> Result<(), ServeError> {
-    let Listeners { tcp, second, unix, socket, http, open_to_external, local_access } = listeners;
+    let Listeners { tcp, additional, unix, socket, http, open_to_external, local_access } =
+        listeners;
     let tracker = TaskTracker::new();
     let server = Server {
         router,
@@ -186,14 +187,9 @@ pub(crate) async fn run(
         tracker: tracker.clone(),
     };
     tracing::info!(http = %http, socket = %socket.display(), "API listening");
-    let accept_second = async {
-        if let Some(second) = second {
-            server.accept_tcp(second).await;
-        }
-    };
+    let accept_tcp = additional.into_iter().chain([tcp]).map(|tcp| server.accept_tcp(tcp));
     tokio::join!(
-        server.accept_tcp(tcp),
-        accept_second,
+        futures_util::future::join_all(accept_tcp),
         server.accept_unix(unix),
         server.accept_relayed(relayed)
     );
@@ -357,12 +353,14 @@ where
 {
     let router = TowerToHyperService::new(router);
     let hangup = Hangup::default();
+    let task = ConnectionTask::default();
     let hung_up = hangup.0.clone();
     let service = hyper::service::service_fn(move |mut request: http::Request<Incoming>| {
         if let Some(origin) = source.origin(request.headers_mut()) {
             request.extensions_mut().insert(origin);
         }
         request.extensions_mut().insert(hangup.clone());
+        request.extensions_mut().insert(task.clone());
         router.call(request)
     });
     let connection = hyper::server::conn::http1::Builder::new()
@@ -410,7 +408,7 @@ mod tests {
 
     fn config(directory: &Path, http: SocketAddr) -> ApiConfig {
         ApiConfig {
-            chronos: None,
+            additional_http: Vec::new(),
             http,
             socket: directory.join("bramble.sock"),
             open_api: false,

@@ -8,3 +8,4 @@ pub(super) mod listen;
 pub(super) mod path;
 pub(super) mod query;
 pub(super) mod reply;
+pub(crate) mod websocket;

@@ -8,6 +8,10 @@ use http::Uri;
 pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
+    pub(crate) fn pairs(&self) -> &[(String, String)] {
+        &self.0
+    }
+
     /// Parses the query string of `uri`. An invalid query is treated as empty.
     pub(crate) fn of(uri: &Uri) -> Query {
         Query(Extract::<Vec<(String, String)>>::try_from_uri(uri).map(|q| q.0).unwrap_or_default())

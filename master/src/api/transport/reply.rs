@@ -40,14 +40,20 @@ pub(crate) fn empty(status: StatusCode) -> Reply {
     reply
 }
 
+/// The `Cache-Control` of a response whose URL contains a hash of its content.
+pub(crate) const IMMUTABLE: &str = "public, max-age=31536000, immutable";
+
 /// Adds the headers that every response has. `leader` is this node's URL while it is the leader.
 pub(crate) fn add_common_headers(headers: &mut HeaderMap, leader: Option<&str>) {
+    let is_cacheable = headers.get(header::CACHE_CONTROL).is_some_and(|it| it == IMMUTABLE);
     for (name, value) in [
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
         (header::PRAGMA, "no-cache"),
         (header::EXPIRES, "0"),
     ] {
-        headers.insert(name, HeaderValue::from_static(value));
+        if !is_cacheable {
+            headers.insert(name, HeaderValue::from_static(value));
+        }
     }
     let Some(leader) = leader.and_then(|leader| HeaderValue::from_str(leader).ok()) else {
         return;

@@ -1,6 +1,6 @@
 //! Web UI login: the form, the first user of a new cluster, and the session cookie.
 
-use super::{page, texts};
+use super::{language, page};
 use crate::api::call::{RequestContext, Shared};
 use crate::api::change;
 use crate::api::error::ApiError;
@@ -15,7 +15,7 @@ use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::model::{Time, UserToken};
 use bramble_protocol::secret::Secret;
-use bramble_ui::LoginForm;
+use bramble_ui::{LoginError, LoginForm};
 use http::header::{HOST, LOCATION, ORIGIN, SET_COOKIE};
 use http::{HeaderValue, Method, Request, StatusCode};
 
@@ -69,11 +69,28 @@ pub(crate) fn redirect_to_https(
 fn render_form(
     call: &RequestContext,
     next: &str,
-    error: Option<(&str, &str)>,
+    error: Option<(LoginError<'_>, &str)>,
 ) -> Result<String, ApiError> {
     let first = setup_code::stored_code(&call.shared)?.is_some();
-    let texts = texts(&call.headers);
-    Ok(bramble_ui::login(texts, LoginForm { next, error, first }))
+    Ok(bramble_ui::login(language(&call.headers), LoginForm { next, error, first }))
+}
+
+/// Shows the form again with an error that the user can correct. Other errors are returned.
+fn reject(
+    call: &RequestContext,
+    next: &str,
+    username: &str,
+    error: ApiError,
+) -> Result<Reply, ApiError> {
+    let (status, shown) = match &error {
+        ApiError::InvalidCredentials => (StatusCode::FORBIDDEN, LoginError::Credentials),
+        ApiError::Argument(message) => (StatusCode::FORBIDDEN, LoginError::Invalid(message)),
+        ApiError::TooManyLogins { seconds } => {
+            (error.status(), LoginError::RateLimited { seconds: *seconds })
+        }
+        _ => return Err(error),
+    };
+    Ok(page(status, render_form(call, next, Some((shown, username)))?))
 }
 
 /// `GET /ui/login`.
@@ -97,14 +114,7 @@ pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, A
             .await
         {
             Ok(login) => login,
-            Err(ApiError::InvalidCredentials) => {
-                let message = texts(&call.headers).wrong_login;
-                return Ok(page(
-                    StatusCode::FORBIDDEN,
-                    render_form(call, next, Some((message, field("user"))))?,
-                ));
-            }
-            Err(error) => return Err(error),
+            Err(error) => return reject(call, next, field("user"), error),
         };
     let (token, created_at) = (login::new_token(), call.api().store.now());
     let sha256 = login::token_hash(&token);
@@ -136,14 +146,7 @@ pub(crate) async fn first_user(call: &RequestContext, body: Body) -> Result<Repl
             setup_code::delete_code(call).await?;
             redirect("/ui/login").ok_or(ApiError::NoRoute)
         }
-        Err(error @ (ApiError::InvalidCredentials | ApiError::Argument(_))) => {
-            let text = match &error {
-                ApiError::Argument(text) => text,
-                _ => texts(&call.headers).wrong_code,
-            };
-            Ok(page(StatusCode::FORBIDDEN, render_form(call, "/ui/", Some((text, field("user"))))?))
-        }
-        Err(error) => Err(error),
+        Err(error) => reject(call, "/ui/", field("user"), error),
     }
 }
 

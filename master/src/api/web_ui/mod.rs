@@ -1,20 +1,27 @@
 //! Serves the web UI.
 
+mod live;
 mod login;
+mod logs;
 mod parts;
+mod shared;
+mod usage;
 mod views;
 
+pub(crate) use live::live;
 pub(crate) use login::{
     first_user, log_in, log_out, login_form, redirect_to_https, redirect_to_login,
 };
+pub(crate) use logs::logs;
 pub(crate) use parts::{backup, images, join, masters, usage_of_app, usage_of_node, volumes};
-pub(crate) use views::{ViewCache, is_long_poll, view};
+pub(crate) use shared::WebUi;
+pub(crate) use views::view;
 
 use super::error::ApiError;
 use super::transport::reply::{self, Reply};
 use axum::body::Body;
-use bramble_ui::{Language, Texts};
-use http::header::{ACCEPT_LANGUAGE, CONTENT_SECURITY_POLICY, COOKIE};
+use bramble_ui::{Language, assets};
+use http::header::{ACCEPT_LANGUAGE, CACHE_CONTROL, CONTENT_SECURITY_POLICY, COOKIE};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 
 /// Content Security Policy: all resources come from this node, and inline scripts are not allowed.
@@ -35,20 +42,22 @@ pub(crate) fn strip_api_prefix(uri: &Uri) -> Option<Uri> {
         .ok()
 }
 
-/// Serves a static asset of the web UI.
-pub(crate) fn file(name: &str) -> Result<Reply, ApiError> {
-    let file = bramble_ui::FILES.iter().find(|(file_name, ..)| *file_name == name);
-    let (_, kind, content) = file.ok_or(ApiError::NoRoute)?;
-    Ok(reply::typed(StatusCode::OK, kind, *content))
+/// Serves a static asset. Browsers may cache it if `version` identifies the current assets.
+pub(crate) fn asset(version: &str, name: &str) -> Result<Reply, ApiError> {
+    let (kind, content) = assets::find(name).ok_or(ApiError::NoRoute)?;
+    let mut response = reply::typed(StatusCode::OK, kind, content);
+    if version == *assets::VERSION {
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(reply::IMMUTABLE));
+    }
+    Ok(response)
 }
 
-/// Returns the texts in the language selected in the web UI, or else the browser's.
-fn texts(headers: &HeaderMap) -> &'static Texts {
+/// Returns the language that is selected in the web UI, or else the browser's.
+fn language(headers: &HeaderMap) -> Language {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let preferred = text(COOKIE)
         .and_then(|all| all.split(';').find_map(|cookie| cookie.trim().strip_prefix("language=")));
     Language::from_accept_language(preferred.or_else(|| text(ACCEPT_LANGUAGE)).unwrap_or_default())
-        .texts()
 }
 
 fn page(status: StatusCode, html: impl Into<Body>) -> Reply {

@@ -1,50 +1,38 @@
 //! Web UI fragments that need data from agents or masters.
 
-use super::{page, texts};
+use super::views::key;
+use super::{language, page};
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
-use crate::api::login::Login;
 use crate::api::native;
 use crate::api::transport::body;
 use crate::api::transport::query::Query;
 use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
-use bramble_core::model::{AgentId, AppId, Role, role_at};
+use bramble_core::model::{AgentId, AppId};
 use bramble_protocol::usage::{Span, UsageStep};
-use bramble_ui::parts;
+use bramble_ui::parts::{self, UsageOf};
 use http::header::CONTENT_DISPOSITION;
 use http::{HeaderValue, StatusCode};
 use qrcodegen::{QrCode, QrCodeEcc};
 use std::collections::BTreeMap;
-
-/// Returns whether the client may change resources that belong to no group.
-fn can_operate_cluster(call: &RequestContext) -> bool {
-    let can_operate = |login: &Login| role_at(&login.permissions, "/") >= Some(Role::Operate);
-    call.principal.user().is_none_or(can_operate)
-}
 
 pub(crate) async fn images(call: &RequestContext) -> Result<Reply, ApiError> {
     let images = native::all_images(call).await;
     let names: BTreeMap<String, String> = call.api().store.read(|state| {
         state.agents.values().map(|agent| (agent.id.to_string(), agent.name.clone())).collect()
     });
-    Ok(page(
-        StatusCode::OK,
-        parts::images(texts(&call.headers), &images, &names, can_operate_cluster(call)),
-    ))
+    Ok(page(StatusCode::OK, parts::images(key(call, "images").request(), &images, &names)))
 }
 
 pub(crate) async fn volumes(call: &RequestContext) -> Result<Reply, ApiError> {
     let volumes = native::volume_views(call).await;
-    Ok(page(
-        StatusCode::OK,
-        parts::volumes(texts(&call.headers), &volumes, can_operate_cluster(call)),
-    ))
+    Ok(page(StatusCode::OK, parts::volumes(key(call, "volumes").request(), &volumes)))
 }
 
 pub(crate) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
     let masters = native::master_views(call)?;
-    Ok(page(StatusCode::OK, parts::masters(texts(&call.headers), &masters)))
+    Ok(page(StatusCode::OK, parts::masters(language(&call.headers), &masters)))
 }
 
 /// Renders the instructions for joining another node.
@@ -55,28 +43,29 @@ pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
         (0..side).map(|y| (0..side).map(|x| code.get_module(x, y)).collect()).collect()
     });
     let qr_modules: Vec<Vec<bool>> = qr_modules.unwrap_or_default();
-    Ok(page(StatusCode::OK, parts::join(texts(&call.headers), &token, &qr_modules)))
+    Ok(page(StatusCode::OK, parts::join(language(&call.headers), &token, &qr_modules)))
 }
 
-pub(crate) async fn usage_of_app(call: &RequestContext, app: &AppId) -> Result<Reply, ApiError> {
-    if !call.api().store.read(|state| state.apps.contains_key(app)) {
-        return Err(ApiError::AppUnknown(app.clone()));
-    }
-    let hour = native::steps_of_app(call, app, Span::Hour).await;
-    let day = native::steps_of_app(call, app, Span::Day).await;
-    Ok(charts(call, &hour, &day))
+pub(crate) async fn usage_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
+    let record = call.api().store.read(|state| state.apps.get(id).cloned());
+    let record = record.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
+    Ok(charts(call, UsageOf::App(&record), &native::steps_of_app(call, id, span(call)).await))
 }
 
 pub(crate) async fn usage_of_node(call: &RequestContext, agent: &str) -> Result<Reply, ApiError> {
     let agent = AgentId::new(agent);
-    let hour = native::steps_of_node(call, &agent, Span::Hour).await?;
-    let day = native::steps_of_node(call, &agent, Span::Day).await?;
-    Ok(charts(call, &hour, &day))
+    let steps = native::steps_of_node(call, &agent, span(call)).await?;
+    let total = call.api().store.read(|state| state.agents.get(&agent).map(|agent| agent.total));
+    Ok(charts(call, UsageOf::Node(total.unwrap_or_default()), &steps))
 }
 
-fn charts(call: &RequestContext, hour: &[UsageStep], day: &[UsageStep]) -> Reply {
+fn span(call: &RequestContext) -> Span {
+    if call.query.get("span") == Some("day") { Span::Day } else { Span::Hour }
+}
+
+fn charts(call: &RequestContext, of: UsageOf<'_>, steps: &[UsageStep]) -> Reply {
     let now_s = call.shared.api.store.now().0 / 1000;
-    page(StatusCode::OK, parts::usage(texts(&call.headers), hour, day, now_s))
+    page(StatusCode::OK, parts::usage(language(&call.headers), of, span(call), steps, now_s))
 }
 
 /// `POST /ui/backup`: downloads a backup encrypted with the form's passphrase.

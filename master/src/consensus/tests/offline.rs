@@ -29,6 +29,7 @@ fn bootstrap_command() -> Command {
 
 fn register_agent(n: u64) -> Command {
     let agent = Agent {
+        storage: None,
         id: node_id(n).agent(),
         name: format!("pi-{n}"),
         total: Resources::default(),

@@ -47,7 +47,7 @@ fn list(call: &RequestContext, scope: &Scope) -> Result<Reply, ApiError> {
     let tasks = store.read(|state| {
         scope.check(state)?;
         let matching = active(state).filter(|(instance, task)| {
-            let is_app_task = task.containers.is_empty();
+            let is_app_task = task.containers.is_empty() && instance.owner.framework().is_none();
             is_app_task
                 && scope.contains(&instance.app_id)
                 && state_filter

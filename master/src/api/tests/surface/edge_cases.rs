@@ -202,7 +202,7 @@ async fn containers_and_volumes() {
         refused("unreachableStrategy for a resident app", with(volume(json!({ "persistent": { "size": 5 } })), json!({ "unreachableStrategy": { "inactiveAfterSeconds": 1, "expungeAfterSeconds": 2 } })), "must be disabled for resident tasks"),
         refused("a volume without a source", volume(json!({})), "/container/volumes(0)/hostPath"),
         refused("an undefined secret", volume(json!({ "secret": "s" })), "/container/volumes(0)"),
-        refused("an external volume", volume(json!({ "external": { "name": "v", "provider": "dvdi", "options": {} } })), "Feature external_volumes is not enabled"),
+        refused("an external volume", volume(json!({ "external": { "name": "v", "provider": "dvdi", "options": {} } })), "the volume driver 'dvdi' is not supported"),
     ])
     .await;
 }

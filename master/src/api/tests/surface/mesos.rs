@@ -25,7 +25,7 @@ async fn mesos_master_endpoints_are_served() {
         line("frameworks", "GET /master/frameworks", 200).has("/frameworks/0/tasks"),
         line("tasks", "GET /master/tasks", 200).has("/tasks/0/slave_id"),
         line("read-only", "POST /master/state", 405).header("allow", "GET, HEAD, OPTIONS"),
-        line("unsupported", "GET /master/teardown", 404).part("message"),
+        line("unsupported", "GET /master/flags", 404).part("message"),
     ])
     .await;
 }

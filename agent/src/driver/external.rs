@@ -1,0 +1,162 @@
+//! Resolves a task's external volumes to what the runtime mounts.
+//!
+//! The agent never touches a network share itself, because a call to a dead server does not return.
+//! It only checks that the server accepts connections; the executor mounts the share.
+
+use super::{ContainerDriver, image_failure};
+use crate::reconciler::{Progress, TerminalStatus};
+use crate::runtime::ExternalMount;
+use crate::volumes::copy_files;
+use bramble_core::model::{
+    ExternalSource, FILES_IMAGE_ENTRY, NetworkShare, ShareProtocol, TaskSpec, Volume, VolumeMode,
+};
+use bramble_protocol::executor::ShareMount;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// How long a server may take to accept a connection, and the delay before the next attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const NFS_PORT: u16 = 2049;
+const SMB_PORT: u16 = 445;
+
+fn sources(spec: &TaskSpec) -> impl Iterator<Item = (&String, VolumeMode, ExternalSource<'_>)> {
+    spec.volumes.iter().filter_map(|volume| {
+        let Volume::External { container_path, mode, .. } = volume else { return None };
+        Some((container_path, *mode, volume.external_source()?.ok()?))
+    })
+}
+
+/// Returns the address at which a share's server accepts connections.
+async fn reach(share: &NetworkShare) -> io::Result<IpAddr> {
+    let default = if share.protocol == ShareProtocol::Nfs { NFS_PORT } else { SMB_PORT };
+    let port = share.option("port").and_then(|port| port.parse().ok()).filter(|port| *port != 0);
+    let address = match (share.server.parse(), port.unwrap_or(default)) {
+        (Ok(ip), port) => SocketAddr::new(ip, port).to_string(),
+        (Err(_), port) => format!("{}:{port}", share.server),
+    };
+    Ok(tokio::time::timeout(CONNECT_TIMEOUT, bramble_net::connect(&address))
+        .await??
+        .peer_addr()?
+        .ip())
+}
+
+fn unreachable(share: &NetworkShare, error: &io::Error) -> String {
+    format!("the server of {} is unreachable: {error}", share.device())
+}
+
+/// Waits until the servers of a task's shares accept connections.
+pub(super) async fn wait_for_servers(spec: &TaskSpec, progress: Progress<'_>) {
+    for (_, _, source) in sources(spec) {
+        let ExternalSource::Share(share) = source else { continue };
+        let mut is_reported = false;
+        while let Err(error) = reach(&share).await {
+            if !std::mem::replace(&mut is_reported, true) {
+                progress(format!("waiting: {}", unreachable(&share, &error)));
+            }
+            tokio::time::sleep(CONNECT_TIMEOUT).await;
+        }
+    }
+}
+
+/// Returns the layer of a files image, fetching it if necessary.
+async fn files_layer(
+    driver: &ContainerDriver,
+    reference: &str,
+    progress: Progress<'_>,
+) -> Result<PathBuf, TerminalStatus> {
+    let fetched = driver.images.ensure(reference, &[], false, None, progress).await;
+    let image = fetched.map_err(|error| image_failure(reference, error.reason()))?;
+    // A symlink would be resolved on the host.
+    let is_mountable = |layer: &PathBuf| {
+        let metadata = layer.join(FILES_IMAGE_ENTRY).symlink_metadata();
+        metadata.is_ok_and(|metadata| metadata.is_dir() || metadata.is_file())
+    };
+    match <[PathBuf; 1]>::try_from(image.layers) {
+        Ok([layer]) if is_mountable(&layer) => Ok(layer),
+        _ => Err(TerminalStatus::error(format!(
+            "{reference} is not a files image: it needs one layer with /{FILES_IMAGE_ENTRY}"
+        ))),
+    }
+}
+
+pub(super) async fn fetch_files_images(
+    driver: &ContainerDriver,
+    spec: &TaskSpec,
+    progress: Progress<'_>,
+) -> Result<(), TerminalStatus> {
+    for (_, _, source) in sources(spec) {
+        if let ExternalSource::Files(reference) = source {
+            Box::pin(files_layer(driver, reference, progress)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the mounts by container path. Writable files are copied into `work_dir`.
+pub(super) async fn resolve(
+    driver: &ContainerDriver,
+    spec: &TaskSpec,
+    work_dir: &Path,
+) -> Result<BTreeMap<String, ExternalMount>, TerminalStatus> {
+    let failed = |error: crate::volumes::VolumeError| TerminalStatus::failed(error.describe());
+    let mut mounts = BTreeMap::new();
+    for (container_path, mode, source) in sources(spec) {
+        let mount = match source {
+            ExternalSource::Named(named) => {
+                let Some(id) = spec.named_volumes.get(named.name) else { continue };
+                let directory = driver.volumes.ensure(id).map_err(failed)?;
+                ExternalMount::Volume { directory, populate: !named.no_copy }
+            }
+            ExternalSource::Files(reference) => {
+                let mut root = files_layer(driver, reference, &|_| {}).await?;
+                if mode == VolumeMode::ReadWrite {
+                    let copy = work_dir.join(format!("files-{}", mounts.len()));
+                    copy_files(&root, &copy).await.map_err(failed)?;
+                    root = copy;
+                }
+                ExternalMount::Files { root }
+            }
+            ExternalSource::Share(share) => {
+                let address = reach(&share).await;
+                let address =
+                    address.map_err(|it| TerminalStatus::failed(unreachable(&share, &it)))?;
+                ExternalMount::Share(share_mount(container_path, &share, address))
+            }
+        };
+        mounts.insert(container_path.clone(), mount);
+    }
+    Ok(mounts)
+}
+
+/// Adds the options that `mount.nfs` and `mount.cifs` would add.
+fn share_mount(container_path: &str, share: &NetworkShare, address: IpAddr) -> ShareMount {
+    let mut options = share.options.clone();
+    let version = share.option("vers").or(share.option("nfsvers"));
+    let file_system = match share.protocol {
+        ShareProtocol::Nfs => {
+            match version {
+                None => options.push("vers=4.1".into()),
+                // Version 3 locks need rpc.statd, which a node does not run.
+                Some("3") if !options.iter().any(|it| it == "lock") => {
+                    options.push("nolock".into())
+                }
+                Some(_) => {}
+            }
+            options.push(format!("addr={address}"));
+            "nfs"
+        }
+        ShareProtocol::Smb => {
+            if share.option("username").or(share.option("user")).is_none() {
+                options.extend(["username=guest".into(), "password=".into()]);
+            }
+            options.retain(|option| option != "guest");
+            options.push(format!("ip={address}"));
+            "cifs"
+        }
+    };
+    let (container_path, source) = (container_path.to_string(), share.device());
+    ShareMount { container_path, file_system: file_system.into(), source, options }
+}

@@ -1,0 +1,69 @@
+//! The errors of volume operations.
+
+use bramble_core::model::{SnapshotId, VolumeId};
+use std::io;
+use std::path::{Path, PathBuf};
+use thiserror::Error;
+
+#[derive(Debug, Error)]
+pub enum VolumeError {
+    #[error("volume ID '{0}' is not a valid directory name")]
+    Name(VolumeId),
+    #[error("the data of volume {0} is missing from this node; is its disk mounted?")]
+    Missing(VolumeId),
+    #[error("failed to {action} {}", path.display())]
+    Io {
+        action: &'static str,
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error("{0} is not installed")]
+    ProgramMissing(&'static str),
+    #[error("{program} failed: {output}")]
+    Program { program: &'static str, output: String },
+    #[error("the data on this node is from epoch {stored}, but the leader assigned {assigned}")]
+    OldEpoch { stored: u64, assigned: u64 },
+    #[error("this node is not the volume's owner")]
+    NotOwner,
+    #[error("this node does not expect data of the volume from this sender")]
+    UnexpectedSender,
+    #[error("snapshot {0} does not exist on this node")]
+    SnapshotUnknown(SnapshotId),
+    #[error("replication depends on snapshot {0}; it expires automatically")]
+    SnapshotNeeded(SnapshotId),
+    #[error("only replicated volumes have snapshots. Enable them with `bramble volume update`")]
+    NoSnapshots,
+    #[error("the volume holds {mib} MiB, which is more than its size")]
+    TooLarge { mib: u64 },
+    #[error("remove snapshot {0} first, with `bramble volume rm NAME --snapshot {0}`")]
+    HasSnapshot(SnapshotId),
+    #[error("the tar archive is incomplete")]
+    ArchiveTruncated,
+    #[error("the transfer was interrupted")]
+    Transfer(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("{0}")]
+    Remote(String),
+    #[error("failed to fetch the volume's initial files: {0}")]
+    Seed(String),
+}
+
+impl VolumeError {
+    /// Returns a function that wraps an I/O error.
+    pub(super) fn io<E: Into<io::Error>>(
+        action: &'static str,
+        path: &Path,
+    ) -> impl FnOnce(E) -> Self + use<E> {
+        let path = path.to_path_buf();
+        move |source| Self::Io { action, path, source: source.into() }
+    }
+
+    pub(super) fn transfer(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Transfer(error.into())
+    }
+
+    /// Formats the error with its causes.
+    pub fn describe(&self) -> String {
+        crate::error_chain::chain(self)
+    }
+}

@@ -1,0 +1,371 @@
+//! The volumes on this node.
+//!
+//! The leader assigns each volume a role, and one worker per volume applies it ([`roles`]). Without
+//! an assignment, such as after a boot without masters, tasks use the data that was last primary.
+
+mod btrfs;
+mod error;
+mod layout;
+mod loop_device;
+mod owner;
+mod programs;
+mod requests;
+mod roles;
+mod store;
+#[cfg(test)]
+mod tests;
+mod transfer;
+mod users;
+mod volume;
+
+pub use error::VolumeError;
+
+use crate::images::Images;
+use bramble_core::model::{
+    NodeId, StorageSupport, TaskSpec, VolumeAssignment, VolumeId, VolumeReport, VolumeRole,
+};
+use bramble_net::{Links, write_frame};
+use bramble_protocol::message::{StreamReply, VolumeSummary};
+use bramble_protocol::volume::{TransferOffer, TransferRequest, VolumeRequest};
+use layout::Layout;
+use programs::{blocking, unless_stalled};
+use quinn::{RecvStream, SendStream};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use store::Store;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use users::Users;
+use volume::Volume;
+
+/// How often a task checks whether an unusable volume has become usable.
+const UNUSABLE_POLL: Duration = Duration::from_secs(1);
+/// How long a node that shuts down tries to send its last changes to the replicas.
+const LAST_ROUND_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub type Reports = BTreeMap<VolumeId, VolumeReport>;
+
+/// The state and services shared by a node's volumes.
+struct Node {
+    layout: Layout,
+    /// The directory of the mount points.
+    mounts: PathBuf,
+    images: Arc<Images>,
+    links: OnceLock<Arc<Links>>,
+    users: Users,
+    reports: watch::Sender<Reports>,
+}
+
+struct Worker {
+    volume: Arc<Volume>,
+    task: JoinHandle<()>,
+}
+
+#[derive(Clone)]
+pub struct Volumes {
+    node: Arc<Node>,
+    workers: watch::Sender<BTreeMap<VolumeId, Worker>>,
+    /// Serializes the starts and stops of workers. True once the node is shutting down.
+    closed: Arc<tokio::sync::Mutex<bool>>,
+}
+
+impl Volumes {
+    /// Creates the parent directories under `data_dir`.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn open(data_dir: &Path, run_dir: &Path, images: Arc<Images>) -> Result<Self, VolumeError> {
+        let node = Node {
+            layout: Layout::open(data_dir)?,
+            mounts: run_dir.join("volumes"),
+            images,
+            links: OnceLock::new(),
+            users: Users::default(),
+            reports: watch::Sender::default(),
+        };
+        let volumes =
+            Self { node: Arc::new(node), workers: <_>::default(), closed: <_>::default() };
+        volumes.scan();
+        Ok(volumes)
+    }
+
+    pub fn support() -> StorageSupport {
+        StorageSupport { btrfs_missing: btrfs::missing_support() }
+    }
+
+    /// Enables transfers to other nodes.
+    pub fn connect(&self, links: Arc<Links>) {
+        // Only the first call has an effect.
+        let _ = self.node.links.set(links);
+    }
+
+    pub fn users(&self) -> &Users {
+        &self.node.users
+    }
+
+    pub fn reports(&self) -> watch::Receiver<Reports> {
+        self.node.reports.subscribe()
+    }
+
+    /// Returns the volumes that were created on this node but whose data has disappeared.
+    pub fn missing(&self) -> Vec<VolumeId> {
+        self.node.layout.missing()
+    }
+
+    fn store(&self, id: &VolumeId) -> Result<Store, VolumeError> {
+        let (data, state) = self.node.layout.paths(id)?;
+        // An ID may be too long or contain characters that btrfs-progs cannot find in mountinfo.
+        let name = hex::encode(&Sha256::digest(id.as_str())[..12]);
+        Ok(Store { data, state, mount_point: self.node.mounts.join(name) })
+    }
+
+    fn assigned(&self, id: &VolumeId) -> Option<Arc<Volume>> {
+        self.workers.borrow().get(id).map(|worker| worker.volume.clone())
+    }
+
+    /// Reports the data that no assignment covers, so that the cluster can adopt it.
+    pub fn scan(&self) {
+        let unassigned = self.node.layout.stored().into_iter().filter_map(|id| {
+            let data = self.assigned(&id).is_none().then(|| self.store(&id).ok()?.stored())?;
+            Some((id, VolumeReport { data, ..VolumeReport::default() }))
+        });
+        let mut unassigned: Reports = unassigned.collect();
+        let assigned: BTreeSet<VolumeId> = self.workers.borrow().keys().cloned().collect();
+        self.node.reports.send_if_modified(|reports| {
+            let before = reports.clone();
+            reports.retain(|id, _| assigned.contains(id));
+            unassigned.retain(|id, _| !assigned.contains(id));
+            reports.append(&mut unassigned);
+            *reports != before
+        });
+    }
+
+    /// Applies the leader's assignments. Returns before the workers have acted on them.
+    pub async fn assign(&self, assignments: BTreeMap<VolumeId, VolumeAssignment>) {
+        let closed = self.closed.lock().await;
+        if *closed {
+            return;
+        }
+        self.stop_workers(|id| !assignments.contains_key(id)).await;
+        for (id, assignment) in assignments {
+            let assignment = Some(assignment);
+            if let Some(volume) = self.assigned(&id) {
+                let current = &volume.assignment;
+                current
+                    .send_if_modified(|it| std::mem::replace(it, assignment.clone()) != assignment);
+                continue;
+            }
+            let Ok(store) = self.store(&id) else { continue };
+            let volume = Arc::new(Volume::new(id.clone(), self.node.clone(), store));
+            volume.assignment.send_replace(assignment);
+            self.workers.send_modify(|workers| {
+                workers
+                    .insert(id, Worker { task: tokio::spawn(roles::run(volume.clone())), volume });
+            });
+        }
+    }
+
+    async fn stop_workers(&self, is_selected: impl Fn(&VolumeId) -> bool) {
+        let mut stopping = Vec::new();
+        self.workers.send_if_modified(|workers| {
+            let ids: Vec<VolumeId> = workers.keys().filter(|id| is_selected(id)).cloned().collect();
+            stopping.extend(ids.iter().filter_map(|id| workers.remove(id)));
+            !stopping.is_empty()
+        });
+        for Worker { volume, task } in &stopping {
+            volume.assignment.send_replace(None);
+            // A worker may be waiting for a task to exit or for an image. Its changes are safe to
+            // interrupt, as by a power cut.
+            task.abort();
+        }
+        let has_stopped = !stopping.is_empty();
+        for Worker { volume, task } in stopping {
+            let _aborted = task.await;
+            volume.applied.send_replace(None);
+            volume.store.unmount().await;
+        }
+        if has_stopped {
+            self.scan();
+        }
+    }
+
+    /// Stops replication, and leaves the volumes mounted for the tasks that keep running.
+    pub fn stop_replication(&self) {
+        self.workers.borrow().values().for_each(|worker| worker.task.abort());
+    }
+
+    /// Sends the last changes to the replicas and unmounts all volumes. All tasks have exited.
+    pub async fn close(&self) {
+        let mut closed = self.closed.lock().await;
+        *closed = true;
+        self.stop_replication();
+        let volumes: Vec<_> = self.workers.borrow().values().map(|it| it.volume.clone()).collect();
+        let rounds = volumes.iter().map(|volume| owner::last_round(volume, LAST_ROUND_TIMEOUT));
+        futures_util::future::join_all(rounds).await;
+        for entry in std::fs::read_dir(&self.node.mounts).into_iter().flatten().flatten() {
+            btrfs::unmount(&entry.path()).await;
+        }
+        let _absent = std::fs::remove_dir(&self.node.mounts);
+    }
+
+    /// Waits until all volumes of a task are usable, and reports why they are not.
+    pub async fn wait_for(&self, task: &TaskSpec, progress: &(dyn Fn(String) + Send + Sync)) {
+        for id in task.mounted_volumes() {
+            let mut reported = None;
+            loop {
+                let mut applied = self.assigned(id).map(|volume| volume.applied.subscribe());
+                let Err(reason) = self.check_usable(id).await else { break };
+                if reason.is_some() && reason != reported {
+                    reason.iter().for_each(|reason| progress(format!("waiting: {reason}")));
+                    reported = reason;
+                }
+                match &mut applied {
+                    Some(applied) => {
+                        drop(tokio::time::timeout(UNUSABLE_POLL, applied.changed()).await)
+                    }
+                    None => tokio::time::sleep(UNUSABLE_POLL).await,
+                }
+            }
+        }
+    }
+
+    /// Fails with the reason, or with `None` while the volume is being set up.
+    async fn check_usable(&self, id: &VolumeId) -> Result<(), Option<String>> {
+        let Ok(store) = self.store(id) else { return Ok(()) };
+        if self.node.layout.is_missing(id) {
+            return Err(Some(VolumeError::Missing(id.clone()).describe()));
+        }
+        if let Some(volume) = self.assigned(id) {
+            let (assigned, applied) = (volume.assignment.borrow(), volume.applied.borrow());
+            let is_usable = |it: &Option<VolumeAssignment>| match it.as_ref()? {
+                VolumeAssignment { role: VolumeRole::Primary(primary), epoch, format, .. } => {
+                    let is_stopped = primary.operation.as_ref().is_some_and(|it| it.exclusive);
+                    (!is_stopped).then_some((*epoch, *format))
+                }
+                _ => None,
+            };
+            if is_usable(&assigned).is_some() && is_usable(&assigned) == is_usable(&applied) {
+                return Ok(());
+            }
+            return Err(self.node.reports.borrow().get(id).and_then(|it| it.error.clone()));
+        }
+        let (closed, meta) = (self.closed.lock().await, store.meta());
+        if !meta.primary || meta.handed_over.is_some() || *closed {
+            return Err(Some(VolumeError::NotOwner.describe()));
+        }
+        // A worker that has started in the meantime mounts the volume itself.
+        let is_assigned = self.assigned(id).is_some();
+        match (is_assigned, store.is_btrfs()) {
+            (true, _) => Err(None),
+            (_, true) => {
+                btrfs::mount(&store.data, &store.mount_point).await.map_err(|e| Some(e.describe()))
+            }
+            (_, false) => Ok(()),
+        }
+    }
+
+    /// Returns the directory that tasks mount. A plain volume is created if it has never existed.
+    ///
+    /// # Errors
+    /// The ID is not a valid file name, the volume's data is missing, or an I/O error occurs.
+    pub fn ensure(&self, id: &VolumeId) -> Result<PathBuf, VolumeError> {
+        let store = self.store(id)?;
+        match store.is_btrfs() {
+            true if store.is_mounted() => Ok(store.live()),
+            true => Err(VolumeError::Missing(id.clone())),
+            false => self.node.layout.ensure(id),
+        }
+    }
+
+    /// Lists the volumes on this node with the disk usage of their files. Blocks.
+    pub fn list(&self) -> Vec<VolumeSummary> {
+        let summary = |id: VolumeId| {
+            let size_bytes = crate::sandboxes::bytes_in(&self.store(&id).ok()?.live());
+            Some(VolumeSummary { id, size_bytes })
+        };
+        self.node.layout.stored().into_iter().filter_map(summary).collect()
+    }
+
+    /// Removes volumes with their snapshots, and returns those that were removed.
+    pub async fn remove_all(&self, ids: BTreeSet<VolumeId>) -> BTreeSet<VolumeId> {
+        let mut removed = BTreeSet::new();
+        for id in ids {
+            if let Ok(store) = self.store(&id) {
+                store.unmount().await;
+            }
+            let (layout, doomed) = (self.node.layout.clone(), id.clone());
+            match blocking(move || layout.remove(&doomed)).await {
+                Ok(()) => drop(removed.insert(id)),
+                Err(error) => {
+                    tracing::warn!(volume_id = %id, error = error.describe(), "failed to remove released volume");
+                }
+            }
+        }
+        self.scan();
+        removed
+    }
+
+    /// Waits briefly for a volume's assignment, which may arrive after a request for it.
+    async fn wait_for_assignment(&self, id: &VolumeId) -> Option<Arc<Volume>> {
+        let mut workers = self.workers.subscribe();
+        let assigned = async { workers.wait_for(|workers| workers.contains_key(id)).await.is_ok() };
+        tokio::time::timeout(transfer::ASSIGNMENT_TIMEOUT, assigned).await.ok()?;
+        self.assigned(id)
+    }
+
+    /// Serves a user's request.
+    ///
+    /// # Errors
+    /// The stream fails.
+    pub async fn serve_request(
+        &self,
+        id: &VolumeId,
+        request: VolumeRequest,
+        send: &mut SendStream,
+        receive: &mut RecvStream,
+    ) -> Result<(), VolumeError> {
+        let Some(volume) = self.wait_for_assignment(id).await else {
+            let reply = StreamReply::Failed(VolumeError::NotOwner.describe());
+            return unless_stalled(write_frame(send, &reply)).await;
+        };
+        let mut applied = volume.applied.subscribe();
+        let is_set_up = async { applied.wait_for(Option::is_some).await.is_ok() };
+        if tokio::time::timeout(transfer::ASSIGNMENT_TIMEOUT, is_set_up).await != Ok(true) {
+            let error = self.node.reports.borrow().get(id).and_then(|report| report.error.clone());
+            let reply = StreamReply::Failed(error.unwrap_or("the volume is being set up".into()));
+            return unless_stalled(write_frame(send, &reply)).await;
+        }
+        Box::pin(requests::serve(&volume, request, send, receive)).await
+    }
+
+    /// Receives data from a volume's owner.
+    ///
+    /// # Errors
+    /// The stream fails.
+    pub async fn serve_transfer(
+        &self,
+        TransferRequest { id, epoch }: TransferRequest,
+        peer: &NodeId,
+        send: &mut SendStream,
+        receive: &mut RecvStream,
+    ) -> Result<(), VolumeError> {
+        let Some(volume) = self.wait_for_assignment(&id).await else {
+            let offer: TransferOffer = Err(VolumeError::UnexpectedSender.describe());
+            return unless_stalled(write_frame(send, &offer)).await;
+        };
+        Box::pin(transfer::receive(&volume, epoch, peer, send, receive)).await
+    }
+}
+
+/// Copies the content of a files image for one task, which may then change it.
+///
+/// # Errors
+/// An I/O error occurs.
+pub async fn copy_files(from: &Path, to: &Path) -> Result<(), VolumeError> {
+    layout::remove_path(to)?;
+    layout::create(to, layout::MODE_PRIVATE)?;
+    programs::copy_tree(from, to, |_| {}).await
+}

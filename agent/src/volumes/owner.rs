@@ -1,0 +1,382 @@
+//! The duties of a volume's owner: replication rounds, watching free space, and operations.
+
+use super::layout::{self, MODE_PRIVATE};
+use super::programs::{blocking, copy_tree, sync};
+use super::store::{Store, rename};
+use super::transfer::Sender;
+use super::volume::Volume;
+use super::{VolumeError, btrfs};
+use bramble_core::model::{
+    AgentId, AssignedOperation, OperationKind, OperationReport, OperationStage, Primary,
+    STALE_AFTER_INTERVALS, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment, VolumeRole,
+    loop_file_bytes,
+};
+use futures_util::future::join_all;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// How often free space is checked.
+const SPACE_POLL: Duration = Duration::from_millis(500);
+/// Below this share of free space, a round starts early so that the previous snapshot can go.
+const EARLY_ROUND_FREE_PERCENT: u64 = 20;
+/// Below this share, all scheduled snapshots are deleted, at the cost of a full transfer later.
+const EMERGENCY_FREE_PERCENT: u64 = 5;
+/// The minimum time between rounds that start early.
+const EARLY_ROUND_PAUSE: Duration = Duration::from_secs(5);
+/// The first and the maximum delay before a failed transfer is repeated.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+/// A move stops the tasks after a round that took less than this, or after the last round.
+const SHORT_ROUND: Duration = Duration::from_secs(1);
+const PREPARATION_ROUNDS_MAX: u32 = 5;
+/// Progress is reported whenever this many more bytes have been copied.
+const PROGRESS_BYTES: u64 = 4 * 1024 * 1024;
+
+/// A snapshot, and the time at which it was last seen to equal the live data.
+type Round = Option<(Snapshot, Instant)>;
+
+pub(super) fn has_duties(primary: &Primary) -> bool {
+    primary.interval_ms.is_some() || primary.operation.is_some()
+}
+
+/// Runs until it is dropped.
+pub(super) async fn serve(volume: &Volume, assignment: &VolumeAssignment, primary: &Primary) {
+    volume.report(|report| report.replicas.retain(|id, _| primary.replicas.contains_key(id)));
+    let (rounds, early) = (watch::Sender::new(None), Notify::new());
+    let operation = async {
+        let Some(operation) = &primary.operation else { return };
+        if let Err(error) = Box::pin(operate(volume, assignment, operation)).await {
+            report_failure(volume, operation.id, &error);
+        }
+    };
+    let replication = async {
+        // Once the tasks have stopped, nothing may delay or disturb the operation.
+        let is_exclusive = primary.operation.as_ref().is_some_and(|it| it.exclusive);
+        let interval_ms = primary.interval_ms.filter(|_| volume.store.is_btrfs() && !is_exclusive);
+        let Some(interval) = interval_ms.map(Duration::from_millis) else { return };
+        let destination = match primary.operation.as_ref().map(|operation| &operation.kind) {
+            Some(OperationKind::Move { to }) => Some(to),
+            _ => None,
+        };
+        let replicas = primary.replicas.keys().filter(|replica| Some(*replica) != destination);
+        let followers = replicas.map(|replica| {
+            follow(Sender::new(volume, assignment.epoch, replica), interval, rounds.subscribe())
+        });
+        tokio::join!(
+            take_snapshots(volume, assignment.epoch, interval, &rounds, &early),
+            watch_space(volume, &early),
+            join_all(followers),
+        );
+    };
+    tokio::join!(operation, replication, std::future::pending::<()>());
+}
+
+async fn take_snapshots(
+    volume: &Volume,
+    epoch: u64,
+    interval: Duration,
+    rounds: &watch::Sender<Round>,
+    early: &Notify,
+) {
+    loop {
+        let started = Instant::now();
+        match volume.snapshot_if_changed(epoch).await {
+            Ok(snapshot) => drop(rounds.send_replace(Some((snapshot, started)))),
+            Err(error) => {
+                tracing::warn!(volume_id = %volume.id, error = error.describe(), "failed to take a snapshot");
+            }
+        }
+        tokio::select! {
+            () = sleep_until(started + interval) => {}
+            () = early.notified() => sleep_until(started + EARLY_ROUND_PAUSE.min(interval)).await,
+        }
+    }
+}
+
+/// Deletes snapshots before the tasks run out of space. It writes nothing while there is enough.
+async fn watch_space(volume: &Volume, early: &Notify) {
+    let store = &volume.store;
+    let mut previous_bytes = u64::MAX;
+    loop {
+        let check = async {
+            volume.prune().await?;
+            let space = btrfs::space(&store.mount_point)?;
+            let is_shrinking = space.free_bytes < previous_bytes;
+            previous_bytes = space.free_bytes;
+            if space.free_percent() < EMERGENCY_FREE_PERCENT && is_shrinking {
+                for snapshot in store.snapshots().into_iter().filter(Snapshot::is_scheduled) {
+                    store.delete(&store.path_of(&snapshot)).await?;
+                }
+                volume.report_data();
+            } else if space.free_percent() < EARLY_ROUND_FREE_PERCENT && is_shrinking {
+                early.notify_one();
+            }
+            Ok::<_, VolumeError>(space.free_percent())
+        };
+        match check.await {
+            Ok(free_percent) => volume.report(|report| {
+                report.error = (free_percent < EARLY_ROUND_FREE_PERCENT).then(|| {
+                    "it is almost full; enlarge it with `bramble volume update --size`, or remove \
+                     snapshots"
+                        .to_string()
+                });
+            }),
+            // A snapshot cannot be deleted while it is being sent.
+            Err(error) => tracing::debug!(error = error.describe(), "failed to delete a snapshot"),
+        }
+        sleep(SPACE_POLL).await;
+    }
+}
+
+/// Keeps one replica up to date, and reports whether it is.
+async fn follow(mut sender: Sender<'_>, interval: Duration, mut rounds: watch::Receiver<Round>) {
+    let (volume, replica) = (sender.volume, sender.to);
+    let current_at = watch::Sender::new(Instant::now());
+    let deliver = async {
+        let (mut delivered, mut delay) = (None, RETRY_MIN);
+        loop {
+            let round = *rounds.borrow_and_update();
+            if let Some((snapshot, checked_at)) = round {
+                if delivered != Some(snapshot) {
+                    set_replica(volume, replica, |report| report.has_newest = false);
+                    if let Err(error) = sender.send_snapshot(snapshot, |_| {}).await {
+                        set_replica(volume, replica, |it| it.error = Some(error.describe()));
+                        sleep(delay).await;
+                        delay = (delay * 2).min(interval).min(RETRY_MAX);
+                        continue;
+                    }
+                    (delivered, delay) = (Some(snapshot), RETRY_MIN);
+                    set_replica(volume, replica, |it| (it.has_newest, it.error) = (true, None));
+                }
+                current_at.send_replace(checked_at);
+            }
+            if rounds.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    let assess = async {
+        let mut changes = current_at.subscribe();
+        loop {
+            let stale_at = *changes.borrow_and_update() + interval * STALE_AFTER_INTERVALS;
+            if tokio::time::timeout_at(stale_at, changes.changed()).await.is_err() {
+                set_replica(volume, replica, |report| report.in_sync = Some(false));
+                // The sender outlives this loop.
+                let _ = changes.changed().await;
+            }
+            let is_recent = changes.borrow().elapsed() < interval * STALE_AFTER_INTERVALS;
+            set_replica(volume, replica, |report| report.in_sync = Some(is_recent));
+        }
+    };
+    tokio::join!(deliver, assess);
+}
+
+pub(super) fn set_replica(
+    volume: &Volume,
+    replica: &AgentId,
+    change: impl FnOnce(&mut bramble_core::model::ReplicaReport),
+) {
+    volume.report(|report| change(report.replicas.entry(replica.clone()).or_default()));
+}
+
+/// Reports an operation's stage and progress.
+struct Progress<'a> {
+    volume: &'a Volume,
+    id: u64,
+    copied_bytes: AtomicU64,
+}
+
+impl Progress<'_> {
+    fn update(&self, change: impl FnOnce(&mut OperationReport)) {
+        self.volume.report(|report| {
+            let current = report.operation.take().filter(|operation| operation.id == self.id);
+            let (id, stage) = (self.id, OperationStage::Preparing);
+            let initial = OperationReport { id, stage, copied_bytes: 0, total_bytes: 0 };
+            change(report.operation.insert(current.unwrap_or(initial)));
+        });
+    }
+
+    fn add(&self, bytes: u64) {
+        let before = self.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if before / PROGRESS_BYTES != (before + bytes) / PROGRESS_BYTES {
+            self.update(|report| report.copied_bytes = before + bytes);
+        }
+    }
+
+    /// Reports the size of a directory as the amount to copy, and returns it.
+    async fn measure(&self, directory: PathBuf) -> Result<u64, VolumeError> {
+        let bytes = blocking(move || Ok(crate::sandboxes::bytes_in(&directory))).await?;
+        self.update(|report| report.total_bytes = bytes);
+        Ok(bytes)
+    }
+}
+
+pub(super) fn report_failure(volume: &Volume, id: u64, error: &VolumeError) {
+    let progress = Progress { volume, id, copied_bytes: AtomicU64::new(0) };
+    progress.update(|report| report.stage = OperationStage::Failed(error.describe()));
+}
+
+async fn operate(
+    volume: &Volume,
+    assignment: &VolumeAssignment,
+    operation: &AssignedOperation,
+) -> Result<(), VolumeError> {
+    let progress = Progress { volume, id: operation.id, copied_bytes: AtomicU64::new(0) };
+    let (store, epoch) = (&volume.store, assignment.epoch);
+    if !operation.exclusive {
+        prepare(volume, assignment, &operation.kind, &progress).await?;
+        progress.update(|report| report.stage = OperationStage::Prepared);
+        return Ok(());
+    }
+    volume.node.users.wait_until_unused(&volume.id).await;
+    match &operation.kind {
+        OperationKind::Move { to } => {
+            let mut sender = Sender::new(volume, epoch, to);
+            if store.is_btrfs() {
+                let snapshot = volume.snapshot_if_changed(epoch).await?;
+                sender.send_snapshot(snapshot, |bytes| progress.add(bytes)).await?;
+            } else {
+                progress.measure(store.live()).await?;
+                sender.send_directory(|bytes| progress.add(bytes)).await?;
+            }
+            store.update_meta(|meta| meta.handed_over = Some(operation.id))?;
+        }
+        _ if store.meta().completed == Some(operation.id) => {}
+        OperationKind::Rollback { snapshot } => {
+            roll_back(volume, epoch, *snapshot, operation.id).await?;
+        }
+        OperationKind::Convert => {
+            convert(store, assignment.size_bytes, &progress).await?;
+            store.update_meta(|meta| meta.completed = Some(operation.id))?;
+        }
+    }
+    progress.update(|report| report.stage = OperationStage::Done);
+    Ok(())
+}
+
+/// Does as much as possible, and finds as many errors as possible, while the tasks still run.
+async fn prepare(
+    volume: &Volume,
+    assignment: &VolumeAssignment,
+    kind: &OperationKind,
+    progress: &Progress<'_>,
+) -> Result<(), VolumeError> {
+    let store = &volume.store;
+    match kind {
+        OperationKind::Move { to } if store.is_btrfs() => {
+            let mut sender = Sender::new(volume, assignment.epoch, to);
+            if sender.probe().await?.is_empty() {
+                progress.measure(store.live()).await?;
+            }
+            for _ in 0..PREPARATION_ROUNDS_MAX {
+                let started = Instant::now();
+                let snapshot = volume.snapshot_if_changed(assignment.epoch).await?;
+                sender.send_snapshot(snapshot, |bytes| progress.add(bytes)).await?;
+                if started.elapsed() < SHORT_ROUND {
+                    break;
+                }
+            }
+        }
+        OperationKind::Move { to } => {
+            super::programs::find("tar")?;
+            Sender::new(volume, assignment.epoch, to).probe().await?;
+        }
+        OperationKind::Rollback { snapshot } => drop(store.snapshot(*snapshot)?),
+        OperationKind::Convert => {
+            let used_bytes = progress.measure(store.live()).await?;
+            if used_bytes > assignment.size_bytes {
+                let mib = used_bytes.div_ceil(bramble_core::model::BYTES_PER_MIB);
+                return Err(VolumeError::TooLarge { mib });
+            }
+            if let Some(snapshot) = store.snapshots().first() {
+                return Err(VolumeError::HasSnapshot(snapshot.id));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Copies a directory into a new loop file, which replaces the directory once the
+/// leader has committed the conversion.
+async fn convert(
+    store: &Store,
+    size_bytes: u64,
+    progress: &Progress<'_>,
+) -> Result<(), VolumeError> {
+    let new = store.converted();
+    btrfs::unmount(&new.mount_point).await;
+    layout::create(&store.state, MODE_PRIVATE)?;
+    btrfs::create_file(&new.data, loop_file_bytes(size_bytes)).await?;
+    btrfs::mount(&new.data, &new.mount_point).await?;
+    progress.measure(store.live()).await?;
+    btrfs::create_subvolume(&new.live()).await?;
+    copy_tree(&store.live(), &new.live(), |bytes| progress.add(bytes)).await?;
+    sync(&new.mount_point).await?;
+    btrfs::unmount(&new.mount_point).await;
+    Ok(())
+}
+
+async fn roll_back(
+    volume: &Volume,
+    epoch: u64,
+    id: SnapshotId,
+    operation: u64,
+) -> Result<(), VolumeError> {
+    let (store, _exclusive) = (&volume.store, volume.snapshot_lock.lock().await);
+    let snapshot = store.snapshot(id)?;
+    let path = store.path_of(&snapshot);
+    if !store.is_btrfs() {
+        rename(&path, &store.next()).await?;
+    } else {
+        btrfs::writable_snapshot(&path, &store.next()).await?;
+        if snapshot.kind == SnapshotKind::Imported {
+            // Imported data is unrelated to earlier snapshots, so none can be a transfer's parent.
+            let unrelated = store.snapshots().into_iter().filter(Snapshot::is_scheduled);
+            for snapshot in unrelated.chain([snapshot]) {
+                store.delete(&store.path_of(&snapshot)).await?;
+            }
+        }
+    }
+    store.update_meta(|meta| meta.completed = Some(operation))?;
+    activate_next(volume, epoch).await?;
+    volume.report_data();
+    Ok(())
+}
+
+/// Makes the prepared data live, if there is any, and keeps the data that it replaces.
+pub(super) async fn activate_next(volume: &Volume, epoch: u64) -> Result<(), VolumeError> {
+    let store = &volume.store;
+    let (next, live) = (store.next(), store.live());
+    if !next.exists() {
+        return Ok(());
+    }
+    match std::fs::read_dir(&live).map(|mut entries| entries.next().is_some()) {
+        Ok(true) => store.set_live_aside(epoch, SnapshotKind::Replaced).await?,
+        Ok(false) => store.delete(&live).await?,
+        Err(_) => {}
+    }
+    rename(&next, &live).await
+}
+
+/// Sends the last changes before the node shuts down. A replica that does not get them is reported
+/// as stale, so that a planned stop never ends in an automatic failover that loses writes.
+pub(super) async fn last_round(volume: &Volume, timeout: Duration) {
+    let Some(VolumeAssignment { epoch, role: VolumeRole::Primary(primary), .. }) =
+        volume.applied.borrow().clone()
+    else {
+        return;
+    };
+    let rounds = primary.replicas.keys().map(|replica| async move {
+        let round = async {
+            let snapshot = volume.snapshot_if_changed(epoch).await?;
+            Sender::new(volume, epoch, replica).send_snapshot(snapshot, |_| {}).await
+        };
+        if !matches!(tokio::time::timeout(timeout, round).await, Ok(Ok(()))) {
+            set_replica(volume, replica, |report| report.in_sync = Some(false));
+        }
+    });
+    join_all(rounds).await;
+}

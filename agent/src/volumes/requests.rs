@@ -1,0 +1,113 @@
+//! Serves users' requests for a volume: exports, imports and snapshots.
+
+use super::programs::{Program, sync, unless_stalled};
+use super::store::rename;
+use super::transfer::FAILED;
+use super::volume::Volume;
+use super::{VolumeError, btrfs, roles};
+use bramble_core::model::{Snapshot, SnapshotId, SnapshotKind, VolumeRole};
+use bramble_net::{end_data, write_frame};
+use bramble_protocol::message::StreamReply;
+use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
+use quinn::{RecvStream, SendStream};
+use std::path::PathBuf;
+
+pub(super) async fn serve(
+    volume: &Volume,
+    request: VolumeRequest,
+    send: &mut SendStream,
+    receive: &mut RecvStream,
+) -> Result<(), VolumeError> {
+    let _shared = volume.role_lock.read().await;
+    let epoch = volume.assignment.borrow().as_ref().map_or(0, |assignment| assignment.epoch);
+    unless_stalled(write_frame(send, &StreamReply::Ready)).await?;
+    let mut temporary = None;
+    let work = async {
+        match &request {
+            VolumeRequest::Export { snapshot } => {
+                export(volume, *snapshot, send, &mut temporary).await.map(|()| None)
+            }
+            VolumeRequest::Import => import(volume, receive, &mut temporary).await.map(Some),
+            VolumeRequest::TakeSnapshot => take_snapshot(volume).await.map(Some),
+            VolumeRequest::RemoveSnapshot(id) => remove_snapshot(volume, *id).await.map(|()| None),
+        }
+    };
+    let result = tokio::select! {
+        result = work => result,
+        () = volume.epoch_ended(epoch) => Err(VolumeError::NotOwner),
+    };
+    let deleted = match temporary {
+        Some(path) => volume.store.delete(&path).await,
+        None => Ok(()),
+    };
+    volume.report_data();
+    // Fails if the stream has already ended.
+    let _ = receive.stop(FAILED.into());
+    if matches!(request, VolumeRequest::Export { .. }) && result.is_err() {
+        unless_stalled(end_data(send)).await?;
+    }
+    let outcome: VolumeOutcome = result.map_err(|error| error.describe());
+    unless_stalled(write_frame(send, &outcome)).await.and(deleted)
+}
+
+/// Sends a snapshot, or the live data. Live btrfs data is read from a temporary snapshot.
+async fn export(
+    volume: &Volume,
+    snapshot: Option<SnapshotId>,
+    send: &mut SendStream,
+    temporary: &mut Option<PathBuf>,
+) -> Result<(), VolumeError> {
+    let store = &volume.store;
+    let pin = snapshot.map(|id| store.snapshot(id)).transpose()?.map(|it| volume.pin(it));
+    let directory = match &pin {
+        Some(pin) => store.path_of(&pin.1),
+        None if volume.owned_epoch().map(|_| store.is_btrfs())? => {
+            let path = temporary.insert(store.temporary_path());
+            btrfs::snapshot(&store.live(), path).await?;
+            path.clone()
+        }
+        None => store.live(),
+    };
+    Program::archive(&directory)?.send_output(send, |_| {}).await
+}
+
+/// Stores an archive as a snapshot. The live data changes only with the rollback that follows.
+async fn import(
+    volume: &Volume,
+    receive: &mut RecvStream,
+    temporary: &mut Option<PathBuf>,
+) -> Result<Snapshot, VolumeError> {
+    let (store, epoch) = (&volume.store, volume.owned_epoch()?);
+    let directory = temporary.insert(store.create_temporary().await?);
+    Program::extract(directory)?.receive_input(receive).await?;
+    sync(directory).await?;
+    let _exclusive = volume.snapshot_lock.lock().await;
+    let snapshot = store.new_snapshot(epoch, SnapshotKind::Imported);
+    match store.is_btrfs() {
+        true => btrfs::snapshot(directory, &store.path_of(&snapshot)).await?,
+        false => rename(directory, &store.path_of(&snapshot)).await?,
+    }
+    Ok(snapshot)
+}
+
+async fn take_snapshot(volume: &Volume) -> Result<Snapshot, VolumeError> {
+    let epoch = volume.owned_epoch()?;
+    if !volume.store.is_btrfs() {
+        return Err(VolumeError::NoSnapshots);
+    }
+    let _exclusive = volume.snapshot_lock.lock().await;
+    volume.store.take_snapshot(epoch, SnapshotKind::Manual).await
+}
+
+async fn remove_snapshot(volume: &Volume, id: SnapshotId) -> Result<(), VolumeError> {
+    let snapshot = volume.store.snapshot(id)?;
+    if snapshot.is_scheduled() {
+        return Err(VolumeError::SnapshotNeeded(id));
+    }
+    volume.store.delete(&volume.store.path_of(&snapshot)).await?;
+    let role = volume.applied.borrow().as_ref().map(|applied| applied.role.clone());
+    match role {
+        Some(VolumeRole::Former { discard: true }) => roles::discard_copy(volume).await,
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,222 @@
+//! The worker of a volume: brings the data on disk into the assigned role, then performs that
+//! role's duties until the assignment changes.
+
+use super::layout::{self, MODE_PRIVATE, remove_path};
+use super::programs::{blocking, copy_tree, sync};
+use super::store::rename;
+use super::volume::Volume;
+use super::{VolumeError, btrfs, owner};
+use bramble_core::model::{
+    FILES_IMAGE_ENTRY, Primary, Snapshot, SnapshotKind, VolumeAssignment, VolumeFormat,
+    VolumeReport, VolumeRole, loop_file_bytes,
+};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The delay before a role that could not be applied is tried again.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Runs until the volume is no longer assigned to this node.
+pub(super) async fn run(volume: Arc<Volume>) {
+    let mut assignments = volume.assignment.subscribe();
+    loop {
+        let Some(assignment) = assignments.borrow_and_update().clone() else { break };
+        let applied = Box::pin(apply(&volume, &assignment)).await;
+        let error = applied.as_ref().err().map(VolumeError::describe);
+        let (data, snapshots) = (volume.store.stored(), volume.store.snapshots());
+        // A wrong report of missing data could make the leader discard a good copy.
+        let is_reliable = matches!(applied, Ok(()) | Err(VolumeError::Missing(_)));
+        volume.report(|report| {
+            if error.is_some() && report.error != error {
+                tracing::warn!(volume_id = %volume.id, error, "failed to set up volume");
+            }
+            let applied_epoch = if is_reliable { assignment.epoch } else { 0 };
+            let replicas = std::mem::take(&mut report.replicas);
+            *report =
+                VolumeReport { applied_epoch, data, snapshots, replicas, operation: None, error };
+            if !matches!(assignment.role, VolumeRole::Primary(_)) {
+                report.replicas.clear();
+            }
+        });
+        volume.applied.send_replace(applied.is_ok().then(|| assignment.clone()));
+        let duties = async {
+            match (&applied, &assignment.role) {
+                (Err(error), role) => {
+                    if let VolumeRole::Primary(Primary { operation: Some(operation), .. }) = role {
+                        owner::report_failure(&volume, operation.id, error);
+                    }
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                (_, VolumeRole::Primary(primary)) if owner::has_duties(primary) => {
+                    Box::pin(owner::serve(&volume, &assignment, primary)).await;
+                }
+                _ => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            () = duties => {}
+            _ = assignments.changed() => {}
+        }
+    }
+}
+
+async fn apply(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), VolumeError> {
+    let store = &volume.store;
+    let is_same_role = volume.applied.borrow().as_ref().is_some_and(|applied| {
+        (applied.epoch, applied.format) == (assignment.epoch, assignment.format)
+            && std::mem::discriminant(&applied.role) == std::mem::discriminant(&assignment.role)
+    });
+    // Imports and exports continue unless the role changes.
+    let _exclusive = if is_same_role { None } else { Some(volume.role_lock.write().await) };
+    let stored = store.meta().epoch;
+    if stored > assignment.epoch {
+        return Err(VolumeError::OldEpoch { stored, assigned: assignment.epoch });
+    }
+    finish_conversion(volume, assignment).await?;
+    if store.is_btrfs() {
+        btrfs::mount(&store.data, &store.mount_point).await?;
+    }
+    if !is_same_role {
+        store.delete_incomplete().await?;
+    }
+    match &assignment.role {
+        VolumeRole::Primary(primary) => promote(volume, assignment, primary).await?,
+        VolumeRole::Replica { .. } => {
+            demote(volume, assignment).await?;
+            create_file_system(volume, assignment).await?;
+        }
+        VolumeRole::Former { discard } => {
+            demote(volume, assignment).await?;
+            return if *discard { discard_copy(volume).await } else { Ok(()) };
+        }
+    }
+    if store.is_btrfs() {
+        btrfs::grow(&store.data, &store.mount_point, loop_file_bytes(assignment.size_bytes))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Replaces a directory with its converted copy once the leader has committed the conversion, and
+/// deletes the copy of a conversion that failed.
+async fn finish_conversion(
+    volume: &Volume,
+    assignment: &VolumeAssignment,
+) -> Result<(), VolumeError> {
+    let store = &volume.store;
+    let (converted, mount_point) = store.conversion();
+    let VolumeRole::Primary(primary) = &assignment.role else { return Ok(()) };
+    if !converted.exists()
+        || (primary.operation.is_some() && assignment.format == VolumeFormat::Directory)
+    {
+        return Ok(());
+    }
+    btrfs::unmount(&mount_point).await;
+    if assignment.format == VolumeFormat::Btrfs && store.format() == Some(VolumeFormat::Directory) {
+        let (cwd, exchange) = (rustix::fs::CWD, rustix::fs::RenameFlags::EXCHANGE);
+        let swapped = rustix::fs::renameat_with(cwd, &converted, cwd, &store.data, exchange);
+        swapped.map_err(VolumeError::io("replace", &store.data))?;
+        sync(&store.data).await?;
+    }
+    blocking(move || remove_path(&converted)).await
+}
+
+/// Creates the loop file of a replicated volume, unless it exists.
+async fn create_file_system(
+    volume: &Volume,
+    assignment: &VolumeAssignment,
+) -> Result<(), VolumeError> {
+    let store = &volume.store;
+    if assignment.format != VolumeFormat::Btrfs || store.is_btrfs() {
+        return Ok(());
+    }
+    layout::create(&store.state, MODE_PRIVATE)?;
+    let file = store.temporary_path();
+    let created = btrfs::create_file(&file, loop_file_bytes(assignment.size_bytes)).await;
+    created.inspect_err(|_| drop(remove_path(&file)))?;
+    rename(&file, &store.data).await?;
+    btrfs::mount(&store.data, &store.mount_point).await
+}
+
+/// Makes sure that there is live data: the existing data, the newest copy, or a new volume.
+async fn promote(
+    volume: &Volume,
+    assignment: &VolumeAssignment,
+    primary: &Primary,
+) -> Result<(), VolumeError> {
+    let store = &volume.store;
+    if !store.live().exists() && !store.next().exists() {
+        if let Some(newest) = store.newest().filter(|_| store.is_btrfs()) {
+            btrfs::writable_snapshot(&store.path_of(&newest), &store.next()).await?;
+        } else if primary.provisioned || (volume.node.layout.is_missing(&volume.id)) {
+            return Err(VolumeError::Missing(volume.id.clone()));
+        } else if primary.seed.is_none() && assignment.format == VolumeFormat::Directory {
+            volume.node.layout.ensure(&volume.id)?;
+        } else {
+            create_file_system(volume, assignment).await?;
+            let new = store.create_temporary().await?;
+            if let Some(seed) = &primary.seed {
+                populate(volume, seed, &new).await?;
+            }
+            rename(&new, &store.next()).await?;
+        }
+    }
+    owner::activate_next(volume, assignment.epoch).await?;
+    volume.node.layout.mark(&volume.id)?;
+    let is_handing_over = primary.operation.as_ref().map(|operation| operation.id);
+    store.update_meta(|meta| {
+        (meta.epoch, meta.primary) = (assignment.epoch, true);
+        meta.handed_over = meta.handed_over.filter(|id| Some(*id) == is_handing_over);
+    })
+}
+
+async fn populate(volume: &Volume, seed: &str, directory: &Path) -> Result<(), VolumeError> {
+    let fetching = volume.node.images.ensure(seed, &[], false, None, &|_| {});
+    let image = fetching.await.map_err(|error| VolumeError::Seed(error.reason()))?;
+    let content = image.layers.first().map(|layer| layer.join(FILES_IMAGE_ENTRY));
+    let content = content.filter(|path| path.symlink_metadata().is_ok_and(|it| it.is_dir()));
+    let content = content.ok_or_else(|| VolumeError::Seed(format!("{seed} holds no directory")))?;
+    copy_tree(&content, directory, |_| {}).await?;
+    sync(directory).await
+}
+
+/// Gives up the live data. It is deleted only if a move has sent all of it and has succeeded.
+async fn demote(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), VolumeError> {
+    let (store, meta) = (&volume.store, volume.store.meta());
+    if store.live().exists() {
+        // The leader no longer assigns the tasks, so the reconciler is killing them.
+        volume.node.users.wait_until_unused(&volume.id).await;
+        volume.node.layout.unmark(&volume.id);
+        match meta.handed_over.filter(|id| Some(*id) == assignment.last_move) {
+            Some(_) => store.delete(&store.live()).await?,
+            None => {
+                tracing::warn!(volume_id = %volume.id, "volume has a new owner, keeping the diverged data");
+                store.set_live_aside(meta.epoch, SnapshotKind::Diverged).await?;
+            }
+        }
+    }
+    // The data of an interrupted rollback or import must not become live at the next promotion.
+    if store.is_btrfs() {
+        store.delete(&store.next()).await?;
+    }
+    let has_data =
+        store.stored().is_some() || !matches!(assignment.role, VolumeRole::Former { .. });
+    store.update_meta(|meta| {
+        if has_data || meta.epoch > 1 {
+            (meta.epoch, meta.primary, meta.handed_over) = (assignment.epoch, false, None);
+        }
+    })
+}
+
+/// Deletes this node's data, unless it has snapshots that only a user may remove.
+pub(super) async fn discard_copy(volume: &Volume) -> Result<(), VolumeError> {
+    let store = &volume.store;
+    store.delete(&store.next()).await?;
+    if store.snapshots().iter().all(Snapshot::is_scheduled) {
+        store.unmount().await;
+        let (layout, id) = (volume.node.layout.clone(), volume.id.clone());
+        blocking(move || layout.remove(&id)).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,186 @@
+//! Sends a volume's data to another node, and receives it there.
+
+use super::owner::set_replica;
+use super::programs::{Program, sync, unless_stalled};
+use super::store::rename;
+use super::volume::{Pin, Volume};
+use super::{VolumeError, btrfs};
+use bramble_core::model::{AgentId, NodeId, Snapshot, VolumeAssignment, VolumeRole};
+use bramble_net::{Alpn, read_frame, write_frame};
+use bramble_protocol::peer::PeerRequest;
+use bramble_protocol::volume::{Transfer, TransferOffer, TransferRequest, VolumeOutcome};
+use quinn::{RecvStream, SendStream};
+use serde::de::DeserializeOwned;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// How long a receiver waits for its own assignment, which the leader sends at the same time as
+/// the owner's.
+pub(super) const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this many consecutive failures at the receiver, a snapshot is sent in full.
+const INCREMENTAL_FAILURES_MAX: u32 = 3;
+/// The QUIC error code with which a receiver stops a transfer that has failed.
+pub(super) const FAILED: u32 = 1;
+
+pub(super) struct Sender<'a> {
+    pub volume: &'a Volume,
+    pub to: &'a AgentId,
+    epoch: u64,
+    /// The newest snapshot that both nodes have, which is the parent of the next transfer.
+    common: Option<Pin<'a>>,
+    failures: u32,
+}
+
+async fn expect_frame<T: DeserializeOwned>(receive: &mut RecvStream) -> Result<T, VolumeError> {
+    let frame = unless_stalled(read_frame(receive)).await?;
+    frame.ok_or_else(|| VolumeError::transfer("the other node closed the stream"))
+}
+
+impl<'a> Sender<'a> {
+    pub fn new(volume: &'a Volume, epoch: u64, to: &'a AgentId) -> Self {
+        Self { volume, to, epoch, common: None, failures: 0 }
+    }
+
+    async fn open(&self) -> Result<(SendStream, RecvStream, Vec<Snapshot>), VolumeError> {
+        let links = self.volume.node.links.get();
+        let links = links.ok_or_else(|| VolumeError::transfer("the agent is not running"))?;
+        let opening = links.open(&NodeId::new(self.to.as_str()), Alpn::Peer).await;
+        let (mut send, mut receive) = opening.map_err(VolumeError::transfer)?;
+        let request = TransferRequest { id: self.volume.id.clone(), epoch: self.epoch };
+        unless_stalled(write_frame(&mut send, &PeerRequest::Volume(request))).await?;
+        let offer: TransferOffer = expect_frame(&mut receive).await?;
+        Ok((send, receive, offer.map_err(VolumeError::Remote)?))
+    }
+
+    /// Checks that the receiver accepts data, and returns its snapshots.
+    pub async fn probe(&self) -> Result<Vec<Snapshot>, VolumeError> {
+        Ok(self.open().await?.2)
+    }
+
+    /// Returns once the receiver has the snapshot on disk.
+    pub async fn send_snapshot(
+        &mut self,
+        snapshot: Snapshot,
+        progress: impl Fn(u64),
+    ) -> Result<(), VolumeError> {
+        let (store, pin) = (&self.volume.store, self.volume.pin(snapshot));
+        let (send, receive, theirs) = self.open().await?;
+        if !theirs.contains(&snapshot) {
+            let mut own = store.snapshots().into_iter().rev().filter(Snapshot::is_scheduled);
+            self.common = own.find(|it| theirs.contains(it)).map(|it| self.volume.pin(it));
+            let parent = self.common.as_ref().filter(|_| self.failures < INCREMENTAL_FAILURES_MAX);
+            let parent = parent.map(|parent| store.path_of(&parent.1));
+            let program = btrfs::send(&store.path_of(&snapshot), parent.as_deref())?;
+            self.send(Transfer::Snapshot(snapshot), program, (send, receive), progress).await?;
+        }
+        self.common = Some(pin);
+        Ok(())
+    }
+
+    /// Returns once the receiver has a copy of a plain volume on disk.
+    pub async fn send_directory(&mut self, progress: impl Fn(u64)) -> Result<(), VolumeError> {
+        let (send, receive, _) = self.open().await?;
+        let program = Program::archive(&self.volume.store.live())?;
+        self.send(Transfer::Directory, program, (send, receive), progress).await
+    }
+
+    async fn send(
+        &mut self,
+        transfer: Transfer,
+        program: Program,
+        (mut send, mut receive): (SendStream, RecvStream),
+        progress: impl Fn(u64),
+    ) -> Result<(), VolumeError> {
+        unless_stalled(write_frame(&mut send, &transfer)).await?;
+        let sent_bytes = AtomicU64::new(0);
+        let count = |bytes| {
+            sent_bytes.fetch_add(bytes, Ordering::Relaxed);
+            progress(bytes);
+        };
+        let sent = program.send_output(&mut send, count).await;
+        set_replica(self.volume, self.to, |report| report.sent_bytes += sent_bytes.into_inner());
+        // A receiver that fails stops the stream, and its outcome has the reason.
+        if let Err(error @ (VolumeError::Program { .. } | VolumeError::Io { .. })) = sent {
+            return Err(error);
+        }
+        drop(send);
+        let outcome: VolumeOutcome = expect_frame(&mut receive).await?;
+        self.failures = match outcome {
+            Ok(_) => 0,
+            Err(_) => (self.failures + 1) % (INCREMENTAL_FAILURES_MAX + 1),
+        };
+        outcome.map_err(VolumeError::Remote).and(sent)
+    }
+}
+
+/// Serves a transfer from the node `peer`.
+pub(super) async fn receive(
+    volume: &Volume,
+    epoch: u64,
+    peer: &NodeId,
+    send: &mut SendStream,
+    receive: &mut RecvStream,
+) -> Result<(), VolumeError> {
+    let expects_peer = |assignment: &Option<VolumeAssignment>| {
+        let expected = VolumeRole::Replica { owner: peer.agent() };
+        assignment.as_ref().is_some_and(|it| it.epoch == epoch && it.role == expected)
+    };
+    let mut applied = volume.applied.subscribe();
+    // The role is checked again below, with the lock held.
+    let _ = tokio::time::timeout(ASSIGNMENT_TIMEOUT, applied.wait_for(expects_peer)).await;
+    let (_shared, _exclusive) = (volume.role_lock.read().await, volume.snapshot_lock.lock().await);
+    if !expects_peer(&applied.borrow()) {
+        let error = volume.node.reports.borrow().get(&volume.id).and_then(|it| it.error.clone());
+        let offer: TransferOffer = Err(error.unwrap_or(VolumeError::UnexpectedSender.describe()));
+        return unless_stalled(write_frame(send, &offer)).await;
+    }
+    let offer: TransferOffer = Ok(volume.store.snapshots());
+    unless_stalled(write_frame(send, &offer)).await?;
+    let mut assignments = volume.assignment.subscribe();
+    let storing = async {
+        let Some(transfer) = unless_stalled(read_frame(receive)).await? else { return Ok(()) };
+        store(volume, transfer, receive).await
+    };
+    let stored = tokio::select! {
+        stored = storing => stored,
+        _ = assignments.wait_for(|it| !expects_peer(it)) => Err(VolumeError::UnexpectedSender),
+    };
+    volume.report_data();
+    let outcome: VolumeOutcome = stored.as_ref().map(|()| None).map_err(VolumeError::describe);
+    // Fails if the stream has already ended.
+    let _ = receive.stop(FAILED.into());
+    let replied = unless_stalled(write_frame(send, &outcome)).await;
+    if stored.is_err() {
+        // If the incomplete snapshot has filled the file system, this makes room for the retry.
+        if volume.store.is_btrfs() {
+            volume.prune().await?;
+        }
+        volume.store.delete_incomplete().await?;
+    }
+    replied
+}
+
+async fn store(
+    volume: &Volume,
+    transfer: Transfer,
+    receive: &mut RecvStream,
+) -> Result<(), VolumeError> {
+    let store = &volume.store;
+    match transfer {
+        Transfer::Snapshot(snapshot) if store.is_btrfs() && snapshot.is_scheduled() => {
+            store.begin_receive(&snapshot).await?;
+            btrfs::receive(&store.mount_point)?.receive_input(receive).await?;
+            store.finish_receive(&snapshot).await?;
+            // Snapshots are deleted only between transfers, which need them as parents.
+            volume.prune().await
+        }
+        Transfer::Directory if store.format().is_none() => {
+            store.delete(&store.next()).await?;
+            let directory = store.create_temporary().await?;
+            Program::extract(&directory)?.receive_input(receive).await?;
+            sync(&directory).await?;
+            rename(&directory, &store.next()).await
+        }
+        _ => Err(VolumeError::UnexpectedSender),
+    }
+}

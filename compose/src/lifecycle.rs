@@ -1,0 +1,44 @@
+//! Translates restart policies, `depends_on` conditions and `mode: global` into labels.
+
+use crate::app::{AppDraft, Lifecycle};
+use crate::notes::Topic;
+use bramble_core::labels::{
+    LABEL_GLOBAL, LABEL_READY_WHEN, LABEL_RESTART, RESTART_ON_FAILURE, ReadyWhen,
+};
+use std::collections::BTreeMap;
+
+/// Sets the labels if the cluster supports them, and adds notes otherwise.
+pub(crate) fn apply(drafts: &mut [AppDraft], is_supported: bool, is_project: bool) {
+    let mut conditions: BTreeMap<String, ReadyWhen> = BTreeMap::new();
+    for (id, condition) in drafts.iter().flat_map(|draft| draft.lifecycle.conditions.clone()) {
+        conditions.entry(id).and_modify(|it| *it = condition.max(*it)).or_insert(condition);
+    }
+    for draft in drafts {
+        let Lifecycle { finishes, always_restarts, global, .. } = draft.lifecycle.clone();
+        let condition = conditions.get(&draft.id()).copied();
+        if !is_supported {
+            let awaited = condition.filter(|it| *it == ReadyWhen::Completed);
+            let awaited = awaited.map(|_| format!("services.{}", draft.name));
+            finishes.into_iter().chain(awaited).for_each(|it| draft.notes.list(Topic::OneOff, it));
+            if let Some(location) = global {
+                draft.notes.add(format!(
+                    "{location}: the number of tasks does not follow the number of nodes. Each \
+                     node runs at most one; set the count with `bramble scale`"
+                ));
+            }
+            continue;
+        }
+        // Compose never restarts a service that has no policy.
+        let completes = finishes.is_some() || (is_project && !always_restarts);
+        let labels = [
+            completes.then_some((LABEL_RESTART, RESTART_ON_FAILURE)),
+            global.map(|_| (LABEL_GLOBAL, "true")),
+            condition
+                .filter(|it| *it != ReadyWhen::Healthy)
+                .map(|it| (LABEL_READY_WHEN, it.as_str())),
+        ];
+        for (label, value) in labels.into_iter().flatten() {
+            draft.labels.entry(label.into()).or_insert(value.into());
+        }
+    }
+}

@@ -1,0 +1,429 @@
+//! Translates mounts into named volumes, network shares and uploaded files, and lists what the
+//! client must create before it deploys the apps.
+
+use crate::app::{AppDraft, Volume};
+use crate::cluster::{ExistingVolume, PathKind, PathUse, Storage};
+use crate::declaration::{Declaration, PendingMount, SecretUpload, Source};
+use crate::error::TranslateError;
+use crate::mount::{Mount, SourceKind};
+use crate::notes::Topic;
+use crate::volumes::{WRITABLE_EXTENSIONS, known_extension};
+use bramble_core::model::{
+    NetworkShare, OPTION_NO_COPY, OPTION_PASSWORD_SECRET, PROVIDER_FILES, PROVIDER_NAMED,
+    split_mount_options, volume_name_error,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Host paths that every node has, and that therefore do not tie an app to one node.
+const SYSTEM_PATHS: [&str; 9] =
+    ["/boot", "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/var/log", "/var/run"];
+
+/// The volumes, files and secrets that translated apps require.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Resources {
+    pub volumes: BTreeMap<String, PlannedVolume>,
+    pub files: Vec<Files>,
+    pub secrets: Vec<SecretUpload>,
+    /// The apps that keep data in host directories and have no constraints of their own.
+    pub apps_with_host_data: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PlannedVolume {
+    pub exists: bool,
+    /// The keys of `x-bramble`.
+    pub settings: BTreeMap<String, String>,
+    /// The id of the persistent volume whose data the new volume takes over.
+    pub from: Option<String>,
+    /// The local directory that populates the new volume.
+    pub seed: Option<String>,
+}
+
+/// Local files that an app mounts. The client sets the mount's `name` to their image.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Files {
+    pub app: String,
+    pub container_path: String,
+    pub source: Source,
+}
+
+fn pending(draft: &AppDraft) -> impl Iterator<Item = &PendingMount> {
+    draft.volumes.values().filter_map(|volume| match volume {
+        Volume::Pending(pending) => Some(&**pending),
+        _ => None,
+    })
+}
+
+/// Returns the paths that a draft may read from the client.
+pub(crate) fn paths(draft: &AppDraft) -> impl Iterator<Item = (String, PathUse)> {
+    let configs =
+        pending(draft).filter_map(|it| Some((it.declaration.config.as_ref()?, PathUse::Config)));
+    let secrets = draft.secret_uploads.iter().map(|(upload, _)| (&upload.source, PathUse::Secret));
+    let files = configs.chain(secrets).filter_map(|(source, usage)| match source {
+        Source::Path(path) => Some((path.clone(), usage)),
+        Source::Text(_) => None,
+    });
+    let mounts = pending(draft).filter(|it| it.mount.source_kind() != SourceKind::Named);
+    files.chain(mounts.map(|it| (it.mount.source.clone(), PathUse::Mount)))
+}
+
+fn local_mounts(draft: &AppDraft) -> impl Iterator<Item = &Mount> {
+    let mounts = pending(draft).filter(|it| it.declaration.config.is_none()).map(|it| &it.mount);
+    mounts.filter(|mount| mount.source_kind() == SourceKind::Local)
+}
+
+/// Warns of nested local paths through which services share data in Docker. Here, each path
+/// becomes a separate volume or copy.
+fn note_nested_paths(drafts: &mut [AppDraft]) {
+    let mounts: Vec<(String, Mount)> = drafts
+        .iter()
+        .flat_map(|draft| local_mounts(draft).map(|mount| (draft.name.clone(), mount.clone())))
+        .collect();
+    for draft in drafts {
+        for (_, inner) in mounts.iter().filter(|(service, _)| *service == draft.name) {
+            let path = components(&inner.source);
+            let contains_it = |(service, outer): &&(String, Mount)| {
+                let parent = components(&outer.source);
+                let is_below = path.strip_prefix(&parent[..]).and_then(<[_]>::first);
+                *service != draft.name
+                    && !(inner.read_only && outer.read_only)
+                    && is_below.is_some_and(|next| !matches!(*next, ".." | "~"))
+            };
+            if let Some((service, outer)) = mounts.iter().find(contains_it) {
+                let pair =
+                    format!("{} of {} and {} of {service}", inner.source, draft.name, outer.source);
+                draft.notes.list(Topic::NestedPaths, pair);
+            }
+        }
+    }
+}
+
+fn components(path: &str) -> Vec<&str> {
+    path.split(['/', '\\']).filter(|part| !matches!(*part, "" | ".")).collect()
+}
+
+/// Translates all pending mounts.
+pub(crate) fn resolve(
+    drafts: &mut [AppDraft],
+    storage: Option<&Storage>,
+) -> Result<Resources, TranslateError> {
+    for volume in drafts.iter_mut().flat_map(|draft| draft.volumes.values_mut()) {
+        if let (Volume::Pending(pending), Some(storage)) = (volume, storage)
+            && let Some(relative) = storage.relative_sources.get(&pending.mount.source)
+        {
+            pending.mount.source.clone_from(relative);
+        }
+    }
+    if storage.is_some_and(|storage| storage.paths.is_some()) {
+        note_nested_paths(drafts);
+    }
+    let writable = drafts.iter().flat_map(local_mounts).filter(|mount| !mount.read_only);
+    let written = writable.map(|mount| local_name(&mount.source)).collect();
+    let mut resolver =
+        Resolver { storage, written, resources: <_>::default(), previous: <_>::default() };
+    for draft in drafts.iter_mut() {
+        for mount in pending(draft).cloned().collect::<Vec<_>>() {
+            draft.volumes.remove(&mount.mount.target);
+            resolver.mount(draft, &mount)?;
+        }
+        for (upload, hint) in std::mem::take(&mut draft.secret_uploads) {
+            match resolver.can_upload(&upload.source) {
+                true => resolver.add_secret(upload),
+                false => draft.notes.list(Topic::RequiredSecrets, hint),
+            }
+        }
+        let holds_data = |volume: &Volume| match volume {
+            Volume::Host { path, .. } => {
+                let is_below = |system: &&str| std::path::Path::new(path).starts_with(system);
+                path != "/" && !SYSTEM_PATHS.iter().any(is_below)
+            }
+            _ => false,
+        };
+        let is_placed =
+            !draft.constraints.is_empty() || draft.overrides.contains_key("constraints");
+        if draft.volumes.values().any(holds_data) && !is_placed {
+            resolver.resources.apps_with_host_data.push(draft.id());
+        }
+    }
+    resolver.adopt_previous_volumes()
+}
+
+/// Converts a local path to the end of a volume name, such as `local-data--db`. If the encoding is
+/// ambiguous, a checksum is appended, so that two paths never share a volume.
+fn local_name(path: &str) -> String {
+    let parts = components(path);
+    let is_invalid = |c: char| !c.is_ascii_alphanumeric() && !"_.-".contains(c);
+    let is_ambiguous =
+        |part: &&str| part.contains(is_invalid) || part.split('-').any(str::is_empty);
+    let name = parts.join("--").replace(is_invalid, "");
+    if parts.iter().any(is_ambiguous) {
+        // FNV-1a. The value must never change, because it names stored data.
+        let step = |sum: u32, byte: u8| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        return format!("local-{name}-{:08x}", parts.join("/").bytes().fold(0x811c_9dc5, step));
+    }
+    if name.is_empty() { "local".into() } else { format!("local-{name}") }
+}
+
+struct Resolver<'a> {
+    storage: Option<&'a Storage>,
+    /// The local names of the paths that any app mounts writable.
+    written: BTreeSet<String>,
+    resources: Resources,
+    /// For each new named volume: whether it must exist, and the persistent volumes that earlier
+    /// deployments created in its place.
+    previous: BTreeMap<String, (Option<String>, BTreeSet<String>)>,
+}
+
+impl Resolver<'_> {
+    fn kind_of(&self, path: &str) -> Option<PathKind> {
+        self.storage?.paths.as_ref()?.get(path).copied()
+    }
+
+    fn has_files(&self) -> bool {
+        self.storage.is_some_and(|storage| storage.paths.is_some())
+    }
+
+    fn volumes(&self) -> impl Iterator<Item = &ExistingVolume> {
+        self.storage.iter().flat_map(|storage| &storage.volumes)
+    }
+
+    fn exists(&self, name: &str) -> bool {
+        self.volumes().any(|volume| volume.name.as_deref() == Some(name))
+    }
+
+    /// Returns the IDs of the persistent volumes that an app has at a container path.
+    fn persistent_volumes(&self, draft: &AppDraft, target: &str) -> Vec<String> {
+        let (id, marker) = (draft.id(), format!("#{target}#"));
+        let own = self.volumes().filter(|it| it.name.is_none() && it.app.as_ref() == Some(&id));
+        own.filter(|it| it.id.contains(&marker)).map(|it| it.id.clone()).collect()
+    }
+
+    fn can_upload(&self, source: &Source) -> bool {
+        match source {
+            Source::Path(path) => self.kind_of(path) == Some(PathKind::File),
+            Source::Text(_) => self.has_files(),
+        }
+    }
+
+    fn add_secret(&mut self, upload: SecretUpload) {
+        match self.resources.secrets.iter_mut().find(|other| other.name == upload.name) {
+            Some(other) => other.is_variable |= upload.is_variable,
+            None => self.resources.secrets.push(upload),
+        }
+    }
+
+    fn mount(
+        &mut self,
+        draft: &mut AppDraft,
+        pending: &PendingMount,
+    ) -> Result<(), TranslateError> {
+        let PendingMount { mount, declaration, location } = pending;
+        let source = mount.source.as_str();
+        if let Some(config) = &declaration.config {
+            match self.can_upload(config) {
+                true => self.upload(draft, &mount.target, config.clone(), true),
+                false => draft.mount_secret(source, mount.target.clone(), Some(config.clone())),
+            }
+            return Ok(());
+        }
+        let extension = known_extension(&mount.target).or_else(|| known_extension(source));
+        let local_volume = format!("{}{}", declaration.prefix, local_name(source));
+        let is_written = self.written.contains(&local_name(source));
+        match (mount.source_kind(), self.kind_of(source)) {
+            (SourceKind::Named, _) if source.is_empty() => {
+                draft.mount_per_instance(mount, location)
+            }
+            (SourceKind::Named, _) if self.storage.is_none() => unsupported(draft, pending),
+            (SourceKind::Named, _) => match declaration.protocol() {
+                Some(protocol) => self.share(draft, pending, protocol)?,
+                None => {
+                    let generated = || format!("{}{source}", declaration.prefix);
+                    let name = declaration.name.clone().unwrap_or_else(generated);
+                    let stays_persistent =
+                        self.storage.is_some_and(|it| it.keeps_persistent_volumes)
+                            && !self.exists(&name)
+                            && !self.persistent_volumes(draft, &mount.target).is_empty();
+                    if stays_persistent {
+                        draft.mount_per_instance(mount, location);
+                    } else {
+                        self.named(draft, pending, name)?;
+                    }
+                }
+            },
+            (_, Some(PathKind::Directory)) if is_written => {
+                draft.notes.list(Topic::Seeded, format!("{source} (volume {local_volume})"));
+                self.named(draft, pending, local_volume)?.seed = Some(source.into());
+            }
+            (_, Some(PathKind::File))
+                if !mount.read_only
+                    && extension.as_deref().is_some_and(|it| WRITABLE_EXTENSIONS.contains(&it)) =>
+            {
+                draft.mount_per_instance(mount, location);
+            }
+            (_, Some(_)) => {
+                if !mount.read_only {
+                    draft.notes.list(Topic::WritableFiles, source);
+                }
+                self.upload(draft, &mount.target, Source::Path(source.into()), mount.read_only);
+            }
+            // An earlier deployment has copied the directory into this volume.
+            (SourceKind::Local, None) if self.exists(&local_volume) => {
+                self.named(draft, pending, local_volume)?;
+            }
+            // Docker creates a missing directory.
+            (SourceKind::Local, None) if self.has_files() && extension.is_none() => {
+                draft
+                    .notes
+                    .list(Topic::MissingDirectories, format!("{source} (volume {local_volume})"));
+                self.named(draft, pending, local_volume)?;
+            }
+            _ => draft.mount_per_instance(mount, location),
+        }
+        Ok(())
+    }
+
+    fn upload(&mut self, draft: &mut AppDraft, target: &str, source: Source, read_only: bool) {
+        let (provider, name) = (PROVIDER_FILES.into(), String::new());
+        let volume = Volume::External { provider, name, read_only, options: BTreeMap::new() };
+        draft.volumes.insert(target.into(), volume);
+        self.resources.files.push(Files { app: draft.id(), container_path: target.into(), source });
+    }
+
+    fn named(
+        &mut self,
+        draft: &mut AppDraft,
+        PendingMount { mount, declaration, location }: &PendingMount,
+        name: String,
+    ) -> Result<&mut PlannedVolume, TranslateError> {
+        if let Some(problem) = volume_name_error(&name) {
+            return Err(TranslateError::at(
+                location,
+                format!("invalid volume name {name:?}: {problem}"),
+            ));
+        }
+        if !declaration.driver_options.is_empty() && mount.source_kind() == SourceKind::Named {
+            let location = format!("volumes.{}.driver_opts", mount.source);
+            draft
+                .notes
+                .ignore(location, "Only the options for NFS, SMB, tmpfs and bind mounts apply.");
+        }
+        let (id, exists) = (draft.id(), self.exists(&name));
+        let own = self.persistent_volumes(draft, &mount.target);
+        if !exists {
+            let (required_by, candidates) = self.previous.entry(name.clone()).or_default();
+            *required_by = declaration.external.then(|| format!("volumes.{}", mount.source));
+            candidates.extend(own);
+        } else if let [first, ..] = &own[..] {
+            draft.notes.add(format!(
+                "{id} uses the volume {name} at {}. Its earlier data there stays in {first}; see \
+                 `bramble volume ls`",
+                mount.target
+            ));
+        }
+        // As in Docker, a bind mount hides the image's files.
+        let no_copy = mount.no_copy || mount.source_kind() != SourceKind::Named;
+        let options = no_copy.then(|| (OPTION_NO_COPY.to_string(), "true".to_string()));
+        let (provider, options) = (PROVIDER_NAMED.into(), options.into_iter().collect());
+        let volume =
+            Volume::External { provider, name: name.clone(), read_only: mount.read_only, options };
+        draft.volumes.insert(mount.target.clone(), volume);
+        let planned = self.resources.volumes.entry(name).or_default();
+        (planned.exists, planned.settings) = (exists, declaration.settings.clone());
+        Ok(planned)
+    }
+
+    fn share(
+        &mut self,
+        draft: &mut AppDraft,
+        PendingMount { mount, declaration, .. }: &PendingMount,
+        protocol: &str,
+    ) -> Result<(), TranslateError> {
+        let location = format!("volumes.{}", mount.source);
+        let mut options = declaration.driver_options.clone();
+        options.retain(|key, _| key == "device" || key == "o");
+        let name = declaration.driver_options.get("share").unwrap_or(&mount.source);
+        let share = NetworkShare::parse(protocol, name, &options).map_err(|(field, problem)| match field {
+            "provider" => TranslateError::at(
+                &location,
+                format!("{protocol} is not supported. Remove the driver and its options, or use the type nfs or cifs"),
+            ),
+            _ => TranslateError::at(&format!("{location}.driver_opts"), problem),
+        })?;
+        if !declaration.settings.is_empty() {
+            return Err(TranslateError::at(
+                &location,
+                "a network share cannot have x-bramble settings",
+            ));
+        }
+        // Keep the password out of the app's definition.
+        if let Some(password) = share.option("password").filter(|_| self.has_files()) {
+            let (key, name) = draft.secret(&format!("{}-password", mount.source));
+            self.add_secret(SecretUpload {
+                name,
+                source: Source::Text(password.replace(",,", ",")),
+                is_variable: false,
+            });
+            options.entry("o".into()).and_modify(|all| {
+                let others =
+                    split_mount_options(all).into_iter().filter(|it| !it.starts_with("password="));
+                *all = others.collect::<Vec<_>>().join(",");
+            });
+            options.insert(OPTION_PASSWORD_SECRET.into(), key);
+        }
+        let (provider, name) = (protocol.into(), name.clone());
+        let volume = Volume::External { provider, name, read_only: mount.read_only, options };
+        draft.volumes.insert(mount.target.clone(), volume);
+        Ok(())
+    }
+
+    /// Lets each new volume take over the persistent volume that held its data so far.
+    fn adopt_previous_volumes(mut self) -> Result<Resources, TranslateError> {
+        for (name, (required_by, mut candidates)) in self.previous {
+            let Some(planned) = self.resources.volumes.get_mut(&name) else { continue };
+            if candidates.len() > 1 {
+                let existing = self.storage.iter().flat_map(|storage| &storage.volumes);
+                let choices = existing.filter(|it| candidates.contains(&it.id)).map(|it| {
+                    format!(
+                        "\n  bramble volume create {name} --from '{}'   # {}",
+                        it.id, it.description
+                    )
+                });
+                let problem = format!(
+                    "{} existing volumes hold its data, one per instance. Nothing was changed. Choose \
+                     the one to keep, then deploy again; the others stay until you remove them:{}",
+                    candidates.len(),
+                    choices.collect::<String>()
+                );
+                return Err(TranslateError::at(&format!("volume {name}"), problem));
+            }
+            planned.from = candidates.pop_first();
+            if let (Some(location), None) = (required_by, &planned.from) {
+                let problem = format!(
+                    "the external volume {name} does not exist. Create it with `bramble volume create {name}`"
+                );
+                return Err(TranslateError::at(&location, problem));
+            }
+        }
+        Ok(self.resources)
+    }
+}
+
+/// Translates a named volume for a cluster with nodes of an earlier version.
+fn unsupported(draft: &mut AppDraft, PendingMount { mount, declaration, location }: &PendingMount) {
+    let Declaration { name, settings, .. } = declaration;
+    if name.is_some() || declaration.protocol().is_some() || !settings.is_empty() {
+        draft.unsupported_volume.get_or_insert(format!("volumes.{}", mount.source));
+    }
+    draft.mount_per_instance(mount, location);
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn different_local_paths_get_different_names() {
+        let paths = [".", "./a/b/", "a_b", "a--b", "a b", "ab", "./설정", "./자료"];
+        let names = paths.map(super::local_name);
+        assert_eq!(names[..3], ["local", "local-a--b", "local-a_b"]);
+        assert_eq!(std::collections::BTreeSet::from(names).len(), paths.len());
+    }
+}

@@ -1,0 +1,530 @@
+//! The commands that change cluster state, and the reasons for rejecting them.
+
+mod framework;
+mod volume;
+
+pub use framework::{ExecutorLaunch, FrameworkChange, FrameworkRejection, TaskLaunch};
+pub use volume::{FoundVolume, NewVolume, VolumeChange, VolumeRejection};
+
+use crate::model::*;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use thiserror::Error;
+
+/// A committed log entry as the state machine sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Position in the log.
+    pub index: u64,
+    /// The leader's clock when it proposed the entry.
+    pub now: Time,
+    pub command: Arc<Command>,
+    pub requester: Option<Arc<Requester>>,
+}
+
+/// The client whose request produced a command. It is logged only for use in events; the state
+/// never depends on it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requester {
+    pub client_ip: String,
+    /// The path of the request.
+    pub uri: String,
+    /// The authenticated user; `None` for a local client or if no authentication was required.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Whether the request targeted a whole app or pod. Such requests are reported to Marathon
+    /// clients.
+    pub of_one_app: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// Bootstrap the cluster by recording its identity. Rejected if already bootstrapped.
+    #[serde(rename = "Found")]
+    Bootstrap {
+        cluster: Cluster,
+        #[serde(rename = "founder")]
+        bootstrap_node: Node,
+    },
+    /// Admit a node, or update the name and role of one already admitted.
+    AdmitNode { node: Node },
+    /// Replace the join secret's digest and the encrypted token that masters display.
+    RotateToken {
+        join_secret_sha256: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        sealed: Option<SealedToken>,
+    },
+    /// Register or re-register an agent with its resources.
+    RegisterAgent { agent: Agent },
+    /// Record whether an agent has a session.
+    SetReachable { agent_id: AgentId, reachable: bool },
+    /// Create, change, restart or remove apps in one deployment.
+    ChangeApps { deployment_id: DeploymentId, changes: Vec<AppChange>, force: bool },
+    /// Autoscale an app. Does nothing if the app's version has changed since, and does not
+    /// interfere with other deployments.
+    Scale {
+        deployment_id: DeploymentId,
+        app_id: AppId,
+        version: Time,
+        instances: u32,
+        /// Recorded in the app's history.
+        reason: String,
+    },
+    /// Complete step `from_step` and start the next step, or finish the deployment after the last
+    /// step.
+    AdvanceDeployment { id: DeploymentId, from_step: u32 },
+    /// Cancel a deployment at its current step.
+    CancelDeployment { id: DeploymentId },
+    /// Add pending instances of an app's current version.
+    AddInstances { app_id: AppId, ids: Vec<InstanceId> },
+    /// Stop instances. Instances with volumes are parked with their volumes; all others are
+    /// removed.
+    Decommission { ids: Vec<InstanceId> },
+    /// Assign pending instances to agents. Each placement is revalidated, and an instance that no
+    /// longer fits stays pending (see [`crate::event::Event::AssignmentRefused`]).
+    Assign { assignments: Vec<InstancePlacement> },
+    /// Record task status updates from agents.
+    RecordStatus { statuses: Vec<TaskStatus> },
+    /// Reset an app's launch delay.
+    ResetDelay { app_id: AppId },
+    /// Subscribe this URL to events. Idempotent.
+    AddCallback { url: String },
+    /// Unsubscribe this URL from events. Idempotent.
+    RemoveCallback { url: String },
+    /// Change groups and the apps in them in one deployment: first the groups, then the apps.
+    ChangeGroup {
+        deployment_id: DeploymentId,
+        /// The group that the request targeted.
+        group: GroupId,
+        groups: Vec<GroupChange>,
+        apps: Vec<AppChange>,
+        force: bool,
+        /// The deployment that this one rolls back. It is cancelled, and its locks do not block
+        /// this change.
+        #[serde(default)]
+        replaces: Option<DeploymentId>,
+    },
+    /// Set whether apps of a top-level group must use its role. Starts no deployment.
+    EnforceRole { group: GroupId, enforce: bool },
+    /// Store a master's encrypted copy of the data key. The first copy sets the cluster's key; a
+    /// copy of a different key is rejected.
+    #[serde(rename = "KeepDataKey")]
+    StoreDataKey { id: String, node_id: NodeId, copy: Sealed },
+    /// Store the CA key and the join token, encrypted with the data key `key_id`.
+    #[serde(rename = "KeepAuthority")]
+    StoreCaKey {
+        key_id: String,
+        #[serde(rename = "authority")]
+        ca_key: Sealed,
+        join_token: Sealed,
+    },
+    /// Create or replace a secret, encrypted with the data key `key_id`.
+    PutSecret { name: String, key_id: String, value: Sealed },
+    /// Remove a secret. Tasks that have already received it are unaffected.
+    RemoveSecret { name: String },
+    /// Resize running tasks to their app's current size. Each task is revalidated and left
+    /// unchanged if it cannot be resized.
+    Resize { app_id: AppId, ids: Vec<InstanceId> },
+    /// Stop instances and delete their volumes, including the data.
+    Wipe { ids: Vec<InstanceId> },
+    /// Forget released volumes after their agent has deleted the data.
+    ForgetVolumes { agent_id: AgentId, ids: Vec<VolumeId> },
+    /// Roll back a deployment. Reverts everything that it changed, and nothing else.
+    RollBack { id: DeploymentId, deployment_id: DeploymentId, reason: RollbackReason },
+    /// Record the progress of a deployment's rollouts.
+    ReviewRollouts { id: DeploymentId },
+    /// Promote the canary or blue/green versions of a deployment.
+    Promote { id: DeploymentId },
+    /// Add pending instances of the stable version during a rollout.
+    AddStable { app_id: AppId, ids: Vec<InstanceId> },
+    /// Release an unused volume: either an orphan, or a volume of a parked instance, which is then
+    /// removed with all of its volumes.
+    #[serde(rename = "GiveUpVolume")]
+    ReleaseVolume { agent_id: AgentId, id: VolumeId },
+    /// Change an agent's user-defined attributes and the roles to which it offers resources.
+    ChangeAgent { agent_id: AgentId, change: AgentChange },
+    /// Mark long-unreachable instances as inactive, so that each is replaced.
+    Deactivate { ids: Vec<InstanceId> },
+    /// Remove instances whose agent is considered lost. If the agent returns, it stops their tasks.
+    Expunge { ids: Vec<InstanceId> },
+    /// Remove a node from the cluster, replace its tasks, and rotate the join secret so that the
+    /// node cannot rejoin automatically.
+    RemoveNode { node_id: NodeId, join_secret_sha256: String, sealed: Option<SealedToken> },
+    /// Replace the CA, the data key and the join secret. Rejected if a secret has changed since the
+    /// secrets were re-encrypted.
+    ReplaceKeys { keys: Box<NewKeys> },
+    /// Stop scheduling on an agent and migrate its tasks.
+    Drain { agent_id: AgentId },
+    /// Resume scheduling on a drained agent. Tasks that have not migrated stay.
+    Undrain { agent_id: AgentId },
+    /// Migrate a task to balance the load.
+    Rebalance { task_id: TaskId },
+    /// Cancel rebalancing moves that could not complete.
+    EndRebalance { task_ids: Vec<TaskId> },
+    /// Raise the feature level once every master supports it. See [`crate::level`].
+    RaiseLevel { level: u32 },
+    /// Bind the names of loaded images to their digests. An empty set unbinds the name.
+    NameImages { images: BTreeMap<String, BTreeSet<String>> },
+    /// Create, change or remove a user of the API.
+    ChangeUser { name: String, change: UserChange },
+    /// Create or replace a job, keeping its history.
+    PutJob {
+        job: Box<Job>,
+        /// The next start time and the remaining repetitions, from the schedule.
+        next: Option<Time>,
+        left: Option<u32>,
+        /// Initial run counts for a job imported from elsewhere.
+        counts: RunCounts,
+    },
+    /// Remove a job, and kill its runs.
+    RemoveJob { name: JobName },
+    /// Start due runs. The leader computes the times, because masters may have different time zone
+    /// databases.
+    StartRuns {
+        due: Vec<DueRun>,
+        /// The wall-clock time at which the runs were found due.
+        at: Time,
+    },
+    /// Start a job now.
+    RunJob {
+        name: JobName,
+        /// Overrides the job's definition for this run.
+        app: Option<Box<App>>,
+    },
+    /// Mark a job as successful, so that its dependent jobs start.
+    SucceedJob { name: JobName },
+    /// Stop job runs. With `overdue`, they count as failed.
+    StopRuns { ids: Vec<InstanceId>, overdue: bool },
+    /// Record a report from the run with this task id.
+    ReportRun { name: JobName, task_id: TaskId, report: RunReport },
+    /// Stop an app that has scaled to zero, so that requests no longer start it.
+    StayStopped { app_id: AppId },
+    /// Replace the cluster settings. Requires [`crate::level::SETTINGS`], as does `RecordDropout`.
+    PutSettings { settings: ClusterSettings },
+    /// Record a network dropout: an agent was unreachable from every node, then reconnected without
+    /// restarting.
+    RecordDropout { agent_id: AgentId },
+    /// Create a network. Requires [`crate::level::NETWORKS`], as do the next two commands.
+    CreateNetwork { name: String, internal: bool, labels: BTreeMap<String, String> },
+    /// Remove a network that no app, pod or job uses.
+    RemoveNetwork { name: String },
+    /// Make the nodes set up and probe tunnels to each other for a short time.
+    CheckTunnels,
+    /// Requires [`crate::level::VOLUMES`].
+    ChangeVolume(VolumeChange),
+    /// Requires [`crate::level::FRAMEWORKS`].
+    ChangeFramework { id: FrameworkId, change: FrameworkChange },
+    /// Requires [`crate::level::FRAMEWORKS`].
+    PutRole { name: String, settings: RoleSettings },
+}
+
+/// How a command is treated while the leader's disk is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskPriority {
+    /// The command adds a definition and is rejected.
+    Adds,
+    /// The command launches tasks, which can repeat indefinitely, so it may use only part of the
+    /// disk reserve.
+    Launches,
+    /// The command is needed to stop or remove workloads, so it may use the whole disk reserve.
+    Essential,
+}
+
+impl Command {
+    /// Returns the definitions that this command adds to the state.
+    pub fn definitions(&self) -> Vec<&App> {
+        match self {
+            Command::ChangeApps { changes: apps, .. } | Command::ChangeGroup { apps, .. } => apps
+                .iter()
+                .filter_map(|change| match change {
+                    AppChange::Create(app) | AppChange::Update(app) => Some(app),
+                    _ => None,
+                })
+                .collect(),
+            Command::PutJob { job, .. } => vec![&job.app],
+            _ => Vec::new(),
+        }
+    }
+
+    pub fn disk_priority(&self) -> DiskPriority {
+        let is_stop = |change: &AppChange| match change {
+            AppChange::Remove(_) => true,
+            AppChange::Update(app) => app.instances == 0,
+            AppChange::Reuse { instances, .. } => *instances == 0,
+            AppChange::Create(_) | AppChange::Restart(_) => false,
+        };
+        let removes = |change: &GroupChange| matches!(change, GroupChange::Remove(_));
+        match self {
+            Command::ChangeApps { changes, .. } if !changes.iter().all(is_stop) => {
+                DiskPriority::Adds
+            }
+            Command::ChangeGroup { groups, apps, .. }
+                if !apps.iter().all(is_stop)
+                    || (apps.is_empty() && !groups.iter().all(removes)) =>
+            {
+                DiskPriority::Adds
+            }
+            Command::PutJob { job, .. } if !job.disabled => DiskPriority::Adds,
+            Command::AdmitNode { .. }
+            | Command::AddCallback { .. }
+            | Command::PutSecret { .. }
+            | Command::CreateNetwork { .. }
+            | Command::ChangeVolume(VolumeChange::Create(_))
+            | Command::RunJob { .. } => DiskPriority::Adds,
+            Command::ChangeFramework { change: FrameworkChange::Launch { .. }, .. }
+            | Command::Assign { .. }
+            | Command::StartRuns { .. }
+            | Command::Scale { .. } => DiskPriority::Launches,
+            _ => DiskPriority::Essential,
+        }
+    }
+}
+
+/// A report from a job run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RunReport {
+    /// The run has processed this many more elements.
+    Progress(u64),
+    /// The run has finished with this status code.
+    End(i32),
+}
+
+/// A job that is due.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DueRun {
+    pub job: JobName,
+    /// The due time. Nothing happens if the job's due time has changed since.
+    pub due: Time,
+    #[serde(rename = "deal")]
+    pub action: DueAction,
+    pub next: Option<Time>,
+}
+
+/// The action to take for a due time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DueAction {
+    Start,
+    /// Skip this run.
+    Skip,
+    /// Recompute a due time that was derived from a clock far in the future.
+    Correct,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UserChange {
+    /// Create the user, or update the given fields. An empty password removes the password.
+    Put {
+        password: Option<String>,
+        #[serde(rename = "rights")]
+        permissions: Option<Permissions>,
+    },
+    Remove,
+    /// Add a token, or replace the one with this name.
+    PutToken {
+        name: String,
+        token: UserToken,
+    },
+    RemoveToken {
+        name: String,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AppChange {
+    /// Create an app. Rejected if the id is in use.
+    Create(App),
+    /// Replace an app. Rejected if the app does not exist.
+    Update(App),
+    Restart(AppId),
+    Remove(AppId),
+    /// Create or replace an app from a definition that is already in the state, which keeps the
+    /// command small when a large group is scaled or rolled back. Requires
+    /// [`crate::level::LARGE_INPUT`].
+    Reuse {
+        id: AppId,
+        version: Time,
+        instances: u32,
+    },
+}
+
+impl AppChange {
+    /// Converts the change to [`AppChange::Reuse`] if its definition is already in the state.
+    pub fn compact(self, state: &State) -> AppChange {
+        let (AppChange::Create(app) | AppChange::Update(app)) = &self else { return self };
+        let stored = state.definition(&app.id, app.version);
+        let only_scaled = |stored: &App| App { instances: app.instances, ..stored.clone() } == *app;
+        if !stored.is_some_and(only_scaled) {
+            return self;
+        }
+        AppChange::Reuse { id: app.id.clone(), version: app.version, instances: app.instances }
+    }
+
+    pub fn app_id(&self) -> &AppId {
+        match self {
+            AppChange::Create(app) | AppChange::Update(app) => &app.id,
+            AppChange::Restart(id) | AppChange::Remove(id) | AppChange::Reuse { id, .. } => id,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GroupChange {
+    /// Create a group. Rejected if a group or an app already has this path.
+    Create { id: GroupId, dependencies: Vec<AppId> },
+    /// Create a group, or set the dependencies of an existing group without changing its members.
+    Put { id: GroupId, dependencies: Vec<AppId> },
+    /// Remove a group and its contents. The root group is only emptied.
+    Remove(GroupId),
+}
+
+/// The scheduler's placement of an instance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InstancePlacement {
+    pub instance_id: InstanceId,
+    pub agent_id: AgentId,
+    pub ports: Vec<u16>,
+    /// The device for each request of the app, in the same order.
+    #[serde(default)]
+    pub devices: Vec<HeldDevice>,
+}
+
+/// The reason why a command was rejected. A rejected command changes nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+pub enum Rejection {
+    #[error("the cluster is already bootstrapped")]
+    #[serde(rename = "AlreadyFounded")]
+    AlreadyBootstrapped,
+    #[error("the cluster is not bootstrapped yet")]
+    #[serde(rename = "NotFounded")]
+    NotBootstrapped,
+    #[error("an app with id [{0}] already exists")]
+    AppExists(AppId),
+    #[error("app '{0}' does not exist")]
+    AppUnknown(AppId),
+    /// `/a` cannot be an app while `/a/b` is an app.
+    #[error("app '{0}' conflicts with '{1}'")]
+    PathTaken(AppId, AppId),
+    #[error("app is locked by deployments {0:?}")]
+    Locked(Vec<DeploymentId>),
+    #[error("too many running deployments (limit {max})")]
+    DeploymentsFull { max: u32 },
+    #[error("deployment {0} does not exist")]
+    DeploymentUnknown(DeploymentId),
+    #[error("deployment {id} is at step {at}, not {from}")]
+    StepMismatch { id: DeploymentId, at: u32, from: u32 },
+    #[error("all service ports in {begin}..={end} are in use")]
+    ServicePortsExhausted { begin: u16, end: u16 },
+    #[error("agent {0} is not known")]
+    AgentUnknown(AgentId),
+    #[error("agent {0} is not an admitted node")]
+    NotAdmitted(AgentId),
+    #[error("instance id {0} already exists")]
+    InstanceExists(InstanceId),
+    #[error("too many event callbacks (limit {max})")]
+    CallbacksFull { max: u32 },
+    #[error("group '{0}' does not exist")]
+    GroupUnknown(GroupId),
+    #[error("group {0} already exists")]
+    GroupExists(GroupId),
+    #[error("the dependency graph has cycles")]
+    DependencyCycle,
+    /// Instances are looked up by the app path in their id, so the path must match the app.
+    #[error("instance id {0} does not belong to app '{1}'")]
+    InstanceMisnamed(InstanceId, AppId),
+    #[error("a pod with id [{0}] already exists")]
+    PodExists(AppId),
+    #[error("the cluster uses a different data key")]
+    OtherDataKey,
+    #[error("too many secrets (limit {max}). Remove an unused secret")]
+    SecretsFull { max: u32 },
+    #[error("the total size of secrets would exceed {max_bytes} bytes. Remove unused secrets")]
+    SecretsTooLarge { max_bytes: u64 },
+    #[error("secret '{0}' does not exist")]
+    SecretUnknown(String),
+    #[error("cannot withdraw deployment {0}: it is not a canary or blue/green deployment")]
+    NotStaged(DeploymentId),
+    #[error("deployment {id} is not awaiting promotion{}", not_ready(still))]
+    NotWaiting {
+        id: DeploymentId,
+        /// Apps whose new instances are not all ready.
+        still: Vec<AppId>,
+    },
+    #[error("deployment {0} has not exceeded its deadline")]
+    NotOverdue(DeploymentId),
+    /// The volume's instance is running or about to run.
+    #[error("volume {0} is in use")]
+    VolumeInUse(VolumeId),
+    #[error("node {0} is not a member of the cluster")]
+    NodeUnknown(NodeId),
+    #[error(
+        "cannot remove node {0}: it is the last master. Use `bramble down` to stop the \
+         cluster"
+    )]
+    LastMaster(NodeId),
+    #[error("a secret was changed concurrently")]
+    SecretsChanged,
+    #[error(
+        "jobs are not available until all masters are updated and the rollback window \
+         (update-grace) has passed. Run `bramble status` to see their versions"
+    )]
+    JobsTooEarly,
+    #[error("Job '{0}' not found")]
+    JobUnknown(JobName),
+    #[error(
+        "task '{0}' is not the latest task of a known run. A run finds its id in \
+         $mesos_task_id"
+    )]
+    RunUnknown(TaskId),
+    #[error("job '{job}': parent '{parent}' does not exist. Create the parent first")]
+    ParentUnknown { job: JobName, parent: JobName },
+    #[error("job '{0}' would depend on itself through its parents")]
+    JobCycle(JobName),
+    #[error("too many jobs (limit {max}). Remove an unused job")]
+    JobsFull { max: u32 },
+    #[error("job '{name}' has too many active runs (limit {max})")]
+    RunsFull { name: JobName, max: u32 },
+    #[error("user '{0}' does not exist")]
+    UserUnknown(String),
+    #[error("user '{user}' has no token '{name}'")]
+    TokenUnknown { user: String, name: String },
+    #[error("too many users (limit {max}). Remove an unused user")]
+    UsersFull { max: u32 },
+    #[error("too many tokens for this user (limit {max}). Remove an unused token")]
+    TokensFull { max: u32 },
+    #[error("an agent can have at most {max} custom attributes and at most {max} roles")]
+    AgentSettingsFull { max: u32 },
+    #[error("network '{0}' already exists")]
+    NetworkExists(String),
+    #[error("network '{0}' does not exist")]
+    NetworkUnknown(String),
+    #[error(
+        "network '{name}' is in use by {}. Remove or change what uses it first",
+        user_list(users)
+    )]
+    NetworkInUse { name: String, users: Vec<AppId> },
+    #[error("too many networks (limit {max}). Remove an unused network")]
+    NetworksFull { max: u32 },
+    #[error(transparent)]
+    Volume(#[from] VolumeRejection),
+    #[error(transparent)]
+    Framework(#[from] FrameworkRejection),
+}
+
+/// Lists the first few apps, pods and jobs.
+fn user_list(users: &[AppId]) -> String {
+    const LISTED_MAX: usize = 5;
+    let name = |id: &AppId| id.job_name().map_or(id.to_string(), |job| format!("job {job}"));
+    let listed = users.iter().take(LISTED_MAX).map(name).collect::<Vec<_>>().join(", ");
+    match users.len().saturating_sub(LISTED_MAX) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}
+
+fn not_ready(apps: &[AppId]) -> String {
+    match apps {
+        [] => String::new(),
+        _ => format!(": not all new instances of {apps:?} are ready yet"),
+    }
+}

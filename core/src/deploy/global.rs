@@ -1,0 +1,39 @@
+//! Scales apps that run on every node.
+
+use super::IdSource;
+use crate::command::Command;
+use crate::labels::is_global;
+use crate::level;
+use crate::model::{Agent, App, DeploymentId, State};
+use crate::scaling::was_autoscaled;
+use crate::scheduler::AgentFit;
+
+/// Returns the number of nodes on which an app can run now.
+pub fn global_instances(state: &State, app: &App) -> u32 {
+    let suits = |agent: &&Agent| {
+        let id = &agent.id;
+        let mut fit = AgentFit::new(state.placement_attributes(id), state.roles_of(id));
+        agent.reachable && !state.is_draining(id) && fit.first_violation(app, &agent.name).is_none()
+    };
+    u32::try_from(state.agents.values().filter(suits).count()).unwrap_or(u32::MAX)
+}
+
+/// Returns the commands that scale each global app to the number of suitable nodes. An app that a
+/// user has stopped stays stopped.
+pub fn scale_global(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
+    let apps = state.apps.values().filter(|_| state.level >= level::VOLUMES);
+    let global = apps.filter(|record| record.app.instances > 0 && is_global(&record.app));
+    let unlocked = global
+        .filter(|it| was_autoscaled(it) || state.deployments_touching(&it.app.id).next().is_none());
+    let commands = unlocked.filter_map(|record| {
+        let (app, instances) = (&record.app, global_instances(state, &record.app).max(1));
+        (instances != app.instances).then(|| Command::Scale {
+            deployment_id: DeploymentId::new(ids.uuid()),
+            app_id: app.id.clone(),
+            version: app.version,
+            instances,
+            reason: "one instance per node".into(),
+        })
+    });
+    commands.collect()
+}

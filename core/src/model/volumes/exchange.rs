@@ -1,0 +1,165 @@
+//! The leader's volume assignments and the agents' volume reports. Neither is stored in the log.
+
+use crate::model::{
+    AgentId, OperationKind, ReplicaState, Snapshot, State, VolumeFormat, VolumeId, VolumeRecord,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The desired state of a volume on one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeAssignment {
+    pub epoch: u64,
+    pub format: VolumeFormat,
+    pub size_bytes: u64,
+    pub role: VolumeRole,
+    /// The operation ID of the last move that succeeded. Only its source may delete its live data.
+    #[serde(default)]
+    pub last_move: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeRole {
+    Primary(Primary),
+    /// The node accepts data from `owner`.
+    Replica {
+        owner: AgentId,
+    },
+    /// The node stops using the volume. With `discard`, the data is safe elsewhere.
+    Former {
+        discard: bool,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Primary {
+    pub provisioned: bool,
+    pub seed: Option<String>,
+    pub interval_ms: Option<u64>,
+    /// The nodes that receive snapshots, each with [`crate::model::Replica::added`].
+    pub replicas: BTreeMap<AgentId, u64>,
+    pub operation: Option<AssignedOperation>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignedOperation {
+    pub id: u64,
+    pub kind: OperationKind,
+    /// All tasks that used the volume have exited, and none will start.
+    pub exclusive: bool,
+}
+
+/// The observed state of a volume on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeReport {
+    /// The epoch of the assignment that the node has applied; 0 if it has applied none.
+    pub applied_epoch: u64,
+    /// `None` if the node has no data of the volume.
+    pub data: Option<StoredVolume>,
+    pub snapshots: Vec<Snapshot>,
+    /// Only from the owner.
+    pub replicas: BTreeMap<AgentId, ReplicaReport>,
+    pub operation: Option<OperationReport>,
+    /// Why the node cannot fulfil its role.
+    pub error: Option<String>,
+}
+
+/// A volume's data on a node's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredVolume {
+    pub format: VolumeFormat,
+    /// The last epoch that was recorded with the data.
+    pub epoch: u64,
+    /// Whether the data was the primary copy in that epoch.
+    pub primary: bool,
+    /// The size of the loop file; 0 for a directory.
+    pub file_bytes: u64,
+}
+
+/// The owner's view of a replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaReport {
+    /// `None` until the owner has delivered a snapshot or the replica has become stale.
+    pub in_sync: Option<bool>,
+    /// Whether the replica has the owner's newest snapshot.
+    pub has_newest: bool,
+    /// The bytes sent to the replica since the owner's process started.
+    pub sent_bytes: u64,
+    /// Why the last transfer failed.
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OperationReport {
+    pub id: u64,
+    pub stage: OperationStage,
+    pub copied_bytes: u64,
+    /// An estimate; 0 if unknown.
+    pub total_bytes: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationStage {
+    Preparing,
+    /// The tasks may stop now.
+    Prepared,
+    /// The result is durable.
+    Done,
+    Failed(String),
+}
+
+/// The latest reports of the connected agents.
+pub type VolumeReports = BTreeMap<AgentId, BTreeMap<VolumeId, VolumeReport>>;
+
+impl State {
+    /// Returns the desired state of the volumes on an agent.
+    pub fn volume_assignments(&self, agent_id: &AgentId) -> BTreeMap<VolumeId, VolumeAssignment> {
+        let assignment = |(id, volume): (&VolumeId, &VolumeRecord)| {
+            let role = self.volume_role(id, volume, agent_id)?;
+            let VolumeRecord { epoch, format, size_bytes, last_move, .. } = *volume;
+            Some((id.clone(), VolumeAssignment { epoch, format, size_bytes, role, last_move }))
+        };
+        self.volumes.iter().filter_map(assignment).collect()
+    }
+
+    fn volume_role(
+        &self,
+        id: &VolumeId,
+        volume: &VolumeRecord,
+        agent_id: &AgentId,
+    ) -> Option<VolumeRole> {
+        if volume.node.as_ref() == Some(agent_id) {
+            return Some(VolumeRole::Primary(self.primary(id, volume)));
+        }
+        let is_destination = volume.moving_to() == Some(agent_id);
+        let state = volume.replica_state(agent_id);
+        match (&volume.node, state) {
+            (_, None) if !is_destination => None,
+            (Some(owner), _) if is_destination || state != Some(ReplicaState::Former) => {
+                Some(VolumeRole::Replica { owner: owner.clone() })
+            }
+            (owner, _) => {
+                let in_sync =
+                    volume.replicas.values().filter(|it| it.state == ReplicaState::InSync);
+                let discard = owner.as_ref().is_some_and(|owner| self.is_reachable(owner))
+                    && in_sync.count() >= volume.desired_replicas();
+                Some(VolumeRole::Former { discard })
+            }
+        }
+    }
+
+    fn primary(&self, id: &VolumeId, volume: &VolumeRecord) -> Primary {
+        let operation = volume.operation.as_ref().map(|operation| AssignedOperation {
+            id: operation.id,
+            kind: operation.kind.clone(),
+            exclusive: operation.stops_tasks && self.tasks_mounting(id).next().is_none(),
+        });
+        Primary {
+            provisioned: volume.provisioned,
+            seed: volume.seed.clone(),
+            interval_ms: volume.replication.map(|replication| replication.interval_ms),
+            replicas: volume.active_replicas().map(|(id, it)| (id.clone(), it.added)).collect(),
+            operation,
+        }
+    }
+}

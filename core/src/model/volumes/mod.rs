@@ -1,0 +1,8 @@
+//! Volumes: the records in the state, the ways in which apps refer to them, and what the leader and
+//! the agents exchange about them.
+
+pub mod exchange;
+pub mod external;
+pub mod record;
+pub mod snapshot;
+pub mod users;

@@ -1,0 +1,294 @@
+//! A volume as the replicated state stores it.
+//!
+//! The log holds a volume's owner and epoch, and whether each replica is in sync. It does not hold
+//! the replication rounds.
+
+use crate::model::{AgentId, AppId, SnapshotId, State, StoredVolume, Time, VolumeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Maximum number of volumes at which users can still create named volumes.
+pub const VOLUMES_MAX: u32 = 20_000;
+/// Maximum length of a volume name in bytes. The name is part of a file name.
+pub const VOLUME_NAME_BYTES_MAX: usize = 200;
+/// Maximum number of copies of a volume, including the primary.
+pub const COPIES_MAX: u32 = 5;
+/// Minimum size of a replicated volume in bytes.
+pub const REPLICATED_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// The default time between replication rounds, in milliseconds.
+pub const REPLICATION_INTERVAL_DEFAULT_MS: u64 = 5 * 60_000;
+/// The default and the minimum delay of an automatic failover, in milliseconds.
+pub const FAILOVER_AFTER_DEFAULT_MS: u64 = 2 * 60_000;
+pub const FAILOVER_AFTER_MIN_MS: u64 = crate::lease::LEASE_MS + crate::lease::LEASE_MARGIN_MS;
+/// A replica that is more than this many intervals behind is stale.
+pub const STALE_AFTER_INTERVALS: u32 = 3;
+/// The number of voters that automatic failover requires.
+pub const FAILOVER_VOTERS_MIN: usize = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeRecord {
+    /// Unique in the cluster.
+    pub name: String,
+    pub created_at: Time,
+    /// The path of the app or group whose permissions apply to the volume.
+    pub scope: String,
+    pub labels: BTreeMap<String, String>,
+    /// Set for a persistent volume of an app instance, which is released with its reservation.
+    pub instance_of: Option<AppId>,
+    /// The owner, which holds the primary copy. `None` until the volume is first used.
+    pub node: Option<AgentId>,
+    /// 0 if the user gave no size.
+    pub size_bytes: u64,
+    pub format: VolumeFormat,
+    pub replication: Option<Replication>,
+    /// Incremented whenever the owner changes. Replicas reject snapshots from other epochs.
+    pub epoch: u64,
+    /// Whether an owner has created the data. From then on, missing data is an error.
+    pub provisioned: bool,
+    /// The files image from which the owner populates the new volume.
+    pub seed: Option<String>,
+    /// The other nodes that hold data of the volume.
+    pub replicas: BTreeMap<AgentId, Replica>,
+    pub operation: Option<VolumeOperation>,
+    /// The failure of the last operation.
+    pub failure: Option<OperationFailure>,
+    /// The operation ID of the last move that succeeded.
+    #[serde(default)]
+    pub last_move: Option<u64>,
+}
+
+/// How a node stores a volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeFormat {
+    #[default]
+    Directory,
+    /// A btrfs file system in a loop file.
+    Btrfs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    /// Includes the primary.
+    pub copies: u32,
+    pub interval_ms: u64,
+    /// The delay of an automatic failover; `None` for manual failover.
+    pub failover_after_ms: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    pub state: ReplicaState,
+    /// The log index at which the replica was added. The owner's knowledge of the replica's
+    /// snapshots is valid only while this stays the same.
+    pub added: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplicaState {
+    /// The first copy is not complete.
+    Seeding,
+    InSync,
+    /// The copy is complete, but more than [`STALE_AFTER_INTERVALS`] behind.
+    Stale,
+    /// The node receives no more snapshots. It deletes its data, except for snapshots that only a
+    /// user may remove.
+    Former,
+}
+
+/// A change that needs the volume's tasks to stop. Volumes that move together share one operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeOperation {
+    /// The log index at which the operation began.
+    pub id: u64,
+    pub kind: OperationKind,
+    /// False while the owner prepares the operation and tasks keep running.
+    pub stops_tasks: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationKind {
+    Move {
+        to: AgentId,
+    },
+    /// Replaces the data with a snapshot on the owner.
+    Rollback {
+        snapshot: SnapshotId,
+    },
+    /// Copies a directory into a btrfs file system.
+    Convert,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OperationFailure {
+    pub operation: u64,
+    pub at: Time,
+    pub message: String,
+    /// Whether replication was requested and could not be enabled.
+    pub concerns_replication: bool,
+}
+
+/// An agent's storage capabilities.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageSupport {
+    /// Why the node cannot hold replicated volumes; `None` if it can.
+    pub btrfs_missing: Option<String>,
+}
+
+impl VolumeId {
+    /// Builds the id of a named volume. Time and log index make it unique, even after a restore.
+    pub fn named(name: &str, now: Time, index: u64) -> Self {
+        Self(format!("volume#{name}#{:x}-{index:x}", now.0))
+    }
+}
+
+impl OperationKind {
+    pub fn name(&self) -> &'static str {
+        match self {
+            OperationKind::Move { .. } => "move",
+            OperationKind::Rollback { .. } => "rollback",
+            OperationKind::Convert => "conversion",
+        }
+    }
+}
+
+impl ReplicaState {
+    /// Whether a failover can start from the replica.
+    pub fn is_complete(self) -> bool {
+        matches!(self, ReplicaState::InSync | ReplicaState::Stale)
+    }
+}
+
+/// Returns the size of the loop file of a replicated volume. The second half holds the snapshots.
+pub fn loop_file_bytes(size_bytes: u64) -> u64 {
+    size_bytes.max(REPLICATED_BYTES_MIN).saturating_mul(2)
+}
+
+impl VolumeRecord {
+    /// Returns a plain volume that has no node yet.
+    pub fn new(name: String, scope: String, created_at: Time) -> Self {
+        Self {
+            name,
+            created_at,
+            scope,
+            labels: BTreeMap::new(),
+            instance_of: None,
+            node: None,
+            size_bytes: 0,
+            format: VolumeFormat::Directory,
+            replication: None,
+            epoch: 1,
+            provisioned: false,
+            seed: None,
+            replicas: BTreeMap::new(),
+            operation: None,
+            failure: None,
+            last_move: None,
+        }
+    }
+
+    /// The disk space that one copy reserves.
+    pub fn reserved_bytes(&self) -> u64 {
+        match self.needs_btrfs() {
+            true => loop_file_bytes(self.size_bytes),
+            false => self.size_bytes,
+        }
+    }
+
+    pub fn needs_btrfs(&self) -> bool {
+        self.format == VolumeFormat::Btrfs || self.replication.is_some()
+    }
+
+    /// The destination of the move in progress.
+    pub fn moving_to(&self) -> Option<&AgentId> {
+        match &self.operation.as_ref()?.kind {
+            OperationKind::Move { to } => Some(to),
+            _ => None,
+        }
+    }
+
+    pub fn replica_state(&self, agent_id: &AgentId) -> Option<ReplicaState> {
+        self.replicas.get(agent_id).map(|replica| replica.state)
+    }
+
+    /// The replicas that receive snapshots.
+    pub fn active_replicas(&self) -> impl Iterator<Item = (&AgentId, &Replica)> {
+        self.replicas.iter().filter(|(_, replica)| replica.state != ReplicaState::Former)
+    }
+
+    /// The number of replicas that the volume should have besides the primary.
+    pub fn desired_replicas(&self) -> usize {
+        self.replication.map_or(0, |replication| replication.copies.saturating_sub(1) as usize)
+    }
+
+    /// Every node that holds data of the volume or is about to, starting with the owner.
+    pub fn holders(&self) -> impl Iterator<Item = &AgentId> {
+        let incoming = self.moving_to().filter(|to| !self.replicas.contains_key(to));
+        self.node.iter().chain(self.replicas.keys()).chain(incoming)
+    }
+
+    /// Makes data that was found on a node the primary copy.
+    pub(crate) fn take_over(&mut self, agent_id: &AgentId, data: &StoredVolume) {
+        (self.node, self.provisioned, self.seed) = (Some(agent_id.clone()), true, None);
+        self.epoch = self.epoch.max(data.epoch.saturating_add(1));
+        self.format = data.format;
+        self.size_bytes = self.size_bytes.max(data.file_bytes / 2);
+    }
+
+    /// Forgets the data and keeps the settings.
+    pub(crate) fn reset(&mut self) {
+        (self.node, self.provisioned, self.operation, self.failure) = (None, false, None, None);
+        self.replicas.clear();
+        if self.replication.is_some() {
+            self.format = VolumeFormat::Btrfs;
+        }
+    }
+
+    pub(crate) fn record_failure(&mut self, operation: u64, at: Time, message: &str) {
+        let (message, concerns_replication) = (message.into(), false);
+        self.failure = Some(OperationFailure { operation, at, message, concerns_replication });
+    }
+
+    /// Marks the recorded failure as the reason why the volume is not replicated.
+    pub(crate) fn abandon_replication(&mut self) {
+        self.replication = None;
+        self.failure.iter_mut().for_each(|failure| failure.concerns_replication = true);
+    }
+
+    pub fn failover_after_ms(&self) -> Option<u64> {
+        self.replication.filter(|it| it.copies > 1)?.failover_after_ms
+    }
+}
+
+/// Returns why `name` is not a valid volume name. The rule is Docker's.
+pub fn volume_name_error(name: &str) -> Option<String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
+    let is_valid = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(is_allowed)
+        && name.len() <= VOLUME_NAME_BYTES_MAX;
+    (!is_valid).then(|| {
+        format!(
+            "a volume name has at most {VOLUME_NAME_BYTES_MAX} letters, digits, '_', '.' and '-', \
+             and starts with a letter or digit"
+        )
+    })
+}
+
+impl State {
+    pub fn volume_named(&self, name: &str) -> Option<(&VolumeId, &VolumeRecord)> {
+        self.volumes.iter().find(|(_, volume)| volume.name == name)
+    }
+
+    /// Looks a volume up by name or by id.
+    pub fn find_volume(&self, text: &str) -> Option<(&VolumeId, &VolumeRecord)> {
+        self.volumes.get_key_value(&VolumeId::new(text)).or_else(|| self.volume_named(text))
+    }
+
+    /// Returns an agent's name, or its id if the agent is unknown.
+    pub fn agent_name(&self, agent_id: &AgentId) -> String {
+        self.agents.get(agent_id).map_or_else(|| agent_id.to_string(), |agent| agent.name.clone())
+    }
+
+    pub fn is_reachable(&self, agent_id: &AgentId) -> bool {
+        self.agents.get(agent_id).is_some_and(|agent| agent.reachable)
+    }
+}

@@ -1,0 +1,113 @@
+//! Finds the apps, jobs and tasks that use a volume, and the volumes that must share a node.
+
+use crate::model::{App, AppId, Instance, Reservation, State, Task, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Reservation {
+    pub fn volume_ids(&self) -> impl Iterator<Item = &VolumeId> {
+        self.volumes.iter().map(|volume| &volume.id)
+    }
+
+    pub fn holds(&self, id: &VolumeId) -> bool {
+        self.volume_ids().any(|held| held == id)
+    }
+}
+
+/// A definition, and the volumes that one of its instances needs on one node.
+pub struct VolumeUser<'a> {
+    pub app: &'a App,
+    pub volumes: BTreeSet<&'a VolumeId>,
+}
+
+impl State {
+    /// Returns the named volumes of an app that exist.
+    pub fn named_volumes_of(&self, app: &App) -> BTreeSet<&VolumeId> {
+        app.named_mounts().filter_map(|mount| Some(self.volume_named(mount.name)?.0)).collect()
+    }
+
+    /// Returns the tasks that mount a volume.
+    pub fn tasks_mounting<'a>(
+        &'a self,
+        id: &'a VolumeId,
+    ) -> impl Iterator<Item = (&'a Instance, &'a Task)> {
+        self.instances.values().filter_map(move |instance| {
+            let task = instance.task.as_ref()?;
+            let is_reserved = instance.reservation.as_ref().is_some_and(|it| it.holds(id));
+            let mounts = is_reserved || task.volumes.values().any(|named| named == id);
+            mounts.then_some((instance, task))
+        })
+    }
+
+    /// Returns every app and job that has named volumes, and every instance that has volumes and is
+    /// not parked.
+    pub fn volume_users(&self) -> Vec<VolumeUser<'_>> {
+        if self.volumes.is_empty() {
+            return Vec::new();
+        }
+        let by_name: BTreeMap<&str, &VolumeId> =
+            self.volumes.iter().map(|(id, volume)| (volume.name.as_str(), id)).collect();
+        let apps = self.apps.values().map(|record| &*record.app);
+        let definitions = apps.chain(self.jobs.values().map(|record| &*record.job.app));
+        let active = self.instances.values().filter(|instance| !instance.is_parked());
+        let instances = active.filter_map(|it| Some((self.app_of(it)?, it.reservation.as_ref())));
+        let all = definitions.map(|app| (app, None)).chain(instances);
+        let users = all.map(|(app, reservation)| {
+            let named = app.named_mounts().filter_map(|mount| by_name.get(mount.name).copied());
+            let reserved = reservation.into_iter().flat_map(Reservation::volume_ids);
+            VolumeUser { app, volumes: named.chain(reserved).collect() }
+        });
+        users.filter(|user| !user.volumes.is_empty()).collect()
+    }
+
+    /// Returns the apps and jobs that use each volume.
+    pub fn apps_by_volume(&self) -> BTreeMap<&VolumeId, BTreeSet<&AppId>> {
+        let mut apps: BTreeMap<&VolumeId, BTreeSet<&AppId>> = BTreeMap::new();
+        for user in self.volume_users() {
+            for id in user.volumes {
+                apps.entry(id).or_default().insert(&user.app.id);
+            }
+        }
+        apps
+    }
+
+    /// Returns every reservation, including those of parked and removed instances.
+    pub fn reservations(&self) -> impl Iterator<Item = &Reservation> {
+        let active = self.instances.values().filter_map(|instance| instance.reservation.as_ref());
+        active.chain(self.retained_data.values().map(|retained| &retained.reservation))
+    }
+
+    /// Returns `start` and all volumes that are mounted together with them, directly or through
+    /// other volumes, and the users of those volumes.
+    pub fn volume_group<'a>(
+        &'a self,
+        start: impl IntoIterator<Item = &'a VolumeId>,
+    ) -> (BTreeSet<&'a VolumeId>, Vec<VolumeUser<'a>>) {
+        let mut group: BTreeSet<&VolumeId> = start.into_iter().collect();
+        let (mut others, mut users) = (self.volume_users(), Vec::new());
+        loop {
+            let size = group.len();
+            for reservation in self.reservations() {
+                if reservation.volume_ids().any(|id| group.contains(id)) {
+                    group.extend(reservation.volume_ids());
+                }
+            }
+            let (joined, rest): (Vec<_>, Vec<_>) =
+                others.into_iter().partition(|user| !user.volumes.is_disjoint(&group));
+            group.extend(joined.iter().flat_map(|user| &user.volumes));
+            users.extend(joined);
+            others = rest;
+            if group.len() == size {
+                return (group, users);
+            }
+        }
+    }
+
+    /// Returns the volumes that move or fail over with a volume: the members of its group that are
+    /// on the same node, including itself.
+    pub fn moves_with<'a>(&'a self, id: &'a VolumeId) -> BTreeSet<&'a VolumeId> {
+        let node_of = |id: &VolumeId| self.volumes.get(id).map(|volume| &volume.node);
+        let mut group = self.volume_group([id]).0;
+        group.retain(|other| node_of(other) == node_of(id));
+        group
+    }
+}

@@ -1,0 +1,155 @@
+//! Decides on which agents a task can use its volumes.
+
+use super::AgentFit;
+use crate::labels::replication_label;
+use crate::level;
+use crate::model::{
+    Agent, AgentId, App, Ineligibility, Reservation, Resources, State, VolumeConflict, VolumeId,
+    VolumeRecord, loop_file_bytes,
+};
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+
+impl State {
+    /// Returns the agents that the volumes of an instance of `app` rule out.
+    pub fn volume_conflicts(
+        &self,
+        app: &App,
+        reservation: Option<&Reservation>,
+    ) -> BTreeMap<AgentId, Ineligibility> {
+        let Some(needs) = VolumeNeeds::of(self, app, reservation) else { return BTreeMap::new() };
+        let free = LazyCell::new(|| free_resources(self));
+        let conflict = |agent: &Agent| {
+            let free_bytes = || free.get(&agent.id).map_or(0, |free| free.disk_bytes);
+            let conflict = needs.conflict(self, agent, free_bytes)?;
+            Some((agent.id.clone(), Ineligibility::Volume(conflict)))
+        };
+        self.agents.values().filter_map(conflict).collect()
+    }
+}
+
+/// Returns each agent's resources that neither tasks nor volumes take.
+pub(crate) fn free_resources(state: &State) -> BTreeMap<&AgentId, Resources> {
+    let mut free: BTreeMap<_, _> = state.agents.iter().map(|(id, it)| (id, it.total)).collect();
+    let tasks = state.instances.values().filter_map(|instance| instance.task.as_ref());
+    let tasks = tasks.map(|task| (&task.agent_id, task.resources));
+    for (agent_id, used) in tasks.chain(state.reserved()) {
+        free.entry(agent_id).and_modify(|free| *free = free.minus(&used));
+    }
+    free
+}
+
+/// Returns why an agent cannot store volumes that reserve `need_bytes`.
+pub(crate) fn storage_conflict(
+    agent: &Agent,
+    needs_btrfs: bool,
+    need_bytes: u64,
+    free_bytes: impl FnOnce() -> u64,
+) -> Option<VolumeConflict> {
+    let Some(storage) = &agent.storage else { return Some(VolumeConflict::Unsupported) };
+    if let Some(reason) = storage.btrfs_missing.clone().filter(|_| needs_btrfs) {
+        return Some(VolumeConflict::NoBtrfs { reason });
+    }
+    let free_bytes = (need_bytes > 0).then(free_bytes)?;
+    (need_bytes > free_bytes).then_some(VolumeConflict::NoSpace { need_bytes, free_bytes })
+}
+
+/// The placement requirements of an instance's volumes.
+#[derive(Default)]
+struct VolumeNeeds<'a> {
+    /// A conflict that rules out every agent.
+    blocked: Option<VolumeConflict>,
+    /// A volume that determines the node.
+    anchor: Option<&'a VolumeRecord>,
+    /// Whether the instance needs more than an agent of an earlier version supports.
+    needs_support: bool,
+    /// The requirements of the volumes that the task creates.
+    needs_btrfs: bool,
+    new_bytes: u64,
+    /// The other users of those volumes.
+    sharers: Vec<&'a App>,
+}
+
+impl<'a> VolumeNeeds<'a> {
+    /// Returns `None` if the instance has no volumes.
+    fn of(state: &'a State, app: &App, reservation: Option<&Reservation>) -> Option<Self> {
+        if state.level < level::VOLUMES || !(app.is_resident() || app.has_external_volumes()) {
+            return None;
+        }
+        let named = state.named_volumes_of(app);
+        let records = |ids: &mut dyn Iterator<Item = &VolumeId>| -> Vec<&'a VolumeRecord> {
+            ids.filter_map(|id| state.volumes.get(id)).collect()
+        };
+        let reserved = reservation.into_iter().flat_map(Reservation::volume_ids);
+        let all = records(&mut named.iter().copied().chain(reserved));
+        let (bound, unbound): (Vec<&VolumeRecord>, Vec<_>) =
+            all.into_iter().partition(|volume| volume.node.is_some());
+        let mut needs = Self {
+            blocked: busy(&bound).or_else(|| split(state, &bound)),
+            // The scheduler itself enforces the node of a reservation.
+            anchor: bound.first().copied().filter(|_| reservation.is_none()),
+            needs_support: app.has_external_volumes(),
+            needs_btrfs: unbound.iter().any(|volume| volume.needs_btrfs()),
+            new_bytes: unbound.iter().map(|it| it.reserved_bytes()).fold(0, u64::saturating_add),
+            sharers: Vec::new(),
+        };
+        if reservation.is_none() && app.is_resident() && replication_label(app) != Ok(None) {
+            let sizes = app.local_volumes().map(|(_, bytes)| loop_file_bytes(bytes));
+            needs.new_bytes = sizes.fold(needs.new_bytes, u64::saturating_add);
+            (needs.needs_support, needs.needs_btrfs) = (true, true);
+        }
+        if bound.is_empty() && !unbound.is_empty() {
+            let (group, users) = state.volume_group(named);
+            let group = records(&mut group.into_iter());
+            needs.anchor = group.iter().copied().find(|volume| volume.node.is_some());
+            needs.needs_btrfs |= group.iter().any(|volume| volume.needs_btrfs());
+            needs.sharers = users.iter().map(|it| it.app).filter(|it| it.id != app.id).collect();
+        }
+        Some(needs)
+    }
+
+    fn conflict(
+        &self,
+        state: &State,
+        agent: &Agent,
+        free_bytes: impl FnOnce() -> u64,
+    ) -> Option<VolumeConflict> {
+        if self.blocked.is_some() {
+            return self.blocked.clone();
+        }
+        if let Some(VolumeRecord { name, node: Some(node), .. }) = self.anchor
+            && *node != agent.id
+        {
+            let (volume, host) = (name.clone(), state.agent_name(node));
+            return Some(VolumeConflict::Elsewhere { volume, host });
+        }
+        if !self.needs_support {
+            return None;
+        }
+        storage_conflict(agent, self.needs_btrfs, self.new_bytes, free_bytes).or_else(|| {
+            let (attributes, roles) =
+                (state.placement_attributes(&agent.id), state.roles_of(&agent.id));
+            let mut fit = AgentFit::new(attributes, roles);
+            let mut sharers = self.sharers.iter().filter(|_| self.anchor.is_none());
+            let unfit = sharers.find(|app| fit.first_violation(app, &agent.name).is_some())?;
+            Some(VolumeConflict::Sharer { sharer: unfit.id.clone() })
+        })
+    }
+}
+
+fn busy(volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
+    volumes.iter().find_map(|volume| {
+        let operation = volume.operation.as_ref().filter(|it| it.stops_tasks)?.kind.name();
+        Some(VolumeConflict::Busy { volume: volume.name.clone(), operation })
+    })
+}
+
+fn split(state: &State, volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
+    let first = volumes.first()?;
+    let other = volumes.iter().find(|other| other.node != first.node)?;
+    Some(VolumeConflict::Split {
+        volume: first.name.clone(),
+        other: other.name.clone(),
+        other_host: state.agent_name(other.node.as_ref()?),
+    })
+}

@@ -1,0 +1,176 @@
+//! The leader's decisions about volumes: where they move, which nodes hold copies, and when they
+//! fail over.
+//!
+//! [`reconcile`] derives the next commands from the state and the agents' latest reports. The
+//! leader never queries an agent to decide.
+
+mod destination;
+mod failover;
+mod replicas;
+
+pub use destination::{best_destination, leaves_with_drain};
+pub(crate) use destination::{check_move, check_storage};
+pub use failover::{FAILOVER_POLL_MS, failover_blocker, failover_target};
+
+use crate::command::{Command, FoundVolume, VolumeChange, VolumeRejection};
+use crate::model::{
+    AgentId, NodeId, OperationKind, OperationStage, State, Time, VolumeId, VolumeOperation,
+    VolumeRecord, VolumeReport, VolumeReports,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The leader's observations, which are not part of the replicated state.
+pub struct Observations<'a> {
+    pub reports: &'a VolumeReports,
+    pub voters: usize,
+    pub now: Time,
+    /// For how many milliseconds this leader has seen each agent as unreachable, on its monotonic
+    /// clock.
+    pub unreachable_ms: &'a BTreeMap<AgentId, u64>,
+}
+
+impl State {
+    pub(crate) fn existing_volume(&self, id: &VolumeId) -> Result<&VolumeRecord, VolumeRejection> {
+        self.volumes.get(id).ok_or_else(|| VolumeRejection::Unknown(id.to_string()))
+    }
+}
+
+impl VolumeRecord {
+    /// Fails while an operation is in progress.
+    pub fn check_idle(&self) -> Result<(), VolumeRejection> {
+        let Some(operation) = &self.operation else { return Ok(()) };
+        let (name, operation) = (self.name.clone(), operation.kind.name().into());
+        Err(VolumeRejection::Busy { name, operation })
+    }
+
+    /// Returns an agent's report, if it refers to the current epoch.
+    pub fn report_from<'a>(
+        &self,
+        reports: &'a VolumeReports,
+        agent_id: &AgentId,
+        id: &VolumeId,
+    ) -> Option<&'a VolumeReport> {
+        reports.get(agent_id)?.get(id).filter(|report| report.applied_epoch == self.epoch)
+    }
+
+    /// Returns the owner if the leader cannot stop its tasks. A node whose agent has died still
+    /// counts as reachable for a while, but it sends no reports.
+    pub fn silent_owner(
+        &self,
+        state: &State,
+        reports: &VolumeReports,
+        id: &VolumeId,
+    ) -> Option<&AgentId> {
+        let must_report = self.provisioned && self.replication.is_some();
+        let has_reported = |owner| reports.get(owner).is_some_and(|it| it.contains_key(id));
+        let owner = self.node.as_ref();
+        owner.filter(|owner| !state.is_reachable(owner) || (must_report && !has_reported(*owner)))
+    }
+
+    pub fn owner_report<'a>(
+        &self,
+        reports: &'a VolumeReports,
+        id: &VolumeId,
+    ) -> Option<&'a VolumeReport> {
+        self.report_from(reports, self.node.as_ref()?, id)
+    }
+}
+
+/// Returns the commands that are due. Commands that choose a node come one at a time, because each
+/// changes the free capacity on which the next depends.
+pub fn reconcile(state: &State, seen: &Observations<'_>) -> Vec<Command> {
+    let mut changes = Vec::new();
+    let mut operations = BTreeSet::new();
+    for (id, volume) in &state.volumes {
+        let has_data = volume.owner_report(seen.reports, id).is_some_and(|it| it.data.is_some());
+        if has_data && !volume.provisioned {
+            changes.push(VolumeChange::Provisioned { id: id.clone() });
+        }
+        changes.extend(replicas::state_changes(id, volume, seen.reports));
+        if let Some(operation) = volume.operation.as_ref().filter(|it| operations.insert(it.id)) {
+            changes.extend(advance(state, operation, seen.reports));
+        }
+    }
+    if changes.is_empty() {
+        let next = |(id, volume): (&VolumeId, &VolumeRecord)| {
+            adoption(state, id, volume, seen.reports)
+                .or_else(|| failover::automatic(state, id, volume, seen))
+                .or_else(|| destination::evacuation(state, id, volume))
+                .or_else(|| replicas::membership_change(state, id, volume, seen))
+        };
+        changes.extend(state.volumes.iter().find_map(next));
+    }
+    changes.into_iter().map(Command::ChangeVolume).collect()
+}
+
+fn advance(
+    state: &State,
+    VolumeOperation { id: operation, kind, stops_tasks }: &VolumeOperation,
+    reports: &VolumeReports,
+) -> Option<VolumeChange> {
+    let operation = *operation;
+    let is_member = |it: &VolumeRecord| it.operation.as_ref().is_some_and(|it| it.id == operation);
+    let members: Vec<_> = state.volumes.iter().filter(|(_, volume)| is_member(volume)).collect();
+    let stage = |(id, volume): &(&VolumeId, &VolumeRecord)| {
+        let report = volume.owner_report(reports, id)?.operation.as_ref()?;
+        (report.id == operation).then_some(&report.stage)
+    };
+    let stages: Vec<Option<&OperationStage>> = members.iter().map(stage).collect();
+    let end = |error: Option<String>| Some(VolumeChange::End { operation, error });
+    let mut nodes: Vec<&AgentId> = members.iter().filter_map(|(_, it)| it.node.as_ref()).collect();
+    if let OperationKind::Move { to } = kind {
+        nodes.push(to);
+    }
+    if let Some(lost) = nodes.into_iter().find(|node| !state.is_reachable(node)) {
+        return end(Some(format!("{} is unreachable", state.agent_name(lost))));
+    }
+    for stage in &stages {
+        if let Some(OperationStage::Failed(error)) = stage {
+            return end(Some(error.clone()));
+        }
+    }
+    let all_are = |expected: OperationStage| stages.iter().all(|it| *it == Some(&expected));
+    if *stops_tasks {
+        return if all_are(OperationStage::Done) { end(None) } else { None };
+    }
+    // Apps keep running until the job runs have finished.
+    let mut tasks = members.iter().flat_map(|(id, _)| state.tasks_mounting(id));
+    (all_are(OperationStage::Prepared) && tasks.all(|(instance, _)| instance.owner.is_app()))
+        .then_some(VolumeChange::StopTasks { operation })
+}
+
+/// Returns the primary data of a volume that an agent other than `except` has, from the latest
+/// epoch.
+pub fn find_data(
+    reports: &VolumeReports,
+    id: &VolumeId,
+    except: Option<&AgentId>,
+) -> Option<FoundVolume> {
+    let others = reports.iter().filter(|(agent_id, _)| Some(*agent_id) != except);
+    let found = others.filter_map(|(agent_id, volumes)| {
+        let data = volumes.get(id)?.data.filter(|data| data.primary)?;
+        Some(FoundVolume { agent_id: agent_id.clone(), data })
+    });
+    found.max_by_key(|found| found.data.epoch)
+}
+
+/// Follows a volume's data to another node. That happens after a restore, when the state names an
+/// owner that is not a member, lacks the data, or was replaced after the backup.
+fn adoption(
+    state: &State,
+    id: &VolumeId,
+    volume: &VolumeRecord,
+    reports: &VolumeReports,
+) -> Option<VolumeChange> {
+    let found = find_data(reports, id, None)?;
+    let is_gone = |owner: &AgentId| {
+        !state.nodes.contains_key(&NodeId::new(owner.as_str()))
+            || volume.owner_report(reports, id).is_some_and(|report| report.data.is_none())
+    };
+    // A previous owner still reports primary data until it has applied the new epoch.
+    let is_current = found.data.epoch == volume.epoch;
+    let is_elsewhere = volume.node.as_ref() != Some(&found.agent_id);
+    (found.data.epoch > volume.epoch
+        || (is_current && is_elsewhere && volume.node.as_ref().is_none_or(is_gone)))
+    .then(|| VolumeChange::Adopt { id: id.clone(), epoch: volume.epoch, found })
+}

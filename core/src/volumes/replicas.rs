@@ -1,0 +1,110 @@
+//! Keeps each volume's set of replicas at the desired size, and records their states.
+
+use super::Observations;
+use crate::command::VolumeChange;
+use crate::model::{
+    AgentId, ReplicaState, State, VolumeFormat, VolumeId, VolumeRecord, VolumeReports,
+    newest_scheduled,
+};
+use crate::scheduler::{AgentFit, free_resources, storage_conflict};
+
+/// How long a replica may be unreachable before another node takes its place, in milliseconds.
+const REPLACE_AFTER_MS: u64 = 10 * 60_000;
+
+fn set(
+    id: &VolumeId,
+    volume: &VolumeRecord,
+    agent_id: &AgentId,
+    state: Option<ReplicaState>,
+) -> VolumeChange {
+    let (id, agent_id) = (id.clone(), agent_id.clone());
+    VolumeChange::SetReplica { id, epoch: volume.epoch, agent_id, state }
+}
+
+/// Returns the changes of replica states that the reports show.
+pub(super) fn state_changes(
+    id: &VolumeId,
+    volume: &VolumeRecord,
+    reports: &VolumeReports,
+) -> Vec<VolumeChange> {
+    let mut changes = Vec::new();
+    for (agent_id, replica) in &volume.replicas {
+        let own = volume.report_from(reports, agent_id, id);
+        let has_copy = own.map(|report| newest_scheduled(&report.snapshots).is_some());
+        let sent = volume.owner_report(reports, id).and_then(|it| it.replicas.get(agent_id));
+        let next = match (replica.state, has_copy, sent.and_then(|it| it.in_sync)) {
+            (ReplicaState::Former, ..) if volume.moving_to() == Some(agent_id) => continue,
+            (ReplicaState::Former, ..) if own.is_some_and(|it| it.data.is_none()) => None,
+            (ReplicaState::Former, ..) => continue,
+            (_, Some(false), _) => Some(ReplicaState::Seeding),
+            (_, Some(true), Some(true)) => Some(ReplicaState::InSync),
+            (ReplicaState::InSync, _, Some(false)) => Some(ReplicaState::Stale),
+            _ => continue,
+        };
+        if next != Some(replica.state) {
+            changes.push(set(id, volume, agent_id, next));
+        }
+    }
+    changes
+}
+
+/// Returns the next replica to add or retire.
+pub(super) fn membership_change(
+    state: &State,
+    id: &VolumeId,
+    volume: &VolumeRecord,
+    seen: &Observations<'_>,
+) -> Option<VolumeChange> {
+    if volume.format != VolumeFormat::Btrfs || !state.is_reachable(volume.node.as_ref()?) {
+        return None;
+    }
+    let is_lost = |agent_id: &AgentId| {
+        let since = state.unreachable_since.get(agent_id);
+        since.is_some_and(|since| seen.now.since_ms(*since) >= REPLACE_AFTER_MS)
+    };
+    let (active, desired) = (volume.active_replicas().count(), volume.desired_replicas());
+    let usable = || volume.active_replicas().filter(|(agent_id, _)| !is_lost(agent_id));
+    if usable().count() < desired {
+        let agent_id = new_replica(state, id, volume)?;
+        return Some(set(id, volume, agent_id, Some(ReplicaState::Seeding)));
+    }
+    // A surplus replica is retired only when enough others are in sync.
+    let in_sync = usable().filter(|(_, replica)| replica.state == ReplicaState::InSync).count();
+    let worst = volume.active_replicas().max_by_key(|(agent_id, replica)| {
+        (is_lost(agent_id), replica.state != ReplicaState::InSync, replica.added)
+    });
+    let (agent_id, _) = worst.filter(|_| active > desired && in_sync >= desired)?;
+    Some(set(id, volume, agent_id, Some(ReplicaState::Former)))
+}
+
+/// Chooses a node for a new replica. It prefers nodes on which the volume's apps can run, then
+/// those that hold copies of the volumes mounted with it, then those with the most free disk space.
+fn new_replica<'a>(state: &'a State, id: &VolumeId, volume: &VolumeRecord) -> Option<&'a AgentId> {
+    let is_free = |agent_id: &AgentId| {
+        volume.node.as_ref() != Some(agent_id)
+            && volume.replica_state(agent_id).is_none_or(|it| it == ReplicaState::Former)
+            && !state.is_draining(agent_id)
+    };
+    let mut candidates: Vec<_> =
+        state.agents.values().filter(|agent| agent.reachable && is_free(&agent.id)).collect();
+    if candidates.is_empty() {
+        return None;
+    }
+    let free = free_resources(state);
+    let free_bytes = |agent_id: &AgentId| free.get(agent_id).map_or(0, |free| free.disk_bytes);
+    candidates.retain(|agent| {
+        let is_reserved = volume.holders().any(|holder| *holder == agent.id);
+        let need_bytes = if is_reserved { 0 } else { volume.reserved_bytes() };
+        storage_conflict(agent, true, need_bytes, || free_bytes(&agent.id)).is_none()
+    });
+    let (group, users) = state.volume_group([id]);
+    let best = candidates.into_iter().max_by_key(|agent| {
+        let mut fit =
+            AgentFit::new(state.placement_attributes(&agent.id), state.roles_of(&agent.id));
+        let suits = users.iter().all(|user| fit.first_violation(user.app, &agent.name).is_none());
+        let records = group.iter().filter_map(|id| state.volumes.get(id));
+        let copies = records.filter(|it| it.replicas.contains_key(&agent.id)).count();
+        (suits, copies, free_bytes(&agent.id))
+    });
+    best.map(|agent| &agent.id)
+}

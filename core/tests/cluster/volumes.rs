@@ -1,0 +1,215 @@
+//! The conditions under which a second writer of a volume may start.
+
+use crate::harness::*;
+use bramble_core::command::{Command, NewVolume, VolumeChange};
+use bramble_core::model::*;
+use bramble_core::volumes::{Observations, reconcile};
+use std::collections::BTreeMap;
+
+const AFTER_MS: u64 = 20_000;
+
+fn id(cluster: &TestCluster) -> VolumeId {
+    cluster.state.find_volume("db").expect("the volume exists").0.clone()
+}
+
+fn replication(failover_after_ms: Option<u64>) -> Option<Replication> {
+    Some(Replication { copies: 2, interval_ms: 1000, failover_after_ms })
+}
+
+fn set_replica(cluster: &mut TestCluster, state: ReplicaState) {
+    let (id, agent_id, state) = (id(cluster), AgentId::new("n2"), Some(state));
+    cluster.must(Command::ChangeVolume(VolumeChange::SetReplica { id, epoch: 1, agent_id, state }));
+}
+
+fn set_reachable(cluster: &mut TestCluster, reachable: bool) {
+    cluster.clock += 1;
+    cluster.must(Command::SetReachable { agent_id: AgentId::new("n1"), reachable });
+}
+
+/// Returns a cluster in which an app writes to a volume on n1, and n2 has a copy.
+fn replicated(failover_after_ms: Option<u64>) -> TestCluster {
+    let storage = Some(StorageSupport { btrfs_missing: None });
+    let agents =
+        ["n1", "n2", "n3"].map(|it| Agent { storage: storage.clone(), ..agent(it, 1000, 1024) });
+    let mut cluster = TestCluster::with(agents.into());
+    cluster.must(Command::ChangeVolume(VolumeChange::Create(Box::new(NewVolume {
+        name: "db".into(),
+        scope: "/".into(),
+        node: Some(AgentId::new("n1")),
+        size_bytes: 32 * BYTES_PER_MIB,
+        replication: replication(failover_after_ms),
+        ..NewVolume::default()
+    }))));
+    let mut app = resident("/db", 1, 1);
+    app.container.as_mut().expect("the app has a container").volumes = vec![Volume::External {
+        container_path: "data".into(),
+        mode: VolumeMode::ReadWrite,
+        name: Some("db".into()),
+        provider: None,
+        options: BTreeMap::new(),
+        size_mib: None,
+        shared: false,
+    }];
+    cluster.create(app);
+    cluster.finish();
+    cluster.must(Command::ChangeVolume(VolumeChange::Provisioned { id: id(&cluster) }));
+    set_replica(&mut cluster, ReplicaState::Seeding);
+    set_replica(&mut cluster, ReplicaState::InSync);
+    set_reachable(&mut cluster, false);
+    cluster
+}
+
+/// Returns the failover that the leader proposes after waiting for n1.
+fn failover(cluster: &TestCluster, voters: usize, waited_ms: u64) -> Option<Command> {
+    let snapshot = Snapshot {
+        id: SnapshotId { epoch: 1, sequence: 1 },
+        taken_at: Time(1),
+        kind: SnapshotKind::Scheduled,
+    };
+    let report = VolumeReport { applied_epoch: 1, snapshots: vec![snapshot], ..<_>::default() };
+    let seen = Observations {
+        reports: &[(AgentId::new("n2"), [(id(cluster), report)].into())].into(),
+        voters,
+        now: Time(cluster.clock),
+        unreachable_ms: &[(AgentId::new("n1"), waited_ms)].into(),
+    };
+    let mut commands = reconcile(&cluster.state, &seen).into_iter();
+    commands.find(|it| matches!(it, Command::ChangeVolume(VolumeChange::Failover { .. })))
+}
+
+#[test]
+fn the_app_follows_a_failover_after_the_delay() {
+    let mut cluster = replicated(Some(AFTER_MS));
+    assert_eq!(failover(&cluster, 3, AFTER_MS - 1), None);
+    assert_eq!(failover(&cluster, 2, AFTER_MS), None);
+    let command = failover(&cluster, 3, AFTER_MS).unwrap();
+    cluster.must(command.clone());
+    assert!(cluster.apply(command).is_err(), "the epoch has changed");
+    cluster.finish();
+    let tasks = cluster.instances("/db").into_iter().filter(|it| it.goal == Goal::Running);
+    let hosts: Vec<_> = tasks.map(|it| it.task.as_ref().unwrap().agent_id.as_str()).collect();
+    assert_eq!(hosts, ["n2"]);
+}
+
+#[test]
+fn a_stale_copy_or_a_task_without_a_lease_prevents_a_failover() {
+    let mut cluster = replicated(Some(AFTER_MS));
+    set_replica(&mut cluster, ReplicaState::Stale);
+    assert_eq!(failover(&cluster, 3, u64::MAX), None);
+
+    let mut cluster = replicated(None);
+    assert_eq!(failover(&cluster, 3, u64::MAX), None);
+    let (id, size_bytes) = (id(&cluster), 32 * BYTES_PER_MIB);
+    let replication = replication(Some(AFTER_MS));
+    cluster.must(Command::ChangeVolume(VolumeChange::Update { id, size_bytes, replication }));
+    assert_eq!(failover(&cluster, 3, u64::MAX), None);
+}
+
+#[test]
+fn a_shorter_delay_waits_for_the_leases_of_running_tasks() {
+    let mut cluster = replicated(Some(3 * AFTER_MS));
+    let (id, size_bytes) = (id(&cluster), 32 * BYTES_PER_MIB);
+    let replication = replication(Some(AFTER_MS));
+    cluster.must(Command::ChangeVolume(VolumeChange::Update { id, size_bytes, replication }));
+    assert_eq!(failover(&cluster, 3, 2 * AFTER_MS), None);
+    assert!(failover(&cluster, 3, 3 * AFTER_MS).is_some());
+}
+
+#[test]
+fn a_failover_is_rejected_if_the_owner_has_renewed_its_lease_since() {
+    let mut cluster = replicated(Some(AFTER_MS));
+    let command = failover(&cluster, 3, AFTER_MS).unwrap();
+    set_reachable(&mut cluster, true);
+    assert!(cluster.apply(command.clone()).is_err());
+    set_reachable(&mut cluster, false);
+    assert!(cluster.apply(command).is_err());
+}
+
+#[test]
+fn a_writer_of_a_share_is_replaced_only_after_its_lease() {
+    for (mode, is_fenced) in [(VolumeMode::ReadWrite, true), (VolumeMode::ReadOnly, false)] {
+        let mut app = resident("/media", 1, 1);
+        app.container.as_mut().unwrap().volumes = vec![Volume::External {
+            container_path: "media".into(),
+            mode,
+            name: Some("nas/media".into()),
+            provider: Some("nfs".into()),
+            options: BTreeMap::new(),
+            size_mib: None,
+            shared: false,
+        }];
+        assert_eq!(app.is_fenced(), is_fenced, "{mode:?}");
+        app.unreachable = UnreachableStrategy::Disabled;
+        assert!(!app.is_fenced(), "an app that never moves needs no lease");
+    }
+}
+
+#[test]
+fn removing_the_owner_does_not_delete_the_data_on_a_former_owner() {
+    let mut cluster = replicated(None);
+    set_replica(&mut cluster, ReplicaState::Former);
+    cluster.remove_node("n1");
+    assert_eq!(cluster.state.volumes[&id(&cluster)].node, None);
+    assert_eq!(cluster.state.released_volumes.get(&AgentId::new("n2")), None);
+}
+
+#[test]
+fn only_a_move_that_succeeded_lets_its_source_delete_the_data() {
+    for error in [None, Some("the owner is unreachable".to_string())] {
+        let mut cluster = replicated(None);
+        set_reachable(&mut cluster, true);
+        let (id, kind) = (id(&cluster), OperationKind::Move { to: AgentId::new("n2") });
+        cluster.must(Command::ChangeVolume(VolumeChange::Begin { id: id.clone(), kind }));
+        let operation = cluster.state.volumes[&id].operation.as_ref().unwrap().id;
+        let expected = error.is_none().then_some(operation);
+        cluster.must(Command::ChangeVolume(VolumeChange::End { operation, error }));
+        assert_eq!(cluster.state.volume_assignments(&AgentId::new("n1"))[&id].last_move, expected);
+    }
+}
+
+/// Returns an app whose instance has a persistent volume at each path.
+fn with_volumes(paths: &[&str]) -> App {
+    let mut app = resident("/db", 1, 32);
+    let volumes = &mut app.container.as_mut().expect("the app has a container").volumes;
+    let template = volumes.remove(0);
+    for path in paths {
+        volumes.push(template.clone());
+        if let Some(Volume::Persistent { container_path, .. }) = volumes.last_mut() {
+            *container_path = (*path).into();
+        }
+    }
+    app
+}
+
+fn single_node(btrfs_missing: Option<String>) -> TestCluster {
+    let storage = Some(StorageSupport { btrfs_missing });
+    TestCluster::with(vec![Agent { storage, ..agent("n1", 1000, 1024) }])
+}
+
+#[test]
+fn removing_a_converted_volume_keeps_the_other_volumes_of_its_instance() {
+    let mut cluster = single_node(None);
+    cluster.create(with_volumes(&["a", "b"]));
+    cluster.finish();
+    let ids: Vec<VolumeId> = cluster.state.volumes.keys().cloned().collect();
+    let from = Some((ids[0].clone(), None));
+    let new = NewVolume { name: "a".into(), scope: "/".into(), from, ..NewVolume::default() };
+    cluster.must(Command::ChangeVolume(VolumeChange::Create(Box::new(new))));
+    cluster.must(Command::ChangeVolume(VolumeChange::Remove { id: ids[0].clone(), force: true }));
+    cluster.finish();
+    assert!(cluster.state.reservations().any(|it| it.holds(&ids[1])));
+    assert!(cluster.state.volumes.contains_key(&ids[1]));
+}
+
+#[test]
+fn a_volume_that_is_added_on_a_node_without_btrfs_stays_plain() {
+    let mut cluster = single_node(Some("btrfs-progs is not installed".into()));
+    cluster.create(with_volumes(&["a"]));
+    cluster.finish();
+    let mut app = with_volumes(&["a", "b"]);
+    app.labels.insert("BRAMBLE_REPLICATION".into(), "copies=2".into());
+    cluster.update(app);
+    cluster.finish();
+    assert_eq!(cluster.state.volumes.len(), 2);
+    assert!(cluster.state.volumes.values().all(|it| !it.needs_btrfs() && it.failure.is_some()));
+}

@@ -1,0 +1,67 @@
+//! The RecordIO stream of a subscription.
+
+use crate::api::call::RequestContext;
+use crate::api::transport::reply::{self, Reply};
+use crate::frameworks::{Calls, Outbox};
+use axum::body::Body;
+use bramble_protocol::mesos::event::{HEARTBEAT_SECONDS, record};
+use bytes::Bytes;
+use http::StatusCode;
+use serde_json::json;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a scheduler has to subscribe again if it was connected through another node. That node
+/// may have closed the stream, rather than the scheduler.
+const FORWARDED_GRACE_MS: u64 = 10_000;
+
+/// Ends the session when it is dropped.
+pub(super) struct Subscription {
+    pub outbox: Arc<Outbox>,
+    call: RequestContext,
+    /// Whether a heartbeat follows the last queued event. avmesos sees an event only when the next
+    /// one arrives.
+    flushes: bool,
+    needs_flush: bool,
+}
+
+impl Subscription {
+    pub fn new(call: &RequestContext, flushes: bool) -> Self {
+        let outbox = Arc::new(Outbox::new(call.hangup.clone()));
+        Self { outbox, call: call.clone(), flushes, needs_flush: false }
+    }
+
+    pub fn into_reply(self) -> Reply {
+        let body = Body::from_stream(futures_util::stream::unfold(self, Self::next));
+        reply::typed(StatusCode::OK, "application/json", body)
+    }
+
+    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
+        let pause = match self.needs_flush && self.outbox.is_empty() {
+            true => Duration::ZERO,
+            false => Duration::from_secs(HEARTBEAT_SECONDS),
+        };
+        let next = tokio::select! {
+            () = self.call.access.revoked.cancelled() => return None,
+            next = tokio::time::timeout(pause, self.outbox.next()) => next,
+        };
+        self.needs_flush = self.flushes && next.is_ok();
+        let bytes =
+            next.unwrap_or_else(|_| Some(record(&json!({ "type": "HEARTBEAT" })).into()))?;
+        Some((Ok(bytes), self))
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let (api, call) = (&self.call.shared.api, &self.call);
+        let grace_ms = match call.shared.shutdown.is_cancelled() {
+            true => Calls::FAILOVER_GRACE_MS,
+            false => call.forward_target.map_or(0, |_| FORWARDED_GRACE_MS),
+        };
+        api.store.read(|state| {
+            api.frameworks.disconnect(state, &self.outbox, grace_ms, api.store.now())
+        });
+    }
+}

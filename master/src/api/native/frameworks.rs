@@ -1,0 +1,188 @@
+//! `frameworks` and `roles`.
+
+use super::agents::amounts;
+use crate::api::call::RequestContext;
+use crate::api::change;
+use crate::api::error::ApiError;
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
+use crate::frameworks::Connection;
+use crate::propose::ProposeError;
+use axum::body::Body;
+use bramble_core::command::{Command, FrameworkChange, FrameworkRejection};
+use bramble_core::level;
+use bramble_core::model::{
+    BYTES_PER_MIB, Framework, FrameworkId, FrameworkTask, ROLE_ANY, Resources, RoleSettings, State,
+};
+use bramble_core::sharing::{Holdings, WHOLE, dominant_share};
+use bramble_protocol::mesos::call::is_role;
+use bramble_protocol::native::{FrameworkTaskView, FrameworkView, Quota, RoleUpdate, RoleView};
+use http::StatusCode;
+use std::collections::BTreeSet;
+
+/// The range of a role's weight.
+const WEIGHTS: std::ops::RangeInclusive<f64> = 0.001..=1000.0;
+
+fn view(
+    state: &State,
+    (id, framework): (&FrameworkId, &Framework),
+    connection: Option<&Connection>,
+) -> FrameworkView {
+    let (info, path) = (&framework.info, id.path());
+    let containers = state.instances_of(&path).filter_map(|instance| instance.task.as_ref());
+    FrameworkView {
+        id: id.to_string(),
+        name: info.name.clone(),
+        roles: info.roles.iter().cloned().collect(),
+        user: info.principal.clone(),
+        connected: connection.is_some(),
+        failover_timeout_seconds: info.failover_timeout_ms / 1000,
+        used: amounts(&containers.fold(Resources::default(), |sum, it| sum.plus(&it.resources))),
+        offered: amounts(&connection.map(|it| it.offered).unwrap_or_default()),
+        active_tasks: framework.tasks.len() as u64,
+        tasks: Vec::new(),
+    }
+}
+
+pub(in crate::api) fn views(call: &RequestContext) -> Vec<FrameworkView> {
+    let connections = call.api().frameworks.connections();
+    call.api().store.read(|state| {
+        state.active_frameworks().map(|it| view(state, it, connections.get(it.0))).collect()
+    })
+}
+
+/// Resolves an id, or the name of exactly one active framework.
+fn find(state: &State, name: &str) -> Result<FrameworkId, ApiError> {
+    let id = FrameworkId::new(name);
+    let named = state.active_frameworks().filter(|it| it.1.info.name == name);
+    let mut candidates: Vec<String> = named.map(|it| it.0.to_string()).collect();
+    match candidates.len() {
+        _ if state.frameworks.contains_key(&id) => Ok(id),
+        0 => Err(ProposeError::Rejected(FrameworkRejection::Unknown(id).into()).into()),
+        1 => Ok(FrameworkId(candidates.remove(0))),
+        _ => Err(ApiError::Ambiguous { name: name.into(), candidates, away: Vec::new() }),
+    }
+}
+
+/// `GET frameworks/{framework}`.
+pub(in crate::api) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let connections = call.api().frameworks.connections();
+    call.api().store.read(|state| {
+        let (id, framework) =
+            state.frameworks.get_key_value(&find(state, name)?).ok_or(ApiError::NoRoute)?;
+        let task = |(id, task): (&String, &FrameworkTask)| FrameworkTaskView {
+            id: id.clone(),
+            name: task.name.clone(),
+            state: task.status.state.as_str().into(),
+            message: task.status.message.clone(),
+            node: state.agent_name(&task.agent_id),
+            container: task.container().0,
+            resources: amounts(&task.resources),
+        };
+        let completed = framework.completed.iter().rev().map(|it| (&it.0, &it.1));
+        let tasks = framework.tasks.iter().chain(completed).map(task).collect();
+        Ok(reply::json(
+            StatusCode::OK,
+            &FrameworkView { tasks, ..view(state, (id, framework), connections.get(id)) },
+        ))
+    })
+}
+
+/// `DELETE frameworks/{framework}`.
+pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let (id, response) = (call.api().store.read(|state| find(state, name))?, get(call, name)?);
+    change::commit(call, Command::ChangeFramework { id, change: FrameworkChange::Remove }).await?;
+    Ok(response)
+}
+
+/// Returns the roles that have settings, tasks or frameworks.
+pub(in crate::api) fn role_views(state: &State) -> Vec<RoleView> {
+    let holdings = Holdings::of(state);
+    let subscribed = state.active_frameworks().flat_map(|it| &it.1.info.roles);
+    let names =
+        state.roles.keys().chain(holdings.by_client.keys().map(|it| &it.1)).chain(subscribed);
+    let names: BTreeSet<&str> = names.map(String::as_str).chain([ROLE_ANY]).collect();
+    names.into_iter().map(|name| role_view(state, &holdings, name)).collect()
+}
+
+fn role_view(state: &State, holdings: &Holdings, name: &str) -> RoleView {
+    let (RoleSettings { weight_milli, quota, host_paths }, used) =
+        (state.role(name), holdings.of_role(name));
+    let limit = |amount: u64, unit: u64| (amount != u64::MAX).then(|| amount as f64 / unit as f64);
+    let frameworks = state.active_frameworks().filter(|it| it.1.info.roles.contains(name));
+    RoleView {
+        name: name.into(),
+        weight: f64::from(weight_milli) / 1000.0,
+        quota: Quota {
+            cpus: limit(quota.cpus_milli, 1000),
+            mem: limit(quota.mem_bytes, BYTES_PER_MIB),
+            disk: limit(quota.disk_bytes, BYTES_PER_MIB),
+            gpus: Some(quota.gpus).filter(|gpus| *gpus != u32::MAX),
+        },
+        used: amounts(&used),
+        mounts: host_paths
+            .into_iter()
+            .map(|(path, is_read_only)| path + if is_read_only { ":ro" } else { "" })
+            .collect(),
+        dominant_share: dominant_share(&used, &holdings.total) as f64 / WHOLE as f64,
+        frameworks: frameworks.map(|it| it.0.to_string()).collect(),
+    }
+}
+
+/// `PUT roles/{role}`.
+pub(in crate::api) async fn put_role(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let update = serde_json::from_value(body::any_json(&call.headers, body).await?);
+    let RoleUpdate { weight, quota, mounts } =
+        update.map_err(|error| ApiError::Argument(error.to_string()))?;
+    let refuse = |message: &str| ApiError::Argument(message.into());
+    if !is_role(name) {
+        return Err(refuse(
+            "a role has no spaces, and no part of it starts with '-' or is '.' or '..'",
+        ));
+    }
+    let weight = Some(weight.unwrap_or(1.0)).filter(|weight| WEIGHTS.contains(weight));
+    let weight = weight.ok_or_else(|| refuse("weight must be from 0.001 to 1000"))?;
+    let limit = |field: &str, amount: Option<f64>, unit: u64| match amount {
+        Some(amount) if amount < 0.0 => Err(refuse(&format!("quota.{field} must not be negative"))),
+        amount => Ok(amount.map_or(u64::MAX, |amount| (amount * unit as f64).round() as u64)),
+    };
+    let quota = Resources {
+        cpus_milli: limit("cpus", quota.cpus, 1000)?,
+        mem_bytes: limit("mem", quota.mem, BYTES_PER_MIB)?,
+        disk_bytes: limit("disk", quota.disk, BYTES_PER_MIB)?,
+        gpus: quota.gpus.unwrap_or(u32::MAX),
+    };
+    let mount = |text: &String| {
+        let path = text.strip_suffix(":ro").unwrap_or(text);
+        let is_valid = path.starts_with('/') && path.len() > 1 && !path.contains([':', '\0']);
+        let error = || {
+            refuse(
+                "each of mounts must be an absolute path other than /, optionally followed by :ro",
+            )
+        };
+        is_valid.then(|| (path.to_string(), path != text)).ok_or_else(error)
+    };
+    let host_paths = mounts.iter().map(mount).collect::<Result<_, _>>()?;
+    if call.api().store.read(|state| state.level < level::FRAMEWORKS) {
+        return Err(ApiError::UpgradeFirst("weights and quotas"));
+    }
+    let settings =
+        RoleSettings { weight_milli: (weight * 1000.0).round() as u32, quota, host_paths };
+    change::commit(call, Command::PutRole { name: name.into(), settings }).await?;
+    let role = call.api().store.read(|state| role_view(state, &Holdings::of(state), name));
+    Ok(reply::json(StatusCode::OK, &role))
+}
+
+/// `GET frameworks`.
+pub(in crate::api) fn list(call: &RequestContext) -> Reply {
+    reply::json(StatusCode::OK, &views(call))
+}
+
+/// `GET roles`.
+pub(in crate::api) fn roles(call: &RequestContext) -> Reply {
+    reply::json(StatusCode::OK, &call.api().store.read(role_views))
+}

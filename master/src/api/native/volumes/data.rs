@@ -1,0 +1,202 @@
+//! Relays a volume's data between the client and the nodes: exports, imports and snapshots.
+
+use super::ownership::destination;
+use super::views::snapshot_view;
+use super::{commit, find, invalid, parse, respond};
+use crate::api::authorization::permit_name;
+use crate::api::call::RequestContext;
+use crate::api::error::ApiError;
+use crate::api::native::{open, stream_permit};
+use crate::api::transport::reply::{self, Reply};
+use crate::streams::AgentStream;
+use axum::body::Body;
+use bramble_core::command::{Rejection, VolumeChange, VolumeRejection};
+use bramble_core::model::{AgentId, OperationKind, Snapshot, SnapshotId, VolumeId, VolumeRecord};
+use bramble_net::{end_data, read_data, read_frame, write_data};
+use bramble_protocol::message::StreamRequest;
+use bramble_protocol::native::VolumeAction;
+use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use http::StatusCode;
+use std::io;
+
+/// A volume whose data the client may read and change.
+struct Target<'a> {
+    call: &'a RequestContext,
+    id: VolumeId,
+    volume: VolumeRecord,
+}
+
+fn rejected(rejection: VolumeRejection) -> ApiError {
+    crate::propose::ProposeError::Rejected(Rejection::Volume(rejection)).into()
+}
+
+fn snapshot_id(text: &str) -> Result<SnapshotId, ApiError> {
+    let message = "must be an ID from `bramble volume snapshots`, such as 1.42";
+    SnapshotId::parse(text).ok_or_else(|| invalid("snapshot", message))
+}
+
+async fn outcome(receive: &mut quinn::RecvStream) -> Result<Option<Snapshot>, ApiError> {
+    let outcome: Option<VolumeOutcome> = read_frame(receive).await.ok().flatten();
+    let lost = || Err("the connection to the volume's node was lost".into());
+    outcome.unwrap_or_else(lost).map_err(ApiError::Volume)
+}
+
+/// Returns the next chunk of an export, or `None` after a complete archive.
+async fn next_chunk(receive: &mut quinn::RecvStream) -> Result<Option<Bytes>, ApiError> {
+    let mut chunk = Vec::new();
+    match read_data(receive, &mut chunk).await {
+        Ok(true) => Ok(Some(chunk.into())),
+        _ => outcome(receive).await.map(|_| None),
+    }
+}
+
+impl<'a> Target<'a> {
+    fn find(call: &'a RequestContext, name: &str) -> Result<Self, ApiError> {
+        let (id, volume) = find(call, name)?;
+        permit_name(call, &volume.scope)?;
+        Ok(Self { call, id, volume })
+    }
+
+    fn owner(&self) -> Result<&AgentId, ApiError> {
+        let unused = || rejected(VolumeRejection::Unused(self.volume.name.clone()));
+        self.volume.node.as_ref().ok_or_else(unused)
+    }
+
+    /// Returns a connected node that holds a snapshot, preferably the owner.
+    fn holder(&self, snapshot: SnapshotId) -> Result<&AgentId, ApiError> {
+        let holder = self.call.api().offers.volumes.read(|reports| {
+            self.volume.holders().find(|holder| {
+                let report = reports.get(holder).and_then(|reports| reports.get(&self.id));
+                report.is_some_and(|it| it.snapshots.iter().any(|it| it.id == snapshot))
+            })
+        });
+        holder.ok_or_else(|| {
+            let name = &self.volume.name;
+            ApiError::Volume(format!(
+                "no connected node has snapshot {snapshot}. Run `bramble volume snapshots {name}`"
+            ))
+        })
+    }
+
+    async fn open(&self, node: &AgentId, request: VolumeRequest) -> Result<AgentStream, ApiError> {
+        let is_supported = |state: &bramble_core::model::State| {
+            state.agents.get(node).is_none_or(|agent| agent.storage.is_some())
+        };
+        if !self.call.api().store.read(is_supported) {
+            return Err(ApiError::Volume("update bramble on the volume's node first".into()));
+        }
+        open(self.call.api(), node, StreamRequest::Volume { id: self.id.clone(), request }).await
+    }
+
+    /// Returns an archive. An error before its first byte is returned here, and a later one ends
+    /// the stream.
+    async fn archive(
+        &self,
+        snapshot: Option<SnapshotId>,
+    ) -> Result<impl Stream<Item = Result<Bytes, ApiError>> + use<>, ApiError> {
+        let node = snapshot.map_or_else(|| self.owner(), |snapshot| self.holder(snapshot))?;
+        let permit = stream_permit(&self.call.shared)?;
+        let mut source = self.open(node, VolumeRequest::Export { snapshot }).await?;
+        let first = next_chunk(&mut source.receive).await?;
+        let rest = stream::try_unfold((source, permit), |(mut source, permit)| async move {
+            Ok(next_chunk(&mut source.receive).await?.map(|chunk| (chunk, (source, permit))))
+        });
+        Ok(stream::iter(first.map(Ok)).chain(rest))
+    }
+
+    /// Stores an archive on the owner, and returns the resulting snapshot.
+    async fn upload(
+        &self,
+        archive: impl Stream<Item = Result<Bytes, ApiError>>,
+    ) -> Result<SnapshotId, ApiError> {
+        let _permit = stream_permit(&self.call.shared)?;
+        let AgentStream { mut send, mut receive } =
+            self.open(self.owner()?, VolumeRequest::Import).await?;
+        let mut archive = std::pin::pin!(archive);
+        // If the node stops reading, its outcome has the reason.
+        while let Some(chunk) = archive.try_next().await? {
+            if write_data(&mut send, &chunk).await.is_err() {
+                break;
+            }
+        }
+        let _stopped = end_data(&mut send).await;
+        let snapshot = outcome(&mut receive).await?;
+        snapshot.map(|it| it.id).ok_or_else(|| ApiError::Volume("the node stored nothing".into()))
+    }
+
+    async fn begin_rollback(&self, snapshot: SnapshotId) -> Result<Reply, ApiError> {
+        let (id, kind) = (self.id.clone(), OperationKind::Rollback { snapshot });
+        commit(self.call, VolumeChange::Begin { id, kind }).await?;
+        respond(self.call, StatusCode::ACCEPTED, &self.id)
+    }
+}
+
+/// `GET volumes/{volume}/archive?snapshot=`.
+pub(in crate::api) async fn export(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let snapshot = call.query.get("snapshot").map(snapshot_id).transpose()?;
+    let archive = Target::find(call, name)?.archive(snapshot).await?;
+    let archive = archive.map_err(|error| io::Error::other(error.message()));
+    Ok(reply::typed(StatusCode::OK, "application/x-tar", Body::from_stream(archive)))
+}
+
+/// `PUT volumes/{volume}/archive?node=`. A volume without a node is placed first.
+pub(in crate::api) async fn import(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let mut target = Target::find(call, name)?;
+    target.volume.check_idle().map_err(rejected)?;
+    if target.volume.node.is_none() {
+        let (id, node) = (target.id, call.query.get("node"));
+        let to = call.api().store.read(|state| destination(state, &id, node))?;
+        commit(call, VolumeChange::Begin { id, kind: OperationKind::Move { to } }).await?;
+        target = Target::find(call, name)?;
+    }
+    let snapshot =
+        target.upload(body.into_data_stream().map_err(|_| ApiError::BodyTruncated)).await?;
+    target.begin_rollback(snapshot).await
+}
+
+/// `POST volumes/{volume}/rollback`. A snapshot on another node is copied to the owner first.
+pub(in crate::api) async fn roll_back(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let action: VolumeAction = parse(call, body).await?;
+    let mut snapshot = snapshot_id(action.snapshot.as_deref().unwrap_or_default())?;
+    let target = Target::find(call, name)?;
+    target.volume.check_idle().map_err(rejected)?;
+    if target.holder(snapshot)? != target.owner()? {
+        snapshot = target.upload(target.archive(Some(snapshot)).await?).await?;
+    }
+    target.begin_rollback(snapshot).await
+}
+
+/// `POST volumes/{volume}/snapshots`.
+pub(in crate::api) async fn take_snapshot(
+    call: &RequestContext,
+    name: &str,
+) -> Result<Reply, ApiError> {
+    let target = Target::find(call, name)?;
+    let mut stream = target.open(target.owner()?, VolumeRequest::TakeSnapshot).await?;
+    let host = target.owner().map(|owner| call.api().store.read(|it| it.agent_name(owner)))?;
+    let snapshot = outcome(&mut stream.receive).await?.map(|it| snapshot_view(it, vec![host]));
+    Ok(reply::json(StatusCode::CREATED, &snapshot))
+}
+
+/// `DELETE volumes/{volume}/snapshots/{snapshot}`.
+pub(in crate::api) async fn remove_snapshot(
+    call: &RequestContext,
+    name: &str,
+    snapshot: &str,
+) -> Result<Reply, ApiError> {
+    let (snapshot, target) = (snapshot_id(snapshot)?, Target::find(call, name)?);
+    target.volume.check_idle().map_err(rejected)?;
+    let request = VolumeRequest::RemoveSnapshot(snapshot);
+    outcome(&mut target.open(target.holder(snapshot)?, request).await?.receive).await?;
+    respond(call, StatusCode::OK, &target.id)
+}

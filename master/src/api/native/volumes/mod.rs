@@ -1,0 +1,96 @@
+//! The volume endpoints.
+
+mod data;
+mod ownership;
+mod settings;
+mod views;
+
+pub(in crate::api) use data::{export, import, remove_snapshot, roll_back, take_snapshot};
+pub(in crate::api) use ownership::{adopt_from, cancel, fail_over, move_to};
+pub(in crate::api) use settings::{create, remove, update};
+pub(in crate::api) use views::{recorded, views};
+
+use crate::api::call::RequestContext;
+use crate::api::change;
+use crate::api::error::ApiError;
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::command::{Command, VolumeChange};
+use bramble_core::level;
+use bramble_core::model::{VolumeId, VolumeRecord};
+use bramble_protocol::native::{VolumeState, VolumeView};
+use bramble_protocol::rest::error::FieldError;
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+
+/// `GET volumes`: the volumes in the cluster state, merged with those that connected agents find on
+/// disk.
+pub(in crate::api) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
+    let views = match call.query.flag("usage", true) {
+        true => views(call).await,
+        false => views::recorded(call, None).into_values().collect(),
+    };
+    Ok(reply::json(StatusCode::OK, &views))
+}
+
+/// `GET volumes/{volume}?usage=`. Measuring the usage walks all files of the volume.
+pub(in crate::api) async fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    match call.query.flag("usage", true) {
+        true => Ok(reply::json(StatusCode::OK, &measured(call, name).await?)),
+        false => respond(call, StatusCode::OK, &find(call, name)?.0),
+    }
+}
+
+/// Looks up any volume, even one without a record.
+async fn measured(call: &RequestContext, name: &str) -> Result<VolumeView, ApiError> {
+    let mut all = views(call).await;
+    all.retain(|view| view.id == name || view.name.as_deref() == Some(name));
+    let best =
+        all.into_iter().min_by_key(|it| (it.name.is_none(), it.state == VolumeState::GivenUp));
+    best.ok_or_else(|| ApiError::VolumeUnknown(name.into()))
+}
+
+pub(super) fn require_level(call: &RequestContext) -> Result<(), ApiError> {
+    let is_supported = call.api().store.read(|state| state.level >= level::VOLUMES);
+    is_supported.then_some(()).ok_or(ApiError::UpgradeFirst("these volume commands"))
+}
+
+fn find(call: &RequestContext, name: &str) -> Result<(VolumeId, VolumeRecord), ApiError> {
+    require_level(call)?;
+    let found = call
+        .api()
+        .store
+        .read(|state| state.find_volume(name).map(|(id, volume)| (id.clone(), volume.clone())));
+    found.ok_or_else(|| ApiError::VolumeUnknown(name.into()))
+}
+
+/// Like [`find`], but checks the permission first, because later errors describe the volume.
+fn find_to_change(call: &RequestContext, name: &str) -> Result<(VolumeId, VolumeRecord), ApiError> {
+    let (id, volume) = find(call, name)?;
+    crate::api::authorization::permit_name(call, &volume.scope)?;
+    Ok((id, volume))
+}
+
+async fn parse<T: DeserializeOwned>(call: &RequestContext, body: Body) -> Result<T, ApiError> {
+    let body = body::read(&call.headers, body).await?;
+    let text = if body.is_empty() { b"{}" } else { &body[..] };
+    serde_json::from_slice(text).map_err(|error| ApiError::WrongType {
+        details: vec![FieldError::new("/", error.to_string())],
+    })
+}
+
+fn invalid(field: &str, message: impl Into<String>) -> ApiError {
+    ApiError::NotValid { details: vec![FieldError::new(format!("/{field}"), message.into())] }
+}
+
+async fn commit(call: &RequestContext, change: VolumeChange) -> Result<(), ApiError> {
+    tracing::info!(?change, "changing a volume");
+    change::commit(call, Command::ChangeVolume(change)).await.map(drop)
+}
+
+fn respond(call: &RequestContext, status: StatusCode, id: &VolumeId) -> Result<Reply, ApiError> {
+    let mut all = views::recorded(call, Some(id)).into_values();
+    let view = all.find(|view| view.id == id.0 && view.name.is_some());
+    Ok(reply::json(status, &view.ok_or_else(|| ApiError::VolumeUnknown(id.to_string()))?))
+}

@@ -1,0 +1,47 @@
+//! The agents' latest volume reports, and the number of voters. Only the leader has them.
+
+use bramble_core::model::{AgentId, VolumeReports};
+use bramble_protocol::volume::VolumeReportUpdate;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::watch;
+
+#[derive(Debug, Default)]
+pub struct VolumeReportBook {
+    reports: watch::Sender<VolumeReports>,
+    voters: AtomicUsize,
+}
+
+impl VolumeReportBook {
+    pub fn apply(&self, agent_id: &AgentId, update: VolumeReportUpdate) {
+        self.reports.send_modify(|all| {
+            let reports = all.entry(agent_id.clone()).or_default();
+            for (id, report) in update {
+                match report {
+                    Some(report) => reports.insert(id, report),
+                    None => reports.remove(&id),
+                };
+            }
+        });
+    }
+
+    /// Drops an agent's reports when its session begins or ends.
+    pub fn clear(&self, agent_id: &AgentId) {
+        self.reports.send_if_modified(|all| all.remove(agent_id).is_some());
+    }
+
+    pub fn watch(&self) -> watch::Receiver<VolumeReports> {
+        self.reports.subscribe()
+    }
+
+    pub fn read<T>(&self, read: impl FnOnce(&VolumeReports) -> T) -> T {
+        read(&self.reports.borrow())
+    }
+
+    pub fn voters(&self) -> usize {
+        self.voters.load(Ordering::Relaxed)
+    }
+
+    pub fn set_voters(&self, voters: usize) {
+        self.voters.store(voters, Ordering::Relaxed);
+    }
+}

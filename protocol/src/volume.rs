@@ -1,0 +1,64 @@
+//! Messages about volumes: between the leader and an agent, and between two agents.
+//!
+//! Data follows a request in chunks, each prefixed with its length as a big-endian `u32`. An empty
+//! chunk ends the data, so that a truncated stream is never taken for a complete one.
+
+use crate::observation::NodeObservation;
+use bramble_core::model::{Snapshot, SnapshotId, VolumeAssignment, VolumeId, VolumeReport};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Maximum size of a data chunk in bytes.
+pub const CHUNK_BYTES_MAX: usize = 128 * 1024;
+/// Maximum number of volumes per [`VolumeReportUpdate`].
+pub const REPORTS_PER_FRAME_MAX: usize = 100;
+
+/// The desired state of all volumes on an agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeAssignments {
+    pub volumes: BTreeMap<VolumeId, VolumeAssignment>,
+    /// The addresses of the nodes to which the agent sends data.
+    pub peers: Vec<NodeObservation>,
+}
+
+/// The reports that have changed in this session. `None` withdraws a report.
+pub type VolumeReportUpdate = Vec<(VolumeId, Option<VolumeReport>)>;
+
+/// A user's request, which the leader relays to a node that holds the volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeRequest {
+    /// The reply is followed by a tar archive of the volume or of a snapshot, and a
+    /// [`VolumeOutcome`] frame.
+    Export {
+        snapshot: Option<SnapshotId>,
+    },
+    /// After the reply, the master sends a tar archive. The agent stores it as a snapshot and sends
+    /// a [`VolumeOutcome`] frame.
+    Import,
+    /// The reply is followed by a [`VolumeOutcome`] frame, as for the next request.
+    TakeSnapshot,
+    RemoveSnapshot(SnapshotId),
+}
+
+/// The snapshot that a request has created, if any, or the reason why it failed.
+pub type VolumeOutcome = Result<Option<Snapshot>, String>;
+
+/// An owner's request to a replica or to the destination of a move. The response is a
+/// [`TransferOffer`] frame. The owner then sends a [`Transfer`] frame and the data, or closes the
+/// stream, and the receiver confirms with a [`VolumeOutcome`] frame once the data is durable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransferRequest {
+    pub id: VolumeId,
+    pub epoch: u64,
+}
+
+/// The receiver's snapshots, or the reason why it accepts no data.
+pub type TransferOffer = Result<Vec<Snapshot>, String>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Transfer {
+    /// The output of `btrfs send`.
+    Snapshot(Snapshot),
+    /// A tar archive of a plain volume.
+    Directory,
+}

@@ -1,0 +1,53 @@
+//! Mesos frameworks in a cluster that loses nodes.
+
+use crate::cluster::Cluster;
+use bramble_tests::lab::can_set_up_lab;
+use bramble_tests::{Scheduler, has_tools, shell_task};
+use serde_json::json;
+
+#[test]
+fn a_framework_and_its_tasks_survive_a_leader_change() {
+    if !can_set_up_lab("a framework") || !has_tools("a framework", &["curl"]) {
+        return;
+    }
+    let (mut cluster, agent) = (Cluster::form(3, 1), 3);
+    let mut info = json!({"name": "survivor", "id": {"value": "survivor"}, "capabilities": {"type": "PARTITION_AWARE"}});
+    let mut scheduler = Scheduler::subscribe(cluster.lab.node(agent), info.clone());
+    let agent_id = cluster.lab.node(agent).get("/v1/bramble/node")["id"].clone();
+    let offer = loop {
+        if let Some(offer) =
+            scheduler.offers().into_iter().find(|it| it["agent_id"]["value"] == agent_id)
+        {
+            break offer;
+        }
+    };
+    let tasks = [("stays", "exec sleep 77041"), ("ends", "true")];
+    scheduler.launch(&offer, &tasks.map(|(id, command)| shell_task(&offer, id, command, 0.1)));
+    scheduler.until("stays", "TASK_RUNNING");
+    let (before, unacknowledged) = (cluster.wait_for_sleepers("77041", 1), scheduler.peek("ends"));
+
+    let leader = cluster.leader();
+    cluster.lab.power_off(leader);
+    scheduler.wait_for_end();
+    let others: Vec<usize> = (0..3).filter(|host| *host != leader).collect();
+    let next = cluster.lab.node(cluster.leader_among(&others));
+    info["failover_timeout"] = 600.into();
+    let subscribe = || {
+        Scheduler::try_subscribe(next, "http://localhost:8080", json!({"framework_info": info}))
+            .ok()
+    };
+    let mut scheduler = cluster.wait_for("a subscription", subscribe);
+    assert_eq!(scheduler.peek("ends"), unacknowledged);
+    scheduler.launch(&offer, &[shell_task(&offer, "stale", "true", 0.1)]);
+    scheduler.until("stale", "TASK_DROPPED");
+
+    cluster.lab.cut(agent);
+    scheduler.until("stays", "TASK_UNREACHABLE");
+    cluster.lab.reconnect(agent);
+    scheduler.until("stays", "TASK_RUNNING");
+    assert_eq!(cluster.sleepers("77041"), before);
+    scheduler.call("TEARDOWN", json!({}));
+    cluster.wait_for("no task", || {
+        cluster.sleepers("77041").values().all(Vec::is_empty).then_some(())
+    });
+}

@@ -1,0 +1,154 @@
+//! The data of Compose projects: named volumes, local files, secrets and one-shot services.
+
+use crate::compose_files::{deploy, project};
+use bramble_tests::{
+    BusyboxImage, Node, bramble, can_run_containers, eventually, previous, report_skipped,
+};
+use nix::sys::signal::Signal;
+use std::os::unix::fs::PermissionsExt;
+
+const PROJECT: &str = "
+x-app: &app
+  image: app
+  init: true
+  stop_grace_period: 1s
+  x-bramble: {labels: {BRAMBLE_READY_AFTER: 0s}}
+services:
+  migrate:
+    <<: *app
+    command: [sh, -c, 'sleep 1; echo migrated >> /d/log']
+    volumes: ['data:/d']
+  web:
+    <<: *app
+    user: '65534'
+    command: [sh, -c, 'cp /d/log /dev/shm/at-start; exec sleep 1000']
+    depends_on: {migrate: {condition: service_completed_successfully}, probe: {}}
+    volumes: ['data:/d', './site:/site:ro', './run.sh:/run.sh', './state:/state']
+    secrets: [key]
+    configs: [inline]
+  probe: # healthy only after web has started
+    <<: *app
+    healthcheck: {test: [CMD, ping, -c1, web], interval: 1s, start_period: 1h}
+  everywhere:
+    <<: *app
+    network_mode: host
+    deploy: {mode: global}
+volumes: {data: {}}
+secrets: {key: {file: ./key.txt}}
+configs: {inline: {content: 'from the file'}}
+";
+
+#[test]
+fn a_project_gets_its_files_and_volumes_and_waits_for_its_migration() {
+    if !can_run_containers("Compose data") {
+        return;
+    }
+    let node = Node::start();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    for directory in ["site", "state"] {
+        std::fs::create_dir_all(node.root().join("shop").join(directory)).unwrap();
+    }
+    let files =
+        [("run.sh", "#!/bin/sh\necho ran"), ("key.txt", "secret"), ("compose.yaml", PROJECT)];
+    let directory = project(&node, &files);
+    project(&node, &[("site/index.html", "one"), ("state/seed", "first")]);
+    std::fs::set_permissions(directory.join("run.sh"), PermissionsExt::from_mode(0o755)).unwrap();
+    let plan = deploy(&node, &directory, &["--dry-run"]);
+    assert!(plan.contains("shop_data: new"), "{plan}");
+    assert_eq!(node.get("/v1/bramble/volumes").as_array().unwrap().len(), 0);
+
+    deploy(&node, &directory, &["--wait"]);
+    let read =
+        "cat /dev/shm/at-start /site/index.html /state/seed /run/secrets/key /inline; /run.sh";
+    assert_eq!(node.shell("shop/web", read), "migrated\nonefirstsecretfrom the fileran\n");
+    assert!(node.succeeds(&["why", "shop/migrate"]).contains("1 completed"));
+    let task = node.tasks("shop/web")[0]["id"].clone();
+    project(&node, &[("site/index.html", "one"), ("state/seed", "second")]);
+    deploy(&node, &directory, &["--wait"]);
+    assert_eq!(node.tasks("shop/web")[0]["id"], task, "unchanged files restart nothing");
+
+    // Adding a volume and a limit keeps the data, and so does removing the project.
+    let changed =
+        PROJECT.replace("'./state:/state']", "'./state:/state', 'extra:/e']\n    mem_limit: 64m");
+    project(&node, &[("site/index.html", "two"), ("compose.yaml", &changed)]);
+    deploy(&node, &directory, &["--wait"]);
+    let read = "cat /d/log /site/index.html /state/seed";
+    assert_eq!(node.shell("shop/web", read), "migrated\ntwofirst");
+    node.succeeds(&["rm", "--group", "shop", "--wait"]);
+    deploy(&node, &directory, &["--wait"]);
+    assert_eq!(node.shell("shop/web", read), "migrated\nmigrated\ntwofirst");
+    // Nothing is deployed after this, because a second node on this host cannot attach to networks.
+    let _second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
+    node.running_during_deployment("shop/everywhere", 2);
+
+    project(&node, &[("compose.yaml", &PROJECT.replace("data: {}", "data: {external: true}"))]);
+    let error = node.fails(&["deploy", directory.to_str().unwrap()]);
+    assert!(error.contains("bramble volume create data"), "{error}");
+    node.succeeds(&["rm", "--group", "shop", "--volumes", "--wait"]);
+    assert!(node.volume("shop_data").is_null() && node.volume("shop_extra").is_null());
+}
+
+#[test]
+fn a_project_means_the_same_before_the_first_agent_registers() {
+    let node = Node::builder().role("master").start();
+    let file = "services: {db: {image: app, volumes: ['data:/d']}}\nvolumes: {data: {}}";
+    let directory = project(&node, &[("compose.yaml", file)]);
+    let plan = deploy(&node, &directory, &["--dry-run"]);
+    assert!(plan.contains("shop_data: new"), "{plan}");
+    node.succeeds(&["volume", "create", "db", "--size", "32M", "--copies", "2"]);
+}
+
+#[test]
+fn volumes_of_the_previous_release_become_named_volumes_in_place() {
+    if !can_run_containers("a volume migration") {
+        return;
+    }
+    let Some(previous) = previous() else {
+        return report_skipped(
+            "a volume migration",
+            "git has no earlier release (cross/previous.sh)",
+        );
+    };
+    let mut node = Node::builder().prepare();
+    node.set_program(&previous);
+    node.up();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let service =
+        |volume: &str| format!("{{image: app, stop_grace_period: 1s, volumes: ['{volume}:/d']}}");
+    let file = format!(
+        "services: {{db: {}, a: {1}, b: {1}}}\nvolumes: {{data: {{}}, common: {{}}}}",
+        service("data"),
+        service("common")
+    );
+    let directory = project(&node, &[("compose.yaml", &file)]);
+    let mut old_client = node.inside(&previous.display().to_string());
+    old_client.arg("--run-dir").arg(node.run_dir()).args(["deploy", "compose.yaml"]);
+    assert!(old_client.current_dir(&directory).output().unwrap().status.success());
+    let id_of = |node: &Node, app: &str| {
+        node.shell(&format!("shop/{app}"), &format!("echo {app} > /d/file"));
+        let task = node.tasks(&format!("shop/{app}")).remove(0);
+        task["localVolumes"][0]["persistenceId"].as_str().unwrap().to_string()
+    };
+    let [db, a, b] = ["db", "a", "b"].map(|app| id_of(&node, app));
+    node.deployed();
+    node.stop(Signal::SIGTERM);
+    node.set_program(&bramble());
+    node.set_env("BRAMBLE_UPDATE_GRACE", "1s");
+    node.up();
+    eventually("named volumes", || {
+        (node.get("/v1/bramble/agents")[0]["namedVolumes"] == true).then_some(())
+    });
+
+    let question = node.fails(&["deploy", directory.to_str().unwrap()]);
+    assert!(
+        question.contains(&format!("bramble volume create shop_common --from '{b}'")),
+        "{question}"
+    );
+    assert!(node.volume("shop_data").is_null(), "nothing is changed before the choice");
+    node.succeeds(&["volume", "create", "shop_common", "--from", &b]);
+    deploy(&node, &directory, &["--wait"]);
+    assert_eq!(node.volume("shop_data")["id"], db);
+    let contents = ["db", "a", "b"].map(|app| node.shell(&format!("shop/{app}"), "cat /d/file"));
+    assert_eq!(contents, ["db\n", "b\n", "b\n"]);
+    assert!(node.succeeds(&["volume", "ls"]).contains(&a), "the other volume is kept");
+}

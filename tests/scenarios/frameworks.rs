@@ -1,0 +1,343 @@
+//! The scheduler and executor APIs of Mesos, on one node.
+
+use bramble_tests::{
+    BusyboxImage, Node, Scheduler, can_run_containers, eventually, has_tools, shell_task, succeed,
+};
+use serde_json::{Value, json};
+
+const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/framework.py");
+/// Defines a shell function that makes an executor's call: `call TYPE FIELD BODY`.
+const EXECUTOR_CALL: &str = r#"call() { curl -sN -w '%{http_code}' $MESOS_AGENT_ENDPOINT/api/v1/executor -d '{
+    "framework_id": {"value": "'$MESOS_FRAMEWORK_ID'"}, "executor_id": {"value": "'$MESOS_EXECUTOR_ID'"},
+    "type": "'$1'", "'$2'": '"$3}"; }; "#;
+
+fn start() -> Option<Node> {
+    (can_run_containers("frameworks") && has_tools("frameworks", &["curl", "python3"]))
+        .then(|| Node::builder().arg("--resources=cpus:4;mem:1024").start())
+}
+
+fn subscribe(node: &Node, name: &str) -> (Scheduler, Value) {
+    let mut scheduler =
+        Scheduler::subscribe(node, json!({"name": name, "role": name, "failover_timeout": 600}));
+    let offer = scheduler.offers().remove(0);
+    (scheduler, offer)
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+#[test]
+fn the_example_runs_more_tasks_than_fit_at_once() {
+    let Some(node) = start() else { return };
+    let mut example = node.inside(EXAMPLE);
+    example.args(["echo hello", "--count", "40"]).env("no_proxy", "*");
+    assert_eq!(succeed(example).matches("TASK_FINISHED").count(), 40);
+    assert_eq!(node.succeeds(&["logs", "example-39"]), "hello\n");
+    assert_eq!(node.get("/frameworks")["completed_frameworks"][0]["name"], "example");
+    node.wait_clean();
+}
+
+#[test]
+fn tasks_get_images_ports_logs_and_exec_and_outlive_their_scheduler() {
+    let Some(node) = start() else { return };
+    node.load(&BusyboxImage::new("web", &["sleep", "1000"]));
+    let (mut scheduler, offer) = subscribe(&node, "first");
+    let port =
+        &offer["resources"].as_array().unwrap().last().unwrap()["ranges"]["range"][0]["begin"];
+    let mut web = shell_task(
+        &offer,
+        "web",
+        "echo $WORD | tee /index.html $MESOS_SANDBOX/word; exec httpd -f -h /",
+        1.0,
+    );
+    web["command"]["environment"] = json!({"variables": {"name": "WORD", "value": "served"}});
+    web["container"] = json!({"type": "DOCKER", "docker": {"image": "web", "network": "BRIDGE",
+        "port_mappings": [{"host_port": port, "container_port": "80"}]}});
+    web["resources"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "ports", "ranges": {"range": {"begin": port, "end": port}}}));
+    web["health_check"] = json!({"http": {"port": 80}, "delay_seconds": 0, "interval_seconds": 2, "timeout_seconds": 1});
+    web["kill_policy"] = json!({"grace_period": {"nanoseconds": 1}});
+    scheduler.launch(&offer, &[web, shell_task(&offer, "fails", "exit 3", 0.5)]);
+    while scheduler.until("web", "TASK_RUNNING")["healthy"] != true {}
+    let mut page = node.inside("curl");
+    page.args(["-sS", "--noproxy", "*", &format!("localhost:{port}")]);
+    assert_eq!(
+        (succeed(page), node.shell("web", "echo $WORD")),
+        ("served\n".into(), "served\n".into())
+    );
+    let sandboxes = node.get("/files/debug");
+    let sandbox = sandboxes.as_object().unwrap().keys().find(|it| it.contains("/web/")).unwrap();
+    assert_eq!(
+        node.get(&format!("/files/read?path={sandbox}/word&offset=1&length=3"))["data"],
+        "erv"
+    );
+    assert_eq!(
+        node.api("GET", &format!("/files/download?path={sandbox}/stdout"), None).body,
+        "served\n"
+    );
+    assert!(node.get(&format!("/files/browse?path={sandbox}")).to_string().contains("/word"));
+    node.api("GET", &format!("/files/read?path={sandbox}/../../lock&offset=0"), None).expect(404);
+
+    // An update that was not acknowledged is sent to the next scheduler.
+    let (unacknowledged, id) = (scheduler.peek("fails"), json!({"value": scheduler.id}));
+    let mut next =
+        Scheduler::subscribe(&node, json!({"name": "first", "id": id, "failover_timeout": 600}));
+    scheduler.event("error", |event| event["error"]["message"] == "Framework failed over");
+    assert_eq!(scheduler.try_call("REVIVE", json!({})).0, 400);
+    assert_eq!(next.peek("fails"), unacknowledged);
+    next.call("ACKNOWLEDGE", unacknowledged.clone());
+    if unacknowledged["state"] != "TASK_FAILED" {
+        assert!(text(&next.until("fails", "TASK_FAILED")["message"]).contains('3'));
+    }
+    next.call(
+        "RECONCILE",
+        json!({"tasks": [{"task_id": {"value": "web"}}, {"task_id": {"value": "other"}}]}),
+    );
+    let reconciled = next.peek("web");
+    assert_eq!((text(&reconciled["state"]), &reconciled["uuid"]), ("TASK_RUNNING", &Value::Null));
+    assert_eq!(next.peek("other")["state"], "TASK_LOST");
+    assert!(node.succeeds(&["frameworks", "tasks", "first"]).contains("TASK_FAILED"));
+    assert_eq!(node.get("/v2/tasks")["tasks"], json!([]));
+    assert_eq!(node.get("/metrics/snapshot")["master/cpus_used"], 1.0);
+    next.call("KILL", json!({"task_id": {"value": "web"}}));
+    next.until("web", "TASK_KILLED");
+    node.succeeds(&["frameworks", "teardown", "first"]);
+    next.wait_for_end();
+    let again = Scheduler::try_subscribe(
+        &node,
+        "http://localhost:8080",
+        json!({"framework_info": {"name": "first", "id": id}}),
+    );
+    assert!(again.err().unwrap().contains("Framework has been removed"));
+    node.wait_clean();
+}
+
+#[test]
+fn tasks_create_their_network_and_their_volume() {
+    let Some(node) = start() else { return };
+    node.load(&BusyboxImage::new("tool", &["sh"]));
+    let (mut scheduler, offer) = subscribe(&node, "stateful");
+    let mut task = shell_task(&offer, "task", "ip address > /data/address", 0.1);
+    task["container"] = json!({"type": "MESOS", "mesos": {"image": {"docker": {"name": "tool"}}},
+        "network_infos": {"name": "backend"},
+        "volumes": {"container_path": "/data", "source": {"docker_volume": {"name": "data"}}}});
+    scheduler.launch(&offer, &[task]);
+    let status = scheduler.until("task", "TASK_FINISHED");
+    let address =
+        text(&status["container_status"]["network_infos"][0]["ip_addresses"][0]["ip_address"]);
+    assert!(
+        address.starts_with("10.")
+            && node.succeeds(&["volume", "export", "data"]).contains(address),
+        "{status}"
+    );
+    assert!(node.succeeds(&["network", "ls"]).contains("backend"));
+}
+
+#[test]
+fn bad_calls_get_the_responses_of_mesos() {
+    let Some(node) = start() else { return };
+    let mut scheduler = Scheduler::subscribe(&node, json!({"name": "bad"}));
+    let offer = scheduler.offers().remove(0);
+    let task = |id, cpus| shell_task(&offer, id, "exec sleep 1000", cpus);
+    let with = |id, field: &str, value| {
+        let mut task = task(id, 0.1);
+        task[field] = value;
+        task
+    };
+    let privileged = json!({"type": "DOCKER", "docker": {"image": "a", "privileged": "true"}});
+    let port = json!([{"name": "ports", "ranges": {"range": [{"begin": 22, "end": 22}]}}]);
+    let tasks = [
+        task("good", 3.0),
+        task("good", 0.1),
+        task("large", 1.1),
+        task("negative", -1.0),
+        with("privileged", "container", privileged),
+        with("port", "resources", port),
+        with("elsewhere", "agent_id", json!({"value": "x"})),
+        with("limits", "limits", json!({})),
+    ];
+    scheduler.launch(&offer, &tasks);
+    for (id, expected) in [
+        ("good", "duplicate"),
+        ("large", "more than available"),
+        ("negative", "resources[0].scalar.value"),
+        ("privileged", "--allow-privileged"),
+        ("port", "Port 22"),
+        ("elsewhere", "agent_id"),
+        ("limits", "'limits'"),
+    ] {
+        let status = scheduler.until(id, "TASK_ERROR");
+        assert!(text(&status["message"]).contains(expected), "{status}");
+    }
+    scheduler.until("good", "TASK_RUNNING");
+    scheduler.launch(&offer, &[task("reused", 0.1)]);
+    assert_eq!(scheduler.until("reused", "TASK_LOST")["reason"], "REASON_INVALID_OFFERS");
+    for (kind, body, named) in [
+        ("ACCEPT", json!({"operations": [{"type": "RESERVE"}]}), "RESERVE"),
+        ("UPDATE_FRAMEWORK", json!({}), "UPDATE_FRAMEWORK"),
+        ("KILL", json!({}), "kill.task_id.value"),
+    ] {
+        let (status, message) = scheduler.try_call(kind, body);
+        assert!(status == 400 && message.contains(named), "{status} {message}");
+    }
+    scheduler.id = "unknown".into();
+    assert_eq!(scheduler.try_call("REVIVE", json!({})).0, 403);
+    // Without a failover timeout, the tasks end with the connection.
+    drop(scheduler);
+    node.wait_clean();
+}
+
+#[test]
+fn a_hoarder_delays_neither_apps_nor_frameworks_and_quotas_hold() {
+    let Some(node) = start() else { return };
+    let (mut hoarder, hoarded) = subscribe(&node, "hoarder");
+    node.succeeds(&["roles", "set", "small", "--cpus", "1.5"]);
+    let app = json!({"id": "app", "cmd": "sleep 1000", "cpus": 1, "mem": 16, "role": "small", "instances": 2});
+    node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+    node.running_during_deployment("app", 1);
+    hoarder.event("rescind", |event| event["rescind"]["offer_id"] == hoarded["id"]);
+    eventually("the reason", || {
+        String::from_utf8_lossy(&node.bramble(&["why", "app"]).stdout).find("quota of role small")
+    });
+    let (mut small, offer) = subscribe(&node, "small");
+    assert_eq!(offer["resources"][0]["scalar"]["value"], 0.5);
+    small.launch(&offer, &[shell_task(&offer, "rest", "true", 0.5)]);
+    small.until("rest", "TASK_FINISHED");
+    node.succeeds(&["roles", "reset", "small"]);
+    node.running("app", 2);
+    assert!(node.fails(&["roles", "set", "small", "--weight", "0"]).contains("weight must be"));
+}
+
+#[test]
+fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
+    let Some(node) = start() else { return };
+    let (mut scheduler, offer) = subscribe(&node, "custom");
+    let task = |id| {
+        let mut task = shell_task(&offer, id, "", 1.0);
+        let command = format!("{EXECUTOR_CALL} call SUBSCRIBE subscribe {{}}");
+        (task["command"], task["data"]) = (Value::Null, "ZGF0YQ==".into());
+        task["executor"] =
+            json!({"executor_id": {"value": "runner"}, "command": {"value": command}});
+        task
+    };
+    scheduler.launch(
+        &offer,
+        &[task("one"), task("two"), shell_task(&offer, "other", "exec sleep 1000", 0.5)],
+    );
+    let received = |expected: &str| {
+        eventually(expected, || {
+            let path = node
+                .get("/files/debug")
+                .as_object()?
+                .keys()
+                .find(|it| it.contains("/runner/"))?
+                .clone();
+            node.api("GET", &format!("/files/download?path={path}/stdout"), None)
+                .body
+                .find(expected)
+        })
+    };
+    received("ZGF0YQ==");
+    let used = || node.get("/v1/bramble/frameworks/custom")["used"]["cpus"].clone();
+    assert_eq!(used(), 2.5);
+    let status = json!({"status": {"task_id": {"value": "one"}, "state": "TASK_FINISHED", "uuid": "AA==", "data": "b2s="}});
+    let update = format!("{EXECUTOR_CALL} call UPDATE update '{status}'");
+    scheduler.until("other", "TASK_RUNNING");
+    let variables = format!(
+        "MESOS_AGENT_ENDPOINT=127.0.0.1:8080 MESOS_EXECUTOR_ID=runner MESOS_FRAMEWORK_ID={};",
+        scheduler.id
+    );
+    assert!(node.shell("other", &format!("{variables} {update}")).ends_with("403"));
+    assert_eq!(node.shell("one", &update), "202");
+    assert_eq!(scheduler.until("one", "TASK_FINISHED")["data"], "b2s=");
+    assert_eq!(used(), 1.5);
+    assert_eq!(
+        node.shell("two", &format!(r#"{EXECUTOR_CALL} call MESSAGE message '{{"data": "dXA="}}'"#)),
+        "202"
+    );
+    scheduler.event("message", |event| event["message"]["data"] == "dXA=");
+    let executor = json!({"agent_id": offer["agent_id"], "executor_id": {"value": "runner"}, "data": "ZG93bg=="});
+    scheduler.call("MESSAGE", executor.clone());
+    scheduler.call("KILL", json!({"task_id": {"value": "two"}}));
+    for expected in ["ACKNOWLEDGED", "ZG93bg==", r#""KILL""#] {
+        received(expected);
+    }
+    scheduler.call("SHUTDOWN", executor);
+    assert_eq!(scheduler.until("two", "TASK_KILLED")["reason"], "REASON_EXECUTOR_TERMINATED");
+    scheduler.event("failure", |event| event["failure"]["executor_id"]["value"] == "runner");
+    scheduler.call("TEARDOWN", json!({}));
+    node.wait_clean();
+}
+
+#[test]
+fn only_operators_and_granted_tasks_subscribe() {
+    if !can_run_containers("frameworks") || !has_tools("frameworks", &["curl"]) {
+        return;
+    }
+    let mut node = Node::builder().arg("--mesos=0.0.0.0:5050").prepare();
+    node.connect("10.97.0.1/24");
+    node.up();
+    for (name, role) in
+        [("joe", "operate"), ("ann", "operate"), ("shop", "operate:/shop"), ("bob", "view")]
+    {
+        let added = node.bramble_with_input(&["user", "add", name, role], b"long-password");
+        assert!(added.status.success(), "{added:?}");
+    }
+    let subscribe = |name: Option<&str>, secret: &str| {
+        let credentials = name.map(|name| json!([{"principal": name, "secret": secret}]));
+        let body = json!({"framework_info": {"name": "remote", "id": {"value": "remote"}}, "credentials": credentials});
+        Scheduler::try_subscribe(&node, "http://10.97.0.1:5050", body)
+    };
+    let mut joe = subscribe(Some("joe"), "long-password").unwrap();
+    joe.call("REVIVE", json!({}));
+    for (name, secret, status) in [
+        (None, "", "401"),
+        (Some("joe"), "wrong", "401"),
+        (Some("bob"), "long-password", "403"),
+        (Some("shop"), "long-password", "403"),
+        (Some("ann"), "long-password", "403"),
+    ] {
+        assert!(subscribe(name, secret).err().unwrap().contains(status), "{name:?}");
+    }
+    let status = |arguments: &[&str], path: &str| {
+        let mut curl = node.inside("curl");
+        curl.args(["-s", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}"])
+            .args(arguments);
+        curl.arg(format!("http://10.97.0.1:5050{path}"));
+        succeed(curl)
+    };
+    for (path, expected) in [
+        ("/version", "200"),
+        ("/master/health", "200"),
+        ("/state", "401"),
+        ("/slaves", "401"),
+        ("/files/debug", "401"),
+    ] {
+        assert_eq!(status(&[], path), expected, "{path}");
+    }
+    node.succeeds(&["user", "rm", "joe"]);
+    joe.wait_for_end();
+
+    let app = |id: &str, grant: &str| {
+        json!({"id": id, "cmd": "sleep 1000", "cpus": 0.1, "mem": 64, "labels": {"BRAMBLE_FRAMEWORK": grant}}).to_string()
+    };
+    let as_shop = [
+        "-u",
+        "shop:long-password",
+        "-H",
+        "Content-Type: application/json",
+        "-d",
+        &app("/shop/a", "true"),
+    ];
+    assert_eq!(status(&as_shop, "/v2/apps"), "403");
+    let call = r#"curl -sN -D- localhost:8080/api/v1/scheduler -d '{"type": "SUBSCRIBE", "subscribe": {"framework_info": {"name": "a"}}}' | head -n 1"#;
+    for (id, grant, expected) in [("granted", "true", " 200"), ("plain", "false", " 401")] {
+        node.api("POST", "/v2/apps", Some(&app(id, grant))).expect(201);
+        node.running(id, 1);
+        assert!(node.shell(id, call).contains(expected), "{id}");
+        assert!(node.shell(id, "curl -si localhost:8080/v2/apps").contains(" 401"), "{id}");
+    }
+}

@@ -1,0 +1,272 @@
+//! Named volumes: sharing, archives, moves, replication and adoption.
+
+use bramble_tests::{
+    BusyboxImage, Node, OBSERVATION_PERIOD, can_run_containers, eventually, has_tools, succeed,
+    throughout, volume_app,
+};
+use serde_json::{Value, json};
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+/// Creates files with every kind of metadata that an archive must preserve.
+const FILES: &str = "mkdir -p d/e && echo text > d/file && ln d/file hard && ln -s d/file soft \
+    && chown -h 12:34 d/file soft && chmod 4751 d/file && chmod 700 d/e && mkfifo pipe \
+    && setfattr -n user.key -v value d/file && truncate -s 1G sparse && echo end >> sparse \
+    && touch -d 2001-02-03 d/file && echo x > \"$(printf 'odd\\n\\377name')\"";
+/// Prints that metadata.
+const LISTING: &str = "find . -mindepth 1 -printf '%p %y %m %U:%G %l\\n' | LC_ALL=C sort; \
+    stat -c '%Y %h' d/file; getfattr -d d/file; tail -c 4 sparse; stat -c %s sparse; \
+    [ $(du -k sparse | cut -f1) -lt 1000 ]";
+
+fn sh(directory: &Path, line: &str) -> String {
+    let mut command = Command::new("sh");
+    command.args(["-c", line]).current_dir(directory);
+    succeed(command)
+}
+
+fn create(node: &Node, app: &Value) {
+    let response = node.api("POST", "/v2/apps", Some(&app.to_string()));
+    assert_eq!(response.status, 201, "{response:?}");
+    node.running(app["id"].as_str().expect("the test setup is valid"), 1);
+}
+
+fn import(node: &Node, volume: &str, archive: &[u8]) -> Result<String, String> {
+    let output = node.bramble_with_input(&["volume", "import", volume], archive);
+    let notes = String::from_utf8_lossy(&output.stderr).into_owned();
+    if output.status.success() { Ok(notes) } else { Err(notes) }
+}
+
+/// Returns an archive of [`FILES`], and their listing.
+fn sample(node: &Node) -> (Vec<u8>, String) {
+    let directory = node.root().join("sample");
+    std::fs::create_dir(&directory).expect("the test setup is valid");
+    sh(&directory, &format!("{FILES} && tar --xattrs --sparse -cf ../sample.tar ."));
+    (
+        std::fs::read(node.root().join("sample.tar")).expect("the test setup is valid"),
+        sh(&directory, LISTING),
+    )
+}
+
+fn snapshot_of_kind(node: &Node, volume: &str, kind: &str) -> String {
+    eventually(&format!("a {kind} snapshot"), || {
+        let snapshots = node.volume(volume)["snapshots"].take();
+        Some(snapshots.as_array()?.iter().rfind(|it| it["kind"] == kind)?["id"].as_str()?.into())
+    })
+}
+
+fn agent_of(node: &Node, app: &str) -> Value {
+    node.running(app, 1)[0]["slaveId"].clone()
+}
+
+#[test]
+fn a_plain_volume_is_shared_imported_exported_and_moved_with_its_metadata() {
+    if !can_run_containers("named volumes") || !has_tools("named volumes", &["setfattr"]) {
+        return;
+    }
+    let node = Node::builder().name("first").start();
+    let (archive, listing) = sample(&node);
+    node.succeeds(&["volume", "create", "shared", "--node", "first"]);
+    let _second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
+    create(&node, &volume_app("one", "shared", "sleep 1000"));
+    create(&node, &volume_app("two", "shared", "sleep 1000"));
+    node.shell("one", "echo old > data/old");
+    assert_eq!(node.shell("two", "cat data/old"), "old\n");
+    assert!(node.fails(&["volume", "rm", "shared"]).contains("/one, /two"));
+
+    // An archive that is cut off, even between two files, changes nothing.
+    for broken in [&archive[..512], &archive[..1700], b"not an archive", b""] {
+        assert!(import(&node, "shared", broken).unwrap_err().contains("nothing was imported"));
+    }
+    assert!(import(&node, "typo", b"x").is_err() && node.volume("typo").is_null());
+    assert_eq!(node.shell("two", "ls data"), "old\n");
+    assert!(import(&node, "shared", &archive).unwrap().contains("kept as snapshot"));
+    let listed = || node.shell("two", &format!("cd data && {LISTING}"));
+    assert_eq!(listed(), listing);
+
+    let before = agent_of(&node, "one");
+    node.succeeds(&["volume", "move", "shared", "second"]);
+    assert_ne!(agent_of(&node, "one"), before);
+    assert_eq!(agent_of(&node, "one"), agent_of(&node, "two"));
+    assert_eq!(listed(), listing);
+    let exported = node.bramble(&["volume", "export", "shared"]).stdout;
+    std::fs::write(node.root().join("exported.tar"), exported).unwrap();
+    let unpack = format!("mkdir out && cd out && tar --xattrs -xpf ../exported.tar && {LISTING}");
+    assert_eq!(sh(node.root(), &unpack), listing);
+
+    // The replaced data stayed on the first node.
+    let replaced = snapshot_of_kind(&node, "shared", "replaced");
+    node.succeeds(&["volume", "rollback", "shared", &replaced]);
+    assert_eq!(node.shell("one", "ls data"), "old\n");
+    node.succeeds(&["volume", "rm", "shared", "--snapshot", &replaced]);
+    node.succeeds(&["drain", "second", "--move-volumes", "--wait"]);
+    assert_eq!(agent_of(&node, "one"), before);
+    node.load(&BusyboxImage::new("tool", &["true"]));
+    assert_eq!(
+        node.succeeds(&["run", "--rm", "-v", "shared:/d:ro", "tool", "cat", "/d/old"]),
+        "old\n"
+    );
+
+    for app in ["one", "two"] {
+        node.succeeds(&["rm", app, "--wait"]);
+    }
+    assert!(node.succeeds(&["volume", "ls"]).contains("unused"));
+    node.succeeds(&["volume", "rm", "shared"]);
+    let directories = [node.data_dir().join("volumes"), node.root().join("second/data/volumes")];
+    eventually("all data is deleted", || {
+        directories.iter().all(|it| it.read_dir().unwrap().next().is_none()).then_some(())
+    });
+}
+
+#[test]
+fn a_replicated_volume_is_idle_when_unchanged_survives_being_full_and_fails_over() {
+    if !can_run_containers("replication") || !has_tools("replication", &["btrfs", "setfattr"]) {
+        return;
+    }
+    let mut node = Node::builder().name("first").start();
+    let (archive, listing) = sample(&node);
+    import(&node, "db", &archive).unwrap();
+    create(&node, &volume_app("app", "db", "sleep 1000"));
+    assert!(node.fails(&["volume", "update", "db", "--copies", "2"]).contains("size"));
+    node.succeeds(&["volume", "update", "db", "--size", "32M", "--interval", "1s"]);
+    eventually("an alert", || node.succeeds(&["volume", "inspect", "db"]).find("1 of 2 copies"));
+    let mut second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
+    node.replicated("db");
+    let listed = |node: &Node| node.shell("app", &format!("cd data && {LISTING}"));
+    assert_eq!(listed(&node), listing);
+
+    // While the data is unchanged, nothing is sent, and neither loop file is written.
+    let files = format!("stat -c %y {}/volumes/* second/data/volumes/*", node.data_dir().display());
+    let activity =
+        || (node.volume("db")["replicas"][0]["sentBytes"].take(), sh(node.root(), &files));
+    // The end of writeback has no event, so wait for a pause longer than the interval of 1 s.
+    let (mut last, mut since) = (activity(), Instant::now());
+    eventually("a pause in writes", || {
+        if std::mem::replace(&mut last, activity()) != last {
+            since = Instant::now();
+        }
+        (since.elapsed() > OBSERVATION_PERIOD / 2).then_some(())
+    });
+    throughout(OBSERVATION_PERIOD, "no activity", || activity() == last);
+
+    let snapshot = node.succeeds(&["volume", "snapshot", "db"]);
+    let filled = node.shell("app", "! dd if=/dev/urandom of=data/big bs=1M count=200 2>&1");
+    assert!(filled.contains("No space left"), "{filled}");
+    eventually("an alert", || node.succeeds(&["volume", "inspect", "db"]).find("almost full"));
+    node.succeeds(&["volume", "update", "db", "--size", "128M"]);
+    node.shell("app", "dd if=/dev/urandom of=data/more bs=1M count=20");
+    node.succeeds(&["volume", "rollback", "db", snapshot.trim()]);
+    assert_eq!(listed(&node), listing);
+    let replaced = snapshot_of_kind(&node, "db", "replaced");
+    node.succeeds(&["volume", "rm", "db", "--snapshot", &replaced]);
+    node.succeeds(&["drain", "first", "--wait"]);
+    assert_eq!(node.volume("db")["host"], "second");
+    assert_eq!(listed(&node), listing);
+    node.succeeds(&["undrain", "first"]);
+    node.replicated("db");
+
+    // The owner's agent dies, and its task goes on writing.
+    node.succeeds(&["volume", "update", "db", "--interval", "1h"]);
+    node.replicated("db");
+    node.shell("app", "echo late > data/late");
+    second.kill();
+    eventually("the owner is unreachable", || node.volume("db")["problems"][0].as_str().map(drop));
+    assert!(node.fails(&["volume", "failover", "db"]).contains("--force"));
+    node.succeeds(&["volume", "failover", "db", "--force"]);
+    assert_eq!(listed(&node), listing);
+    second.spawn();
+    node.succeeds(&["volume", "rollback", "db", &snapshot_of_kind(&node, "db", "diverged")]);
+    assert_eq!(node.shell("app", "cat data/late"), "late\n");
+    node.replicated("db");
+    drop(second);
+    assert!(node.down().status.success());
+    node.wait_clean();
+}
+
+#[test]
+fn persistent_volumes_keep_their_data_when_the_app_changes_and_replicate_by_label() {
+    if !can_run_containers("changed volumes") || !has_tools("changed volumes", &["btrfs"]) {
+        return;
+    }
+    let node = Node::builder().name("first").start();
+    let volume =
+        |path: &str| json!({"containerPath": path, "mode": "RW", "persistent": {"size": 16}});
+    let mut app = volume_app("db", "", "sleep 1000");
+    app["container"]["volumes"] = json!([volume("data")]);
+    create(&node, &app);
+    node.shell("db", "echo kept > data/file");
+    let id = node.tasks("db")[0]["localVolumes"][0]["persistenceId"].clone();
+    let _second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
+    let put = |app: &Value| node.api("PUT", "/v2/apps/db", Some(&app.to_string()));
+
+    app["mem"] = json!(10_000_000);
+    assert!(put(&app).json().to_string().contains("does not fit on first"));
+    (app["mem"], app["container"]["volumes"]) =
+        (json!(48), json!([volume("data"), volume("logs")]));
+    app["labels"]["BRAMBLE_REPLICATION"] = json!("copies=2,interval=1s");
+    assert_eq!(put(&app).status, 200);
+    node.deployed();
+    let volumes = node.get("/v1/bramble/volumes");
+    let names: Vec<&str> =
+        volumes.as_array().unwrap().iter().filter_map(|it| it["name"].as_str()).collect();
+    assert_eq!(names.len(), 2, "{volumes}");
+    names.iter().for_each(|name| drop(node.replicated(name)));
+    node.succeeds(&["volume", "move", names[1]]);
+    assert_eq!(node.volume(names[0])["host"], "second");
+    assert_eq!(node.shell("db", "cat data/file && touch logs/x"), "kept\n");
+    assert_eq!(node.tasks("db")[0]["localVolumes"][0]["persistenceId"], id);
+}
+
+#[test]
+fn a_restored_cluster_adopts_volumes_by_their_ids() {
+    if !can_run_containers("adoption") {
+        return;
+    }
+    let mut old = Node::builder().name("old").start();
+    let mut app = volume_app("db", "early", "sleep 1000");
+    let persistent = json!({"containerPath": "own", "mode": "RW", "persistent": {"size": 5}});
+    app["container"]["volumes"].as_array_mut().unwrap().push(persistent);
+    create(&old, &app);
+    old.shell("db", "echo named > data/file; echo persistent > own/file");
+    let (backup, passphrase) = (old.root().join("backup"), old.root().join("passphrase"));
+    std::fs::write(&passphrase, "correct horse battery staple").unwrap();
+    let arguments = [backup.to_str().unwrap(), "--passphrase-file", passphrase.to_str().unwrap()];
+    old.succeeds(&[&["backup"], &arguments[..]].concat());
+    create(&old, &volume_app("later", "late", "echo late > data/file; sleep 1000"));
+    old.shell("later", "cat data/file");
+    let late = old.volume("late")["id"].take();
+    assert!(old.down().status.success());
+
+    let mut new = Node::builder().name("new").prepare();
+    let data_dir = new.data_dir().display().to_string();
+    let restored = crate::backup::restore(&new, &backup, &passphrase, true);
+    assert!(restored.status.success(), "{restored:?}");
+    new.up();
+    sh(old.root(), &format!("cp -a {}/volumes {data_dir}/", old.data_dir().display()));
+    assert_eq!(new.shell("db", "cat data/file own/file"), "named\npersistent\n");
+    eventually("the orphan is adopted", || {
+        let created = new.bramble(&["volume", "create", "late", "--from", late.as_str().unwrap()]);
+        created.status.success().then_some(())
+    });
+    create(&new, &volume_app("later", "late", "sleep 1000"));
+    assert_eq!(new.shell("later", "cat data/file"), "late\n");
+}
+
+#[test]
+fn a_task_waits_for_a_dead_file_server_without_delaying_other_tasks() {
+    if !can_run_containers("a dead server") {
+        return;
+    }
+    let node = Node::start();
+    let mut app = volume_app("media", "", "sleep 1000");
+    app["instances"] = json!(12);
+    app["container"]["volumes"][0]["external"] =
+        json!({"provider": "nfs", "name": "media", "options": {"device": "127.0.0.1:/media"}});
+    assert_eq!(node.api("POST", "/v2/apps", Some(&app.to_string())).status, 201);
+    eventually("the reason", || {
+        String::from_utf8_lossy(&node.bramble(&["why", "media"]).stdout)
+            .find("127.0.0.1:/media is unreachable")
+    });
+    create(&node, &volume_app("other", "local", "sleep 1000"));
+    node.succeeds(&["rm", "media", "--wait"]);
+}

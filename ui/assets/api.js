@@ -1,0 +1,54 @@
+// Requests to the API.
+import { confirm, one } from './dom.js';
+
+// The API is served below the UI's path because the cookie is limited to it: apps on other ports must not receive it.
+export const API = '/ui/api';
+
+/** @typedef {{ message: string, fields: { path: string, message: string }[] }} Failure */
+/** @typedef {{ value?: any, failure?: Failure }} Result Both are absent if the user has cancelled. */
+
+/**
+ * Encodes a name for a URL's path.
+ * @param {string} name
+ */
+export const encode = (name) => name.split('/').map(encodeURIComponent).join('/');
+
+/** @param {string} path */
+export const socketUrl = (path) => location.origin.replace('http', 'ws') + path;
+
+/** @param {Response | null} response @returns {Promise<Failure>} */
+export async function failureOf(response) {
+  const { offline, expired } = one('#notice').dataset;
+  if (!response || response.status === 401) return { message: response ? expired : offline, fields: [] };
+  const body = await response.json().catch(() => ({}));
+  /** @type {any[]} */
+  const details = Array.isArray(body.details) ? body.details : [];
+  const fields = details.map(({ path, errors = [] }) => ({ path, message: errors.join('; ') }));
+  const message = [body.message ?? response.statusText, typeof body.details === 'string' && body.details]
+    .filter(Boolean)
+    .join(': ');
+  return { message: fields.map((field) => `${field.path}: ${field.message}`).join('\n') || message, fields };
+}
+
+/**
+ * Sends a request. If a deployment blocks it, the user may override that deployment.
+ * @param {string} method @param {string} path @param {string} [body] @param {string} [type]
+ * @returns {Promise<Result>}
+ */
+export async function send(method, path, body, type = 'application/json') {
+  const headers = { 'Content-Type': type, Accept: 'application/json' };
+  const response = await fetch(API + path, { method, headers, body }).catch(() => null);
+  if (response?.ok) return { value: (await response.json().catch(() => null)) ?? {} };
+  const isLocked =
+    response?.status === 409 &&
+    (
+      await response
+        .clone()
+        .json()
+        .catch(() => null)
+    )?.deployments;
+  if (!isLocked || /force=|dryRun=/.test(path)) return { failure: await failureOf(response) };
+  const { locked, override } = one('#confirm').dataset;
+  if (!(await confirm({ title: override, text: locked, label: override, isDestructive: true }))) return {};
+  return send(method, `${path}${path.includes('?') ? '&' : '?'}force=true`, body, type);
+}

@@ -1,0 +1,169 @@
+//! Form fields, and forms in dialogs.
+
+use super::document::icon;
+use crate::texts::Language;
+use maud::{Markup, Render, html};
+use serde_json::Value;
+
+/// A labelled input. Empty strings stand for absent attributes.
+#[derive(Clone, Copy, Default)]
+pub struct Input<'a> {
+    pub label: &'a str,
+    pub name: &'a str,
+    /// The `type` attribute, or `textarea`.
+    pub kind: &'a str,
+    pub value: &'a str,
+    pub placeholder: &'a str,
+    pub hint: &'a str,
+    pub autocomplete: &'a str,
+    /// The ID of a `datalist`.
+    pub list: &'a str,
+    /// How the app editor converts the text to JSON.
+    pub format: &'a str,
+    /// A condition such as `kind=named` on another field, which the app editor checks before it
+    /// shows this one.
+    pub when: &'a str,
+    pub required: bool,
+    pub autofocus: bool,
+    pub wide: bool,
+}
+
+impl<'a> Input<'a> {
+    pub fn new(label: &'a str, name: &'a str) -> Self {
+        Self { label, name, ..Self::default() }
+    }
+
+    pub fn required(label: &'a str, name: &'a str) -> Self {
+        Self { required: true, ..Self::new(label, name) }
+    }
+
+    /// A field for a number that is not negative.
+    pub fn number(label: &'a str, name: &'a str) -> Self {
+        Self { kind: "number", ..Self::new(label, name) }
+    }
+
+    pub fn new_password(label: &'a str, name: &'a str) -> Self {
+        Self { kind: "password", autocomplete: "new-password", ..Self::required(label, name) }
+    }
+
+    pub fn example(self, placeholder: &'a str) -> Self {
+        Self { placeholder, ..self }
+    }
+
+    pub fn when(self, when: &'a str) -> Self {
+        Self { when, ..self }
+    }
+}
+
+fn present(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+impl Render for Input<'_> {
+    fn render(&self) -> Markup {
+        let is_number = self.kind == "number";
+        html! { div.field.wide[self.wide] data-when=[present(self.when)] {
+            label {
+                (self.label)
+                @if self.kind == "textarea" {
+                    textarea name=(self.name) placeholder=[present(self.placeholder)] required[self.required] spellcheck="false" {
+                        (self.value)
+                    }
+                } @else {
+                    input name=(self.name) type=[present(self.kind)] value=[present(self.value)]
+                        placeholder=[present(self.placeholder)] autocomplete=[present(self.autocomplete)]
+                        list=[present(self.list)] data-format=[present(self.format)] min=[is_number.then_some(0)]
+                        step=[is_number.then_some("any")] required[self.required] autofocus[self.autofocus]
+                        autocapitalize="off" spellcheck="false";
+                }
+            }
+            @if !self.hint.is_empty() { small { (self.hint) } }
+        } }
+    }
+}
+
+pub struct Select<'a> {
+    pub label: &'a str,
+    pub name: &'a str,
+    /// The value and the label of each option.
+    pub options: &'a [(&'a str, &'a str)],
+}
+
+impl Render for Select<'_> {
+    fn render(&self) -> Markup {
+        html! { div.field { label {
+            (self.label)
+            select name=(self.name) {
+                @for (value, label) in self.options { option value=(value) { (label) } }
+            }
+        } } }
+    }
+}
+
+pub fn checkbox(label: &str, name: &str) -> Markup {
+    html! { label.check { input type="checkbox" name=(name) value="true"; (label) } }
+}
+
+pub fn field_error(message: Option<&str>) -> Markup {
+    html! {
+        @if let Some(message) = message {
+            p.error.bad.tone role="alert" { (icon("bad")) span { (message) } }
+        }
+    }
+}
+
+/// A form that sends a request to the API.
+///
+/// In the path and the body, `{name}` stands for the value of a field. In the body, `{+name}` is
+/// its value as a number and `{?name}` as a boolean; empty fields are omitted. The body `"{=name}"`
+/// sends a field's text as it is.
+pub struct Form<'a> {
+    pub title: &'a str,
+    pub submit: &'a str,
+    pub method: &'static str,
+    /// The URL-encoded API path.
+    pub path: String,
+    pub body: Value,
+    /// A field of the response to show, in which case the dialog stays open.
+    pub result: Option<&'static str>,
+}
+
+impl<'a> Form<'a> {
+    pub fn new(title: &'a str, method: &'static str, path: impl Into<String>, body: Value) -> Self {
+        Self { title, submit: title, method, path: path.into(), body, result: None }
+    }
+
+    /// Renders the form in a dialog that an [`opener`] with the same ID shows.
+    pub fn dialog(&self, t: Language, id: &str, fields: Markup) -> Markup {
+        dialog(
+            id,
+            self.title,
+            html! {
+                form.stack data-method=(self.method) data-path=(self.path) data-body=(self.body) autocomplete="off" {
+                    (fields)
+                    @if let Some(field) = self.result { output data-result=(field) {} }
+                    div.row.end {
+                        button.button type="button" data-close {
+                            @if self.result.is_some() { (t.close()) } @else { (t.cancel()) }
+                        }
+                        button.button.primary { (self.submit) }
+                    }
+                }
+            },
+        )
+    }
+}
+
+pub fn dialog(id: &str, title: &str, content: Markup) -> Markup {
+    html! { dialog.card id=(id) aria-label=(title) { div.stack { h2 { (title) } (content) } } }
+}
+
+/// A button that opens a dialog. `values` maps the names of fields to their initial values.
+pub fn opener(id: &str, class: &str, label: &str, values: &Value) -> Markup {
+    html! {
+        button type="button" class=(class) data-open=(id) data-values=[values.is_object()
+            .then_some(values)] {
+            (label) @if !class.contains("button") { "…" }
+        }
+    }
+}

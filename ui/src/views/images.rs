@@ -1,0 +1,80 @@
+//! The images on the nodes, and the upload of image archives.
+
+use crate::components::{Action, Header, Table, empty, icon, menu, part};
+use crate::context::{Context, Request, View};
+use crate::{format, links};
+use bramble_core::model::Role;
+use bramble_protocol::native::ImageView;
+use maud::{Markup, html};
+use std::collections::BTreeMap;
+
+/// The length of `sha256:` and twelve digits.
+const DIGEST_CHARS: usize = 19;
+/// The number of nodes that are named for an image.
+const NODES_MAX: usize = 4;
+
+pub(crate) fn view(context: &Context<'_>) -> View {
+    let (t, may_change) = (context.t, context.request.may(Role::Operate, "/"));
+    let prune =
+        Action::delete(t.prune_images(), "/v1/bramble/images".into(), "", t.confirm_prune());
+    View::new(
+        t.images(),
+        html! {
+            (Header {
+                title: t.images(),
+                subtitle: html! { (t.images_hint()) },
+                actions: html! { @if may_change { (prune.button()) } },
+                ..Header::default()
+            })
+            @if may_change { div #upload .empty data-keep {
+                b { (t.drop_image()) }
+                p.muted { (t.drop_image_hint()) }
+                label.button.primary {
+                    (icon("plus"))
+                    (t.load_image()) input.sr type="file" accept=".tar,.gz,.tgz,.zst,.xz,.bz2" multiple;
+                }
+                progress hidden aria-label=(t.progress()) {}
+                output {}
+            } }
+            (part("/ui/part/images", 0, empty(t.loading(), "", html! {})))
+        },
+    )
+}
+
+pub(crate) fn list(
+    request: Request<'_>,
+    images: &[ImageView],
+    names: &BTreeMap<String, String>,
+) -> Markup {
+    let t = request.language;
+    let mut table = Table::new(&[t.image(), t.size(), t.platform(), t.digest(), t.nodes(), ""]);
+    for image in images {
+        let mut nodes: Vec<String> =
+            image.agents.iter().map(|id| names.get(id).unwrap_or(id).clone()).collect();
+        nodes.sort();
+        let others = nodes.split_off(nodes.len().min(NODES_MAX)).len();
+        nodes.extend((others > 0).then(|| t.more(others)));
+        let path = format!("/v1/bramble/images/{}", links::encode(&image.reference));
+        let items = html! {
+            @if request.may(Role::Operate, "/") {
+                (Action::delete(t.remove(), path, &image.reference, t.confirm_remove_image()).item())
+            }
+        };
+        table.row(
+            &format!("{} {}", image.reference, image.digest),
+            [
+                html! { (image.reference) },
+                html! { (format::size(image.size_bytes)) },
+                html! { (image.platform) },
+                html! {
+                    code title=(image.digest) {
+                        (image.digest.chars().take(DIGEST_CHARS).collect::<String>())
+                    }
+                },
+                html! { (nodes.join(", ")) },
+                menu(&t.actions_for(&image.reference), items),
+            ],
+        );
+    }
+    if table.is_empty() { empty(t.no_images(), "", html! {}) } else { table.finish(t) }
+}

@@ -1,0 +1,196 @@
+//! The list of jobs, and the form that creates one.
+
+use super::job_graph;
+use crate::components::{
+    Action, Form, Header, Input, Table, Tone, badge, empty, menu, opener, paginate, search, time,
+};
+use crate::context::{Context, View};
+use crate::texts::Language;
+use crate::{format, links};
+use bramble_core::model::{JobRecord, Outcome, Role, Rule, Trigger};
+use bramble_protocol::chronos::{JobView, schedule};
+use maud::{Markup, html};
+use serde_json::{Value, json};
+
+const COMMAND_CHARS_MAX: usize = 60;
+
+pub(crate) fn view(context: &Context<'_>) -> View {
+    let (t, request) = (context.t, context.request);
+    let query = request.get("q").to_lowercase();
+    let has_query = |text: &str| text.to_lowercase().contains(&query);
+    let mut jobs: Vec<&JobRecord> = context.state.jobs.values().map(|record| &**record).collect();
+    jobs.retain(|it| {
+        it.job.trigger != Trigger::Single
+            && (has_query(it.job.name.as_str()) || has_query(&it.job.command))
+    });
+    let (shown, pages) = paginate(request, &jobs);
+    let mut table =
+        Table::new(&[t.name(), t.status(), t.schedule(), t.last_run(), t.next_run(), ""]);
+    for record in shown {
+        let (name, (tone, label)) = (record.job.name.as_str(), status(context, record));
+        let items = html! {
+            @if may_change(context, record) { (run_now(t, record).item()) (actions(context, record)) }
+        };
+        table.row(
+            name,
+            [
+                html! {
+                    (links::job(name)) small.line {
+                        (format::truncate(&command(record), COMMAND_CHARS_MAX))
+                    }
+                },
+                badge(tone, label),
+                trigger(t, record),
+                record.runs.back().map_or_else(|| html! { "–" }, |run| time::ago(run.ended)),
+                next(record),
+                menu(&t.actions_for(name), items),
+            ],
+        );
+    }
+    let actions = html! {
+        @if !jobs.is_empty() || !query.is_empty() { (search(request, t.search_jobs(), html! {})) }
+        @if request.may(Role::Operate, "/") {
+            (opener("job", "button primary", t.create_job(), &Value::Null)) (create_dialog(t))
+        }
+    };
+    View::new(
+        t.jobs(),
+        html! {
+            (Header {
+                title: t.jobs(),
+                subtitle: html! { (t.jobs_hint()) },
+                actions,
+                ..Header::default()
+            })
+            @if !table.is_empty() { (table.finish(t)) (pages) }
+            @else if query.is_empty() { (empty(t.no_jobs(), t.no_jobs_hint(), html! {})) }
+            @else { (empty(t.none_found(), "", html! {})) }
+            (job_graph::render(context, &jobs, |record| status(context, record)))
+        },
+    )
+}
+
+pub(super) fn may_change(context: &Context<'_>, record: &JobRecord) -> bool {
+    context.request.may(Role::Operate, record.job.name.path().as_str())
+}
+
+pub(super) fn api_path(record: &JobRecord) -> String {
+    format!("/v1/bramble/jobs/{}", links::encode(record.job.name.as_str()))
+}
+
+pub(super) fn run_now(t: Language, record: &JobRecord) -> Action<'static> {
+    Action::new(t.run_now(), "POST", format!("{}/runs", api_path(record)))
+}
+
+/// The menu entries of a job.
+pub(super) fn actions(context: &Context<'_>, record: &JobRecord) -> Markup {
+    let (t, job, path) = (context.t, &record.job, api_path(record));
+    let mut toggled = json!(JobView::of(record));
+    toggled["disabled"] = Value::Bool(!job.disabled);
+    html! {
+        @if context.state.has_run(&job.name) {
+            (Action::delete(t.stop_runs(), format!("{path}/runs"), job.name.as_str(),
+                t.confirm_kill_runs()).item())
+        }
+        @if job.trigger != Trigger::Single {
+            (Action::new(if job.disabled { t.enable() } else { t.disable() }, "PUT", path.clone())
+                .body(&toggled).item())
+        }
+        (Action::delete(t.delete(), path, job.name.as_str(), t.confirm_remove_job()).then("/ui/jobs")
+            .item())
+    }
+}
+
+/// Returns the state of the active runs, or else the outcome of the last run.
+pub(super) fn status(context: &Context<'_>, record: &JobRecord) -> (Tone, &'static str) {
+    let (t, runs) = (context.t, context.state.runs_of(&record.job.name));
+    match record.runs.back() {
+        _ if runs.iter().any(|run| run.task.is_some()) => (Tone::Busy, t.running()),
+        _ if !runs.is_empty() => (Tone::Busy, t.pending()),
+        _ if record.job.disabled => (Tone::Off, t.disabled()),
+        Some(run) => outcome(t, run.outcome),
+        None => (Tone::Off, t.not_run_yet()),
+    }
+}
+
+pub(super) fn outcome(t: Language, outcome: Outcome) -> (Tone, &'static str) {
+    match outcome {
+        Outcome::Succeeded => (Tone::Ok, t.succeeded()),
+        Outcome::Failed => (Tone::Bad, t.failed()),
+        Outcome::Killed => (Tone::Off, t.exit_stopped()),
+        Outcome::Unknown => (Tone::Warn, t.unknown_result()),
+        Outcome::Unreported => (Tone::Busy, t.unreported()),
+    }
+}
+
+/// Says in words when a job runs.
+pub(super) fn trigger(t: Language, record: &JobRecord) -> Markup {
+    match &record.job.trigger {
+        Trigger::Schedule(it) => {
+            let words = match &it.rule {
+                Rule::Cron(expression) => t.cron(expression),
+                Rule::Every { period, .. } => t.period(period),
+            };
+            let details = [Some(it.zone.clone()), record.left.map(|left| t.runs_left(left))];
+            let details: Vec<String> =
+                details.into_iter().flatten().filter(|it| !it.is_empty()).collect();
+            html! {
+                @match words {
+                    Some(words) => span title=(schedule(record)) { (words) },
+                        None => code { (schedule(record)) }
+                }
+                @if !details.is_empty() { small.line { (details.join(" · ")) } }
+            }
+        }
+        Trigger::Parents(parents) => {
+            html! { (t.after()) " " (links::list(parents.iter().map(|it| links::job(it.as_str())))) }
+        }
+        Trigger::Request | Trigger::Single => html! { (t.on_demand()) },
+    }
+}
+
+pub(super) fn next(record: &JobRecord) -> Markup {
+    record.next.filter(|_| !record.job.disabled).map_or_else(|| html! { "–" }, time::until)
+}
+
+/// Returns the job's image, command and arguments as one line.
+pub(super) fn command(record: &JobRecord) -> String {
+    let job = &record.job;
+    let parts = [format::image(&job.app).unwrap_or_default(), &job.command].into_iter();
+    let parts = parts.chain(job.arguments.iter().map(String::as_str));
+    parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+}
+
+/// The common fields of a job. The job's page edits the others.
+fn create_dialog(t: Language) -> Markup {
+    let body = json!({
+        "name": "{name}", "command": "{command}", "schedule": "{schedule}",
+            "scheduleTimeZone": "{zone}",
+        "parents": "{parents}", "cpus": "{+cpus}", "mem": "{+mem}", "retries": "{+retries}",
+            "container": {"image": "{image}"},
+    });
+    Form {
+        submit: t.create(),
+        ..Form::new(t.create_job(), "PUT", "/v1/bramble/jobs/{name}?create=true", body)
+    }.dialog(t, "job", html! {
+        div.row.fields {
+            (Input::required(t.name(), "name").example("backup"))
+            (Input::new(t.image(), "image").example("debian:12"))
+        }
+        (Input::new(t.command(), "command"))
+        div.row.fields {
+            (Input { list: "schedules", ..Input::new(t.schedule(), "schedule").example("0 3 * * *") })
+            (Input::new(t.time_zone(), "zone").example("Europe/Berlin"))
+        }
+        datalist #schedules { @for example in ["0 3 * * *", "*/15 * * * *", "0 9 * * MON-FRI",
+            "@monthly"] {
+            option value=(example) { (t.cron(example).unwrap_or_default()) }
+        } }
+        (Input { hint: t.trigger_hint(), ..Input::new(t.parent_jobs(), "parents") })
+        div.row.fields {
+            (Input::number(t.cpu_cores(), "cpus").example("0.1"))
+            (Input::number(t.memory_mib(), "mem").example("128"))
+            (Input::number(t.retries(), "retries").example("2"))
+        }
+    })
+}

@@ -1,0 +1,37 @@
+//! One module for each page.
+
+pub mod alerts;
+pub mod app;
+pub mod apps;
+pub mod deployments;
+pub mod editor;
+pub mod events;
+pub mod frameworks;
+pub mod images;
+pub mod job;
+mod job_graph;
+pub mod jobs;
+pub mod networks;
+pub mod node;
+pub mod nodes;
+pub mod overview;
+pub mod secrets;
+pub mod settings;
+pub mod terminal;
+pub mod volume;
+pub mod volumes;
+
+use crate::components::{Header, empty};
+use crate::context::{Context, View};
+use maud::html;
+
+pub(crate) fn not_found(context: &Context<'_>) -> View {
+    let t = context.t;
+    View::new(
+        t.not_found(),
+        html! {
+            (Header { title: t.not_found(), ..Header::default() })
+            (empty(t.not_found_hint(), "", html! { a.button href="/ui/" { (t.overview()) } }))
+        },
+    )
+}

@@ -1,0 +1,152 @@
+//! One node: its resources, tasks, hardware and attributes.
+
+use super::nodes;
+use crate::alerts::{self, Source};
+use crate::components::{
+    self, Action, Form, Header, Input, Table, badge, empty, facts, menu, meter, opener, paginate,
+    section, time, usage_section,
+};
+use crate::context::{Context, View};
+use crate::{format, health, links};
+use bramble_core::alerts::AlertSubject;
+use bramble_core::model::{Agent, AgentId, Occurrence, Role};
+use maud::{Markup, html};
+use serde_json::{Value, json};
+
+pub(crate) fn view(context: &Context<'_>, id: &AgentId) -> Option<View> {
+    let (t, agent) = (context.t, context.state.agents.get(id)?);
+    let load = nodes::loads(context).remove(id)?;
+    let mut alerts = alerts::all(context);
+    alerts.retain(|it| matches!(it,
+        Source::Other(alert) if matches!(&alert.subject, AlertSubject::Node { id: node, .. } if node == id)));
+    let header = Header {
+        title: &agent.name,
+        parents: vec![(t.nodes(), "/ui/machines".into())],
+        badges: html! { (nodes::status(context, agent)) (nodes::role(context, agent)) },
+        actions: menu(t.more_actions(), nodes::actions(context, agent)),
+        ..Header::default()
+    };
+    let disk = load.disk;
+    Some(View::new(
+        &*agent.name,
+        html! {
+            div.stack { (header) (hardware(context, agent)) }
+            @if !alerts.is_empty() { (alerts::list(context, &alerts)) }
+            div.grid {
+                div.card.pad { (load.cpu.gauge(t, t.cpu())) }
+                div.card.pad { (load.memory.gauge(t, t.memory())) }
+                div.card.pad {
+                    p.row.spread { small { (t.disk()) } small { (format::size(disk.total)) } }
+                    (meter(0, disk.reserved, disk.total))
+                    small { (t.amount_reserved(format::size(disk.reserved))) }
+                }
+            }
+            @if agent.reachable {
+                (usage_section(context.request, t.usage(),
+                    format!("/ui/part/usage/machines/{}", links::encode(id.as_str()))))
+            }
+            (tasks(context, id))
+            (attributes(context, id))
+        },
+    ))
+}
+
+fn hardware(context: &Context<'_>, agent: &Agent) -> Markup {
+    let (t, vitals) = (context.t, context.vitals(&agent.id).cloned().unwrap_or_default());
+    let text = |value: Option<String>| html! { @if let Some(value) = value { (value) } };
+    let occurrence = |value: Option<Occurrence>| {
+        text(value.map(|value| match value {
+            Occurrence::Never => t.never().into(),
+            Occurrence::Earlier => t.earlier().into(),
+            Occurrence::Now => t.currently().into(),
+        }))
+    };
+    let devices = context.offer(&agent.id).into_iter().flat_map(|offer| &offer.devices);
+    facts([
+        (t.address(), html! { code { (agent.reach.host) } }),
+        (t.temperature(), text(vitals.temperature_c.map(|degrees| format!("{degrees}\u{a0}°C")))),
+        (t.undervoltage(), occurrence(vitals.undervoltage)),
+        (t.throttled(), occurrence(vitals.throttled)),
+        (t.wear(), text(vitals.wear_percent.map(|percent| format!("{percent}%")))),
+        (t.written(), text(vitals.written_gib.map(|gib| format!("{gib}\u{a0}GiB")))),
+        (t.disk_left(), text(vitals.disk_left_mib.map(|mib| format::size(mib << 20)))),
+        (t.devices(), links::list(devices.map(|device| html! { code { (device.ids.join(" ")) } }))),
+    ])
+}
+
+fn tasks(context: &Context<'_>, id: &AgentId) -> Markup {
+    let (t, state) = (context.t, context.state);
+    let mut all: Vec<_> = state
+        .tasks_on(id)
+        .map(|(instance, task)| {
+            (health::phase(state, instance, context.snapshot.now), instance, task)
+        })
+        .collect();
+    all.sort_by_key(|(phase, ..)| components::phase(t, *phase).0);
+    let (shown, pages) = paginate(context.request, &all);
+    let mut table = Table::new(&[
+        t.app(),
+        t.status(),
+        t.instance(),
+        t.cpu_reserved(),
+        t.memory_reserved(),
+        t.age(),
+    ]);
+    for (phase, instance, task) in shown {
+        let ((tone, label), (name, url)) =
+            (components::phase(t, *phase), links::workload(state, &instance.app_id));
+        table.row(
+            instance.id.as_str(),
+            [
+                html! { a href=(url) { (name) } },
+                badge(tone, label),
+                html! { code { (format::instance(&instance.id)) } },
+                html! { (t.cores(format::exact_cores(task.resources.cpus_milli))) },
+                html! { (format::size(task.resources.mem_bytes)) },
+                time::age(task.started_at.unwrap_or(task.staged_at)),
+            ],
+        );
+    }
+    section(
+        t.tasks(),
+        html! {},
+        html! {
+            @if all.is_empty() {
+                (empty(t.no_tasks(), "", html! {}))
+            } @else { (table.finish(t)) (pages) }
+        },
+    )
+}
+
+fn attributes(context: &Context<'_>, id: &AgentId) -> Markup {
+    let (t, path) = (context.t, format!("/v1/bramble/agents/{}", links::encode(id.as_str())));
+    let is_admin = context.request.may(Role::Admin, "/");
+    let mut table = Table::new(&[t.name(), t.value(), ""]);
+    for (name, value) in context.state.attributes_of(id) {
+        let remove = Action::new(t.remove(), "PATCH", path.clone())
+            .body(&json!({"attributes": {&name: null}}));
+        let items = html! {
+            @if is_admin { (remove.confirm(&name, t.confirm_remove_attribute()).destructive().item()) }
+        };
+        table.row(&name, [html! { (name) }, html! { (value) }, menu(&t.actions_for(&name), items)]);
+    }
+    let form = Form {
+        submit: t.save(),
+        ..Form::new(t.set_attribute(), "PATCH", path, json!({"attributes": {"{name}": "{value}"}}))
+    };
+    let controls = html! { @if is_admin {
+        (opener("attribute", "button", t.set_attribute(), &Value::Null))
+        (form.dialog(t, "attribute", html! {
+            (Input::required(t.name(), "name").example("rack")) (Input::required(t.value(), "value"))
+        }))
+    } };
+    section(
+        t.attributes(),
+        controls,
+        html! {
+            @if table.is_empty() {
+                (empty(t.no_attributes(), t.attributes_hint(), html! {}))
+            } @else { (table.finish(t)) }
+        },
+    )
+}

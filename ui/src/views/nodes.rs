@@ -1,0 +1,155 @@
+//! The list of nodes.
+
+use crate::components::{
+    Action, Amount, Header, Table, Tone, badge, dialog, menu, opener, paginate, part,
+};
+use crate::context::{Context, View};
+use crate::links;
+use bramble_core::model::{Agent, AgentId, NodeId, NodeRole, Resources, Role};
+use maud::{Markup, html};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The resources of one node.
+pub(super) struct Load {
+    pub cpu: Amount,
+    pub memory: Amount,
+    pub disk: Amount,
+    pub tasks: usize,
+}
+
+/// Returns the load of every node, with one pass over the instances.
+pub(super) fn loads<'a>(context: &Context<'a>) -> BTreeMap<&'a AgentId, Load> {
+    let all = context.snapshot.unfiltered;
+    let mut sums: BTreeMap<&AgentId, (Resources, usize)> =
+        all.reserved().into_iter().map(|(id, it)| (id, (it, 0))).collect();
+    for task in all.instances.values().filter_map(|instance| instance.task.as_ref()) {
+        let (resources, count) = sums.entry(&task.agent_id).or_default();
+        (*resources, *count) = (resources.plus(&task.resources), *count + 1);
+    }
+    let load = |(id, agent): (&'a AgentId, &Agent)| {
+        let (reserved, tasks) = sums.get(id).copied().unwrap_or_default();
+        let (used, total) =
+            (context.snapshot.usage.nodes.get(id).filter(|_| agent.reachable), agent.total);
+        (
+            id,
+            Load {
+                cpu: Amount {
+                    is_cpu: true,
+                    used: used.map(|it| it.cpus_milli),
+                    reserved: reserved.cpus_milli,
+                    total: total.cpus_milli,
+                },
+                memory: Amount {
+                    is_cpu: false,
+                    used: used.map(|it| it.mem_bytes),
+                    reserved: reserved.mem_bytes,
+                    total: total.mem_bytes,
+                },
+                disk: Amount {
+                    is_cpu: false,
+                    used: None,
+                    reserved: reserved.disk_bytes,
+                    total: total.disk_bytes,
+                },
+                tasks,
+            },
+        )
+    };
+    context.state.agents.iter().map(load).collect()
+}
+
+pub(crate) fn view(context: &Context<'_>) -> View {
+    let (t, loads, agents) = (context.t, loads(context), context.nodes());
+    let (shown, pages) = paginate(context.request, &agents);
+    let mut table =
+        Table::new(&[t.node(), t.status(), t.tasks(), t.cpu(), t.memory(), t.temperature(), ""]);
+    for agent in shown {
+        let (load, temperature) =
+            (&loads[&agent.id], context.vitals(&agent.id).and_then(|it| it.temperature_c));
+        table.row(agent.id.as_str(), [
+            html! {
+                (links::node(&agent.id, &agent.name)) " "
+                (role(context, agent)) small.line { (agent.reach.host) }
+            },
+            status(context, agent),
+            html! { (load.tasks) },
+            load.cpu.gauge(t, ""),
+            load.memory.gauge(t, ""),
+            html! { @if let Some(degrees) = temperature { (degrees) "\u{a0}°C" } @else { "–" } },
+            menu(&t.actions_for(&agent.name), actions(context, agent)),
+        ]);
+    }
+    let actions = html! { @if context.request.may(Role::Admin, "/") {
+        (opener("join", "button primary", t.add_node(), &Value::Null)) (join_dialog(context))
+    } };
+    View::new(
+        t.nodes(),
+        html! {
+            (Header {
+                title: t.nodes(),
+                subtitle: html! { (t.nodes_hint()) },
+                actions,
+                ..Header::default()
+            })
+            (table.finish(t)) (pages)
+        },
+    )
+}
+
+/// The script loads the join token only when this dialog opens.
+pub(super) fn join_dialog(context: &Context<'_>) -> Markup {
+    let t = context.t;
+    dialog(
+        "join",
+        t.add_node(),
+        html! {
+            (part("/ui/part/join", 0, html! { p.muted { (t.loading()) } }))
+            div.row.end { button.button type="button" data-close autofocus { (t.close()) } }
+        },
+    )
+}
+
+pub(super) fn status(context: &Context<'_>, agent: &Agent) -> Markup {
+    let (t, state) = (context.t, context.state);
+    match () {
+        () if !agent.reachable => badge(Tone::Bad, t.offline()),
+        () if !state.is_draining(&agent.id) => badge(Tone::Ok, t.online()),
+        () if context.snapshot.unfiltered.tasks_on(&agent.id).next().is_some() => {
+            badge(Tone::Busy, t.draining())
+        }
+        () => badge(Tone::Off, t.drained()),
+    }
+}
+
+pub(super) fn role(context: &Context<'_>, agent: &Agent) -> Markup {
+    let (t, id) = (context.t, NodeId::new(agent.id.as_str()));
+    html! {
+        @if context.snapshot.leader == Some(&id) { span.badge.role { (t.leader()) } }
+        @else if context.state.nodes.get(&id).is_some_and(|node| node.role != NodeRole::Agent) {
+            span.badge.off { (t.follower()) }
+        }
+        @else { span.badge.off { (t.agent()) } }
+    }
+}
+
+/// The menu entries of a node.
+pub(super) fn actions(context: &Context<'_>, agent: &Agent) -> Markup {
+    let (t, id, name) = (context.t, links::encode(agent.id.as_str()), agent.name.as_str());
+    let path = format!("/v1/bramble/agents/{id}/drain");
+    let has_volumes =
+        context.state.volumes.values().any(|volume| volume.node.as_ref() == Some(&agent.id));
+    html! { @if context.request.may(Role::Admin, "/") {
+        @if context.state.is_draining(&agent.id) {
+            (Action::new(t.undrain(), "DELETE", path).item())
+        } @else {
+            (Action::new(t.drain(), "POST", path.clone()).confirm(name, t.confirm_drain()).item())
+            @if has_volumes {
+                (Action::new(t.drain_with_volumes(), "POST", format!("{path}?moveVolumes=true"))
+                    .confirm(name, t.confirm_drain_volumes()).item())
+            }
+        }
+        (Action::delete(t.remove_node(), format!("/v1/bramble/nodes/{id}"), name,
+            t.confirm_remove_node()).then("/ui/machines").item())
+    } }
+}

@@ -1,0 +1,153 @@
+//! The user's account, other users, the masters and backups.
+
+use crate::components::{
+    Action, Form, Header, Input, Select, Table, empty, menu, opener, part, section, time,
+};
+use crate::context::{Context, View};
+use crate::links;
+use crate::texts::Language;
+use bramble_core::model::{Role, User};
+use maud::{Markup, html};
+use serde_json::{Value, json};
+
+pub(crate) fn view(context: &Context<'_>) -> View {
+    let (t, request) = (context.t, context.request);
+    let is_admin = request.may(Role::Admin, "/");
+    let offline = context.state.unreachable_since.len() as u64;
+    View::new(
+        t.settings(),
+        html! {
+            (Header { title: t.settings(), ..Header::default() })
+            @if let Some((name, _)) = request.user { (account(context, name)) }
+            @if is_admin { (users(context)) }
+            (section(t.masters(), html! {},
+                part("/ui/part/masters", offline, empty(t.loading(), "", html! {}))))
+            @if is_admin { (section(t.backup(), html! {}, html! {
+                form.card.pad.stack method="post" action="/ui/backup" data-download {
+                    p.muted { (t.backup_hint()) }
+                    div.row.fields {
+                        (Input::new_password(t.passphrase(),
+                            "passphrase")) button.button { (t.download_backup()) }
+                    }
+                }
+            })) }
+        },
+    )
+}
+
+fn account(context: &Context<'_>, name: &str) -> Markup {
+    let t = context.t;
+    let current = Input {
+        kind: "password",
+        autocomplete: "current-password",
+        ..Input::new(t.current_password(), "current")
+    };
+    let password = Form::new(
+        t.change_password(),
+        "PUT",
+        "/v1/bramble/whoami",
+        json!({"password": "{password}", "currentPassword": "{current}"}),
+    );
+    let body = json!({"days": "{+days}", "currentPassword": "{current}"});
+    let token = Form {
+        result: Some("token"),
+        ..Form::new(t.create_token(), "PUT", "/v1/bramble/whoami/tokens/{token}", body)
+    };
+    let controls = html! { div.row {
+        (opener("password", "button", t.change_password(), &Value::Null))
+        (opener("token", "button", t.create_token(), &Value::Null))
+        (password.dialog(t, "password", html! {
+            (Input { required: true, ..current }) (Input::new_password(t.new_password(), "password"))
+        }))
+        (token.dialog(t, "token", html! {
+            (Input::required(t.name(), "token").example("ci")) (Input::number(t.days(), "days"))
+            (Input { hint: t.token_hint(), ..current })
+        }))
+    } };
+    let mut table = Table::new(&[t.token(), t.created(), t.expires(), ""]);
+    for (name, token) in context.state.users.get(name).iter().flat_map(|user| &user.tokens) {
+        table.row(name, [
+            html! {
+                (name) @if name.starts_with("page-") { " " span.badge.off { (t.browser_session()) } }
+            },
+            time::ago(token.created_at),
+            token.expires_at.map_or_else(|| html! { (t.never()) }, time::until),
+            menu(&t.actions_for(name), revoke(t, "/v1/bramble/whoami", name, t.revoke())),
+        ]);
+    }
+    section(&t.account_of(name), controls, html! { @if !table.is_empty() { (table.finish(t)) } })
+}
+
+/// `owner` is the API path of the token's user.
+fn revoke(t: Language, owner: &str, token: &str, label: &str) -> Markup {
+    Action::delete(
+        label,
+        format!("{owner}/tokens/{}", links::encode(token)),
+        token,
+        t.confirm_revoke(),
+    )
+    .item()
+}
+
+fn users(context: &Context<'_>) -> Markup {
+    let t = context.t;
+    let mut table = Table::new(&[t.username(), t.permissions(), t.tokens(), ""]);
+    for (name, user) in &context.state.users {
+        table.row(name, user_row(t, name, user));
+    }
+    let roles = [("view", t.role_view()), ("operate", t.role_operate()), ("admin", t.role_admin())];
+    let name = Input::required(t.username(), "name");
+    let password = Input::new_password(t.new_password(), "password");
+    let role = html! { div.row.fields {
+        (Select { label: t.role(), name: "role", options: &roles })
+        (Input { value: "/", ..Input::required(t.group(), "group") })
+    } };
+    let form = |title, body| Form::new(title, "PUT", "/v1/bramble/users/{name}", body);
+    let grant = json!({"{group}": "{role}"});
+    // Separate forms, so that a new password never changes a role.
+    let controls = html! { div {
+        (opener("user", "button primary", t.add_user(), &Value::Null))
+        (form(t.add_user(), json!({"create": true, "password": "{password}", "grant": grant})).dialog(t,
+            "user", html! {
+            (name) (password) (role)
+        }))
+        (form(t.set_role(), json!({"grant": grant})).dialog(t, "role", html! { (name) (role) }))
+        (form(t.reset_password(), json!({"password": "{password}"})).dialog(t, "reset",
+            html! { (name) (password) }))
+    } };
+    section(
+        t.users(),
+        controls,
+        html! {
+            @if table.is_empty() {
+                (empty(t.no_users(), t.no_users_hint(), html! {}))
+            } @else { (table.finish(t)) }
+        },
+    )
+}
+
+fn user_row(t: Language, name: &str, user: &User) -> [Markup; 4] {
+    let (path, values) =
+        (format!("/v1/bramble/users/{}", links::encode(name)), json!({"name": name}));
+    let role = |role| match role {
+        Role::View => t.role_view(),
+        Role::Operate => t.role_operate(),
+        Role::Admin => t.role_admin(),
+    };
+    let items = html! {
+        (opener("role", "", t.set_role(), &values))
+        (opener("reset", "", t.reset_password(), &values))
+        @for token in user.tokens.keys() { (revoke(t, &path, token, &t.revoke_token(token))) }
+        (Action::delete(t.delete(), path, name, t.confirm_delete_user()).item())
+    };
+    [
+        html! { (name) },
+        links::list(
+            user.permissions
+                .iter()
+                .map(|(group, granted)| html! { (role(*granted)) " " code { (group) } }),
+        ),
+        html! { (user.tokens.len()) },
+        menu(&t.actions_for(name), items),
+    ]
+}
