@@ -13,6 +13,7 @@ use thiserror::Error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub id: NodeId,
+    /// The role changes only when a membership change is complete.
     pub raft_role: RaftRole,
     /// Number of entries by which the member lags behind the leader; `None` if it has not
     /// responded.
@@ -42,6 +43,12 @@ pub trait Membership: Send + Sync + 'static {
     /// Returns all members known to this master, even on a follower. Only the leader knows their
     /// `lag`.
     fn known(&self) -> Vec<Member>;
+
+    /// Returns the change of voters that a leader began and did not complete. Until it is repeated,
+    /// the cluster needs a quorum of both the old and the new voters.
+    fn interrupted_change(&self) -> Option<MembershipChange> {
+        None
+    }
 
     /// Returns the masters whose last response reported a lost log.
     fn lost_logs(&self) -> BTreeSet<NodeId> {

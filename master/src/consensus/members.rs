@@ -20,11 +20,21 @@ pub struct Members(pub Arc<Consensus>);
 
 impl Membership for Members {
     fn members(&self) -> Vec<Member> {
-        self.0.metrics().filter(is_leader).map(|metrics| list_members(&metrics)).unwrap_or_default()
+        let metrics = self.0.metrics().filter(is_leader);
+        metrics.map(|metrics| list_members(&self.0, &metrics)).unwrap_or_default()
     }
 
     fn known(&self) -> Vec<Member> {
-        self.0.metrics().map(|metrics| list_members(&metrics)).unwrap_or_default()
+        self.0.metrics().map(|metrics| list_members(&self.0, &metrics)).unwrap_or_default()
+    }
+
+    fn interrupted_change(&self) -> Option<MembershipChange> {
+        let _no_change_in_progress = self.0.changing_members.try_lock().ok()?;
+        let metrics = self.0.metrics()?;
+        let membership = metrics.membership_config.membership();
+        let [_, new_voters] = membership.get_joint_config().as_slice() else { return None };
+        let voters = membership.nodes().filter(|(id, _)| new_voters.contains(id));
+        Some(MembershipChange::SetVoters(voters.map(|(_, peer)| peer.id.clone()).collect()))
     }
 
     fn lost_logs(&self) -> BTreeSet<NodeId> {
@@ -61,10 +71,13 @@ fn is_leader(metrics: &Metrics) -> bool {
     metrics.state == ServerState::Leader
 }
 
-fn list_members(metrics: &Metrics) -> Vec<Member> {
+fn list_members(consensus: &Consensus, metrics: &Metrics) -> Vec<Member> {
     let last = metrics.last_log_index.unwrap_or_default();
     let membership = metrics.membership_config.membership();
-    let voters: BTreeSet<u64> = membership.voter_ids().collect();
+    // Raft's own list already includes the new voters during a change, while every election still
+    // needs a quorum of the old voters.
+    let parts = super::read(&consensus.parts).clone();
+    let voters = parts.map(|parts| parts.state_machine.established_voters()).unwrap_or_default();
     let member = |(id, peer): (&u64, &Peer)| {
         let matched = metrics.replication.as_ref().and_then(|all| all.get(id).copied());
         let lag = match (*id == metrics.id, matched.flatten()) {
@@ -89,6 +102,7 @@ async fn apply_change(
         // This restarts Raft. The next leader, most likely this master, then repeats the change.
         return consensus.set_profile(Profile::multi_voter()).await.map_err(|e| reject(&e));
     }
+    let _one_at_a_time = consensus.changing_members.lock().await;
     let raft: Raft = consensus.raft().map_err(|_| MembershipError::NotLeader)?;
     let id = |node| raft_id(node).map_err(|e| reject(&e));
     match change {

@@ -152,6 +152,8 @@ pub struct Consensus {
     engine: RwLock<Option<Engine>>,
     /// Locked while one engine replaces another.
     switching: tokio::sync::Mutex<()>,
+    /// Locked while the membership changes.
+    changing_members: tokio::sync::Mutex<()>,
     rounds: HeartbeatRounds,
     election_state: Arc<ElectionState>,
     leadership: watch::Receiver<Leadership>,
@@ -210,6 +212,7 @@ impl Consensus {
             parts: RwLock::new(Some(parts)),
             engine: RwLock::new(Some(engine)),
             switching: tokio::sync::Mutex::default(),
+            changing_members: tokio::sync::Mutex::default(),
             rounds: HeartbeatRounds::default(),
             election_state,
             leadership: leadership_rx,

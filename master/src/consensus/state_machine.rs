@@ -4,7 +4,7 @@
 use super::blocking::{self, SnapshotFile};
 use super::snapshot::{Contents, SnapshotError, Snapshots};
 use super::types::{
-    Batch, Entry, LogId, Outcomes, Proposal, SnapshotMeta, StorageError, StorageIoError,
+    Batch, Entry, LogId, Outcomes, Proposal, RaftId, SnapshotMeta, StorageError, StorageIoError,
     StoredMembership, TypeConfig,
 };
 use crate::store::Store;
@@ -13,6 +13,7 @@ use bramble_core::event::Event;
 use bramble_core::model::State;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::{AnyError, EntryPayload, OptionalSend};
+use std::collections::BTreeSet;
 use std::io::SeekFrom;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
@@ -56,6 +57,12 @@ impl StateMachine {
         let last_applied = last_applied
             .map(|id| LogId { index: id.index.max(state.applied_index), leader_id: id.leader_id });
         Contents { last_applied, membership, state }
+    }
+
+    /// Returns the voters of the last membership change that was completed.
+    pub fn established_voters(&self) -> BTreeSet<RaftId> {
+        let position = self.position();
+        position.membership.membership().get_joint_config().first().cloned().unwrap_or_default()
     }
 
     fn position(&self) -> MutexGuard<'_, Position> {

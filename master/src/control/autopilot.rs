@@ -26,7 +26,9 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         let masters = masters(control);
         let (observed, single_master) =
             (observe_masters(control, &masters, since), masters.len() < 2);
-        if let Some(change) = autopilot::next_change(&control.node_id, &observed) {
+        let interrupted = control.membership.interrupted_change();
+        let next = interrupted.or_else(|| autopilot::next_change(&control.node_id, &observed));
+        if let Some(change) = next {
             let changed = tokio::select! {
                 () = stop.cancelled() => return,
                 changed = control.membership.change(change.clone()) => changed,

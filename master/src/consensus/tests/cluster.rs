@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::proof::LeadershipProof;
+use crate::raft_members::Membership;
+use bramble_core::autopilot::{MembershipChange, RaftRole};
 use bramble_protocol::codec;
 use std::collections::BTreeSet;
 
@@ -169,6 +171,59 @@ async fn a_leader_without_its_quorum_commits_nothing() {
     }
     assert_eq!(names(&a.store), names(&b.store));
     for voter in [a, b] {
+        voter.consensus.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_promotion_is_not_reported_until_it_is_completed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mesh = Arc::new(Mesh::default());
+    let a = start(&mesh, dir.path(), 1).await;
+    let b = start(&mesh, dir.path(), 2).await;
+    let c = start(&mesh, dir.path(), 3).await;
+    a.consensus.bootstrap().await.expect("bootstraps");
+    a.consensus.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
+    let raft = a.consensus.engine_raft();
+    for n in [2, 3] {
+        raft.add_learner(n, Peer { id: node_id(n) }, true).await.expect("a learner");
+        mesh.set(n, None);
+    }
+    let voters = |voter: &Voter| {
+        let known = Members(voter.consensus.clone()).known();
+        known.iter().filter(|member| member.raft_role == RaftRole::Voter).count()
+    };
+
+    // Dropping the call after its first entry has the same effect as a crash of the leader.
+    let is_joint = |m: &Metrics| m.membership_config.membership().get_joint_config().len() == 2;
+    tokio::select! {
+        changed = raft.change_membership(BTreeSet::from([1, 2, 3]), true) => panic!("{changed:?}"),
+        () = until(&a.consensus, "a joint membership", is_joint) => {}
+    }
+    drop(raft);
+    assert_eq!(voters(&a), 1);
+    mesh.set(2, Some(b.consensus.clone()));
+    mesh.set(3, Some(c.consensus.clone()));
+    let all = [&a, &b, &c];
+    let last = commit(&all, put("joint", 1)).await;
+    for voter in all {
+        wait_for_index(voter, last).await;
+        assert_eq!(voters(voter), 1, "every election still needs the first master");
+    }
+
+    let promotion = MembershipChange::SetVoters((1..=3).map(node_id).collect());
+    for voter in all.iter().cycle().take(30) {
+        let members = Members(voter.consensus.clone());
+        assert_eq!(members.interrupted_change(), Some(promotion.clone()));
+        if members.change(promotion.clone()).await.is_ok() {
+            assert_eq!((voters(voter), members.interrupted_change()), (3, None));
+            break;
+        }
+    }
+    mesh.set(1, None);
+    a.consensus.shutdown().await;
+    commit(&[&b, &c], put("without-the-first", 1)).await;
+    for voter in [b, c] {
         voter.consensus.shutdown().await;
     }
 }
