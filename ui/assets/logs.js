@@ -7,6 +7,8 @@ const [LINES_MAX, TAIL] = [2000, 200];
 /** The number of lines of each task and stream in a download. */
 const DOWNLOAD_TAIL = 50000;
 const RETRY_MS = 2000;
+/** Rendering lays out every line, so a busy log pauses for a multiple of that time, up to a limit. */
+const [PAUSE_FACTOR, PAUSE_MS_MAX] = [15, 5000];
 const LINE = /^(\S+) (\S+) (stdout|stderr) (?:(\d{4}-\S+Z) )?(.*)$/s;
 const ESCAPE_SEQUENCE = /\x1b\[[0-9;?]*[ -/]*[@-~]/g;
 const CONTROL = /[\x00-\x08\x0b-\x1f\u202a-\u202e\u2066-\u2069]/g;
@@ -17,7 +19,7 @@ const CONTROL = /[\x00-\x08\x0b-\x1f\u202a-\u202e\u2066-\u2069]/g;
 let lines = [];
 /** @type {WebSocket | undefined} */
 let socket;
-let [currentUrl, frame] = ['', 0];
+let [currentUrl, timer, nextRender] = ['', 0, 0];
 
 /** @param {string} url @param {string} query @param {(lines: Line[]) => void} receive */
 function open(url, query, receive) {
@@ -72,7 +74,9 @@ function rowOf({ instance, name, stream, time, text }) {
 
 function render() {
   const list = one('#logs ol');
-  frame = 0;
+  const started = performance.now();
+  clearTimeout(timer);
+  timer = 0;
   if (!list) return;
   lines.sort(byTime).splice(0, lines.length - LINES_MAX);
   const rows = lines.filter(selection()).map((line) => (line.row ??= rowOf(line)));
@@ -81,6 +85,7 @@ function render() {
   all('li', list).forEach((row) => wanted.has(row) || row.remove());
   rows.forEach((row, index) => list.children[index] === row || list.insertBefore(row, list.children[index] ?? null));
   if (one('#follow').checked) list.scrollTop = list.scrollHeight;
+  nextRender = performance.now() + Math.min((performance.now() - started) * PAUSE_FACTOR, PAUSE_MS_MAX);
 }
 
 function download() {
@@ -108,7 +113,7 @@ export function followLogs() {
   if (!url) return;
   socket = open(url, `follow=true&tail=${TAIL}`, (chunk) => {
     lines = lines.concat(chunk);
-    if (!frame) frame = requestAnimationFrame(render);
+    timer ||= window.setTimeout(render, nextRender - performance.now());
   });
   socket.onopen = () => {
     lines = [];
