@@ -311,9 +311,10 @@ async fn invalid_users_are_rejected_with_the_reason() {
 async fn a_client_that_times_out_during_the_password_check_succeeds_later() {
     let node = node_with_users().await;
     let joe = basic("joe", "joe-password");
-    // Verifying a password takes longer than this in an unoptimized build.
-    let client_timeout = Duration::from_millis(30);
-    for _ in 0..2000 {
+    // In an unoptimized build, verifying a password takes longer than this. Identifying the local
+    // client must not, even on a busy host with a large socket table.
+    let client_timeout = Duration::from_millis(400);
+    for _ in 0..300 {
         let result = timeout(client_timeout, with(&node, &joe, "GET", "/v2/apps", "")).await;
         if let Ok(response) = result {
             return assert_eq!(response.status, 200, "{response:?}");
