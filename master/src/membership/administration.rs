@@ -124,6 +124,12 @@ impl Administration {
         &self,
         node_id: &NodeId,
     ) -> Result<RemovedNode, AdministrationError> {
+        // A request that is retried during a leader change may race with its first attempt.
+        let result = self.commit_removal(node_id).await;
+        result.or_else(|error| self.removed(node_id.as_str()).ok_or(error))
+    }
+
+    async fn commit_removal(&self, node_id: &NodeId) -> Result<RemovedNode, AdministrationError> {
         if *node_id == self.node_id {
             // A leader cannot remove itself. It must transfer leadership first.
             return Err(AdministrationError::NoLeader);
