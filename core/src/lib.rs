@@ -8,6 +8,7 @@
 
 pub mod alerts;
 pub mod autopilot;
+pub mod changes;
 pub mod command;
 pub mod converge;
 pub mod deploy;

@@ -13,6 +13,7 @@ pub mod callers;
 pub mod clock;
 pub mod consensus;
 pub mod control;
+mod debounce;
 pub mod dispatcher;
 pub mod events;
 pub mod findings;

@@ -6,7 +6,7 @@
 
 use crate::volume_reports::VolumeReportBook;
 use bramble_core::model::{AgentId, HeldDevice, Offer, Resources, without_ports};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
@@ -34,6 +34,8 @@ struct AgentOffer {
 pub struct OfferBook {
     agents: Mutex<BTreeMap<AgentId, AgentOffer>>,
     changed: watch::Sender<u64>,
+    /// The agents whose offer has changed since the scheduler last asked.
+    unread: Mutex<BTreeSet<AgentId>>,
     /// The agents' volume reports, which also last for one session.
     pub volumes: VolumeReportBook,
     #[cfg(feature = "simulation")]
@@ -45,6 +47,7 @@ impl Default for OfferBook {
         Self {
             agents: Mutex::default(),
             changed: watch::Sender::new(0),
+            unread: Mutex::default(),
             volumes: VolumeReportBook::default(),
             #[cfg(feature = "simulation")]
             trusting: false,
@@ -66,6 +69,22 @@ impl OfferBook {
         self.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Changes an agent's entry, and records that.
+    fn change<R>(
+        &self,
+        agent_id: &AgentId,
+        change: impl FnOnce(&mut BTreeMap<AgentId, AgentOffer>) -> R,
+    ) -> R {
+        let result = change(&mut self.agents());
+        self.unread.lock().unwrap_or_else(PoisonError::into_inner).insert(agent_id.clone());
+        result
+    }
+
+    /// Returns the agents whose offer has changed since the previous call.
+    pub fn take_changed(&self) -> BTreeSet<AgentId> {
+        std::mem::take(&mut self.unread.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     /// Subscribes to offers being added or removed.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
@@ -74,13 +93,14 @@ impl OfferBook {
     /// Starts tracking an agent when its session begins. Offers older than generation `floor` are
     /// ignored.
     pub fn open(&self, agent_id: &AgentId, floor: u64) {
-        self.agents().insert(agent_id.clone(), AgentOffer { floor, ..AgentOffer::default() });
+        let entry = AgentOffer { floor, ..AgentOffer::default() };
+        self.change(agent_id, |agents| agents.insert(agent_id.clone(), entry));
         self.volumes.clear(agent_id);
     }
 
     /// Drops an agent's offer when its session ends.
     pub fn close(&self, agent_id: &AgentId) {
-        self.agents().remove(agent_id);
+        self.change(agent_id, |agents| agents.remove(agent_id));
         self.volumes.clear(agent_id);
         self.changed.send_modify(|n| *n += 1);
     }
@@ -88,15 +108,13 @@ impl OfferBook {
     /// Replaces an agent's offer. The offer is ignored if the agent has no session or the offer
     /// predates it.
     pub fn put(&self, offer: Offer) {
-        {
-            let mut agents = self.agents();
-            let Some(entry) = agents.get_mut(&offer.agent_id) else { return };
-            if offer.generation < entry.floor {
-                return;
+        self.change(&offer.agent_id.clone(), |agents| {
+            let entry = agents.get_mut(&offer.agent_id);
+            if let Some(entry) = entry.filter(|entry| offer.generation >= entry.floor) {
+                entry.pending.retain(|p| p.index > offer.generation);
+                entry.offer = Some(offer);
             }
-            entry.pending.retain(|p| p.index > offer.generation);
-            entry.offer = Some(offer);
-        }
+        });
         self.changed.send_modify(|n| *n += 1);
     }
 
@@ -106,12 +124,13 @@ impl OfferBook {
         if self.trusting {
             return;
         }
-        if let Some(entry) = self.agents().get_mut(agent_id) {
+        self.change(agent_id, |agents| {
+            let Some(entry) = agents.get_mut(agent_id) else { return };
             let generation = entry.offer.as_ref().map_or(0, |o| o.generation);
             if pending.index > generation {
                 entry.pending.push(pending);
             }
-        }
+        });
     }
 
     /// Returns one agent's offer minus pending placements.

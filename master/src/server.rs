@@ -545,8 +545,8 @@ impl LeaderLoops {
         [
             ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
             (
-                "agent liveness",
-                tokio::spawn(async move { dispatcher.watch(timeout, liveness_stop).await }),
+                "dispatcher",
+                tokio::spawn(async move { dispatcher.lead(timeout, liveness_stop).await }),
             ),
             ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
             (

@@ -16,8 +16,8 @@ const ADDRESSES_MAX: usize = 8;
 /// Maximum number of seeds. A seed is an address whose node is unknown, supplied by the user or by
 /// an earlier process.
 const SEEDS_MAX: usize = 16;
-/// Maximum number of nodes. Clusters are far smaller; this only limits what unknown hosts can add.
-const NODES_MAX: usize = 4096;
+/// Maximum number of nodes. It limits what unknown hosts can add.
+const NODES_MAX: usize = 16_384;
 
 /// The addresses of nodes that this node knows.
 #[derive(Debug)]
@@ -198,21 +198,38 @@ impl Directory {
 
     /// Returns all known nodes, ordered by ID.
     pub fn observations(&self) -> Vec<NodeObservation> {
+        self.observations_of(|_, _| true)
+    }
+
+    /// Returns the known nodes whose ID and role match, ordered by ID.
+    pub fn observations_of(
+        &self,
+        is_included: impl Fn(&NodeId, NodeRole) -> bool,
+    ) -> Vec<NodeObservation> {
         let inner = self.book();
         let to_observation = |(node_id, entry): (&NodeId, &Entry)| NodeObservation {
             node_id: node_id.clone(),
             role: entry.role,
             addresses: entry.addresses.iter().copied().collect(),
         };
-        inner.nodes.iter().map(to_observation).collect()
+        let included = inner.nodes.iter().filter(|(id, entry)| is_included(id, entry.role));
+        included.map(to_observation).collect()
     }
 
     /// Returns the addresses to report to node `to`. Loopback and link-local addresses are omitted
     /// unless `to` is on the same host, where no other address may exist.
     pub fn gossip(&self, to: &NodeId) -> Vec<NodeObservation> {
+        self.usable_by(to, self.observations())
+    }
+
+    /// Removes the addresses that [`Directory::gossip`] omits.
+    pub fn usable_by(
+        &self,
+        to: &NodeId,
+        mut observations: Vec<NodeObservation>,
+    ) -> Vec<NodeObservation> {
         let same_host =
             self.observed_addresses(to).first().is_some_and(|address| address.ip().is_loopback());
-        let mut observations = self.observations();
         for observation in &mut observations {
             observation.addresses.retain(|address| same_host || !is_host_local(address));
         }
@@ -222,9 +239,7 @@ impl Directory {
 
     /// Returns the masters from [`Directory::gossip`].
     pub fn master_gossip(&self, to: &NodeId) -> Vec<NodeObservation> {
-        let mut observations = self.gossip(to);
-        observations.retain(|observation| observation.role != NodeRole::Agent);
-        observations
+        self.usable_by(to, self.observations_of(|_, role| role != NodeRole::Agent))
     }
 
     /// Returns a receiver that is notified whenever an address or a node is added or removed.

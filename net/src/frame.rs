@@ -122,7 +122,16 @@ pub async fn write_chunked<T: Serialize>(
     writer: &mut (impl AsyncWrite + Unpin + ?Sized),
     value: &T,
 ) -> Result<(), FrameError> {
+    writer.write_all(&encode_chunked(value)?).await.map_err(FrameError::Write)
+}
+
+/// Returns the bytes that [`write_chunked`] writes, for a value that many peers receive.
+///
+/// # Errors
+/// When the value cannot be encoded.
+pub fn encode_chunked<T: Serialize>(value: &T) -> Result<Vec<u8>, FrameError> {
     let body = to_bytes(value).map_err(FrameError::Codec)?;
+    let mut frames = Vec::with_capacity(FRAME_HEADER_BYTES + body.len());
     let fits = body.len() <= FRAME_BYTES_MAX;
     if !fits {
         tracing::info!(bytes = body.len(), "sending a large message in chunks");
@@ -130,10 +139,10 @@ pub async fn write_chunked<T: Serialize>(
     let mut chunks = body.chunks(if fits { FRAME_BYTES_MAX } else { CHUNK_BYTES }).peekable();
     while let Some(chunk) = chunks.next() {
         let version = if chunks.peek().is_some() { FRAME_CONTINUED } else { FRAME_VERSION };
-        let frame = [&frame_header(chunk.len(), version), chunk].concat();
-        writer.write_all(&frame).await.map_err(FrameError::Write)?;
+        frames.extend_from_slice(&frame_header(chunk.len(), version));
+        frames.extend_from_slice(chunk);
     }
-    Ok(())
+    Ok(frames)
 }
 
 /// Writes one value as one frame.

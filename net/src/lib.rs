@@ -35,7 +35,8 @@ pub use discovery::{
 pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, issued_by};
 pub use forward::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
 pub use frame::{
-    FrameError, read_chunked, read_frame, read_frame_within, write_chunked, write_frame,
+    FrameError, encode_chunked, read_chunked, read_frame, read_frame_within, write_chunked,
+    write_frame,
 };
 pub use http_client::{Trust, certificate_valid_from, http_client};
 pub use join::{

@@ -1,10 +1,11 @@
 //! Scales apps that run on every node.
 
 use super::IdSource;
+use crate::changes::Scope;
 use crate::command::Command;
 use crate::labels::is_global;
 use crate::level;
-use crate::model::{Agent, App, DeploymentId, State};
+use crate::model::{Agent, App, AppId, DeploymentId, State};
 use crate::scaling::was_autoscaled;
 use crate::scheduler::AgentFit;
 
@@ -18,10 +19,11 @@ pub fn global_instances(state: &State, app: &App) -> u32 {
     u32::try_from(state.agents.values().filter(suits).count()).unwrap_or(u32::MAX)
 }
 
-/// Returns the commands that scale each global app to the number of suitable nodes. An app that a
+/// Returns the commands that scale each global app within `scope` to the number of suitable nodes. An app that a
 /// user has stopped stays stopped.
-pub fn scale_global(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
-    let apps = state.apps.values().filter(|_| state.level >= level::VOLUMES);
+pub fn scale_global(state: &State, scope: &Scope<AppId>, ids: &mut dyn IdSource) -> Vec<Command> {
+    let apps = scope.keys(state.apps.keys()).into_iter().filter_map(|id| state.apps.get(id));
+    let apps = apps.filter(|_| state.level >= level::VOLUMES);
     let global = apps.filter(|record| record.app.instances > 0 && is_global(&record.app));
     let unlocked = global
         .filter(|it| was_autoscaled(it) || state.deployments_touching(&it.app.id).next().is_none());

@@ -34,7 +34,7 @@ pub use rebalance::{
     REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_TIMEOUT_MS, REBALANCE_MOVES_MAX,
     REBALANCE_PAUSE_MS, cancel_rebalance, next_rebalance, rebalance,
 };
-pub use reconcile::reconcile;
+pub use reconcile::{drifted, reconcile, reconcile_drifted};
 pub use review::{next_available, next_deadline, roll_back_overdue};
 pub(crate) use review::{overdue, review};
 pub use stuck::{LAUNCH_TIMEOUT_MS, next_stuck, stuck};

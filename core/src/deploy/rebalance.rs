@@ -64,10 +64,8 @@ pub fn cancel_rebalance(state: &State, now: Time) -> Vec<Command> {
         task.rebalanced.is_some_and(|at| at.plus_ms(REBALANCE_MOVE_TIMEOUT_MS) <= now)
     };
     let is_locked = |app_id| held_by(state, app_id).next().is_some();
-    let migrating = state.instances.values().filter(|i| i.goal == Goal::Running);
-    let any_rebalanced = state.rebalanced().next().is_some();
-    let migrating =
-        migrating.filter(|_| any_rebalanced).filter_map(|i| Some((&i.app_id, i.task.as_ref()?)));
+    let migrating = state.instances.unsettled().filter(|i| i.goal == Goal::Running);
+    let migrating = migrating.filter_map(|i| Some((&i.app_id, i.task.as_ref()?)));
     let migrating = migrating.filter(|(_, task)| task.rebalanced.is_some());
     let cancelled = migrating.filter(|(app_id, task)| timed_out(task) || is_locked(*app_id));
     let ids: Vec<TaskId> = cancelled.map(|(_, task)| task.id.clone()).collect();
@@ -154,7 +152,9 @@ impl<'a> ClusterView<'a> {
     /// destination.
     fn task_to_spread(&self) -> Option<TaskId> {
         let gap = |app: &SettledApp<'_>, from: &AgentId| {
-            let min_count = self.targets.iter().map(|to| app.on(to)).min()?;
+            // Among more targets than the app has agents, one has none of its tasks.
+            let targets = self.targets.iter().take(app.spread.len() + 1);
+            let min_count = targets.map(|to| app.on(to)).min()?;
             app.on(from).checked_sub(min_count)
         };
         let mut uneven: Vec<(u32, &SettledApp<'a>, &AgentId)> = Vec::new();

@@ -3,10 +3,11 @@
 use super::instance_sets::InstanceSets;
 use super::select::has_valid_placement;
 use super::{IdSource, Moves, migration, scale, to_commands};
+use crate::changes::Scope;
 use crate::command::Command;
 use crate::model::{AppId, Deployment, Goal, Instance, State};
 use crate::scheduler::CapacityPlan;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Maintains the instance count of every app that no deployment touches, and migrates its misplaced
 /// tasks. Stopping instances do not count. Leftover instances of removed apps are stopped.
@@ -14,25 +15,34 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Tasks also migrate once their app's deployment steps are done, because another app in the
 /// deployment may await promotion indefinitely.
 pub fn reconcile(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
-    let touched = touched(state);
-    // One pass over all instances finds the few apps that need reconciling.
-    let mut desired: BTreeMap<&AppId, u32> = BTreeMap::new();
+    reconcile_drifted(state, &drifted(state, &Scope::All), ids)
+}
+
+/// Returns the apps within `scope` whose instance count differs from their definition.
+pub fn drifted(state: &State, scope: &Scope<AppId>) -> BTreeSet<AppId> {
     let active = |i: &&Instance| i.goal == Goal::Running && !state.is_inactive(&i.id);
-    for instance in state.instances.values().filter(active) {
-        *desired.entry(&instance.app_id).or_default() += 1;
-    }
+    let has_drifted = |id: &&AppId| {
+        let count = state.instances_of(id).filter(active).count();
+        state.apps.get(*id).is_some_and(|record| count != record.app.instances as usize)
+    };
+    scope.keys(state.apps.keys()).into_iter().filter(has_drifted).cloned().collect()
+}
+
+/// Like [`reconcile`], for a caller that keeps track of the [`drifted`] apps.
+pub fn reconcile_drifted(
+    state: &State,
+    drifted: &BTreeSet<AppId>,
+    ids: &mut dyn IdSource,
+) -> Vec<Command> {
+    let touched = touched(state);
     let misplaced: BTreeSet<&AppId> = state.misplaced().map(|(id, _)| id).collect();
-    let instance_count = |id: &AppId| desired.get(id).copied().unwrap_or_default();
     let is_unlocked = |id: &AppId| {
         !touched.contains(id) || (misplaced.contains(id) && held_by(state, id).next().is_none())
     };
-    let drifted = state
-        .apps
-        .iter()
-        .filter(|(id, r)| instance_count(id) != r.app.instances || misplaced.contains(id));
-    let drifted = drifted.map(|(id, _)| id);
+    let migrating = misplaced.iter().copied().filter(|id| state.apps.contains_key(*id));
+    let apps: BTreeSet<&AppId> = drifted.iter().chain(migrating).collect();
     let mut plan = None;
-    drifted
+    apps.into_iter()
         .chain(state.terminating.keys())
         .filter(|id| is_unlocked(id))
         .flat_map(|id| to_commands(state, id, moves(state, id, &mut plan), ids))

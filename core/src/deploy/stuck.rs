@@ -23,7 +23,7 @@ pub fn next_stuck(state: &State) -> Option<Time> {
 }
 
 fn launching(state: &State) -> impl Iterator<Item = (&Instance, Time)> {
-    let desired = state.instances.values().filter(|i| i.goal == Goal::Running);
+    let desired = state.instances.unsettled().filter(|i| i.goal == Goal::Running);
     desired.filter_map(|instance| {
         let task = instance.task.as_ref()?;
         let is_starting = matches!(task.state, TaskState::Staging | TaskState::Starting);

@@ -108,7 +108,7 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
 fn overdue(state: &State, now: Time) -> (Vec<InstanceId>, Option<Time>) {
     let (mut overdue_ids, mut next) = (Vec::new(), None::<Time>);
     for instance in
-        state.instances.values().filter(|run_instance| run_instance.goal == Goal::Running)
+        state.instances.unsettled().filter(|run_instance| run_instance.goal == Goal::Running)
     {
         let Owner::Job(run) = &instance.owner else { continue };
         let started = run.started.or(instance.task.as_ref().and_then(|task| task.started_at));

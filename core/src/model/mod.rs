@@ -61,6 +61,7 @@ pub use tasks::owner::*;
 pub use tasks::pod_status::*;
 pub use tasks::probing::*;
 pub use tasks::reservation::*;
+pub use tasks::table::*;
 pub use tasks::unreachable::*;
 pub use time::*;
 pub use user::*;

@@ -139,10 +139,7 @@ impl State {
         &'a self,
         agent_id: &'a AgentId,
     ) -> impl Iterator<Item = (&'a Instance, &'a Task)> {
-        self.instances
-            .values()
-            .filter_map(|i| i.task.as_ref().map(|t| (i, t)))
-            .filter(move |(_, t)| t.agent_id == *agent_id)
+        self.instances.on(agent_id).filter_map(|instance| Some((instance, instance.task.as_ref()?)))
     }
 
     /// Returns an agent's reported attributes with user overrides applied.
@@ -278,7 +275,7 @@ impl State {
     pub fn demands(&self, now: Time) -> Vec<Demand<'_>> {
         let mut waiting: Vec<(&Instance, &App)> = self
             .instances
-            .values()
+            .unsettled()
             .filter(|i| i.is_waiting())
             .filter_map(|i| {
                 let app = self.app_to_place(i)?;
@@ -332,11 +329,14 @@ impl State {
     /// Callers exclude tasks of other configurations, as Marathon does; otherwise an app that is
     /// `UNIQUE` per host could never be updated on a single-node cluster. Migrating tasks are
     /// excluded for the same reason: their replacements may need their slot in a constraint group.
-    fn places_of(&self, apps: &BTreeSet<&AppId>) -> BTreeMap<&AppId, Vec<(Time, TaskPlacement)>> {
-        let mut tasks: Vec<(&Instance, &Task)> = self
-            .instances
-            .values()
-            .filter(|i| apps.contains(&i.app_id) && !self.is_inactive(&i.id))
+    fn places_of<'a>(
+        &'a self,
+        apps: &BTreeSet<&'a AppId>,
+    ) -> BTreeMap<&'a AppId, Vec<(Time, TaskPlacement)>> {
+        let mut tasks: Vec<(&Instance, &Task)> = apps
+            .iter()
+            .flat_map(|app_id| self.instances_of(app_id))
+            .filter(|i| !self.is_inactive(&i.id))
             .filter_map(|i| Some((i, i.task.as_ref().filter(|t| t.misplaced.is_none())?)))
             .collect();
         tasks.sort_by_key(|(_, t)| t.staged_at);
@@ -357,7 +357,7 @@ impl State {
     /// time in the past would make the caller spin.
     pub fn next_wake(&self, now: Time) -> Option<Time> {
         self.instances
-            .values()
+            .unsettled()
             .filter(|i| i.is_waiting())
             .filter(|i| self.apps.contains_key(&i.app_id) || !i.owner.is_app())
             .map(|i| self.delay_of(i).until)

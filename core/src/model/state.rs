@@ -2,9 +2,9 @@
 
 use super::{
     Agent, AgentId, AgentSettings, App, AppId, Cluster, DataKey, Deployment, DeploymentId, Drain,
-    Failures, GroupChangeRecord, GroupId, GroupRecord, ImageName, Instance, InstanceId, JobName,
-    JobRecord, Node, NodeId, NodeTombstone, RetainedData, RollbackRecord, SecretRecord, TaskExit,
-    TaskFailure, Time, User, VolumeId,
+    Failures, GroupChangeRecord, GroupId, GroupRecord, ImageName, InstanceId, InstanceTable,
+    JobName, JobRecord, Node, NodeId, NodeTombstone, RetainedData, RollbackRecord, SecretRecord,
+    TaskExit, TaskFailure, Time, User, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -51,7 +51,7 @@ pub struct State {
     #[serde(default)]
     #[serde(rename = "leaving")]
     pub terminating: BTreeMap<AppId, AppRecord>,
-    pub instances: BTreeMap<InstanceId, Instance>,
+    pub instances: InstanceTable,
     pub deployments: BTreeMap<DeploymentId, Arc<Deployment>>,
     /// URLs, set by users, to which events are posted.
     #[serde(default)]

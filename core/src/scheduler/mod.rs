@@ -17,7 +17,7 @@ pub use crate::command::InstancePlacement;
 pub(crate) use capacity_plan::{AgentFit, CapacityPlan};
 pub(crate) use constraint::field_value;
 pub use forecast::{Forecast, INSTANCES_CONSIDERED_MAX, forecast, forecast_pending};
-pub use ports::enrich_offers;
+pub use ports::{enrich_offers, with_fixed_ports};
 pub use reason::Reason;
 pub use reserved::without_reserved;
 pub use run::run_pending_reason;
@@ -30,6 +30,7 @@ use crate::model::{
 use constraint::{Host, Rules, Tally};
 use devices::FreeDevices;
 use ports::FreePorts;
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,8 +62,24 @@ pub struct Unplaced {
 struct OpenOffer<'a> {
     offer: &'a Offer,
     free: Resources,
-    ports: FreePorts,
+    /// Computed on first use, because most offers are ruled out by their rank.
+    ports: OnceCell<FreePorts>,
+    fixed_ports: &'a BTreeSet<u16>,
+    port_seed: u64,
     devices: FreeDevices<'a>,
+}
+
+impl OpenOffer<'_> {
+    fn ports(&self) -> &FreePorts {
+        self.ports.get_or_init(|| FreePorts::new(self.offer, self.fixed_ports, self.port_seed))
+    }
+
+    fn take_ports(&mut self, app: &App) -> Vec<u16> {
+        let mut free = self.ports().clone();
+        let taken = free.take(&app.port_requests());
+        self.ports = free.into();
+        taken
+    }
 }
 
 /// Chooses an agent for each demand. It prefers agents on which the app has not failed, then those
@@ -78,7 +95,9 @@ pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Place
         .map(|offer| OpenOffer {
             offer,
             free: offer.free,
-            ports: FreePorts::new(offer, &fixed_ports, policy.port_seed),
+            ports: OnceCell::new(),
+            fixed_ports: &fixed_ports,
+            port_seed: policy.port_seed,
             devices: FreeDevices::of(offer),
         })
         .collect();
@@ -97,7 +116,7 @@ pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Place
                 placement.decisions.push(InstancePlacement {
                     instance_id: demand.instance_id.clone(),
                     agent_id: chosen.offer.agent_id.clone(),
-                    ports: chosen.ports.take(&demand.app.port_requests()),
+                    ports: chosen.take_ports(demand.app),
                     devices: chosen.devices.take(&demand.app.devices()),
                 });
             }
@@ -136,20 +155,22 @@ fn choose(
     let mut rejections = Vec::new();
     let mut best = None;
     for (index, candidate) in open_offers.iter().enumerate() {
-        let reasons = rejection_reasons(candidate, demand, tally, rules);
-        if reasons.is_empty() {
-            let offer = candidate.offer;
-            let key = (
-                demand.avoided.get(&offer.agent_id),
-                tally.tasks_on(&offer.hostname),
-                Reverse(free_score(&candidate.free, &max_free)),
-                &offer.agent_id,
-            );
-            if best.as_ref().is_none_or(|(best_key, _)| key < *best_key) {
-                best = Some((key, index));
-            }
+        let (offer, id) = (candidate.offer, &candidate.offer.agent_id);
+        let score = Reverse(free_score(&candidate.free, &max_free));
+        let is_better = |key| best.as_ref().is_none_or(|(best_key, _)| key < *best_key);
+        // The first comparison needs no lookups, and rules out most offers of a large cluster.
+        if !is_better((None, 0, score, id)) {
+            continue;
         }
-        rejections.push((candidate.offer.agent_id.clone(), reasons));
+        let key = (demand.avoided.get(id), tally.tasks_on(&offer.hostname), score, id);
+        if !is_better(key) {
+            continue;
+        }
+        match rejection_reasons(candidate, demand, tally, rules) {
+            reasons if reasons.is_empty() => best = Some((key, index)),
+            reasons if best.is_none() => rejections.push((id.clone(), reasons)),
+            _ => {}
+        }
     }
     best.map(|(_, index)| index).ok_or(rejections)
 }
@@ -259,7 +280,7 @@ fn rejection_reasons(
     if required.gpus > free.gpus {
         reasons.push(Reason::InsufficientGpus { need: required.gpus, free: free.gpus });
     }
-    if let Err(reason) = candidate.ports.check(&app.port_requests()) {
+    if let Err(reason) = candidate.ports().check(&app.port_requests()) {
         reasons.push(reason);
     }
     if let Err(missing) = candidate.devices.check(&app.devices()) {

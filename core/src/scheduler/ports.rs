@@ -5,6 +5,7 @@ use crate::model::{Demand, Offer, PortRange, PortRequest, Protocol, State, witho
 use std::collections::BTreeSet;
 
 /// Free ports of an offer during placement.
+#[derive(Clone)]
 pub(super) struct FreePorts {
     /// All free ports, for fixed port requests.
     all: Vec<PortRange>,
@@ -97,7 +98,7 @@ pub fn enrich_offers(state: &State, mut offers: Vec<Offer>, demands: &[Demand<'_
 /// Mesos never offers ports outside the range, so an app with `hostPort: 80` would stay pending
 /// forever even if port 80 is free, while Docker users expect it to work. Ports inside the range
 /// are left as offered, because the agent knows which of them are in use.
-pub(super) fn with_fixed_ports(
+pub fn with_fixed_ports(
     state: &State,
     mut offers: Vec<Offer>,
     demands: &[Demand<'_>],

@@ -74,30 +74,29 @@ impl MemberGroup {
     }
 }
 
-/// Builds the members of a state at `now`, sharing unchanged entries with `before`. An app without
-/// tasks is listed too, so that its names never fall through to another DNS server.
-pub fn members(state: &State, before: &Members, now: Time) -> Members {
+/// Returns an app's groups at `now`. An app without tasks has a group too, so that its names never
+/// fall through to another DNS server.
+pub(super) fn groups(state: &State, id: &AppId, now: Time) -> Vec<MemberGroup> {
+    let mut all = Vec::new();
     if state.overlay.range.is_none() {
-        return Members::new();
+        return all;
     }
-    let mut groups: BTreeMap<&AppId, Vec<MemberGroup>> = BTreeMap::new();
     // Parsing a definition is the expensive part, so it is done once per version.
-    let mut positions: BTreeMap<(&AppId, Time), usize> = BTreeMap::new();
-    for (id, record) in &state.apps {
-        if let Some(group) = MemberGroup::of(state, &record.app) {
-            groups.insert(id, vec![group]);
-            positions.insert((id, record.app.version), 0);
-        }
+    let mut positions: BTreeMap<Time, usize> = BTreeMap::new();
+    if let Some(record) = state.apps.get(id)
+        && let Some(group) = MemberGroup::of(state, &record.app)
+    {
+        all.push(group);
+        positions.insert(record.app.version, 0);
     }
-    for instance in state.instances.values() {
+    for instance in state.instances_of(id) {
         let (Some(held), Some(task), Some(app)) =
             (instance.address, &instance.task, state.app_of(instance))
         else {
             continue;
         };
-        let all = groups.entry(&instance.app_id).or_default();
         // A job run may override its job's definition, so its version does not identify it.
-        let known = positions.get(&(&instance.app_id, app.version));
+        let known = positions.get(&app.version);
         let position = known.copied().filter(|_| instance.owner.is_app()).or_else(|| {
             let group = MemberGroup::of(state, app)?;
             all.iter().position(|other| other.has_settings_of(&group)).or_else(|| {
@@ -106,7 +105,7 @@ pub fn members(state: &State, before: &Members, now: Time) -> Members {
             })
         });
         let Some(position) = position else { continue };
-        positions.insert((&instance.app_id, app.version), position);
+        positions.insert(app.version, position);
         let is_up = task.state == TaskState::Running && !state.is_unreachable(task);
         let readiness = is_up.then(|| match (instance.owner.is_app(), instance.goal) {
             (false, Goal::Running) => Readiness::Ready,
@@ -115,9 +114,5 @@ pub fn members(state: &State, before: &Members, now: Time) -> Members {
         let hostname = instance.id.hostname();
         all[position].tasks.push(Member { address: held.address, hostname, readiness });
     }
-    let shared = |(id, groups): (&AppId, Vec<MemberGroup>)| {
-        let cached = before.get(id).filter(|cached| ***cached == groups);
-        (id.clone(), cached.cloned().unwrap_or_else(|| groups.into()))
-    };
-    groups.into_iter().map(shared).collect()
+    all
 }

@@ -1,6 +1,7 @@
 //! The service table: where the tasks of each app can be reached. Every node has a copy, from which
 //! it serves DNS. No IO happens here.
 
+mod builder;
 mod cidr;
 mod cluster_network;
 mod dns;
@@ -11,13 +12,14 @@ mod ports;
 mod topology;
 mod traffic_split;
 
+pub use builder::TableBuilder;
 pub use cidr::Cidr;
 pub use cluster_network::{ClusterNetwork, OverlayNode, cluster_network};
 pub use dns::{DnsAnswer, DnsClient, DnsQuery, NAME_SERVER, NetworkTask};
 pub use dns::{DnsRecords, SrvTarget, ZONE, fingerprint, label_of, name_of};
 pub use exposure::{closed_host_ports, published_service_ports};
 pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
-pub use members::{Member, MemberGroup, Members, members};
+pub use members::{Member, MemberGroup, Members};
 pub use ports::{Balance, PortExposure, PortOptions, VIP_RANGE, Vip};
 pub(crate) use ports::{can_be_woken, options, restricted_host_ports};
 pub use topology::{ServedPort, Topology};
@@ -170,41 +172,23 @@ impl Service {
     }
 }
 
-/// Builds the services of a state at `now`, sharing unchanged ones with `before`. Also returns the
-/// next time at which they change even if the state does not.
-pub fn services(
-    state: &State,
-    before: &BTreeMap<AppId, Arc<Service>>,
-    now: Time,
-) -> (BTreeMap<AppId, Arc<Service>>, Option<Time>) {
+/// Returns an app's backends at `now`, and the next time at which they change even if the state does
+/// not.
+fn backends(state: &State, id: &AppId, now: Time) -> (Vec<Backend>, Option<Time>) {
     let mut next: Option<Time> = None;
-    let mut backends: BTreeMap<&AppId, Vec<Versioned>> = BTreeMap::new();
-    for instance in state.instances.values() {
+    let mut tasks: Vec<Versioned> = Vec::new();
+    for instance in state.instances_of(id) {
         if let Some((backend, ready_at)) = backend(state, instance, now) {
             next = next.into_iter().chain(ready_at).min();
-            let versioned = (backend, state.is_current(instance));
-            backends.entry(&instance.app_id).or_default().push(versioned);
+            tasks.push((backend, state.is_current(instance)));
         }
     }
-    for deployment in state.deployments.values() {
-        for (id, rollout) in deployment.rollouts.iter().filter(|(_, rollout)| rollout.is_staged()) {
-            if let (Some(tasks), Some(record)) = (backends.get_mut(id), state.apps.get(id)) {
-                traffic_split::weigh(&record.app, rollout, tasks);
-            }
-        }
+    if let (Some(rollout), Some(record)) = (state.staged_rollout(id), state.apps.get(id))
+        && !tasks.is_empty()
+    {
+        traffic_split::weigh(&record.app, rollout, &mut tasks);
     }
-    let ports = all_ports(state);
-    let owners = PortOwners::of(state, &ports);
-    let mut table = BTreeMap::new();
-    for (id, app_ports) in &ports {
-        let mut ports = app_ports.clone();
-        ports.iter_mut().for_each(|port| port.conflicts = owners.taken(id, port));
-        let tasks = backends.remove(id).unwrap_or_default().into_iter();
-        let service = Service { ports, backends: tasks.map(|(task, _)| task).collect() };
-        let cached = before.get(*id).filter(|cached| ***cached == service);
-        table.insert((*id).clone(), cached.cloned().unwrap_or_else(|| service.into()));
-    }
-    (table, next)
+    (tasks.into_iter().map(|(task, _)| task).collect(), next)
 }
 
 /// Returns an app's ports, with the apps that won any port conflicts.
@@ -216,9 +200,9 @@ pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
     ports
 }
 
-fn all_ports(state: &State) -> BTreeMap<&AppId, Vec<ServicePort>> {
+fn all_ports(state: &State) -> BTreeMap<AppId, Vec<ServicePort>> {
     let apps = state.apps.iter();
-    apps.map(|(id, record)| (id, ports::ports(&record.app, &networks(state, &record.app))))
+    apps.map(|(id, record)| (id.clone(), ports::ports(&record.app, &networks(state, &record.app))))
         .collect()
 }
 

@@ -332,11 +332,10 @@ struct PortOwner<'a> {
 impl<'a> PortOwners<'a> {
     /// Assigns each port to the oldest app that uses it. Apps with the same virtual address share
     /// the port.
-    pub fn of(state: &State, ports: &'a BTreeMap<&'a AppId, Vec<ServicePort>>) -> PortOwners<'a> {
+    pub fn of(state: &State, ports: &'a BTreeMap<AppId, Vec<ServicePort>>) -> PortOwners<'a> {
         let mut owners = PortOwners::default();
         for (app, ports) in ports {
-            let Some(record) = state.apps.get(*app) else { continue };
-            let since = record.versions.first().unwrap_or(&record.app).version;
+            let Some(since) = oldest_version(state, app) else { continue };
             for (port, number) in
                 ports.iter().flat_map(|port| port.numbers().map(move |n| (port, n)))
             {
@@ -370,6 +369,11 @@ impl<'a> PortOwners<'a> {
         }
         conflicts
     }
+}
+
+/// Returns the age by which an app wins a port conflict.
+pub(super) fn oldest_version(state: &State, app: &AppId) -> Option<Time> {
+    state.apps.get(app).map(|record| record.versions.first().unwrap_or(&record.app).version)
 }
 
 /// Returns, for each transport of a protocol, whether it is UDP.

@@ -119,8 +119,12 @@ fn affects_constraints(previous: &Agent, current: &Agent) -> bool {
 /// Updates an agent's tasks with its current name and address.
 fn rename_tasks(state: &mut State, agent_id: &AgentId) {
     let Some(Agent { name, reach, .. }) = state.agents.get(agent_id).cloned() else { return };
-    let tasks = state.instances.values_mut().filter_map(|instance| instance.task.as_mut());
-    for task in tasks.filter(|task| task.agent_id == *agent_id) {
+    let tasks = state.tasks_on(agent_id);
+    let outdated = tasks.filter(|(_, task)| task.host != name || task.reach != reach);
+    for id in outdated.map(|(instance, _)| instance.id.clone()).collect::<Vec<_>>() {
+        let Some(task) = state.instances.get_mut(&id).and_then(|it| it.task.as_mut()) else {
+            continue;
+        };
         task.host.clone_from(&name);
         task.reach.clone_from(&reach);
     }

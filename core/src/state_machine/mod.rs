@@ -59,6 +59,7 @@ pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> 
     // leader's.
     state.now = state.now.max(entry.now);
     state.applied_index = entry.index;
+    state.instances.reindex();
     let mut events = dispatch(state, &entry.command)?;
     let definitions = deployed_definitions(state, &entry.command);
     networks::follow(state, &entry.command, &definitions);

@@ -160,7 +160,7 @@ fn handle_exit(
         return instances::retire(state, id, events);
     };
     if task.state == TaskState::Finished && completes(state, app) {
-        state.instances.entry(id.clone()).and_modify(|instance| instance.completed = true);
+        state.instances.get_mut(id).into_iter().for_each(|instance| instance.completed = true);
     } else if task.state.delays_launch() {
         let (strategy, is_stable_version) = (app.backoff, is_stable && !record.is_current(version));
         delay_launch(state, &app_id, &strategy, is_stable_version);

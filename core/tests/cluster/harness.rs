@@ -2,12 +2,14 @@
 //! nothing changes, and reports task statuses. Ids are sequential, and only the test advances the
 //! clock.
 
+use bramble_core::changes::Changes;
 use bramble_core::command::{AppChange, Command, Entry, Rejection};
 use bramble_core::deploy::{self, IdSource};
 use bramble_core::event::Event;
 use bramble_core::level::LEVEL;
 use bramble_core::model::*;
 use bramble_core::scheduler::{self, Policy};
+use bramble_core::services::TableBuilder;
 use bramble_core::state_machine::apply;
 use proptest::prelude::ProptestConfig;
 use std::collections::BTreeMap;
@@ -27,6 +29,7 @@ impl IdSource for Counter {
 }
 
 pub struct TestCluster {
+    table: Option<TableBuilder>,
     pub state: State,
     pub ids: Counter,
     pub clock: u64,
@@ -169,6 +172,7 @@ impl TestCluster {
     /// A cluster without agents.
     pub fn empty() -> Self {
         Self {
+            table: None,
             state: State::default(),
             ids: Counter::default(),
             clock: 1_000_000,
@@ -213,11 +217,28 @@ impl TestCluster {
             requester: None,
         };
         self.entries.push(entry.clone());
+        let mut changes = Changes::default();
+        changes.record_command(&self.state, &entry.command);
         let result = apply(&mut self.state, &entry);
+        changes.record_instances(&mut self.state);
+        self.check_service_table(&changes);
         if let Ok(events) = &result {
             self.events.extend(events.iter().cloned());
         }
         result
+    }
+
+    /// Checks that the recorded changes suffice to update the table. Skipped in large clusters.
+    fn check_service_table(&mut self, changes: &Changes) {
+        let (state, now) = (&self.state, self.state.now);
+        if state.instances.len() + state.apps.len() > 40 {
+            self.table = None;
+            return;
+        }
+        let fresh = TableBuilder::of(state, now);
+        let Some(table) = &mut self.table else { return self.table = Some(fresh) };
+        table.update(state, &changes.apps, now);
+        assert_eq!((&table.services, &table.members), (&fresh.services, &fresh.members));
     }
 
     pub fn must(&mut self, command: Command) -> Vec<Event> {

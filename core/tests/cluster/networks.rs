@@ -92,8 +92,8 @@ fn addresses(cluster: &TestCluster, id: &str) -> Vec<Ipv4Addr> {
 fn table(cluster: &TestCluster) -> ServiceTable {
     let (state, now) = (&cluster.state, Time(cluster.clock));
     ServiceTable {
-        services: services::services(state, &BTreeMap::new(), now).0,
-        members: services::members(state, &BTreeMap::new(), now),
+        services: services::TableBuilder::of(state, now).services,
+        members: services::TableBuilder::of(state, now).members,
         cluster: services::cluster_network(state, now).0.into(),
         ..<_>::default()
     }

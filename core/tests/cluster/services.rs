@@ -2,7 +2,7 @@
 
 use crate::harness::{TestCluster, agent, app};
 use bramble_core::model::{App, AppId, PortDefinition, Protocol, Time};
-use bramble_core::services::{ports_of, services};
+use bramble_core::services::{TableBuilder, ports_of};
 use std::collections::BTreeMap;
 
 fn with_port(name: &str, port: u16, labels: &[(&str, &str)]) -> App {
@@ -65,7 +65,7 @@ fn a_canary_gets_its_share_of_the_connections() {
             cluster.obey();
             cluster.clock += 1000;
         }
-        let (services, _) = services(&cluster.state, &BTreeMap::new(), Time(u64::MAX));
+        let services = TableBuilder::of(&cluster.state, Time(u64::MAX)).services;
         let service = services[&AppId::new("/a")].clone();
         service.serving().map(|task| task.weight).collect::<Vec<_>>()
     };

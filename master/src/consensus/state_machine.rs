@@ -74,12 +74,13 @@ impl StateMachine {
     /// A reader that waits for this index must see all of the entry's commands. Rejected and empty
     /// entries also advance the index.
     fn apply_batch(&self, index: u64, batch: Batch) -> Outcomes {
-        self.store.write(|state| {
+        self.store.write_recorded(|state, changes| {
             let mut all = Vec::new();
             let mut outcomes = Vec::with_capacity(batch.0.len());
             for proposal in batch.0 {
                 let Proposal { now, command, requester } = proposal;
                 let entry = command::Entry { index, now, command, requester };
+                changes.record_command(state, &entry.command);
                 let outcome = (self.apply)(state, &entry);
                 if let Ok(events) = &outcome {
                     all.extend_from_slice(events);

@@ -19,7 +19,7 @@ const LAG_MAX: u64 = 100;
 
 /// Adjusts the membership until `stop` is cancelled.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
-    let mut changes = control.store.watch();
+    let mut changes = control.store.watch_cluster();
     let since = Instant::now();
     loop {
         changes.mark_unchanged();

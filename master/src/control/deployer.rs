@@ -1,10 +1,13 @@
 //! The deployer loop. It is the only loop that changes instance goals and advances deployments.
 
 use super::{Control, RETRY_MS, sleep_or_never};
+use crate::debounce::Debounce;
+use crate::store::Subscription;
+use bramble_core::changes::Scope;
 use bramble_core::command::Command;
 use bramble_core::deploy::{self, IdSource};
 use bramble_core::lease::{LEASE_MARGIN_MS, LEASE_MS};
-use bramble_core::model::{AgentId, State, Time};
+use bramble_core::model::{AgentId, AppId, State, Time};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,6 +26,11 @@ const NEW_LEADER_GRACE_MS: u64 = 10_000;
 /// How long this leader must have seen an agent as unreachable before its leases count as expired.
 const LEASE_EXPIRY: Duration = Duration::from_millis(LEASE_MS + LEASE_MARGIN_MS);
 
+/// Looking for a task to rebalance examines the whole cluster. It is delayed by this multiple of the
+/// time that it takes, up to a limit.
+const REBALANCE_DELAY_FACTOR: u32 = 100;
+const REBALANCE_DELAY_MAX: Duration = Duration::from_secs(5);
+
 /// Generates random ids on the leader. `core` takes its id source as a parameter.
 struct RandomIds;
 
@@ -35,10 +43,15 @@ impl IdSource for RandomIds {
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
     let grace_ends_at = Instant::now() + Duration::from_millis(NEW_LEADER_GRACE_MS);
-    let mut unreachable = UnreachableSince::default();
+    let mut deployer = Deployer {
+        subscription: control.store.subscribe(),
+        scope: Scope::default(),
+        unreachable: UnreachableSince::default(),
+        rebalancing: Debounce::new(REBALANCE_DELAY_FACTOR, REBALANCE_DELAY_MAX),
+    };
     loop {
         changes.mark_unchanged();
-        let pass = reconcile(control, grace_ends_at, &mut unreachable);
+        let pass = reconcile(control, grace_ends_at, &mut deployer);
         if pass.commands.is_empty() {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -55,6 +68,15 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             }
         }
     }
+}
+
+/// The state that one pass leaves to the next.
+struct Deployer {
+    subscription: Subscription,
+    /// The apps that have changed, or that still needed work after the last pass.
+    scope: Scope<AppId>,
+    unreachable: UnreachableSince,
+    rebalancing: Debounce,
 }
 
 struct DeployPass {
@@ -103,10 +125,11 @@ impl UnreachableSince {
 fn reconcile(
     control: &Control,
     grace_ends_at: Instant,
-    unreachable: &mut UnreachableSince,
+    Deployer { subscription, scope, unreachable, rebalancing }: &mut Deployer,
 ) -> DeployPass {
     let grace_remaining = grace_ends_at.saturating_duration_since(Instant::now());
-    control.store.read(|state| {
+    control.store.read_changes(subscription, |state, changes| {
+        scope.merge(&changes.apps);
         // Use the clock, because a deadline may pass while no entry is applied.
         let now = control.store.now();
         unreachable.update(state);
@@ -131,15 +154,26 @@ fn reconcile(
         }
         commands.extend(deploy::expired(state, now));
         commands.extend(deploy::cancel_rebalance(state, now));
-        if control.rebalance && grace_remaining.is_zero() {
-            commands.extend(deploy::rebalance(state, now));
+        let rebalanced = rebalancing.run(|| {
+            if control.rebalance && grace_remaining.is_zero() {
+                commands.extend(deploy::rebalance(state, now));
+            }
+            deploy::next_rebalance(state, now).map(|at| at.since_ms(now).max(1))
+        });
+        let until_rebalance = rebalanced.map_or_else(Some, |next_ms| {
+            next_ms.map(|ms| Duration::from_millis(ms).max(grace_remaining))
+        });
+        let (scalings, drifted) = (deploy::scale_global(state, scope, &mut RandomIds), deploy::drifted(state, scope));
+        debug_assert_eq!(drifted, deploy::drifted(state, &Scope::All), "a change was not recorded");
+        let is_scaling = !scalings.is_empty();
+        commands.extend(scalings);
+        commands.extend(deploy::reconcile_drifted(state, &drifted, &mut RandomIds));
+        // Keep the scope until the commands have succeeded.
+        if !is_scaling {
+            *scope = Scope::Only(drifted);
         }
-        commands.extend(deploy::scale_global(state, &mut RandomIds));
-        commands.extend(deploy::reconcile(state, &mut RandomIds));
         let until_unreachable = deploy::next_unreachable_deadline(state, now).map(|at| at.since_ms(now).max(1));
         let until_unreachable = until_unreachable.map(Duration::from_millis);
-        let until_rebalance = deploy::next_rebalance(state, now).map(|at| at.since_ms(now).max(1));
-        let until_rebalance = until_rebalance.map(|ms| Duration::from_millis(ms).max(grace_remaining));
         let deadlines =
             [deploy::next_deadline(state), deploy::next_stuck(state), deploy::next_expiry(state)];
         let deadline = deadlines.into_iter().flatten().min().map(|deadline| {

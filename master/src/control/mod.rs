@@ -11,6 +11,7 @@ mod jobs;
 mod level;
 mod load;
 mod metric;
+mod offer_cache;
 mod scheduler;
 mod volumes;
 

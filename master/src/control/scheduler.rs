@@ -1,12 +1,16 @@
 //! The scheduler: matches pending instances with current offers, and offers the rest to
 //! frameworks.
 
+use super::offer_cache::OfferCache;
 use super::{Control, RETRY_MS, sleep_or_never};
+use crate::debounce::Debounce;
 use crate::offers::Pending;
+use crate::store::Subscription;
 use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::event::Event;
 use bramble_core::model::{InstanceId, Resources};
 use bramble_core::scheduler::{self, Placement, Policy};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -19,17 +23,34 @@ const POLL_INTERVAL_MS: u64 = 5_000;
 /// state is up to date.
 const REJECTED_RETRY_MS: u64 = 50;
 
+/// Allocating to frameworks examines the whole cluster. It is delayed by this multiple of the time
+/// that it takes, up to a limit, so that it does not hold up the placement of apps.
+const ALLOCATION_DELAY_FACTOR: u32 = 3;
+const ALLOCATION_DELAY_MAX: Duration = Duration::from_millis(500);
+
+/// The state that one pass leaves to the next.
+struct Scheduler {
+    subscription: Subscription,
+    offers: OfferCache,
+    allocation: Debounce,
+    round: u64,
+}
+
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
     let mut offers = control.offers.watch();
     let mut frameworks = control.frameworks.watch();
-    let mut round = 0u64;
+    let mut scheduler = Scheduler {
+        subscription: control.store.subscribe(),
+        offers: OfferCache::default(),
+        allocation: Debounce::new(ALLOCATION_DELAY_FACTOR, ALLOCATION_DELAY_MAX),
+        round: 0,
+    };
     loop {
         changes.mark_unchanged();
         offers.mark_unchanged();
         frameworks.mark_unchanged();
-        round += 1;
-        let pass = schedule(control, round);
+        let pass = schedule(control, &mut scheduler);
         if let Some(pause) = assign(control, pass.placement.decisions, &pass.needs).await {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -55,23 +76,35 @@ struct SchedulePass {
     next_ms: Option<u64>,
 }
 
-fn schedule(control: &Control, round: u64) -> SchedulePass {
-    let offers = control.offers.current();
-    control.store.read(|state| {
+fn schedule(
+    control: &Control,
+    Scheduler { subscription, offers, allocation, round }: &mut Scheduler,
+) -> SchedulePass {
+    *round += 1;
+    control.store.read_changes(subscription, |state, changes| {
+        if changes.apps.is_all() {
+            offers.invalidate();
+        }
         // Use the clock, because a launch delay may end while no entry is applied.
         let now = control.store.now();
         let mut demands = state.demands(now);
-        let offers =
-            scheduler::without_reserved(state, scheduler::of_reachable_agents(state, offers));
-        let offers = scheduler::enrich_offers(state, offers, &demands);
+        let mut offers = match demands.is_empty() && !control.frameworks.has_schedulers() {
+            true => Cow::default(),
+            false => Cow::from(offers.current(&control.offers, state)),
+        };
+        if demands.iter().flat_map(|it| it.app.port_requests()).any(|it| it.fixed.is_some()) {
+            offers = scheduler::with_fixed_ports(state, offers.into_owned(), &demands).into();
+        }
         control.frameworks.restrict(state, &offers, &mut demands, now);
-        let placement = scheduler::place(&offers, &demands, &Policy { port_seed: round });
+        let placement = scheduler::place(&offers, &demands, &Policy { port_seed: *round });
         let requirements = demands
             .iter()
             .map(|demand| (demand.instance_id.clone(), demand.app.resources))
             .collect();
         control.diagnostics.record_placement(&placement, &offers, now);
-        let next_round = control.frameworks.allocate(state, &offers, (&demands, &placement), now);
+        let next_round = allocation
+            .run(|| control.frameworks.allocate(state, &offers, (&demands, &placement), now))
+            .unwrap_or_else(|delay| Some(now.plus_ms(delay.as_millis() as u64)));
         let wakes = state.next_wake(now).into_iter().chain(next_round);
         let retry_ms = (!placement.refused.is_empty()).then_some(POLL_INTERVAL_MS);
         let next_ms = wakes.map(|at| at.since_ms(now).max(1)).chain(retry_ms).min();

@@ -13,12 +13,19 @@ use std::collections::BTreeMap;
 pub(super) struct SentAssignments {
     generation: Option<u64>,
     tasks: BTreeMap<TaskId, (bool, Time)>,
+    /// The tasks that still run for the gateways' sake, each with a log index at which it was due to
+    /// stop.
+    draining: BTreeMap<TaskId, u64>,
 }
 
 impl SentAssignments {
     /// Clears the record, so that the next set is complete rather than a diff.
     pub(super) fn reset(&mut self) {
         *self = Self::default();
+    }
+
+    pub(super) fn has_draining_tasks(&self) -> bool {
+        !self.draining.is_empty()
     }
 
     /// Returns the next set for `agent_id`, or `None` if nothing has changed. A task that is due to
@@ -28,21 +35,20 @@ impl SentAssignments {
         state: &State,
         agent_id: &AgentId,
         vault: &Vault,
-        is_routed_to: impl Fn(&TaskId) -> bool,
+        is_routed_to: impl Fn(&TaskId, u64) -> bool,
     ) -> Option<AssignmentSet> {
         let mut tasks = BTreeMap::new();
         let mut upserts: Vec<Assignment> = Vec::new();
         let mut reported = BTreeMap::new();
-        for instance in state.instances.values() {
-            let Some(task) = &instance.task else { continue };
-            if task.agent_id != *agent_id || task.state.is_terminal() {
-                continue;
-            }
+        let draining = std::mem::take(&mut self.draining);
+        for (instance, task) in state.tasks_on(agent_id).filter(|it| !it.1.state.is_terminal()) {
+            let stopped_at = draining.get(&task.id).copied().unwrap_or(state.applied_index);
             let mut desired = (instance.goal == Goal::Running, instance.assigned_version());
             if let Some(before @ (true, _)) = self.tasks.get(&task.id)
                 && !desired.0
-                && is_routed_to(&task.id)
+                && is_routed_to(&task.id, stopped_at)
             {
+                self.draining.insert(task.id.clone(), stopped_at);
                 desired = *before;
             }
             if self.tasks.get(&task.id) != Some(&desired) {

@@ -109,9 +109,9 @@ impl Sources {
 }
 
 impl Dispatcher {
-    /// Makes every session check its certificates, which an idle session would never do.
+    /// Checks the certificates, which an idle cluster would never do.
     pub fn recheck_certificates(&self) {
-        // Sessions run a full pass whenever the challenge is reported as changed.
+        // The publisher runs a full pass whenever the challenge is reported as changed.
         self.acme_challenge.send_modify(|_| {});
     }
 }

@@ -1,6 +1,7 @@
 //! Handles the frames that an agent sends in its session.
 
-use super::session::Outbound;
+use super::gateways::Gateway;
+use super::updates::Outbound;
 use super::{DispatchError, Dispatcher, holders};
 use bramble_core::command::Command;
 use bramble_core::model::{AgentId, TaskStatus};
@@ -17,13 +18,13 @@ const FRAMES_AHEAD_MAX: usize = 64;
 /// Reads the agent's frames until the agent closes the stream.
 pub(super) async fn listen(
     dispatcher: &Dispatcher,
-    agent_id: &AgentId,
+    peer: (&AgentId, Option<&Gateway<'_>>),
     receive: impl AsyncRead + Unpin,
     outbox: mpsc::Sender<Outbound>,
     lease_requests: mpsc::Sender<u64>,
 ) -> Result<(), DispatchError> {
     let (ahead, frames) = mpsc::channel(FRAMES_AHEAD_MAX);
-    let processing = process_frames(dispatcher, agent_id, frames, outbox, lease_requests);
+    let processing = process_frames(dispatcher, peer, frames, outbox, lease_requests);
     tokio::pin!(processing);
     tokio::select! {
         result = &mut processing => return result,
@@ -46,7 +47,7 @@ async fn read_ahead(
 
 async fn process_frames(
     dispatcher: &Dispatcher,
-    agent_id: &AgentId,
+    peer: (&AgentId, Option<&Gateway<'_>>),
     mut frames: mpsc::Receiver<ToMaster>,
     outbox: mpsc::Sender<Outbound>,
     lease_requests: mpsc::Sender<u64>,
@@ -54,7 +55,7 @@ async fn process_frames(
     let mut batch = Vec::new();
     while frames.recv_many(&mut batch, FRAMES_AHEAD_MAX).await > 0 {
         for frame in merged(batch.drain(..)) {
-            if let Some(reply) = handle_frame(dispatcher, agent_id, frame, &lease_requests).await?
+            if let Some(reply) = handle_frame(dispatcher, peer, frame, &lease_requests).await?
                 && outbox.send(reply).await.is_err()
             {
                 return Ok(());
@@ -83,7 +84,7 @@ fn merged(batch: impl Iterator<Item = ToMaster>) -> Vec<ToMaster> {
 /// Handles a frame and returns the response, if any.
 async fn handle_frame(
     dispatcher: &Dispatcher,
-    agent_id: &AgentId,
+    (agent_id, gateway): (&AgentId, Option<&Gateway<'_>>),
     message: ToMaster,
     lease_requests: &mpsc::Sender<u64>,
 ) -> Result<Option<Outbound>, DispatchError> {
@@ -93,9 +94,7 @@ async fn handle_frame(
         ToMaster::Offer(offer) => {
             tracing::warn!(%agent_id, other = %offer.agent_id, "ignoring offer on behalf of another agent");
         }
-        ToMaster::TableApplied(number) => dispatcher.applied_tables.send_modify(|applied| {
-            applied.entry(agent_id.clone()).and_modify(|current| *current = number);
-        }),
+        ToMaster::TableApplied(number) => gateway.iter().for_each(|it| it.set_applied(number)),
         ToMaster::Statuses(statuses) => {
             let key =
                 |s: &TaskStatus| StatusKey { task_id: s.task_id.clone(), sequence: s.sequence };

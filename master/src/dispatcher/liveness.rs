@@ -32,6 +32,12 @@ const PROBE_TTL: Duration = Duration::from_secs(5);
 /// Minimum time for which the previous leader must have been silent before an election.
 const ELECTION_SILENCE: Duration = Duration::from_millis(500);
 
+/// The extra time that a new leader allows for each agent of the cluster, because all of them
+/// reconnect at once.
+const RECONNECT_ALLOWANCE: Duration = Duration::from_millis(10);
+/// The pause after a session has started or ended, as a multiple of the time that a pass takes.
+const PAUSE_FACTOR: u32 = 10;
+
 /// The liveness state of one agent.
 #[derive(Clone, Copy, Debug)]
 struct AgentLiveness {
@@ -48,7 +54,7 @@ struct AgentLiveness {
 
 impl Dispatcher {
     /// Monitors the agents until `stop` is cancelled. Runs only on the leader.
-    pub async fn watch(self: Arc<Self>, timeout: Duration, stop: CancellationToken) {
+    pub(super) async fn monitor(self: Arc<Self>, timeout: Duration, stop: CancellationToken) {
         let mut sessions = self.changed.subscribe();
         let mut watched: BTreeMap<AgentId, AgentLiveness> = BTreeMap::new();
         let mut probes = JoinSet::new();
@@ -56,7 +62,10 @@ impl Dispatcher {
         // Agents that no node could reach, each with its incarnation at that time.
         let mut dropouts: BTreeMap<AgentId, u64> = BTreeMap::new();
         self.poll_sessions(&mut watched, Instant::now());
+        let allowance = RECONNECT_ALLOWANCE * u32::try_from(watched.len()).unwrap_or(u32::MAX);
         for liveness in watched.values_mut().filter(|liveness| liveness.disconnected_at.is_some()) {
+            liveness.last_contact += allowance;
+            liveness.disconnected_at = Some(liveness.last_contact);
             liveness.last_contact = liveness
                 .last_contact
                 .checked_sub(ELECTION_SILENCE)
@@ -66,6 +75,7 @@ impl Dispatcher {
             sessions.mark_unchanged();
             let now = Instant::now();
             self.poll_sessions(&mut watched, now);
+            let next_pass = now + now.elapsed() * PAUSE_FACTOR;
             self.record_dropouts(&mut dropouts, &watched).await;
             let tolerance_ms = self.store.read(|state| state.settings.dropout_tolerance_ms);
             let timeout = timeout.max(Duration::from_millis(tolerance_ms.unwrap_or_default()));
@@ -100,7 +110,7 @@ impl Dispatcher {
             };
             tokio::select! {
                 () = stop.cancelled() => return,
-                changed = sessions.changed() => if changed.is_err() { return },
+                Ok(()) = sessions.changed() => tokio::time::sleep_until(next_pass).await,
                 Some(finished) = probes.join_next() => if let Ok((agent_id, reachability)) = finished {
                     self.handle_probe_result(&agent_id, reachability, &mut watched, &mut dropouts).await;
                 },

@@ -7,6 +7,8 @@
 mod agent_link;
 mod assignments;
 mod certificates;
+mod changes;
+mod gateways;
 mod holders;
 mod image_copies;
 mod inbound;
@@ -17,6 +19,7 @@ mod services;
 mod session;
 #[cfg(feature = "simulation")]
 mod simulated;
+mod updates;
 mod volumes;
 
 use crate::callers::Callers;
@@ -35,17 +38,19 @@ use bramble_core::services::AcmeChallenge;
 use bramble_net::{self as frame, CloseReason, Directory, FrameError, Link, Links};
 use bramble_protocol::message::{StreamRequest, ToAgent};
 pub use certificates::{Certificates, Origin, ServedCertificate};
+use changes::ClusterFacts;
+use gateways::Gateways;
 use lease::Prover;
 use services::ServiceFeed;
-use session::Outbound;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
+use updates::Outbound;
 
 /// QUIC close codes that the master sends.
 const CLOSE_REJECTED: u32 = 1;
@@ -97,8 +102,10 @@ pub struct Dispatcher {
     prover: Prover,
     services: ServiceFeed,
     certificates: Certificates,
-    /// The version of the service table that each gateway has applied.
-    applied_tables: watch::Sender<BTreeMap<AgentId, u64>>,
+    gateways: Gateways,
+    /// `None` while this master is not the leader.
+    facts: watch::Sender<Option<Arc<ClusterFacts>>>,
+    large_updates: Semaphore,
     /// The ACME challenge response that gateways serve.
     acme_challenge: watch::Sender<Option<AcmeChallenge>>,
     leadership: watch::Receiver<Leadership>,
@@ -124,6 +131,8 @@ struct Session {
     /// Cancelled when this master loses leadership. The session ends, but other streams on the
     /// connection continue.
     dismissed: CancellationToken,
+    /// Notified when the agent's tasks or volumes have changed.
+    wake: Arc<Notify>,
 }
 
 impl Session {
@@ -154,7 +163,9 @@ impl Dispatcher {
             prover: Prover::new(proof),
             services: ServiceFeed::default(),
             certificates: Certificates::default(),
-            applied_tables: watch::Sender::default(),
+            gateways: Gateways::default(),
+            facts: watch::Sender::default(),
+            large_updates: Semaphore::new(updates::LARGE_UPDATES_MAX),
             acme_challenge: watch::Sender::default(),
             leadership,
             directory,
@@ -181,14 +192,30 @@ impl Dispatcher {
         self
     }
 
+    /// Runs the leader's loops until `stop` is cancelled. `timeout` is how long an agent may be
+    /// without a session.
+    pub async fn lead(self: Arc<Self>, timeout: Duration, stop: CancellationToken) {
+        let (router, publisher) = (self.clone(), self.clone());
+        let (router_stop, publisher_stop) = (stop.clone(), stop.clone());
+        let mut loops = tokio::task::JoinSet::new();
+        loops.spawn(async move { router_stop.run_until_cancelled(router.route_changes()).await });
+        loops.spawn(async move {
+            publisher_stop.run_until_cancelled(publisher.publish_services()).await
+        });
+        self.clone().monitor(timeout, stop).await;
+        loops.join_all().await;
+        self.facts.send_replace(None);
+        self.services.clear();
+    }
+
     /// Makes all gateways serve this ACME challenge response. Returns once they do, or after a
     /// timeout, because some may never respond.
     pub async fn publish_challenge(&self, challenge: AcmeChallenge) {
-        let mut applied_tables = self.applied_tables.subscribe();
+        let mut applied_tables = self.gateways.watch();
         self.acme_challenge.send_replace(Some(challenge.clone()));
         let all_applied = async {
             loop {
-                let slowest = applied_tables.borrow_and_update().values().min().copied();
+                let slowest = gateways::slowest(&applied_tables.borrow_and_update());
                 let number = self.services.number_with(&challenge);
                 if number.is_some_and(|number| slowest.is_some_and(|slowest| slowest >= number)) {
                     return;
@@ -312,8 +339,9 @@ impl Dispatcher {
                 return;
             }
         };
-        let (number, dismissed) = self.add_session(&agent_id, &link);
-        let result = session::run(self, &agent_id, &link, opened, dismissed).await;
+        let wake = Arc::new(Notify::new());
+        let (number, dismissed) = self.add_session(&agent_id, &link, wake.clone());
+        let result = session::run(self, &agent_id, &link, opened, (&wake, dismissed)).await;
         if link.closed_by_peer() {
             self.left().insert(agent_id.clone());
         }
@@ -334,18 +362,17 @@ impl Dispatcher {
 
     /// Returns another connected agent with the same name, if any.
     fn name_conflict(&self, agent: &Agent) -> Option<AgentId> {
-        // Release the session lock before reading the state. Holding both locks could deadlock.
-        let connected: BTreeSet<AgentId> = self.sessions().keys().cloned().collect();
-        self.store.read(|state| {
+        let namesakes: Vec<AgentId> = self.store.read(|state| {
             // An agent that is already registered under this name keeps it, and the other agent
             // must be renamed.
             if state.agents.get(&agent.id).is_some_and(|existing| existing.name == agent.name) {
-                return None;
+                return Vec::new();
             }
-            let mut others = state.agents.values().filter(|other| other.name == agent.name);
-            let other = others.find(|o| o.id != agent.id && connected.contains(&o.id));
-            other.map(|other| other.id.clone())
-        })
+            let others = state.agents.values().filter(|other| other.name == agent.name);
+            others.map(|other| other.id.clone()).collect()
+        });
+        // Release the state before taking the session lock. Holding both could deadlock.
+        namesakes.into_iter().find(|id| *id != agent.id && self.sessions().contains_key(id))
     }
 
     /// Returns the peer's agent id if the peer is a cluster member with an agent role.
@@ -359,10 +386,15 @@ impl Dispatcher {
         }
     }
 
-    fn add_session(&self, agent_id: &AgentId, link: &AgentLink) -> (u64, CancellationToken) {
+    fn add_session(
+        &self,
+        agent_id: &AgentId,
+        link: &AgentLink,
+        wake: Arc<Notify>,
+    ) -> (u64, CancellationToken) {
         let number = self.next_session.fetch_add(1, Ordering::Relaxed);
         let dismissed = CancellationToken::new();
-        let session = Session { number, link: link.clone(), dismissed: dismissed.clone() };
+        let session = Session { number, link: link.clone(), dismissed: dismissed.clone(), wake };
         self.left().remove(agent_id);
         let older = self.sessions().insert(agent_id.clone(), session);
         self.changed.send_modify(|n| *n += 1);

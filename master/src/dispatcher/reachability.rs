@@ -47,9 +47,9 @@ impl Dispatcher {
     /// Probes an agent from this node and from other nodes.
     pub(super) async fn probe_agent(&self, agent_id: &AgentId) -> Reachability {
         let node_id = NodeId::new(agent_id.as_str());
-        let observed = self.directory.observations().into_iter().find(|s| s.node_id == node_id);
+        let observed = self.directory.observations_of(|id, _| *id == node_id);
         let direct = async {
-            let addresses = observed.as_ref().map(|s| s.addresses.clone()).unwrap_or_default();
+            let addresses = observed.first().map(|s| s.addresses.clone()).unwrap_or_default();
             match &self.links {
                 Some(links) => probe(links.endpoint(), &node_id, &addresses).await,
                 None => NodeProbeResult::Unknown,
@@ -57,8 +57,7 @@ impl Dispatcher {
         };
         // The silent agent may be on this host, but the probing agents need addresses that work
         // from other hosts.
-        let target =
-            self.directory.gossip(&NodeId::new("")).into_iter().find(|s| s.node_id == node_id);
+        let target = self.directory.usable_by(&NodeId::new(""), observed.clone()).pop();
         let neighbours = match &target {
             Some(observation) => self.neighbours(agent_id, observation),
             None => Vec::new(),

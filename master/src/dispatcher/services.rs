@@ -1,132 +1,227 @@
-//! Builds the service table for agents. It is computed once for all agents, and state changes are
-//! coalesced.
+//! Builds the service table once for all agents, and encodes each update once.
 
-use bramble_core::model::{NodeId, NodeRole, State, TaskId, Time};
-use bramble_core::services::{self, AcmeChallenge, Backend, NodeAddress, Readiness, ServiceTable};
-use bramble_protocol::message::NodeObservation;
-use std::collections::{BTreeMap, BTreeSet};
+use super::Dispatcher;
+use bramble_core::changes::Scope;
+use bramble_core::model::{AppId, NodeId, NodeRole, State, TaskId, Time};
+use bramble_core::services::{
+    self, AcmeChallenge, NodeAddress, Readiness, ServiceTable, TableBuilder,
+};
+use bramble_net::{FrameError, encode_chunked};
+use bramble_protocol::message::{NodeObservation, ServiceUpdate, ToAgent};
+use bramble_protocol::secret::Secret;
+use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// Minimum interval between tables, so that each table covers many changes in a busy cluster.
-const REBUILD_INTERVAL_MIN: Duration = Duration::from_millis(5);
-const REBUILD_INTERVAL_MAX: Duration = Duration::from_millis(50);
+const INTERVAL_MIN: Duration = Duration::from_millis(5);
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The interval after a table, as a multiple of the time it took to build.
-const REBUILD_INTERVAL_FACTOR: u32 = 10;
-
+const INTERVAL_FACTOR: u32 = 4;
+/// The delay between a change and its table, for every [`GATEWAYS_PER_DELAY`] gateways. A table
+/// costs one message per gateway, and a deployment makes several changes in a row.
+const DELAY: Duration = Duration::from_millis(1);
+const GATEWAYS_PER_DELAY: usize = 20;
+/// Maximum number of encoded updates that a table retains.
+const UPDATES_MAX: usize = 8;
 /// How long a draining task waits for gateways to stop routing to it.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Caches the latest service table.
+pub(super) type CertificateSet = Arc<BTreeMap<String, Secret>>;
+
+/// The latest data for gateways. It is empty while this master is not the leader.
 #[derive(Default)]
 pub(super) struct ServiceFeed {
-    latest: Mutex<Option<CachedTable>>,
+    pub table: watch::Sender<Option<Arc<PublishedTable>>>,
+    pub certificates: watch::Sender<Option<CertificateSet>>,
+    pub routing: watch::Sender<Routing>,
 }
 
-struct CachedTable {
-    table: Arc<ServiceTable>,
-    number: u64,
-    index: u64,
-    /// The table is not rebuilt before this time.
-    valid_until: Instant,
-    /// When the table changes without a state change.
-    due: Option<Instant>,
+#[derive(Clone, Default)]
+pub(super) struct NumberedTable {
+    pub number: u64,
+    pub table: Arc<ServiceTable>,
+}
+
+pub(super) struct PublishedTable {
+    pub current: NumberedTable,
+    /// By the number of the table that the update applies to.
+    updates: Mutex<BTreeMap<Option<u64>, Bytes>>,
+}
+
+impl PublishedTable {
+    /// Returns the frames that lead to this table from `previous`, or from no table.
+    pub fn updates_since(&self, previous: Option<&NumberedTable>) -> Result<Bytes, FrameError> {
+        let mut encoded = self.updates.lock().unwrap_or_else(PoisonError::into_inner);
+        let base = previous.map(|previous| previous.number);
+        if let Some(frames) = encoded.get(&base) {
+            return Ok(frames.clone());
+        }
+        let mut frames = Vec::new();
+        for update in ServiceUpdate::between(previous.map(|it| &*it.table), &self.current.table) {
+            let update = ServiceUpdate { number: self.current.number, ..update };
+            frames.extend(encode_chunked(&ToAgent::Services(update))?);
+        }
+        if encoded.len() >= UPDATES_MAX {
+            encoded.pop_last();
+        }
+        Ok(encoded.entry(base).or_insert(frames.into()).clone())
+    }
+}
+
+/// Which tasks the gateways may still route to.
+#[derive(Default)]
+pub(super) struct Routing {
+    /// The log index that the latest table reflects.
+    pub index: u64,
     /// Draining tasks, each with the number and build time of the first table that marked it.
     draining: BTreeMap<TaskId, (u64, Instant)>,
 }
 
-/// The current service table to send to agents.
-pub(super) struct CurrentTable {
-    pub table: Arc<ServiceTable>,
-    pub number: u64,
-    /// When to check for a new table.
-    pub recheck_at: Option<Instant>,
-    /// Whether the table may be out of date until the next check.
-    pub stale: bool,
+impl Routing {
+    /// Returns the deadline until which gateways may still route to a draining task, or `None` if
+    /// no gateway does. `slowest` is the table number that the slowest gateway has applied.
+    pub fn routed_until(&self, task_id: &TaskId, slowest: u64) -> Option<Instant> {
+        let (number, since) = self.draining.get(task_id)?;
+        Some(*since + DRAIN_TIMEOUT).filter(|until| slowest < *number && Instant::now() < *until)
+    }
+
+    fn update(&mut self, NumberedTable { number, table }: &NumberedTable) {
+        let before = std::mem::take(&mut self.draining);
+        let services = table.services.values().filter(|service| !service.ports.is_empty());
+        let tasks = services.flat_map(|service| &service.backends);
+        for task in tasks.filter(|task| task.readiness == Readiness::Draining) {
+            let since = before.get(&task.task_id).copied().unwrap_or((*number, Instant::now()));
+            self.draining.insert(task.task_id.clone(), since);
+        }
+    }
 }
 
 impl ServiceFeed {
-    /// Returns the deadline until which gateways may still route to a draining task, or `None` if
-    /// no gateway does. `slowest_applied` is the table number that the slowest gateway has applied,
-    /// or `None` if there are no gateways.
-    pub fn routed_until(&self, task_id: &TaskId, slowest_applied: Option<u64>) -> Option<Instant> {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let (number, since) = latest.as_ref()?.draining.get(task_id)?;
-        let until = *since + DRAIN_TIMEOUT;
-        (slowest_applied? < *number && Instant::now() < until).then_some(until)
-    }
-
     /// Returns the number of the latest table if it contains this ACME challenge response.
     pub fn number_with(&self, challenge: &AcmeChallenge) -> Option<u64> {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let latest =
-            latest.as_ref().filter(|cached| cached.table.proof.as_ref() == Some(challenge));
-        latest.map(|cached| cached.number)
+        let latest = self.table.borrow().as_ref()?.current.clone();
+        (latest.table.proof.as_ref() == Some(challenge)).then_some(latest.number)
     }
 
-    /// Returns the current table.
-    pub fn table(
-        &self,
-        state: &State,
-        masters: &[NodeObservation],
-        local_id: Option<&NodeId>,
-        challenge: Option<AcmeChallenge>,
-        time: Time,
-    ) -> CurrentTable {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        let (before, last, mut draining) = match latest.take() {
-            Some(cached) if now < cached.valid_until => {
-                let stale = cached.index != state.applied_index || cached.table.proof != challenge;
-                let recheck_at = if stale { Some(cached.valid_until) } else { cached.due };
-                let (table, number) = (cached.table.clone(), cached.number);
-                *latest = Some(cached);
-                return CurrentTable { table, number, recheck_at, stale };
-            }
-            Some(cached) => (cached.table, cached.number, cached.draining),
-            None => <_>::default(),
-        };
-        let nodes = nodes(state, masters, local_id);
-        let nodes = if nodes == *before.nodes { before.nodes.clone() } else { nodes.into() };
-        let (services, next) = services::services(state, &before.services, time);
-        let members = services::members(state, &before.members, time);
-        let (cluster, check_ends) = services::cluster_network(state, time);
-        let cluster =
-            if cluster == *before.cluster { before.cluster.clone() } else { cluster.into() };
-        let next = next.into_iter().chain(check_ends).min();
-        let due = next.map(|next| now + Duration::from_millis(next.since_ms(time)));
-        let table = ServiceTable { services, nodes, proof: challenge, members, cluster };
-        // Reuse the same allocation, so that callers can compare pointers.
-        let (table, number) = match table == *before && last != 0 {
-            true => (before, last),
-            // Cluster time makes the number larger than those of previous leaders.
-            false => (table.into(), time.0.max(last + 1)),
-        };
-        let is_draining = |task: &Backend| task.readiness == Readiness::Draining;
-        let tasks = table.services.values().filter(|service| !service.ports.is_empty());
-        let stopping: BTreeSet<&TaskId> = tasks
-            .flat_map(|service| &service.backends)
-            .filter(|task| is_draining(task))
-            .map(|task| &task.task_id)
-            .collect();
-        draining.retain(|task, _| stopping.contains(task));
-        for task in stopping {
-            draining.entry(task.clone()).or_insert((number, now));
+    pub fn clear(&self) {
+        self.table.send_replace(None);
+        self.certificates.send_replace(None);
+        self.routing.send_replace(Routing::default());
+    }
+}
+
+/// The latest table, and the data from which the next one is built.
+#[derive(Default)]
+struct Tables {
+    builder: TableBuilder,
+    latest: NumberedTable,
+    masters: Vec<NodeObservation>,
+    /// When the cluster network changes without a state change.
+    check_ends: Option<Time>,
+}
+
+impl Tables {
+    /// Returns whether there is a new table.
+    fn update(
+        &mut self,
+        dispatcher: &Dispatcher,
+        (state, changed): (&State, &Scope<AppId>),
+        proof: Option<AcmeChallenge>,
+        masters: Option<Vec<NodeObservation>>,
+    ) -> bool {
+        let (now, before) = (dispatcher.store.now(), &self.latest.table);
+        let has_changed = self.builder.update(state, changed, now);
+        if cfg!(debug_assertions) {
+            let (kept, fresh) = (&self.builder, TableBuilder::of(state, now));
+            let is_equal = (&kept.services, &kept.members) == (&fresh.services, &fresh.members);
+            assert!(is_equal, "a change was not recorded: {kept:?} is not {fresh:?}");
         }
-        let index = state.applied_index;
-        let pause = (now.elapsed() * REBUILD_INTERVAL_FACTOR)
-            .clamp(REBUILD_INTERVAL_MIN, REBUILD_INTERVAL_MAX);
-        let (valid_until, built) = (now + pause, table.clone());
-        *latest = Some(CachedTable { table: built, number, index, valid_until, due, draining });
-        CurrentTable { table, number, recheck_at: due, stale: false }
+        let (mut nodes, mut cluster) = (before.nodes.clone(), before.cluster.clone());
+        if changed.is_all() || masters.is_some() {
+            self.masters = masters.unwrap_or_else(|| self.masters.clone());
+            let current = node_addresses(state, &self.masters, dispatcher.node_id.as_ref());
+            nodes = if current == *nodes { nodes } else { current.into() };
+        }
+        if changed.is_all() || self.check_ends.is_some() || cluster.range != state.overlay.range {
+            let current;
+            (current, self.check_ends) = services::cluster_network(state, now);
+            cluster = if current == *cluster { cluster } else { current.into() };
+        }
+        let is_same = (&nodes, &cluster, &proof) == (&before.nodes, &before.cluster, &before.proof);
+        if is_same && !has_changed && self.latest.number != 0 {
+            return false;
+        }
+        let (services, members) = (self.builder.services.clone(), self.builder.members.clone());
+        let table = Arc::new(ServiceTable { services, nodes, proof, members, cluster });
+        // Cluster time makes the number larger than those of previous leaders.
+        self.latest = NumberedTable { number: now.0.max(self.latest.number + 1), table };
+        true
+    }
+}
+
+impl Dispatcher {
+    /// Publishes service tables and certificates. Runs until it is dropped.
+    pub(super) async fn publish_services(&self) {
+        let (subscription, mut changes) = (self.store.subscribe(), self.store.watch());
+        let (mut challenge, mut addresses) =
+            (self.acme_challenge.subscribe(), self.directory.changes());
+        let (mut gateways, mut tables) = (self.gateways.watch(), Tables::default());
+        let mut has_new_addresses = true;
+        loop {
+            changes.mark_unchanged();
+            let (started, proof) = (Instant::now(), challenge.borrow_and_update().clone());
+            let masters = std::mem::take(&mut has_new_addresses)
+                .then(|| self.directory.master_gossip(&NodeId::new("")));
+            let (is_new, index) = self.store.read_changes(&subscription, |state, changed| {
+                (tables.update(self, (state, &changed.apps), proof, masters), state.applied_index)
+            });
+            if is_new {
+                let (current, updates) = (tables.latest.clone(), Mutex::default());
+                self.services
+                    .table
+                    .send_replace(Some(Arc::new(PublishedTable { current, updates })));
+            }
+            self.services.routing.send_modify(|routing| {
+                routing.index = index;
+                if is_new {
+                    routing.update(&tables.latest);
+                }
+            });
+            let interval = (started.elapsed() * INTERVAL_FACTOR).clamp(INTERVAL_MIN, INTERVAL_MAX);
+            let has_gateways = !gateways.borrow_and_update().is_empty();
+            if has_gateways {
+                let current = self.certificates.of(self, &tables.latest.table).await;
+                self.services.certificates.send_if_modified(|published| {
+                    published.replace(current.clone()).is_none_or(|it| !Arc::ptr_eq(&it, &current))
+                });
+            }
+            let due = tables.builder.next_change().into_iter().chain(tables.check_ends).min();
+            let due_in = due.map(|at| Duration::from_millis(at.since_ms(self.store.now())));
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                Ok(()) = challenge.changed() => {}
+                Ok(()) = addresses.changed() => has_new_addresses = true,
+                Ok(()) = gateways.changed(), if !has_gateways => {}
+                () = sleep(due_in.unwrap_or_default()), if due_in.is_some() => {}
+            }
+            let delays = u32::try_from(self.gateways.count() / GATEWAYS_PER_DELAY);
+            let next =
+                (Instant::now() + DELAY * delays.unwrap_or(u32::MAX)).max(started + interval);
+            if next > Instant::now() {
+                sleep_until(next).await;
+            }
+        }
     }
 }
 
 /// Returns the nodes that have a known address. The address reported by the node's agent takes
 /// precedence over the address at which masters observe the node.
-fn nodes(
+fn node_addresses(
     state: &State,
     masters: &[NodeObservation],
     local_id: Option<&NodeId>,

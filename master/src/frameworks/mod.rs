@@ -104,6 +104,10 @@ impl Frameworks {
         sessions.executors.values().for_each(|executor| executor.outbox.finish());
     }
 
+    pub fn has_schedulers(&self) -> bool {
+        self.lock().as_ref().is_some_and(|sessions| !sessions.schedulers.is_empty())
+    }
+
     pub fn has_stream(&self, stream_id: &[u8]) -> bool {
         let guard = self.lock();
         guard

@@ -246,7 +246,7 @@ async fn run_leader_loops(
         let term = CancellationToken::new();
         let loops = tokio::spawn(control::run(control.clone(), term.clone()));
         let (watch, cancelled) = (dispatcher.clone(), term.clone());
-        let watch = tokio::spawn(async move { watch.watch(AGENT_TIMEOUT, cancelled).await });
+        let watch = tokio::spawn(async move { watch.lead(AGENT_TIMEOUT, cancelled).await });
         // A later term means that this master lost leadership, at least briefly.
         if leadership
             .wait_for(|current| !current.is_leader || current.term != leader_term)

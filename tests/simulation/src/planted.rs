@@ -66,10 +66,10 @@ impl Planted {
     /// Returns a seed that has caught the bug, to be tried first. Code changes can invalidate it.
     pub fn likely_seed(self) -> u64 {
         match self {
-            Planted::UnsyncedVote => 52,
-            Planted::StaleOffer => 19,
-            Planted::RunTwice => 2,
-            Planted::EarlyAcknowledgement => 93,
+            Planted::UnsyncedVote => 64,
+            Planted::StaleOffer => 43,
+            Planted::RunTwice => 19,
+            Planted::EarlyAcknowledgement => 6,
         }
     }
 

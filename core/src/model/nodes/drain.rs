@@ -89,14 +89,13 @@ impl State {
 
     /// Returns the tasks that are being rebalanced and have not exited, with their apps.
     pub(crate) fn rebalanced(&self) -> impl Iterator<Item = (&AppId, &Task)> {
-        let any_rebalanced = self.rebalanced_at > Time(0);
-        let all = self.instances.values().filter(move |_| any_rebalanced);
+        let all = self.instances.unsettled();
         all.filter_map(|i| Some((&i.app_id, i.task.as_ref().filter(|t| t.rebalanced.is_some())?)))
     }
 
     /// Returns the misplaced tasks with goal `Running`, with their apps.
     pub(crate) fn misplaced(&self) -> impl Iterator<Item = (&AppId, &Task)> {
-        let desired = self.instances.values().filter(|i| i.goal == Goal::Running);
+        let desired = self.instances.unsettled().filter(|i| i.goal == Goal::Running);
         desired
             .filter_map(|i| Some((&i.app_id, i.task.as_ref().filter(|t| t.misplaced.is_some())?)))
     }

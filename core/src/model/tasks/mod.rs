@@ -9,4 +9,5 @@ pub(super) mod owner;
 pub(super) mod pod_status;
 pub(super) mod probing;
 pub(super) mod reservation;
+pub(super) mod table;
 pub(super) mod unreachable;

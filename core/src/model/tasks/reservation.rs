@@ -191,7 +191,8 @@ impl State {
     /// Returns the reservations on each agent apart from tasks: all copies of volumes, and released
     /// volumes that the agent has not deleted yet.
     pub fn reserved(&self) -> BTreeMap<&AgentId, Resources> {
-        let unrecorded = self.reservations().filter(|_| self.level < VOLUMES_LEVEL);
+        let unrecorded = (self.level < VOLUMES_LEVEL).then(|| self.reservations());
+        let unrecorded = unrecorded.into_iter().flatten();
         let copies = self.volumes.values().flat_map(|volume| {
             let resources = disk([volume.reserved_bytes()].into_iter());
             volume.holders().map(move |agent_id| (agent_id, resources))

@@ -81,10 +81,10 @@ impl State {
 
     /// Returns the instances on unreachable agents with their tolerations, in id order.
     pub fn unreachable_instances(&self) -> impl Iterator<Item = (&Instance, Toleration)> {
-        // Skip the scan in the common case that all agents are reachable.
-        let any_unreachable = !self.unreachable_since.is_empty();
-        let all = self.instances.values().filter(move |_| any_unreachable);
-        all.filter_map(|instance| Some((instance, self.toleration(instance)?)))
+        let agents = self.unreachable_since.keys();
+        let mut all: Vec<&Instance> = agents.flat_map(|id| self.instances.on(id)).collect();
+        all.sort_by_key(|instance| &instance.id);
+        all.into_iter().filter_map(|instance| Some((instance, self.toleration(instance)?)))
     }
 
     /// Instances with a task on an agent.

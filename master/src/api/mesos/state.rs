@@ -167,7 +167,7 @@ fn names(call: &RequestContext) -> DnsRecords {
         });
         let nodes = Arc::new(agents.collect());
         DnsRecords::of(ServiceTable {
-            services: services::services(state, &BTreeMap::new(), now).0,
+            services: services::TableBuilder::of(state, now).services,
             nodes,
             ..ServiceTable::default()
         })

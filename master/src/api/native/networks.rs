@@ -14,7 +14,7 @@ use bramble_core::level;
 use bramble_core::model::{
     App, AppId, NetworkOrigin, NetworkRecord, State, Time, check_network_name,
 };
-use bramble_core::services::{self, Members, Readiness};
+use bramble_core::services::{self, Readiness};
 use bramble_protocol::native::{
     MemberInstance, NetworkMember, NetworkTask, NetworkView, Networks, NewNetwork,
 };
@@ -158,7 +158,7 @@ fn tasks(state: &State, network: &str, now: Time) -> Vec<NetworkTask> {
     let holders = holders.filter_map(|it| Some((it.address?.address, it.task.as_ref()?)));
     let holders: BTreeMap<_, _> = holders.collect();
     let mut tasks = Vec::new();
-    for (app, groups) in services::members(state, &Members::new(), now) {
+    for (app, groups) in services::TableBuilder::of(state, now).members {
         for group in groups.iter() {
             let Some(attachment) = group.attachments.iter().find(|it| it.network == network) else {
                 continue;

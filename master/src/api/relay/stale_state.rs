@@ -5,9 +5,9 @@ use bramble_core::model::State;
 
 /// Merges the task statuses from this node's agent into the cluster state.
 pub(super) fn merge_local_tasks(mut state: State, local: State) -> State {
-    for (id, reported) in local.instances {
-        let Some(reported) = reported.task else { continue };
-        let replicated = state.instances.get_mut(&id).and_then(|instance| instance.task.as_mut());
+    for (id, reported) in local.instances.iter() {
+        let Some(reported) = reported.task.clone() else { continue };
+        let replicated = state.instances.get_mut(id).and_then(|instance| instance.task.as_mut());
         let Some(replicated) = replicated.filter(|replicated| replicated.id == reported.id) else {
             continue;
         };

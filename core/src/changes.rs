@@ -1,0 +1,105 @@
+//! Describes which parts of the state have changed, so that control loops can skip the rest.
+
+use crate::command::Command;
+use crate::model::{AgentId, AppId, Deployment, State};
+use std::collections::BTreeSet;
+
+/// The keys that may have changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope<T> {
+    Only(BTreeSet<T>),
+    All,
+}
+
+impl<T> Default for Scope<T> {
+    fn default() -> Self {
+        Self::Only(BTreeSet::new())
+    }
+}
+
+impl<T: Clone + Ord> Scope<T> {
+    pub fn is_all(&self) -> bool {
+        matches!(self, Self::All)
+    }
+
+    pub fn add<'a>(&mut self, keys: impl IntoIterator<Item = &'a T>)
+    where
+        T: 'a,
+    {
+        if let Self::Only(own) = self {
+            own.extend(keys.into_iter().cloned());
+        }
+    }
+
+    pub fn merge(&mut self, other: &Self) {
+        match other {
+            Self::Only(keys) => self.add(keys),
+            Self::All => *self = Self::All,
+        }
+    }
+
+    /// Returns the changed keys, which are `all` unless they are known.
+    pub fn keys<'a>(&'a self, all: impl Iterator<Item = &'a T>) -> BTreeSet<&'a T> {
+        match self {
+            Self::Only(keys) => keys.iter().collect(),
+            Self::All => all.collect(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// The apps, jobs and frameworks whose definition, deployment or instances have changed. A
+    /// change to nodes, settings or any other part of the cluster affects all of them.
+    pub apps: Scope<AppId>,
+    /// The agents whose tasks have changed.
+    pub agents: Scope<AgentId>,
+}
+
+impl Changes {
+    pub const ALL: Self = Self { apps: Scope::All, agents: Scope::All };
+
+    pub fn merge(&mut self, other: &Self) {
+        self.apps.merge(&other.apps);
+        self.agents.merge(&other.agents);
+    }
+
+    /// Records what a command changes apart from instances. Call it before the command is applied.
+    pub fn record_command(&mut self, state: &State, command: &Command) {
+        match command {
+            Command::ChangeApps { changes, .. } => {
+                changes.iter().for_each(|change| self.record_app(state, change.app_id()));
+            }
+            Command::Scale { app_id, .. } => self.record_app(state, app_id),
+            Command::AdvanceDeployment { id, .. } | Command::ReviewRollouts { id } => {
+                state.deployments.get(id).into_iter().for_each(|it| self.record_deployment(it));
+            }
+            Command::AddInstances { .. }
+            | Command::Assign { .. }
+            | Command::RecordStatus { .. }
+            | Command::Decommission { .. }
+            | Command::StartRuns { .. }
+            | Command::RunJob { .. }
+            | Command::StopRuns { .. }
+            | Command::ChangeFramework { .. } => {}
+            _ => self.apps = Scope::All,
+        }
+    }
+
+    /// Records the instances that have changed since the previous call.
+    pub fn record_instances(&mut self, state: &mut State) {
+        let Some(changes) = state.instances.take_changes() else { return *self = Self::ALL };
+        self.apps.add(&changes.apps);
+        self.agents.add(&changes.agents);
+    }
+
+    fn record_app(&mut self, state: &State, app_id: &AppId) {
+        self.apps.add([app_id]);
+        // A forced change cancels these deployments, which unlocks their other apps.
+        state.deployments_touching(app_id).for_each(|it| self.record_deployment(it));
+    }
+
+    fn record_deployment(&mut self, deployment: &Deployment) {
+        self.apps.add(deployment.original.apps.keys().chain(deployment.target.apps.keys()));
+    }
+}

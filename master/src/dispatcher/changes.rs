@@ -1,0 +1,97 @@
+//! Wakes only the sessions that a state change concerns.
+
+use super::Dispatcher;
+use bramble_core::changes::Scope;
+use bramble_core::model::{AgentId, NodeId, NodeRole, State, VolumeId, VolumeRecord};
+use bramble_protocol::message::NodeObservation;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The facts about the cluster that every session needs.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct ClusterFacts {
+    pub masters: Vec<NodeId>,
+    pub removed: Vec<NodeId>,
+    pub master_addresses: Vec<NodeObservation>,
+    pub ca: Option<Vec<u8>>,
+    pub level: u32,
+}
+
+/// The volumes as of the previous change.
+#[derive(Default)]
+struct KnownVolumes {
+    volumes: BTreeMap<VolumeId, VolumeRecord>,
+    released: BTreeMap<AgentId, BTreeMap<VolumeId, u64>>,
+}
+
+impl KnownVolumes {
+    fn agents(&self) -> impl Iterator<Item = AgentId> {
+        let volumes = self.volumes.values();
+        let holders =
+            volumes.flat_map(|it| it.node.iter().chain(it.replicas.keys()).chain(it.moving_to()));
+        holders.chain(self.released.keys()).cloned()
+    }
+
+    /// Returns the agents whose volume assignments may have changed. These also depend on the
+    /// reachability and the addresses of other nodes.
+    fn update(&mut self, state: &State, have_nodes_changed: bool) -> BTreeSet<AgentId> {
+        let is_same = (&self.volumes, &self.released) == (&state.volumes, &state.released_volumes);
+        // An operation may wait for a task on any node to stop.
+        let is_busy = state.volumes.values().any(|volume| volume.operation.is_some());
+        if is_same && !is_busy && !have_nodes_changed {
+            return BTreeSet::new();
+        }
+        let current =
+            Self { volumes: state.volumes.clone(), released: state.released_volumes.clone() };
+        std::mem::replace(self, current).agents().chain(self.agents()).collect()
+    }
+}
+
+impl Dispatcher {
+    /// Runs until it is dropped.
+    pub(super) async fn route_changes(&self) {
+        let (subscription, mut changes) = (self.store.subscribe(), self.store.watch());
+        let (mut addresses, mut sessions) = (self.directory.changes(), self.changed.subscribe());
+        let (mut volumes, mut have_nodes_changed) = (KnownVolumes::default(), true);
+        loop {
+            changes.mark_unchanged();
+            let agents = self.store.read_changes(&subscription, |state, mut changed| {
+                have_nodes_changed |= changed.apps.is_all();
+                changed.agents.add(&volumes.update(state, have_nodes_changed));
+                changed.agents
+            });
+            if have_nodes_changed {
+                self.publish_facts();
+            }
+            self.wake(&agents);
+            have_nodes_changed = tokio::select! {
+                Ok(()) = changes.changed() => false,
+                Ok(()) = addresses.changed() => true,
+                Ok(()) = sessions.changed() => true,
+            };
+        }
+    }
+
+    fn publish_facts(&self) {
+        let master_addresses = self.directory.observations_of(|_, role| role != NodeRole::Agent);
+        let facts = self.store.read(|state| {
+            let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
+            ClusterFacts {
+                masters: masters.map(|node| node.id.clone()).collect(),
+                removed: state.removed.keys().cloned().collect(),
+                master_addresses,
+                ca: state.cluster.as_ref().map(|cluster| cluster.ca_certificate.clone()),
+                level: state.level,
+            }
+        });
+        if self.facts.borrow().as_deref() != Some(&facts) {
+            self.facts.send_replace(Some(Arc::new(facts)));
+        }
+    }
+
+    pub(super) fn wake(&self, agents: &Scope<AgentId>) {
+        let sessions = self.sessions();
+        let woken = agents.keys(sessions.keys()).into_iter().filter_map(|id| sessions.get(id));
+        woken.for_each(|session| session.wake.notify_one());
+    }
+}

@@ -1,0 +1,258 @@
+//! Sends an agent the differences between the cluster's current data and what it has received.
+
+use super::assignments::SentAssignments;
+use super::changes::ClusterFacts;
+use super::services::{CertificateSet, NumberedTable};
+use super::{DispatchError, Dispatcher, gateways, volumes};
+use bramble_core::model::{AgentId, NodeId, State, TaskId, VolumeId};
+use bramble_net::{FrameError, write_chunked};
+use bramble_protocol::message::{CertificateUpdate, NodeObservation, ToAgent};
+use bramble_protocol::volume::VolumeAssignments;
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::sync::{Notify, SemaphorePermit, mpsc};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// Maximum number of volumes per removal request. The rest follow once these are removed.
+const VOLUMES_PER_REQUEST_MAX: usize = 1000;
+/// A larger table update waits for a permit, which bounds the memory for unacknowledged data when
+/// all agents connect at once.
+const SMALL_UPDATE_BYTES_MAX: usize = 32 * 1024;
+/// The number of those permits.
+pub(super) const LARGE_UPDATES_MAX: usize = 8;
+/// A slow agent continues without its permit after this time.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay before a failed certificate renewal is retried.
+const RENEWAL_RETRY: Duration = Duration::from_secs(1);
+
+pub(super) enum Outbound {
+    Frame(ToAgent),
+    Resync,
+}
+
+/// The capabilities of the gateway on an agent's node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GatewayKind {
+    /// An older version without a gateway.
+    None,
+    /// Serves DNS.
+    Dns,
+    /// Serves DNS and routes connections.
+    Proxy,
+}
+
+#[derive(Default)]
+struct Sent {
+    assignments: SentAssignments,
+    volumes: Option<VolumeAssignments>,
+    released: Vec<VolumeId>,
+    masters: Vec<NodeObservation>,
+    facts: Option<Arc<ClusterFacts>>,
+    table: Option<NumberedTable>,
+    certificates: Option<CertificateSet>,
+}
+
+/// The sending side of a session.
+pub(super) struct Updates<'a, S> {
+    dispatcher: &'a Dispatcher,
+    agent_id: &'a AgentId,
+    gateway: GatewayKind,
+    stream: S,
+    /// The CA that issued the agent's certificate.
+    issuer: Vec<u8>,
+    sent: Sent,
+}
+
+impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
+    pub fn new(
+        dispatcher: &'a Dispatcher,
+        (agent_id, gateway): (&'a AgentId, GatewayKind),
+        stream: S,
+        issuer: Vec<u8>,
+    ) -> Self {
+        Self { dispatcher, agent_id, gateway, stream, issuer, sent: Sent::default() }
+    }
+
+    /// Sends updates, and the responses in `inbox`. `wake` is notified when the agent's tasks or
+    /// volumes have changed.
+    pub async fn run(
+        mut self,
+        mut inbox: mpsc::Receiver<Outbound>,
+        wake: &Notify,
+        cancel: &CancellationToken,
+    ) -> Result<(), DispatchError> {
+        let (dispatcher, feed) = (self.dispatcher, &self.dispatcher.services);
+        let (mut facts, mut gateways) = (dispatcher.facts.subscribe(), dispatcher.gateways.watch());
+        let (mut tables, mut routing) = (feed.table.subscribe(), feed.routing.subscribe());
+        let mut certificates = feed.certificates.subscribe();
+        certificates.mark_changed();
+        let mut renew_at = self.send_facts().await?;
+        let mut recheck_at = self.send_assignments().await?;
+        let mut awaits_permit = !self.send_table(None).await?;
+        loop {
+            let is_draining = self.sent.assignments.has_draining_tasks();
+            let has_table = self.sent.table.is_some() && !awaits_permit;
+            let assignments_changed = async {
+                tokio::select! {
+                    () = wake.notified() => {}
+                    Ok(()) = routing.changed(), if is_draining => {}
+                    Ok(()) = gateways.changed(), if is_draining => {}
+                    () = at(recheck_at) => {}
+                }
+            };
+            tokio::select! {
+                () = cancel.cancelled() => return Ok(()),
+                Ok(()) = facts.changed() => renew_at = self.send_facts().await?,
+                () = at(renew_at) => renew_at = self.send_facts().await?,
+                outbound = inbox.recv() => match outbound {
+                    Some(Outbound::Frame(message)) => self.send(&message).await?,
+                    Some(Outbound::Resync) => {
+                        self.sent.assignments.reset();
+                        wake.notify_one();
+                    }
+                    None => return Ok(()),
+                },
+                Ok(()) = tables.changed(), if !awaits_permit => {
+                    awaits_permit = !self.send_table(None).await?;
+                }
+                Ok(permit) = dispatcher.large_updates.acquire(), if awaits_permit => {
+                    awaits_permit = !self.send_table(Some(permit)).await?;
+                }
+                Ok(()) = certificates.changed(), if has_table && self.gateway == GatewayKind::Proxy => {
+                    self.send_certificates().await?;
+                }
+                () = assignments_changed => recheck_at = self.send_assignments().await?,
+            }
+        }
+    }
+
+    async fn send(&mut self, message: &ToAgent) -> Result<(), FrameError> {
+        write_chunked(&mut self.stream, message).await
+    }
+
+    /// Returns when to try again, if the agent's certificate could not be renewed.
+    async fn send_facts(&mut self) -> Result<Option<Instant>, FrameError> {
+        let (dispatcher, agent_id) = (self.dispatcher, self.agent_id);
+        let Some(facts) = dispatcher.facts.borrow().clone() else { return Ok(None) };
+        let node_id = NodeId::new(agent_id.as_str());
+        let masters = dispatcher.directory.usable_by(&node_id, facts.master_addresses.clone());
+        if masters != self.sent.masters {
+            self.send(&ToAgent::Masters(masters.clone())).await?;
+            self.sent.masters = masters;
+        }
+        let sent = self.sent.facts.replace(facts.clone());
+        if sent.is_none_or(|it| (&it.masters, &it.removed) != (&facts.masters, &facts.removed)) {
+            let (masters, removed) = (facts.masters.clone(), facts.removed.clone());
+            self.send(&ToAgent::Members { masters, removed }).await?;
+        }
+        if dispatcher.current_ca().is_none_or(|ca| ca == self.issuer) {
+            return Ok(None);
+        }
+        match dispatcher.certify(agent_id) {
+            Ok((certificate, ca)) => {
+                self.issuer.clone_from(&ca);
+                self.send(&ToAgent::Identity { certificate, ca }).await.map(|()| None)
+            }
+            // This master does not have the CA key yet.
+            Err(error) => {
+                tracing::info!(%agent_id, error, "failed to renew agent certificate, will retry");
+                Ok(Some(Instant::now() + RENEWAL_RETRY))
+            }
+        }
+    }
+
+    /// Returns when a draining task must stop even if a gateway still routes to it.
+    async fn send_assignments(&mut self) -> Result<Option<Instant>, FrameError> {
+        let (dispatcher, agent_id) = (self.dispatcher, self.agent_id);
+        let ((set, volumes, released), recheck_at) = {
+            let slowest = gateways::slowest(&dispatcher.gateways.watch().borrow());
+            let recheck_at = Cell::new(None);
+            // A task is stopped only after every gateway has stopped routing to it.
+            let is_routed = |task: &TaskId, stopped_at: u64| {
+                let routing = dispatcher.services.routing.borrow();
+                let until = slowest.and_then(|slowest| routing.routed_until(task, slowest));
+                recheck_at.set(recheck_at.get().into_iter().chain(until).min());
+                until.is_some() || (slowest.is_some() && routing.index < stopped_at)
+            };
+            // All come from the same state, so that no task arrives before its volume.
+            let desired = dispatcher.store.read(|state| {
+                let set = self.sent.assignments.next(state, agent_id, &dispatcher.vault, is_routed);
+                (set, volumes::of(state, agent_id), released_volumes(state, agent_id))
+            });
+            (desired, recheck_at.get())
+        };
+        let volumes = volumes.map(|volumes| volumes::with_addresses(dispatcher, agent_id, volumes));
+        if let Some(volumes) = volumes.filter(|it| self.sent.volumes.as_ref() != Some(it)) {
+            self.send(&ToAgent::Volumes(volumes.clone())).await?;
+            self.sent.volumes = Some(volumes);
+        }
+        if let Some(set) = set {
+            tracing::debug!(%agent_id, generation = set.generation, put = set.put.len(),
+                remove = set.remove.len(), "sending assignments");
+            self.send(&ToAgent::Assignments(set)).await?;
+        }
+        // Send these after the assignments, so that the agent knows that the tasks that used the
+        // volumes are gone.
+        if released != self.sent.released {
+            if !released.is_empty() {
+                tracing::info!(%agent_id, volumes = ?released, "asking agent to remove released volumes");
+                self.send(&ToAgent::RemoveVolumes(released.clone())).await?;
+            }
+            self.sent.released = released;
+        }
+        Ok(recheck_at)
+    }
+
+    /// Returns false if the update is large and needs a permit.
+    async fn send_table(
+        &mut self,
+        permit: Option<SemaphorePermit<'_>>,
+    ) -> Result<bool, FrameError> {
+        let latest = self.dispatcher.services.table.borrow().clone();
+        let Some(latest) = latest.filter(|_| self.gateway != GatewayKind::None) else {
+            return Ok(true);
+        };
+        let frames = latest.updates_since(self.sent.table.as_ref())?;
+        if frames.len() > SMALL_UPDATE_BYTES_MAX && permit.is_none() {
+            return Ok(false);
+        }
+        self.sent.table = Some(latest.current.clone());
+        drop(latest);
+        let mut writing = std::pin::pin!(self.stream.write_all(&frames));
+        let result = timeout(PERMIT_TIMEOUT, &mut writing).await;
+        drop(permit);
+        let result = match result {
+            Ok(result) => result,
+            Err(_) => writing.await,
+        };
+        result.map(|()| true).map_err(FrameError::Write)
+    }
+
+    async fn send_certificates(&mut self) -> Result<(), FrameError> {
+        let Some(current) = self.dispatcher.services.certificates.borrow().clone() else {
+            return Ok(());
+        };
+        let sent = self.sent.certificates.replace(current.clone());
+        for update in CertificateUpdate::between(sent.as_deref(), &current) {
+            self.send(&ToAgent::Certificates(update)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Waits until `deadline`, or forever.
+async fn at(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Returns the volumes that this agent has yet to remove.
+fn released_volumes(state: &State, agent_id: &AgentId) -> Vec<VolumeId> {
+    let volumes = state.released_volumes.get(agent_id);
+    volumes.into_iter().flat_map(|v| v.keys()).take(VOLUMES_PER_REQUEST_MAX).cloned().collect()
+}
