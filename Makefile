@@ -55,7 +55,11 @@ acceptance: ## Run the user journeys on the output of `make dist`
 
 bench: release ## Measure speed and memory
 	@cross/prerequisites.sh bench
-	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) $(ARGS)
+	@# The benchmarks have no network access, so they cannot install the browser's driver themselves.
+	@! command -v chromium >/dev/null || tests/conformance/install.sh page target/conformance
+	cargo build --quiet --locked --release -j $(JOBS) -p bramble-load
+	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) \
+		--generator $${CARGO_TARGET_DIR:-target}/release/bramble-load $(ARGS)
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *jobs* ]] || \
 		cargo run --quiet --locked --release -j $(JOBS) -p bramble-core --example due
 	@if [[ "$(ARGS)" == *--only* ]]; then :; \
@@ -64,6 +68,7 @@ bench: release ## Measure speed and memory
 
 screenshots: release
 	@cross/prerequisites.sh screenshots
+	tests/conformance/install.sh page target/conformance
 	$(ROOT) python3 tests/bench/screenshots.py $$(cat target/bramble-path) $(ARGS)
 
 soak: soak-simulation $(if $(SEED),,soak-corruption) ## Run many simulation seeds and the corruption sweep

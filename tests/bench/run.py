@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
 """Measure bramble on this machine and print a report with medians. Run by `make bench`.
 
-usage: run.py BINARY [--quick] [--only one|many|gateway|services|jobs|scaling|network|volumes]
-              [--idle SECONDS]
+usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
+              [--only one|many|gateway|services|jobs|scaling|network|volumes|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
-autoscaling (`scaling`), the cluster network beside nebula and wireguard-go (`network`), and replicated
-volumes beside rsync (`volumes`).
+autoscaling (`scaling`), the cluster network beside nebula and wireguard-go (`network`), replicated
+volumes beside rsync (`volumes`), and 1,000 simulated agents (`scale`). `scale-10000` runs only on request.
 `--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
 idle nodes are measured.
 
@@ -34,6 +34,7 @@ import cluster  # noqa: E402
 import gateway  # noqa: E402
 import jobs  # noqa: E402
 import network  # noqa: E402
+import scale  # noqa: E402
 import scaling  # noqa: E402
 import services  # noqa: E402
 import volumes  # noqa: E402
@@ -43,7 +44,9 @@ parser = argparse.ArgumentParser(description="Measure bramble on this machine.")
 parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
-                    choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes"])
+                    choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
+                             "scale", "scale-10000"])
+parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
 parser.add_argument("--idle", type=int, metavar="SECONDS")
 OPTIONS = parser.parse_args()
 QUICK = OPTIONS.quick
@@ -190,7 +193,8 @@ def measure(node, rows):
             node.gone()
         rows.append((f"POST to running, {name}, median of {ROUNDS}",
                      f"{statistics.median(times) * 1000:.0f} ms",
-                     "<= 120 ms (Swarm 450-620)"))
+                     "<= 30 ms (Swarm 450-620)"))
+    rows.append(bare_start(node))
 
     node.must("POST", "/v2/apps", {"id": "many", "cmd": "sleep 100000", "cpus": 0.1, "mem": 16,
                                    "instances": 1})
@@ -198,8 +202,8 @@ def measure(node, rows):
     start = time.monotonic()
     node.must("PUT", "/v2/apps/many", {"instances": 100})
     node.running("many", 100)
-    rows.append(("scale 1 to 100, all running", f"{time.monotonic() - start:.1f} s",
-                 "<= 5 s (Swarm 16.5)"))
+    rows.append(("scale 1 to 100, all running", f"{time.monotonic() - start:.2f} s",
+                 "<= 0.7 s (Swarm 16.5)"))
     executors = node.executors()
     private = [memory_kb(pid, "Private_Clean", "Private_Dirty") for pid in executors]
     rows.append(("private memory of an executor, median", f"{statistics.median(private)} kB",
@@ -230,6 +234,16 @@ def measure(node, rows):
                  "<= 0.3 % of a core"))
     rows.append((f"idle writes, {IDLE_SECONDS} s",
                  f"{written_bytes(node.process.pid) - written} B", "none"))
+
+
+def bare_start(node: Node) -> tuple[str, str, str]:
+    """The same image, started by libcontainer alone."""
+    programs = f"{node.root}/bundle/rootfs/bin"
+    os.makedirs(programs)
+    shutil.copy("/bin/busybox", f"{programs}/sleep")
+    times = subprocess.check_output([OPTIONS.generator, "containers", f"{node.root}/bundle",
+                                     f"--count={ROUNDS}", f"--cgroup={node.cgroup[1]}/bare"]).split()
+    return "  libcontainer alone, create and start", f"{statistics.median(map(float, times)):.0f} ms", ""
 
 
 def five_hundred_starts(node, rows):
@@ -290,6 +304,10 @@ def main():
             in_a_directory(functools.partial(network.measure, image=busybox_image), binary, rows)
         if OPTIONS.only in (None, "volumes"):
             in_a_directory(volumes.measure, binary, rows)
+        if OPTIONS.only in (None, "scale", "scale-10000"):
+            size = scale.HUGE if OPTIONS.only == "scale-10000" else scale.LARGE
+            measure_it = functools.partial(scale.measure, generator=OPTIONS.generator, size=size)
+            in_a_directory(measure_it, binary, rows)
     finally:
         report(rows)
 

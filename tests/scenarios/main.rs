@@ -47,6 +47,7 @@ mod resize;
 mod rolling;
 mod route_labels;
 mod routes;
+mod scale;
 mod secrets;
 mod strategies;
 mod surface;

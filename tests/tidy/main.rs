@@ -229,6 +229,7 @@ fn replaceable_libraries_are_confined_to_their_modules() {
     offending("sled outside the store modules", sled);
     let containers = uses(&["libcontainer::"], |path| {
         path.contains("/src/")
+            && !path.starts_with("tests/load/")
             && !path.starts_with("agent/src/executor/")
             && !path.starts_with("agent/src/runtime/")
     });

@@ -1,0 +1,40 @@
+//! Times container starts without an orchestrator: the part of a task's start that is libcontainer's.
+
+use anyhow::Result;
+use libcontainer::container::builder::ContainerBuilder;
+use libcontainer::oci_spec::runtime::Spec;
+use libcontainer::syscall::syscall::SyscallType;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::waitpid;
+use serde_json::json;
+use std::path::Path;
+use std::time::Instant;
+
+/// Uses the OCI default configuration with the host's network, and the limits of a small task.
+pub fn time_starts(bundle: &Path, cgroup: &Path, count: u32) -> Result<()> {
+    let mut config = serde_json::to_value(Spec::default())?;
+    config["process"]["args"] = json!(["/bin/sleep", "100000"]);
+    config["linux"]["cgroupsPath"] = json!(cgroup);
+    config["linux"]["resources"] =
+        json!({ "memory": { "limit": 16 << 20 }, "cpu": { "shares": 102 } });
+    config["linux"]["namespaces"] =
+        ["pid", "ipc", "uts", "mount"].iter().map(|it| json!({ "type": it })).collect();
+    if let Some(mounts) = config["mounts"].as_array_mut() {
+        mounts.retain(|mount| mount["type"] != "cgroup");
+    }
+    std::fs::write(bundle.join("config.json"), config.to_string())?;
+    for number in 0..count {
+        let started = Instant::now();
+        let builder = ContainerBuilder::new(format!("c{number}"), SyscallType::default());
+        let builder = builder.with_root_path(bundle)?.as_init(bundle);
+        let mut container = builder.with_systemd(false).with_detach(true).build()?;
+        container.start()?;
+        println!("{:.2}", started.elapsed().as_secs_f64() * 1000.0);
+        if let Some(pid) = container.pid() {
+            kill(pid, Signal::SIGKILL)?;
+            waitpid(pid, None)?;
+        }
+        container.delete(true)?;
+    }
+    Ok(())
+}

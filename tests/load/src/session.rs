@@ -1,0 +1,125 @@
+//! A simulated agent's connection to the leader, with the timeouts of a real agent.
+
+use crate::agent::{SimulatedAgent, name};
+use anyhow::{Context, Result, bail};
+use bramble_core::model::{AgentId, NodeRole};
+use bramble_net::{Alpn, Endpoint, Identity, JoinToken, JoiningNode, NodeKey, write_frame};
+use bramble_protocol::codec;
+use bramble_protocol::message::ToAgent;
+use futures_util::future::select_ok;
+use quinn::{Connection, RecvStream};
+use rand::Rng;
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::sleep;
+
+const JOIN_ATTEMPTS_MAX: u32 = 10;
+const REDIAL_MIN: Duration = Duration::from_millis(50);
+const REDIAL_MAX: Duration = Duration::from_secs(2);
+/// Head start that each master gets before the next is dialed.
+const STAGGER: Duration = Duration::from_millis(100);
+/// A session ends after this many seconds without a packet.
+const SILENT_SECONDS_MAX: u32 = 3;
+/// The number of service table updates that stay decoded.
+const DECODED_MAX: usize = 32;
+
+pub async fn join(
+    master: SocketAddr,
+    token: &JoinToken,
+    number: u32,
+) -> Result<(Endpoint, AgentId)> {
+    let (key, name) = (NodeKey::generate()?, name(number));
+    let mut attempts = 1;
+    let joined = loop {
+        let node =
+            JoiningNode { key: &key, name: &name, default_name: false, role: NodeRole::Agent };
+        match bramble_net::join(master, token, node).await {
+            Err(_) if attempts < JOIN_ATTEMPTS_MAX => attempts += 1,
+            result => break result.with_context(|| format!("{name} failed to join"))?,
+        }
+        sleep(REDIAL_MAX).await;
+    };
+    let id = key.node_id().agent();
+    let identity = Identity::new(key, joined.certificate, joined.ca)?;
+    Ok((Endpoint::bind((Ipv4Addr::UNSPECIFIED, 0).into(), Some(identity))?, id))
+}
+
+pub async fn maintain(
+    endpoint: &Endpoint,
+    masters: &[SocketAddr],
+    mut agent: SimulatedAgent,
+) -> Result<Infallible> {
+    let (mut masters, mut delay) = (masters.to_vec(), REDIAL_MIN);
+    loop {
+        let dials = masters.iter().zip(0..).map(|(&address, position)| {
+            Box::pin(async move {
+                sleep(STAGGER * position).await;
+                endpoint.connect(address, Alpn::Agent, None).await.map(|link| (link, address))
+            })
+        });
+        if let Ok((link, address)) = select_ok(dials).await.map(|(first, _)| first) {
+            tokio::select! {
+                _ = exchange(&link.connection, endpoint.incarnation(), &mut agent) => {}
+                () = wait_for_silence(&link.connection) => {}
+            }
+            link.connection.close(1u32.into(), b"");
+            agent.disconnect();
+            // This master is not the leader, or no longer.
+            masters.sort_by_key(|master| *master == address);
+            delay = REDIAL_MIN;
+        }
+        let jitter = rand::rng().random_range(0.5..1.0);
+        sleep(delay.mul_f64(jitter)).await;
+        delay = (delay * 2).min(REDIAL_MAX);
+    }
+}
+
+async fn exchange(
+    connection: &Connection,
+    incarnation: u64,
+    agent: &mut SimulatedAgent,
+) -> Result<()> {
+    let (mut send, mut receive) = connection.open_bi().await?;
+    write_frame(&mut send, &agent.hello(incarnation)).await?;
+    loop {
+        let message = read(&mut receive).await?;
+        if let ToAgent::NotLeading { .. } = *message {
+            bail!("this master is not the leader");
+        }
+        for response in agent.handle(&message) {
+            write_frame(&mut send, &response).await?;
+        }
+    }
+}
+
+/// Reads a message. All gateways receive the same table updates, so each is decoded only once.
+async fn read(stream: &mut RecvStream) -> Result<Arc<ToAgent>> {
+    static DECODED: Mutex<VecDeque<(Vec<u8>, Arc<ToAgent>)>> = Mutex::new(VecDeque::new());
+    let mut header = [0; codec::FRAME_HEADER_BYTES];
+    stream.read_exact(&mut header).await?;
+    let mut body = vec![0; codec::body_length(&header)?];
+    stream.read_exact(&mut body).await?;
+    let mut decoded = DECODED.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((_, message)) = decoded.iter().find(|(known, _)| *known == body) {
+        return Ok(message.clone());
+    }
+    let message = Arc::new(codec::from_bytes(&body)?);
+    if let ToAgent::Services(_) = *message {
+        decoded.truncate(DECODED_MAX - 1);
+        decoded.push_front((body, message.clone()));
+    }
+    Ok(message)
+}
+
+async fn wait_for_silence(connection: &Connection) {
+    let (mut silent_seconds, mut last) = (0, 0);
+    while silent_seconds < SILENT_SECONDS_MAX {
+        sleep(Duration::from_secs(1)).await;
+        let received = connection.stats().udp_rx.datagrams;
+        silent_seconds = if received == last { silent_seconds + 1 } else { 0 };
+        last = received;
+    }
+}
