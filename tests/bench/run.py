@@ -6,8 +6,8 @@ usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
-autoscaling (`scaling`), the cluster network beside nebula and wireguard-go (`network`), replicated
-volumes beside rsync (`volumes`), and 1,000 simulated agents (`scale`). `scale-10000` runs only on request.
+autoscaling (`scaling`), the cluster network beside nebula and wireguard-go (`network`), and replicated
+volumes beside rsync (`volumes`). `scale` and `scale-10000`, with simulated agents, run only on request.
 `--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
 idle nodes are measured.
 
@@ -304,7 +304,7 @@ def main():
             in_a_directory(functools.partial(network.measure, image=busybox_image), binary, rows)
         if OPTIONS.only in (None, "volumes"):
             in_a_directory(volumes.measure, binary, rows)
-        if OPTIONS.only in (None, "scale", "scale-10000"):
+        if OPTIONS.only in ("scale", "scale-10000"):
             size = scale.HUGE if OPTIONS.only == "scale-10000" else scale.LARGE
             measure_it = functools.partial(scale.measure, generator=OPTIONS.generator, size=size)
             in_a_directory(measure_it, binary, rows)
