@@ -145,6 +145,7 @@ def change_leader(lab: Lab, agents: Agents, size: Size, rows: Rows) -> None:
     rows.append(("  leader killed, until all agents reconnect", f"{time.monotonic() - begin:.1f} s", ""))
     agents.wait("all service tables", lambda it: it["synced"] == size.gateways)
     rows.append(("  until all gateways have the new leader's table", f"{time.monotonic() - begin:.1f} s", ""))
+    # No event shows that a task will not be replaced, so replacements are counted for this long.
     time.sleep(SETTLE_S)
     rows.append(("  tasks replaced", str(agents.counters["started"] - before["started"]), "0"))
     rows.append(("  memory of the new leader (RSS)", memory(lab.wait("a leader", lab.leader)), ""))
