@@ -77,14 +77,7 @@ pub enum ImageError {
 impl ImageError {
     /// Formats the error and all its causes on one line, for a status or a response.
     pub fn reason(&self) -> String {
-        let mut text = self.to_string();
-        let mut source = self.source();
-        while let Some(cause) = source {
-            text.push_str(": ");
-            text.push_str(&cause.to_string());
-            source = cause.source();
-        }
-        text
+        crate::error_chain::chain(self)
     }
 
     /// If the pull failed because this node's clock is behind, returns the time at which the
