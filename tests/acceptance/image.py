@@ -48,6 +48,7 @@ def run(work):
     client.deploy(workload.database())
     workload.write_note(client)
     workload.check_job(client)
+    workload.check_framework(client, nodes["n2"].address)
     assert timing.count_forced_pulls(lan, client, "n1") == 0
     for node in nodes.values():
         node.ssh("bramble check-kernel")

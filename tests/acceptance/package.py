@@ -33,6 +33,7 @@ def run(work, docker):
     client = log_in(host)
     deploy(client)
     check_workload(host, client, firewall=docker)
+    workload.check_framework(client, host.address)
     check_restart(host, client)
     check_isolation(host, client)
     if not docker:

@@ -1,10 +1,13 @@
 """What a user deploys on every kind of node, and the checks that it works."""
 
 import json
+import os
+import sys
 
 import containers
 import lan
-from steps import attempt, fetch, output_of, step, until
+import release
+from steps import attempt, fetch, output_of, run, step, until
 
 SERVICE_PORT, HOST_NAME = 10080, "shop.test"
 USER, PASSWORD = "ann", "ann-password"
@@ -89,6 +92,24 @@ def check_job(client):
     printed = client("run", "--rm", lan.IMAGE, "--", "wget", "-qO-", f"{lan.WEB}/whoami")
     assert printed.startswith("10.73.0."), printed
     step("a job ran")
+
+
+def check_framework(client: Client, address: str) -> None:
+    """Runs the example framework with the user's token. Every agent must already have the image."""
+    token, url = client("user", "token", USER, "framework").strip(), f"http://{address}:8080"
+    example = (sys.executable, release.TOP / "examples/framework.py", "--master", url)
+    environment = {**os.environ, "BRAMBLE_TOKEN": token}
+    run(*example, "echo hello from a command", env=environment)
+    until("the task's output", lambda: client.attempt("logs", "example-0"),
+          lambda done: done.stdout == "hello from a command\n")
+    # Only the image has this file.
+    run(*example, "cat /www/index.html", "--image", lan.IMAGE, env=environment)
+
+    def completed() -> list[tuple[str, str]]:
+        listed = json.loads(fetch(f"{url}/frameworks", "-H", f"Authorization: Bearer {token}") or "{}")
+        return [(it["name"], it["principal"]) for it in listed.get("completed_frameworks", [])]
+    until("both frameworks in the API", completed, lambda listed: listed == [("example", USER)] * 2)
+    step("a framework on another host ran a command and a container image")
 
 
 def write_note(client):
