@@ -48,9 +48,9 @@ class Scheduler:
             self.calls.close()
             self.send(self.calls, kind, body).read()
 
-    def events(self) -> Iterator[Json]:
+    def events(self, **info: Any) -> Iterator[Json]:
         """Subscribes, and yields the events. Each is preceded by a line with its length."""
-        stream = self.send(self.stream, "SUBSCRIBE", {"framework_info": {"name": "example", "user": "root"}})
+        stream = self.send(self.stream, "SUBSCRIBE", {"framework_info": info})
         self.headers["Mesos-Stream-Id"] = stream.headers["Mesos-Stream-Id"]
         while length := stream.readline():
             event = json.loads(stream.read(int(length)))
@@ -84,7 +84,7 @@ def run(scheduler: Scheduler, task: Json, count: int) -> bool:
     waiting = [f"example-{number}" for number in range(count)]
     # An update can arrive more than once.
     results: dict[str, str] = {}
-    for event in scheduler.events():
+    for event in scheduler.events(name="example", user="root"):
         for offer in event.get("offers", {}).get("offers", []):
             scheduler.launch(offer, task, waiting)
         if event["type"] == "ERROR":

@@ -2,12 +2,13 @@
 """Measure bramble on this machine and print a report with medians. Run by `make bench`.
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
-              [--only one|many|gateway|services|jobs|scaling|network|volumes|scale|scale-10000]
+              [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
-autoscaling (`scaling`), the cluster network beside nebula and wireguard-go (`network`), and replicated
-volumes beside rsync (`volumes`). `scale` and `scale-10000`, with simulated agents, run only on request.
+Mesos frameworks (`frameworks`), autoscaling (`scaling`), the cluster network beside nebula and
+wireguard-go (`network`), and replicated volumes beside rsync (`volumes`). `scale` and `scale-10000`, with
+simulated agents, run only on request.
 `--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
 idle nodes are measured.
 
@@ -31,6 +32,7 @@ import time
 # Keep bytecode out of the source tree.
 sys.dont_write_bytecode = True
 import cluster  # noqa: E402
+import frameworks  # noqa: E402
 import gateway  # noqa: E402
 import jobs  # noqa: E402
 import network  # noqa: E402
@@ -45,7 +47,7 @@ parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
-                             "scale", "scale-10000"])
+                             "frameworks", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
 parser.add_argument("--idle", type=int, metavar="SECONDS")
 OPTIONS = parser.parse_args()
@@ -298,6 +300,8 @@ def main():
             in_a_directory(services.measure, binary, rows)
         if OPTIONS.only in (None, "jobs"):
             in_a_directory(jobs.measure, binary, rows)
+        if OPTIONS.only in (None, "frameworks"):
+            in_a_directory(frameworks.measure, binary, rows)
         if OPTIONS.only in (None, "scaling"):
             in_a_directory(scaling.measure, binary, rows)
         if OPTIONS.only in (None, "network"):
