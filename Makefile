@@ -57,6 +57,9 @@ bench: release ## Measure speed and memory
 	@cross/prerequisites.sh bench
 	@# The benchmarks have no network access, so they cannot install the browser's driver themselves.
 	@! command -v chromium >/dev/null || tests/conformance/install.sh page target/conformance
+	@# Nomad is optional, and conda-forge does not have it for every CPU.
+	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *nomad* ]] || ! command -v micromamba >/dev/null || \
+		tests/conformance/install.sh nomad target/conformance || echo "Nomad could not be installed."
 	cargo build --quiet --locked --release -j $(JOBS) -p bramble-load
 	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) \
 		--generator $${CARGO_TARGET_DIR:-target}/release/bramble-load $(ARGS)

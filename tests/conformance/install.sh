@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Install a client that the conformance tests drive into its own directory below DIRECTORY. The versions
-# are pinned beside this script.
+# Install a client that the conformance tests drive, or a peer of the benchmarks, into its own directory
+# below DIRECTORY. The versions are pinned beside this script.
 set -euo pipefail
 
-client=${1:?python, dcos, shpkpr, chronos, page, npm, compose or mesos}
+client=${1:?python, dcos, shpkpr, chronos, page, npm, compose, mesos or nomad}
 directory=${2:?a directory}
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$directory"
@@ -15,7 +15,7 @@ case $client in
 python | dcos | shpkpr | chronos | mesos) pins=("$here/$client/requirements.txt") ;;
 page) pins=("$here/page/requirements.txt" "$here/page/package.json" "$here/page/package-lock.json") ;;
 npm) pins=("$here/npm/package.json" "$here/npm/package-lock.json") ;;
-compose) pins=("$here/compose/version") ;;
+compose | nomad) pins=("$here/$client/version") ;;
 *) echo "no such client: $client" >&2 && exit 2 ;;
 esac
 wanted=$(cat "${pins[@]}" | sha256sum)
@@ -59,6 +59,11 @@ compose)
     # Debian 12 has only version 1, which follows other rules.
     conda_forge "$place.new/prefix" --no-deps "docker-compose=$(<"${pins[0]}")"
     cp "$place.new/prefix/bin/docker-compose" "$place.new/"
+    rm -r "$place.new/prefix"
+    ;;
+nomad)
+    conda_forge "$place.new/prefix" --no-deps "nomad=$(<"${pins[0]}")"
+    cp "$place.new/prefix/bin/nomad" "$place.new/"
     rm -r "$place.new/prefix"
     ;;
 npm | page)
