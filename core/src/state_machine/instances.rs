@@ -65,12 +65,12 @@ fn add_instances_of_version(
     for id in reused.iter().chain(ids.iter().take(new_count)) {
         let now = state.now;
         retention::revive(state, id);
-        let instance = state
+        let new = || Instance::waiting(id.clone(), app_id.clone(), version, now);
+        let instance = state.instances.remove(id).unwrap_or_else(new);
+        let (goal, since, completed) = (Goal::Running, now, false);
+        state
             .instances
-            .entry(id.clone())
-            .or_insert_with(|| Instance::waiting(id.clone(), app_id.clone(), version, now));
-        (instance.version, instance.goal, instance.since) = (version, Goal::Running, now);
-        instance.completed = false;
+            .insert(id.clone(), Instance { version, goal, since, completed, ..instance });
         let (instance_id, app_id) = (id.clone(), app_id.clone());
         events.push(Event::InstanceAdded { instance_id, app_id, version });
     }

@@ -219,8 +219,12 @@ impl TestCluster {
         self.entries.push(entry.clone());
         let mut changes = Changes::default();
         changes.record_command(&self.state, &entry.command);
+        // A test may have edited the state directly.
+        changes.record_instances(&mut self.state);
+        let was_targeted = !changes.apps.is_all();
         let result = apply(&mut self.state, &entry);
         changes.record_instances(&mut self.state);
+        assert!(!was_targeted || !changes.apps.is_all(), "{entry:?} has visited all instances");
         self.check_service_table(&changes);
         if let Ok(events) = &result {
             self.events.extend(events.iter().cloned());

@@ -4,13 +4,13 @@ use crate::model::{AgentId, AppId, Instance, InstanceId, TaskState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::{Deref, DerefMut};
+use std::ops::Deref;
 
 /// A map of instances. Only the map itself is stored, compared and cloned.
 ///
 /// [`get_mut`](Self::get_mut), [`insert`](Self::insert) and [`remove`](Self::remove) maintain the
-/// indexes. Any other mutable access drops them, and queries then scan the whole map until the
-/// next [`reindex`](Self::reindex). A query therefore never returns an outdated result.
+/// indexes. The methods that visit all instances drop them, and queries then scan the whole map
+/// until the next [`reindex`](Self::reindex). A query therefore never returns an outdated result.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct InstanceTable {
@@ -99,6 +99,18 @@ impl InstanceTable {
         Some(instance)
     }
 
+    /// Drops the indexes, and counts as a change to all instances.
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Instance> {
+        self.index = None;
+        self.by_id.values_mut()
+    }
+
+    /// Drops the indexes, and counts as a change to all instances.
+    pub fn retain(&mut self, keep: impl FnMut(&InstanceId, &mut Instance) -> bool) {
+        self.index = None;
+        self.by_id.retain(keep);
+    }
+
     fn return_borrowed(&mut self) {
         if let Some(index) = &mut self.index
             && let Some(id) = index.borrowed.take()
@@ -153,13 +165,6 @@ impl Deref for InstanceTable {
 
     fn deref(&self) -> &Self::Target {
         &self.by_id
-    }
-}
-
-impl DerefMut for InstanceTable {
-    fn deref_mut(&mut self) -> &mut Self::Target {
-        self.index = None;
-        &mut self.by_id
     }
 }
 

@@ -83,7 +83,7 @@ async fn a_drain_is_started_and_cancelled() {
     let blocked = format!("will migrate after deployment {deployment} finishes");
     assert_eq!(messages(&node.get(PATH).await.json()), [(false, blocked.as_str()), will_migrate]);
 
-    node.edit(|all| all.instances.clear());
+    node.edit(|all| all.instances = <_>::default());
     assert_eq!(node.get(PATH).await.json()["state"], "drained");
     assert_eq!(node.get("/v1/bramble/agents/node1").await.json()["drain"], "drained");
     for _ in 0..2 {
