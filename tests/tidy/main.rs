@@ -272,7 +272,7 @@ fn kernel_features_are_covered_by_check_kernel() {
         "gateway/src/overlay/mod.rs",
         "gateway/src/overlay/session.rs",
         "net/src/kernel/address_watcher.rs",
-        "net/src/kernel/ports_in_use.rs",
+        "net/src/kernel/sock_diag.rs",
     ];
     let features = [" nft(", "SockProtocol::Netlink", "NETLINK_", "rtnetlink::", "netlink_sys::"];
     let unlisted = |path: &str| {

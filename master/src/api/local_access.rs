@@ -1,10 +1,11 @@
 //! Identifies the local user or task at the other end of a loopback connection.
 //!
 //! An API client can run code as root. Every local user and every task on the host network can
-//! reach 127.0.0.1, so this module reads the owner of the client's socket from the kernel:
-//! `/proc/net/tcp` lists each socket with its user and an inode that its processes hold open.
+//! reach 127.0.0.1, so this module reads the owner of the client's socket from the kernel, and
+//! looks for a task that holds the socket open.
 
 use bramble_core::model::TaskId;
+use bramble_net::{SocketOwner, connection_owner};
 use nix::unistd::geteuid;
 use std::fs;
 use std::io;
@@ -39,17 +40,12 @@ pub(crate) enum LocalClient {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConnectionTask(Arc<OnceCell<Option<TaskId>>>);
 
-/// A socket entry from `/proc/net/tcp`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Entry {
-    uid: u32,
-    inode: u64,
-}
-
 impl LocalAccess {
-    /// Identifies the process that connected from the local address `client`. Blocks on file reads.
-    pub(crate) fn identify(&self, client: SocketAddr) -> LocalClient {
-        let Some(entry) = find_socket(client) else { return LocalClient::Unknown };
+    /// Identifies the process that connected from `client` to `server`. Blocks on file reads.
+    pub(crate) fn identify(&self, client: SocketAddr, server: SocketAddr) -> LocalClient {
+        // The exact lookup fails if a firewall rule has redirected the connection.
+        let find = || connection_owner(client, server).or_else(|| find_socket(client));
+        let Some(entry) = find() else { return LocalClient::Unknown };
         if entry.uid != 0 && entry.uid != geteuid().as_raw() && Some(entry.uid) != self.owner {
             return LocalClient::User(entry.uid);
         }
@@ -57,7 +53,7 @@ impl LocalAccess {
             Ok(Some(_)) => LocalClient::Task,
             // If the socket has disappeared, the client may have been a task that did not wait for
             // the response.
-            Ok(None) if find_socket(client) == Some(entry) => LocalClient::Trusted,
+            Ok(None) if find() == Some(entry) => LocalClient::Trusted,
             _ => LocalClient::Unknown,
         }
     }
@@ -99,13 +95,13 @@ fn has_open(process: &Path, name: &str) -> bool {
     files.filter_map(|file| fs::read_link(file.path()).ok()).any(|link| link.as_os_str() == name)
 }
 
-/// Looks up the client's socket for a connection within this host.
-fn find_socket(client: SocketAddr) -> Option<Entry> {
+/// Searches `/proc/net/tcp` for the client's socket, which takes several milliseconds.
+fn find_socket(client: SocketAddr) -> Option<SocketOwner> {
     // The table is read in chunks, so concurrent changes can hide an existing socket.
     (0..LOOKUP_ATTEMPTS_MAX).find_map(|_| find_socket_once(client))
 }
 
-fn find_socket_once(client: SocketAddr) -> Option<Entry> {
+fn find_socket_once(client: SocketAddr) -> Option<SocketOwner> {
     let lookups = [
         ("/proc/self/net/tcp", proc_format(client)),
         // A dual-stack socket lists its IPv4 address as an IPv4-mapped IPv6 address.
@@ -137,7 +133,7 @@ fn proc_format(address: SocketAddr) -> String {
 }
 
 /// Parses a socket table line if its local address is `local` and a process holds the socket.
-fn entry(line: &str, local: &str) -> Option<Entry> {
+fn entry(line: &str, local: &str) -> Option<SocketOwner> {
     let mut fields = line.split_whitespace().skip(1);
     if fields.next() != Some(local) {
         return None;
@@ -145,7 +141,7 @@ fn entry(line: &str, local: &str) -> Option<Entry> {
     // Remote address, state, queues, timer, retransmits; then owner, timeout, inode.
     let uid = fields.nth(5)?.parse().ok()?;
     let inode = fields.nth(1)?.parse().ok()?;
-    (inode != 0).then_some(Entry { uid, inode })
+    (inode != 0).then_some(SocketOwner { uid, inode })
 }
 
 #[cfg(test)]
@@ -162,7 +158,7 @@ mod tests {
             assert_eq!(proc_format(address), "0100007F:B2F4");
             assert_eq!(proc_format(mapped(address)), "0000000000000000FFFF00000100007F:B2F4");
         }
-        assert_eq!(entry(line, "0100007F:B2F4"), Some(Entry { uid: 1000, inode: 48_213 }));
+        assert_eq!(entry(line, "0100007F:B2F4"), Some(SocketOwner { uid: 1000, inode: 48_213 }));
         assert_eq!(entry(line, "0100007F:1F90"), None, "the remote address does not match");
         assert_eq!(entry(&line.replace("48213", "0"), "0100007F:B2F4"), None, "no process owns it");
     }
@@ -171,15 +167,21 @@ mod tests {
     fn a_client_is_identified_by_its_user_and_cgroup() {
         for server in ["127.0.0.1:0", "[::1]:0"] {
             let listener = TcpListener::bind(server).unwrap();
-            let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let server = listener.local_addr().unwrap();
+            let stream = TcpStream::connect(server).unwrap();
             let client = stream.local_addr().unwrap();
             let access = LocalAccess { owner: None, tasks: "/no such cgroup".into() };
-            assert_eq!(access.identify(client), LocalClient::Trusted);
+            assert_eq!(access.identify(client, server), LocalClient::Trusted);
+            let redirected = SocketAddr::new(server.ip(), 1);
+            assert_eq!(access.identify(client, redirected), LocalClient::Trusted);
             let cgroups = fs::read_to_string("/proc/self/cgroup").unwrap();
             let tasks = cgroups.lines().next().unwrap().splitn(3, ':').nth(2).unwrap().to_string();
-            assert_eq!(LocalAccess { owner: None, tasks }.identify(client), LocalClient::Task);
+            assert_eq!(
+                LocalAccess { owner: None, tasks }.identify(client, server),
+                LocalClient::Task
+            );
             drop(stream);
-            assert_eq!(access.identify(client), LocalClient::Unknown);
+            assert_eq!(access.identify(client, server), LocalClient::Unknown);
         }
     }
 }

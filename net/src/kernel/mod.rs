@@ -9,3 +9,4 @@ pub(super) mod netlink;
 pub(super) mod nft;
 pub mod overlay;
 pub(super) mod ports_in_use;
+pub(super) mod sock_diag;

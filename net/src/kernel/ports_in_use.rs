@@ -4,13 +4,9 @@
 //! sockets, and the cost of reading them grows with the host's memory: 2 ms with 24 GB, even
 //! without any connections.
 
-use netlink_packet_core::{
-    NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload,
-};
-use netlink_packet_sock_diag::SockDiagMessage;
+use super::sock_diag;
 use netlink_packet_sock_diag::constants::{AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP};
-use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
-use netlink_sys::{Socket, protocols::NETLINK_SOCK_DIAG};
+use netlink_packet_sock_diag::inet::StateFlags;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -101,49 +97,9 @@ fn read_tables(tables: &[Table]) -> io::Result<Vec<SocketAddr>> {
 }
 
 fn read_netlink(table: &Table) -> io::Result<Vec<SocketAddr>> {
-    let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
-    socket.bind_auto()?;
-    socket.connect(&netlink_sys::SocketAddr::new(0, 0))?;
-    let mut header = NetlinkHeader::default();
-    header.flags = NLM_F_REQUEST | NLM_F_DUMP;
-    let request = InetRequest {
-        family: table.family,
-        protocol: table.protocol,
-        extensions: ExtensionFlags::empty(),
-        states: table.state.clone(),
-        socket_id: if table.family == AF_INET { SocketId::new_v4() } else { SocketId::new_v6() },
-    };
-    let mut message =
-        NetlinkMessage::new(header, NetlinkPayload::from(SockDiagMessage::InetRequest(request)));
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
-    socket.send(&bytes, 0)?;
-
-    let mut ports = Vec::new();
-    loop {
-        let (response, _) = socket.recv_from_full()?;
-        let mut rest = &response[..];
-        while !rest.is_empty() {
-            let message = NetlinkMessage::<SockDiagMessage>::deserialize(rest);
-            let message = message.map_err(io::Error::other)?;
-            match message.payload {
-                NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(entry)) => {
-                    let id = &entry.header.socket_id;
-                    ports.push(SocketAddr::new(id.source_address.to_canonical(), id.source_port));
-                }
-                NetlinkPayload::Done(_) => {
-                    ports.retain(|address| address.port() != 0);
-                    return Ok(ports);
-                }
-                NetlinkPayload::Error(error) => return Err(error.to_io()),
-                _ => {}
-            }
-            // Messages are aligned to 4 bytes, but the last one may lack the padding.
-            let length = (message.header.length as usize).next_multiple_of(4);
-            rest = rest.get(length..).unwrap_or_default();
-        }
-    }
+    let sockets = sock_diag::dump(table.family, table.protocol, table.state.clone())?;
+    let ids = sockets.iter().map(|socket| &socket.socket_id).filter(|id| id.source_port != 0);
+    Ok(ids.map(|id| SocketAddr::new(id.source_address.to_canonical(), id.source_port)).collect())
 }
 
 fn read_proc(table: &Table) -> io::Result<Vec<SocketAddr>> {

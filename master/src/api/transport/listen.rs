@@ -248,11 +248,13 @@ impl Server {
                     set_socket_options(&stream);
                     let external = !self.open_to_external
                         && access::is_external(from.ip(), access::own_addresses);
+                    let mut to = stream.local_addr().unwrap_or(from);
+                    to.set_ip(to.ip().to_canonical());
                     let local_access = self.local_access.clone();
                     let source = async move {
                         match (external, from.ip().is_loopback()) {
                             (true, _) => Peer::External(from),
-                            (false, true) => identify_local_peer(local_access, from).await,
+                            (false, true) => identify_local_peer(local_access, from, to).await,
                             (false, false) => Peer::Tcp(from),
                         }
                     };
@@ -385,8 +387,8 @@ where
 }
 
 /// Identifies a client that connected over loopback.
-async fn identify_local_peer(local_access: LocalAccess, from: SocketAddr) -> Peer {
-    match tokio::task::spawn_blocking(move || local_access.identify(from)).await {
+async fn identify_local_peer(local_access: LocalAccess, from: SocketAddr, to: SocketAddr) -> Peer {
+    match tokio::task::spawn_blocking(move || local_access.identify(from, to)).await {
         Ok(LocalClient::Trusted) => Peer::Tcp(from),
         Ok(client) => Peer::UntrustedLocal(from, client),
         Err(_) => Peer::UntrustedLocal(from, LocalClient::Unknown),
