@@ -7,8 +7,8 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 /// Maximum concurrent container starts. Each takes about 30 ms of CPU, so more would only compete
 /// for the same cores.
 pub(super) const STARTS_MAX: usize = 8;
-/// Maximum concurrent starts of job runs. They are also limited to one per two CPUs, because status
-/// reports and the cleanup of earlier runs keep the other CPU busy.
+/// Maximum concurrent starts of job runs. They are also limited to one per CPU, so that an app
+/// that starts meanwhile does not compete with many of them.
 const RUN_STARTS_MAX: usize = 6;
 /// Maximum concurrent image fetches. More would only compete for bandwidth and disk.
 const FETCHES_MAX: usize = 8;
@@ -53,7 +53,7 @@ impl ConcurrencyLimits {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             starts: Semaphore::new(STARTS_MAX),
-            runs: Semaphore::new(processors.div_ceil(2).min(RUN_STARTS_MAX)),
+            runs: Semaphore::new(processors.min(RUN_STARTS_MAX)),
             apps: watch::Sender::new(0),
             fetches: Semaphore::new(FETCHES_MAX),
             probes: Arc::new(Semaphore::new(PROBES_MAX)),

@@ -26,12 +26,13 @@ pub async fn executor(
     dir: &Path,
     secrets: &ExecutorSecrets,
 ) -> Result<TaskHandle, RuntimeError> {
+    // The executor changes to `/` itself. With `current_dir`, a static binary would fork instead of
+    // using posix_spawn, and copy the agent's page tables for every task.
     let mut child = Command::new(executable)
         .arg0("bramble")
         .arg("executor")
         .arg(dir)
         .env_clear()
-        .current_dir("/")
         .stdin(if secrets.is_empty() { Stdio::null() } else { Stdio::piped() })
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
