@@ -35,6 +35,12 @@ fn the_example_runs_more_tasks_than_fit_at_once() {
     assert_eq!(succeed(example).matches("TASK_FINISHED").count(), 40);
     assert_eq!(node.succeeds(&["logs", "example-39"]), "hello\n");
     assert_eq!(node.get("/frameworks")["completed_frameworks"][0]["name"], "example");
+    // A name that has been used before refers to its latest use.
+    let mut again = node.inside(EXAMPLE);
+    again.args(["echo again", "--count", "1"]).env("no_proxy", "*");
+    succeed(again);
+    assert_eq!(node.succeeds(&["logs", "example-0"]), "again\n");
+    assert_eq!(node.succeeds(&["frameworks", "tasks", "example"]).matches("FINISHED").count(), 1);
     node.wait_clean();
 }
 

@@ -51,14 +51,18 @@ pub(in crate::api) fn views(call: &RequestContext) -> Vec<FrameworkView> {
     })
 }
 
-/// Resolves an id, or the name of exactly one active framework.
+/// Resolves an id, or the name of exactly one active framework, or else of the last removed one.
 fn find(state: &State, name: &str) -> Result<FrameworkId, ApiError> {
     let id = FrameworkId::new(name);
     let named = state.active_frameworks().filter(|it| it.1.info.name == name);
     let mut candidates: Vec<String> = named.map(|it| it.0.to_string()).collect();
     match candidates.len() {
         _ if state.frameworks.contains_key(&id) => Ok(id),
-        0 => Err(ProposeError::Rejected(FrameworkRejection::Unknown(id).into()).into()),
+        0 => {
+            let removed = state.frameworks.iter().filter(|it| it.1.info.name == name);
+            let last = removed.max_by_key(|it| it.1.removed_at).map(|it| it.0.clone());
+            last.ok_or(ProposeError::Rejected(FrameworkRejection::Unknown(id).into()).into())
+        }
         1 => Ok(FrameworkId(candidates.remove(0))),
         _ => Err(ApiError::Ambiguous { name: name.into(), candidates, away: Vec::new() }),
     }

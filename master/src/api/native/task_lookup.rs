@@ -42,7 +42,7 @@ impl TaskMatch {
 /// - an app id, which selects its longest-running task, otherwise any of its tasks, otherwise the
 ///   task that exited last;
 /// - a pod id followed by a container name, which is optional if the pod has only one container;
-/// - a framework's id for one of its tasks;
+/// - a framework's id for one of its tasks, preferring active tasks and then the newest;
 /// - a unique task id prefix.
 ///
 /// # Errors
@@ -67,8 +67,13 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
             of_app(state, record).into_iter().filter(is_container).collect(),
         );
     }
-    let of_frameworks = state.frameworks.values().filter_map(|framework| framework.any_task(name));
-    let of_frameworks = of_frameworks.map(|task| TaskMatch {
+    let known = state.frameworks.values().filter_map(|framework| framework.any_task(name));
+    let (mut of_frameworks, ended): (Vec<_>, Vec<_>) =
+        known.partition(|task| !task.status.state.is_terminal());
+    if of_frameworks.is_empty() {
+        of_frameworks.extend(ended.into_iter().max_by_key(|task| task.status.at));
+    }
+    let of_frameworks = of_frameworks.into_iter().map(|task| TaskMatch {
         task_id: task.container(),
         agent_id: task.agent_id.clone(),
         running: state.task(&task.container()).is_some_and(|it| it.1.state == TaskState::Running),
