@@ -1,7 +1,7 @@
 //! Describes which parts of the state have changed, so that control loops can skip the rest.
 
 use crate::command::Command;
-use crate::model::{AgentId, AppId, Deployment, State};
+use crate::model::{Agent, AgentId, AppId, Deployment, State};
 use std::collections::BTreeSet;
 
 /// The keys that may have changed.
@@ -82,6 +82,8 @@ impl Changes {
             | Command::RunJob { .. }
             | Command::StopRuns { .. }
             | Command::ChangeFramework { .. } => {}
+            // After a leader change, every agent registers again.
+            Command::RegisterAgent { agent } if is_registered(state, agent) => {}
             _ => self.apps = Scope::All,
         }
     }
@@ -102,4 +104,14 @@ impl Changes {
     fn record_deployment(&mut self, deployment: &Deployment) {
         self.apps.add(deployment.original.apps.keys().chain(deployment.target.apps.keys()));
     }
+}
+
+/// Returns whether registering an agent would neither change its record nor allocate a subnet.
+fn is_registered(state: &State, agent: &Agent) -> bool {
+    let has_tunnel = |agent: &&Agent| agent.tunnel.is_some();
+    let tunnels = || state.agents.values().filter(has_tunnel).count();
+    state.agents.get(&agent.id).is_some_and(|record| record == agent && record.reachable)
+        && !state.unreachable_since.contains_key(&agent.id)
+        && state.subnets.contains_key(&agent.id)
+        && (state.overlay.range.is_none() || state.overlay.subnets.len() == tunnels())
 }

@@ -260,7 +260,7 @@ impl Master {
             tokio::spawn(leader_loops.run(stop.clone())),
             tokio::spawn(revocation.run(stop.clone())),
             tokio::spawn(certification.run(stop.clone())),
-            tokio::spawn(consensus.clone().watch_election_timing(stop.clone())),
+            tokio::spawn(consensus.clone().watch_election_timing(store.clone(), stop.clone())),
             tokio::spawn(provisional.clone().watch(store.clone(), stop.clone())),
             tokio::spawn(run_peer_tasks(peers, config.endpoint, peer_server.clone(), stop.clone())),
         ];

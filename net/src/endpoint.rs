@@ -405,9 +405,9 @@ async fn accept_loop(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
             continue;
         }
         let (ready, joins) = (ready.clone(), joins.clone());
+        let (addr, connecting) = (incoming.remote_address(), incoming.accept());
         tokio::spawn(async move {
-            let addr = incoming.remote_address();
-            match accept_link(incoming, addr, joins).await {
+            match accept_link(connecting, addr, joins).await {
                 // Sending fails only if the endpoint is closed, in which case the link is not
                 // needed.
                 Ok(link) => drop(ready.send(link).await),
@@ -418,16 +418,19 @@ async fn accept_loop(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
             }
             drop(permit);
         });
+        // Start one handshake per round of the runtime. When all agents connect to a new leader,
+        // its existing links then stay responsive.
+        tokio::task::yield_now().await;
     }
 }
 
 async fn accept_link(
-    incoming: quinn::Incoming,
+    connecting: Result<quinn::Connecting, quinn::ConnectionError>,
     addr: SocketAddr,
     joins: Arc<Semaphore>,
 ) -> Result<Link, EndpointError> {
     let handshake = |source| EndpointError::Handshake { addr, source };
-    let connecting = incoming.accept().map_err(handshake)?;
+    let connecting = connecting.map_err(handshake)?;
     let connection = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting)
         .await
         .map_err(|_| EndpointError::TimedOut { addr })?

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::process::Child;
 
-const AGENTS: u32 = 30;
-/// Enough for a service table that only a few agents may receive at a time.
+/// More than may register, or receive a service table, at a time.
+const AGENTS: u32 = 40;
 const TASKS: u32 = 450;
 
 struct Generator(Child);

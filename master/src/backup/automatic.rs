@@ -7,7 +7,7 @@ use super::{Backup, BackupError, Backups, file};
 use crate::consensus::StateSnapshot;
 use crate::store::Store;
 use bramble_core::model::Sealed;
-use bramble_host::{SealingKey, write_private};
+use bramble_host::{SealingKey, trim_memory, write_private};
 use bramble_net::NodeKey;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::fs::{self, File};
@@ -73,7 +73,12 @@ impl AutomaticBackups {
             saved = index;
             replenished_at = replenished_at.max(Instant::now()) + INTERVAL;
             let (this, backups) = (this.clone(), backups.clone());
-            let result = tokio::task::spawn_blocking(move || this.write(index, &backups.make()?));
+            let result = tokio::task::spawn_blocking(move || {
+                let result = backups.make().and_then(|backup| this.write(index, &backup));
+                // A backup briefly needs several times the memory of the state.
+                trim_memory();
+                result
+            });
             if let Ok(Err(error)) = result.await {
                 let error: &dyn std::error::Error = &error;
                 tracing::warn!(error, "failed to write an automatic backup");

@@ -5,6 +5,7 @@
 //! changes the timing, except when the second member joins.
 
 use super::{Consensus, Profile};
+use crate::store::Store;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -16,6 +17,10 @@ const STORM_TERMS: u64 = 6;
 const STORM_WINDOW: Duration = Duration::from_secs(12);
 /// The normal timing is restored after the leader has been stable for this long.
 const STABLE_AFTER: Duration = Duration::from_secs(600);
+
+/// From this number of agents on, the longer timeouts always apply. All agents connect to a new
+/// leader at once, which delays its heartbeats.
+const LARGE_CLUSTER_AGENTS: usize = 500;
 
 /// The observed terms and leaders.
 #[derive(Clone, Copy, Debug)]
@@ -66,8 +71,12 @@ impl ElectionTiming {
 
 impl Consensus {
     /// Adjusts the Raft timing until `stop` is cancelled.
-    pub async fn watch_election_timing(self: Arc<Self>, stop: CancellationToken) {
-        let mut leadership = self.leadership();
+    pub async fn watch_election_timing(
+        self: Arc<Self>,
+        store: Arc<Store>,
+        stop: CancellationToken,
+    ) {
+        let (mut leadership, mut cluster) = (self.leadership(), store.watch_cluster());
         let mut timing = ElectionTiming::new(Instant::now(), leadership.borrow().term);
         loop {
             let (term, has_leader) = {
@@ -75,7 +84,12 @@ impl Consensus {
                 (current.term, current.leader.is_some())
             };
             let profile = self.profile();
+            let is_large = store.read(|state| state.agents.len() >= LARGE_CLUSTER_AGENTS);
             let outcome = match timing.observe(Instant::now(), term, has_leader) {
+                _ if is_large && profile == Some(Profile::Fast) => {
+                    tracing::info!("increasing election timeouts for a large cluster");
+                    self.set_profile(Profile::Slow).await
+                }
                 Stability::Storm if profile == Some(Profile::Fast) => {
                     tracing::warn!(
                         term,
@@ -84,7 +98,7 @@ impl Consensus {
                     );
                     self.set_profile(Profile::Slow).await
                 }
-                Stability::Stable if profile == Some(Profile::Slow) => {
+                Stability::Stable if !is_large && profile == Some(Profile::Slow) => {
                     self.set_profile(Profile::multi_voter()).await
                 }
                 _ => Ok(()),
@@ -101,6 +115,7 @@ impl Consensus {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = leadership.changed() => if changed.is_err() { return },
+                Ok(()) = cluster.changed() => {}
                 () = tokio::time::sleep_until(stable_at), if self.profile() == Some(Profile::Slow) => {}
             }
         }

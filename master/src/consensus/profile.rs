@@ -26,7 +26,7 @@ pub enum Profile {
     SingleVoter,
     /// Several voters with a fast network and fast disks.
     Fast,
-    /// Several voters on emulated CPUs, or after an election storm. Sends fewer heartbeats and
+    /// Several voters on emulated CPUs, in a large cluster, or after an election storm. Sends fewer heartbeats and
     /// causes fewer spurious elections, but failover takes longer.
     Slow,
 }

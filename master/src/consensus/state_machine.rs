@@ -193,7 +193,10 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             let result = blocking::run(move || {
                 let bytes = contents.encode()?;
                 drop(contents);
-                snapshots.write(&meta, &bytes)
+                let result = snapshots.write(&meta, &bytes);
+                drop(bytes);
+                bramble_host::trim_memory();
+                result
             });
             result
                 .await

@@ -1,7 +1,6 @@
 //! Tracks which service table each gateway has applied.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 /// The number of gateways that have applied each table, by table number.
@@ -28,7 +27,7 @@ impl Gateways {
     /// Counts a gateway until the result is dropped.
     pub fn add(&self) -> Gateway<'_> {
         self.update(None, Some(0));
-        Gateway { all: self, applied: AtomicU64::new(0) }
+        Gateway { all: self, applied: watch::Sender::new(0) }
     }
 
     fn update(&self, from: Option<u64>, to: Option<u64>) {
@@ -44,18 +43,23 @@ impl Gateways {
 
 pub(super) struct Gateway<'a> {
     all: &'a Gateways,
-    applied: AtomicU64,
+    applied: watch::Sender<u64>,
 }
 
 impl Gateway<'_> {
     pub fn set_applied(&self, number: u64) {
-        self.all.update(Some(self.applied.swap(number, Ordering::Relaxed)), Some(number));
+        self.all.update(Some(self.applied.send_replace(number)), Some(number));
+    }
+
+    pub async fn has_applied(&self, number: u64) {
+        // The sender outlives this call.
+        _ = self.applied.subscribe().wait_for(|applied| *applied >= number).await;
     }
 }
 
 impl Drop for Gateway<'_> {
     fn drop(&mut self) {
-        self.all.update(Some(*self.applied.get_mut()), None);
+        self.all.update(Some(*self.applied.borrow()), None);
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) async fn listen(
 
 async fn read_ahead(
     mut receive: impl AsyncRead + Unpin,
-    ahead: mpsc::Sender<ToMaster>,
+    ahead: mpsc::Sender<Box<ToMaster>>,
 ) -> Result<(), DispatchError> {
     while let Some(message) = frame::read_frame(&mut receive).await? {
         if ahead.send(message).await.is_err() {
@@ -48,13 +48,13 @@ async fn read_ahead(
 async fn process_frames(
     dispatcher: &Dispatcher,
     peer: (&AgentId, Option<&Gateway<'_>>),
-    mut frames: mpsc::Receiver<ToMaster>,
+    mut frames: mpsc::Receiver<Box<ToMaster>>,
     outbox: mpsc::Sender<Outbound>,
     lease_requests: mpsc::Sender<u64>,
 ) -> Result<(), DispatchError> {
     let mut batch = Vec::new();
     while frames.recv_many(&mut batch, FRAMES_AHEAD_MAX).await > 0 {
-        for frame in merged(batch.drain(..)) {
+        for frame in merged(batch.drain(..).map(|frame| *frame)) {
             if let Some(reply) = handle_frame(dispatcher, peer, frame, &lease_requests).await?
                 && outbox.send(reply).await.is_err()
             {
@@ -100,7 +100,7 @@ async fn handle_frame(
                 |s: &TaskStatus| StatusKey { task_id: s.task_id.clone(), sequence: s.sequence };
             let keys = statuses.iter().map(key).collect();
             dispatcher.propose.propose(Command::RecordStatus { statuses }).await?;
-            return Ok(Some(Outbound::Frame(ToAgent::Acknowledge(keys))));
+            return Ok(Some(Outbound::Frame(ToAgent::Acknowledge(keys).into())));
         }
         ToMaster::VolumesRemoved(ids) => {
             tracing::info!(%agent_id, volumes = ids.len(), "agent removed released volumes");
@@ -115,7 +115,7 @@ async fn handle_frame(
         ToMaster::Images(images) => dispatcher.holders.put(agent_id, images),
         ToMaster::FindHolders { request_id, reference, digest } => {
             let holders = holders::of(dispatcher, agent_id, &reference, digest.as_deref());
-            return Ok(Some(Outbound::Frame(ToAgent::Holders { request_id, holders })));
+            return Ok(Some(Outbound::Frame(ToAgent::Holders { request_id, holders }.into())));
         }
         ToMaster::Resync => return Ok(Some(Outbound::Resync)),
     }

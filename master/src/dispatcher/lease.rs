@@ -60,7 +60,7 @@ pub(super) async fn grant(
         let is_reachable =
             || dispatcher.store.read(|state| !state.unreachable_since.contains_key(agent_id));
         if dispatcher.prover.prove().await && is_reachable() {
-            let lease = Outbound::Frame(ToAgent::Lease { requested_ms, ttl_ms: LEASE_MS });
+            let lease = Outbound::Frame(ToAgent::Lease { requested_ms, ttl_ms: LEASE_MS }.into());
             if outbox.send(lease).await.is_err() {
                 return;
             }
@@ -133,9 +133,10 @@ mod tests {
             let granting = grant(&dispatcher, &agent_id, requests_rx, outbox);
             assert!(granting.now_or_never().is_none(), "runs until the session ends");
             let lease = match inbox.try_recv() {
-                Ok(Outbound::Frame(ToAgent::Lease { requested_ms, ttl_ms })) => {
-                    Some((requested_ms, ttl_ms))
-                }
+                Ok(Outbound::Frame(frame)) => match *frame {
+                    ToAgent::Lease { requested_ms, ttl_ms } => Some((requested_ms, ttl_ms)),
+                    _ => None,
+                },
                 _ => None,
             };
             assert_eq!(lease, granted.then_some((7, LEASE_MS)), "{is_leader} {is_unreachable}");

@@ -35,6 +35,8 @@ const ELECTION_SILENCE: Duration = Duration::from_millis(500);
 /// The extra time that a new leader allows for each agent of the cluster, because all of them
 /// reconnect at once.
 const RECONNECT_ALLOWANCE: Duration = Duration::from_millis(10);
+/// Maximum number of concurrent probes. Each needs a handshake.
+const PROBES_MAX: usize = 32;
 /// The pause after a session has started or ended, as a multiple of the time that a pass takes.
 const PAUSE_FACTOR: u32 = 10;
 
@@ -90,7 +92,7 @@ impl Dispatcher {
             if !committed {
                 retry = Some(now + RETRY_DELAY);
             }
-            for agent_id in suspects(&mut watched, now) {
+            for agent_id in suspects(&mut watched, now, PROBES_MAX - probes.len()) {
                 let dispatcher = self.clone();
                 probes.spawn(async move {
                     let reachability = dispatcher.probe_agent(&agent_id).await;
@@ -290,18 +292,23 @@ fn due(
     watched.values().filter_map(deadlines).flatten().filter(|at| *at > now).min()
 }
 
-/// Returns the agents that are due for a probe, and marks them as being probed.
-fn suspects(watched: &mut BTreeMap<AgentId, AgentLiveness>, now: Instant) -> Vec<AgentId> {
-    let mut suspects = Vec::new();
-    for (id, liveness) in watched.iter_mut() {
-        let is_silent = now.duration_since(liveness.last_contact) >= SUSPECT_AFTER;
-        let probe_deferred = liveness.next_probe_at.is_some_and(|until| now < until);
-        if is_silent && !probe_deferred && !liveness.probing {
-            liveness.probing = true;
-            suspects.push(id.clone());
-        }
-    }
-    suspects
+/// Returns up to `max` agents that are due for a probe, and marks them as being probed.
+fn suspects(
+    watched: &mut BTreeMap<AgentId, AgentLiveness>,
+    now: Instant,
+    max: usize,
+) -> Vec<AgentId> {
+    let is_due = |liveness: &AgentLiveness| {
+        now.duration_since(liveness.last_contact) >= SUSPECT_AFTER
+            && liveness.next_probe_at.is_none_or(|at| at <= now)
+            && !liveness.probing
+    };
+    let mut due: Vec<_> = watched.iter_mut().filter(|(_, liveness)| is_due(liveness)).collect();
+    // Agents that have been probed before wait for the others.
+    due.sort_by_key(|(_, liveness)| liveness.next_probe_at);
+    due.truncate(max);
+    due.iter_mut().for_each(|(_, liveness)| liveness.probing = true);
+    due.into_iter().map(|(id, _)| id.clone()).collect()
 }
 
 #[cfg(test)]
@@ -333,9 +340,10 @@ mod tests {
             ),
             (id("gone"), watched(now, Some(start))),
         ]);
-        assert_eq!(suspects(&mut all, now), [id("silent")]);
-        assert_eq!(suspects(&mut all, now), [], "already being probed");
-        assert_eq!(suspects(&mut all, now + PROBE_TTL), [id("gone"), id("heard"), id("vouched")]);
+        assert_eq!(suspects(&mut all, now, 9), [id("silent")]);
+        assert_eq!(suspects(&mut all, now, 9), [], "already being probed");
+        assert_eq!(suspects(&mut all, now + PROBE_TTL, 2), [id("gone"), id("heard")]);
+        assert_eq!(suspects(&mut all, now + PROBE_TTL, 2), [id("vouched")]);
         let timeout = Duration::from_secs(10);
         assert_eq!(overdue(&all, timeout, now), [id("gone")]);
         assert_eq!(overdue(&all, timeout * 2, now), []);

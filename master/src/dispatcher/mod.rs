@@ -19,6 +19,7 @@ mod services;
 mod session;
 #[cfg(feature = "simulation")]
 mod simulated;
+mod table_sender;
 mod updates;
 mod volumes;
 
@@ -105,7 +106,8 @@ pub struct Dispatcher {
     gateways: Gateways,
     /// `None` while this master is not the leader.
     facts: watch::Sender<Option<Arc<ClusterFacts>>>,
-    large_updates: Semaphore,
+    table_turns: Semaphore,
+    registrations: Semaphore,
     /// The ACME challenge response that gateways serve.
     acme_challenge: watch::Sender<Option<AcmeChallenge>>,
     leadership: watch::Receiver<Leadership>,
@@ -165,7 +167,8 @@ impl Dispatcher {
             certificates: Certificates::default(),
             gateways: Gateways::default(),
             facts: watch::Sender::default(),
-            large_updates: Semaphore::new(updates::LARGE_UPDATES_MAX),
+            table_turns: Semaphore::new(table_sender::TURNS_MAX),
+            registrations: Semaphore::new(session::REGISTRATIONS_MAX),
             acme_challenge: watch::Sender::default(),
             leadership,
             directory,
@@ -200,7 +203,9 @@ impl Dispatcher {
         let mut loops = tokio::task::JoinSet::new();
         loops.spawn(async move { router_stop.run_until_cancelled(router.route_changes()).await });
         loops.spawn(async move {
-            publisher_stop.run_until_cancelled(publisher.publish_services()).await
+            let trimming = table_sender::trim_after_rounds(&publisher);
+            let publishing = async { _ = tokio::join!(publisher.publish_services(), trimming) };
+            publisher_stop.run_until_cancelled(publishing).await
         });
         self.clone().monitor(timeout, stop).await;
         loops.join_all().await;

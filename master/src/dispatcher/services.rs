@@ -215,6 +215,9 @@ impl Dispatcher {
             if next > Instant::now() {
                 sleep_until(next).await;
             }
+            // Queue behind the gateways that still wait for this table. They then all need the same
+            // update, which is encoded only once.
+            drop(self.table_turns.acquire().await);
         }
     }
 }

@@ -4,7 +4,7 @@
 use super::agent_link::AgentLink;
 use super::inbound::listen;
 use super::updates::{GatewayKind, Updates};
-use super::{DispatchError, Dispatcher, lease};
+use super::{DispatchError, Dispatcher, lease, table_sender};
 use bramble_core::changes::Scope;
 use bramble_core::command::Command;
 use bramble_core::model::{Agent, AgentId, NodeId};
@@ -26,6 +26,9 @@ const LAST_FRAME_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of queued lease requests. Excess requests are dropped, because the agent will
 /// soon send another.
 const LEASES_MAX: usize = 1;
+/// Maximum number of agents that are registered at a time. All sessions of one commit then compute
+/// their assignments at once, which must not delay Raft's heartbeats.
+pub(super) const REGISTRATIONS_MAX: usize = 32;
 
 /// A session whose hello message has been received.
 pub(super) struct Opened<S, R> {
@@ -87,7 +90,9 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let level = dispatcher.store.read(|state| state.level);
     tracing::info!(%agent_id, name = %agent.name, "agent connected");
     let register = Command::RegisterAgent { agent: agent.clone() };
+    let permit = dispatcher.registrations.acquire().await;
     let floor = dispatcher.propose.propose(register).await?.index;
+    drop(permit);
     dispatcher.offers.open(agent_id, floor);
     frame::write_chunked(&mut send, &ToAgent::Welcome).await?;
     let issuer = issuer(dispatcher, link);
@@ -97,6 +102,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let (lease_tx, lease_rx) = mpsc::channel(LEASES_MAX);
     tokio::select! {
         () = lease::grant(dispatcher, agent_id, lease_rx, outbox.clone()) => Ok(()),
+        result = table_sender::run(dispatcher, (gateway, proxy.as_ref()), outbox.clone()) => result,
         result = listen(dispatcher, (agent_id, proxy.as_ref()), receive, outbox, lease_tx) => result,
         result = updates.run(inbox, wake, &cancel) => result,
         closed = link.closed() => Err(closed),

@@ -2,34 +2,31 @@
 
 use super::assignments::SentAssignments;
 use super::changes::ClusterFacts;
-use super::services::{CertificateSet, NumberedTable};
+use super::services::CertificateSet;
 use super::{DispatchError, Dispatcher, gateways, volumes};
 use bramble_core::model::{AgentId, NodeId, State, TaskId, VolumeId};
 use bramble_net::{FrameError, write_chunked};
 use bramble_protocol::message::{CertificateUpdate, NodeObservation, ToAgent};
 use bramble_protocol::volume::VolumeAssignments;
+use bytes::Bytes;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::sync::{Notify, SemaphorePermit, mpsc};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of volumes per removal request. The rest follow once these are removed.
 const VOLUMES_PER_REQUEST_MAX: usize = 1000;
-/// A larger table update waits for a permit, which bounds the memory for unacknowledged data when
-/// all agents connect at once.
-const SMALL_UPDATE_BYTES_MAX: usize = 32 * 1024;
-/// The number of those permits.
-pub(super) const LARGE_UPDATES_MAX: usize = 8;
-/// A slow agent continues without its permit after this time.
-const PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before a failed certificate renewal is retried.
 const RENEWAL_RETRY: Duration = Duration::from_secs(1);
 
 pub(super) enum Outbound {
-    Frame(ToAgent),
+    /// Boxed, because every session's channel allocates 32 slots in advance.
+    Frame(Box<ToAgent>),
+    /// An encoded service table update, and the sender to notify once it has been written.
+    Table(Bytes, oneshot::Sender<()>),
     Resync,
 }
 
@@ -51,7 +48,7 @@ struct Sent {
     released: Vec<VolumeId>,
     masters: Vec<NodeObservation>,
     facts: Option<Arc<ClusterFacts>>,
-    table: Option<NumberedTable>,
+    has_table: bool,
     certificates: Option<CertificateSet>,
 }
 
@@ -86,15 +83,14 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
     ) -> Result<(), DispatchError> {
         let (dispatcher, feed) = (self.dispatcher, &self.dispatcher.services);
         let (mut facts, mut gateways) = (dispatcher.facts.subscribe(), dispatcher.gateways.watch());
-        let (mut tables, mut routing) = (feed.table.subscribe(), feed.routing.subscribe());
+        let mut routing = feed.routing.subscribe();
         let mut certificates = feed.certificates.subscribe();
         certificates.mark_changed();
         let mut renew_at = self.send_facts().await?;
         let mut recheck_at = self.send_assignments().await?;
-        let mut awaits_permit = !self.send_table(None).await?;
         loop {
             let is_draining = self.sent.assignments.has_draining_tasks();
-            let has_table = self.sent.table.is_some() && !awaits_permit;
+            let needs_certificates = self.sent.has_table && self.gateway == GatewayKind::Proxy;
             let assignments_changed = async {
                 tokio::select! {
                     () = wake.notified() => {}
@@ -109,19 +105,18 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
                 () = at(renew_at) => renew_at = self.send_facts().await?,
                 outbound = inbox.recv() => match outbound {
                     Some(Outbound::Frame(message)) => self.send(&message).await?,
+                    Some(Outbound::Table(frames, written)) => {
+                        self.stream.write_all(&frames).await.map_err(FrameError::Write)?;
+                        self.sent.has_table = true;
+                        _ = written.send(());
+                    }
                     Some(Outbound::Resync) => {
                         self.sent.assignments.reset();
                         wake.notify_one();
                     }
                     None => return Ok(()),
                 },
-                Ok(()) = tables.changed(), if !awaits_permit => {
-                    awaits_permit = !self.send_table(None).await?;
-                }
-                Ok(permit) = dispatcher.large_updates.acquire(), if awaits_permit => {
-                    awaits_permit = !self.send_table(Some(permit)).await?;
-                }
-                Ok(()) = certificates.changed(), if has_table && self.gateway == GatewayKind::Proxy => {
+                Ok(()) = certificates.changed(), if needs_certificates => {
                     self.send_certificates().await?;
                 }
                 () = assignments_changed => recheck_at = self.send_assignments().await?,
@@ -204,31 +199,6 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
             self.sent.released = released;
         }
         Ok(recheck_at)
-    }
-
-    /// Returns false if the update is large and needs a permit.
-    async fn send_table(
-        &mut self,
-        permit: Option<SemaphorePermit<'_>>,
-    ) -> Result<bool, FrameError> {
-        let latest = self.dispatcher.services.table.borrow().clone();
-        let Some(latest) = latest.filter(|_| self.gateway != GatewayKind::None) else {
-            return Ok(true);
-        };
-        let frames = latest.updates_since(self.sent.table.as_ref())?;
-        if frames.len() > SMALL_UPDATE_BYTES_MAX && permit.is_none() {
-            return Ok(false);
-        }
-        self.sent.table = Some(latest.current.clone());
-        drop(latest);
-        let mut writing = std::pin::pin!(self.stream.write_all(&frames));
-        let result = timeout(PERMIT_TIMEOUT, &mut writing).await;
-        drop(permit);
-        let result = match result {
-            Ok(result) => result,
-            Err(_) => writing.await,
-        };
-        result.map(|()| true).map_err(FrameError::Write)
     }
 
     async fn send_certificates(&mut self) -> Result<(), FrameError> {

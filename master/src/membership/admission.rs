@@ -124,20 +124,21 @@ impl Admission {
 
     /// Returns another node with the same name, preferring a connected node.
     fn name_conflict(&self, node: &Node) -> Option<NameConflict> {
-        let connected = (self.connected)();
-        self.store.read(|state| {
-            let name_of = |other: &Node| match state.agents.get(&other.id.agent()) {
-                Some(agent) => agent.name.clone(),
-                None => other.name.clone(),
-            };
-            let has_same_name = |other: &&Node| other.id != node.id && name_of(other) == node.name;
-            let conflicts = state.nodes.values().filter(has_same_name).map(|other| NameConflict {
-                id: other.id.clone(),
-                connected: other.id == self.node_id || connected.contains(&other.id),
-                unreachable_since: state.unreachable_since.get(&other.id.agent()).copied(),
-            });
-            conflicts.max_by_key(|other| other.connected)
-        })
+        let namesakes: Vec<(NodeId, Option<Time>)> = self.store.read(|state| {
+            // A registered agent may have been renamed since its node was admitted.
+            let agents = state.agents.values().filter(|agent| agent.name == node.name);
+            let nodes = state.nodes.values().filter(|other| other.name == node.name);
+            let nodes = nodes.map(|it| it.id.agent()).filter(|id| !state.agents.contains_key(id));
+            let ids = agents.map(|agent| agent.id.clone()).chain(nodes);
+            ids.map(|id| (NodeId::new(id.as_str()), state.unreachable_since.get(&id).copied()))
+                .filter(|(id, _)| *id != node.id)
+                .collect()
+        });
+        let conflicts = namesakes.into_iter().map(|(id, unreachable_since)| {
+            let connected = id == self.node_id || (self.connected)().contains(&id);
+            NameConflict { id, connected, unreachable_since }
+        });
+        conflicts.max_by_key(|other| other.connected)
     }
 }
 
