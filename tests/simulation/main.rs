@@ -57,10 +57,11 @@ fn child(seed: u64, planted: Option<Planted>, traced: bool) -> ExitCode {
     match run(seed, planted, traced) {
         Ok(outcome) => {
             println!(
-                "ok trace {:016x} events {} acknowledged {} seconds {:.1}",
+                "ok trace {:016x} events {} acknowledged {} framework-tasks {} seconds {:.1}",
                 outcome.digest,
                 outcome.events,
                 outcome.acknowledged,
+                outcome.framework_tasks,
                 outcome.took.as_secs_f64()
             );
             ExitCode::SUCCESS

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!     main (one process per seed) -> run -> world -> master, agent (one runtime each)
-//!                                             |-> net, faults, client
+//!                                             |-> net, faults, client, framework
 //!                                             `-> invariants (read the nodes' state)
 //! ```
 //!
@@ -20,6 +20,7 @@ mod agent;
 mod client;
 pub mod determinism;
 mod faults;
+mod framework;
 mod host;
 mod invariants;
 mod master;

@@ -1,6 +1,7 @@
 //! A simulated master: the real consensus layer on an in-memory disk, the real dispatcher and the
 //! real leader loops. Only the setup is reimplemented, because `master::server` also binds sockets.
 
+use crate::framework::Schedulers;
 use crate::net::{ClientResponse, Net, NodeIndex, Packet};
 use crate::planted::{self, Planted};
 use crate::port::Port;
@@ -13,6 +14,7 @@ use bramble_master::consensus::{
 };
 use bramble_master::control::{self, Control};
 use bramble_master::dispatcher::Dispatcher;
+use bramble_master::frameworks::Calls;
 use bramble_master::peer_contacts::PeerContacts;
 use bramble_master::propose::{Propose, ProposeError};
 use bramble_master::store::Store;
@@ -44,6 +46,8 @@ pub struct MasterNode {
     pub disk: Arc<FakeDisk>,
     /// Not used, but the vault needs a key.
     pub key: NodeKey,
+    /// `None` in a run without frameworks.
+    pub schedulers: Option<Schedulers>,
     /// Handles to the running master, for the invariants to read.
     pub handles: Arc<Mutex<Option<MasterHandles>>>,
 }
@@ -151,12 +155,19 @@ impl MasterNode {
         );
         let dispatcher = Arc::new(dispatcher);
         let heartbeats = Arc::new(LastHeartbeats::default());
+        let calls = Calls {
+            frameworks: Arc::default(),
+            store: store.clone(),
+            propose: propose.clone(),
+            offers: offers.clone(),
+        };
+        self.schedulers.iter().for_each(|schedulers| schedulers.spawn(&calls));
         let control = Control {
             store: store.clone(),
             propose,
             offers,
             diagnostics: Arc::default(),
-            frameworks: Arc::default(),
+            frameworks: calls.frameworks,
             streams: dispatcher.clone(),
             node_id: self.id,
             membership: Arc::new(Members(consensus.clone())),

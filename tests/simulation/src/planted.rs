@@ -2,7 +2,7 @@
 //! the real code (`planted/*.patch`).
 
 use bramble_agent::reconciler::ReconcilerHandle;
-use bramble_core::command::{Command, Entry, Rejection, Requester};
+use bramble_core::command::{Command, Entry, FrameworkChange, Rejection, Requester};
 use bramble_core::event::Event;
 use bramble_core::model::State;
 use bramble_core::state_machine;
@@ -28,14 +28,17 @@ pub enum Planted {
     RunTwice,
     /// A status is acknowledged before it is committed.
     EarlyAcknowledgement,
+    /// A scheduler's acknowledgement also drops the later updates of the task.
+    DroppedUpdates,
 }
 
 impl Planted {
-    pub const ALL: [Planted; 4] = [
+    pub const ALL: [Planted; 5] = [
         Planted::UnsyncedVote,
         Planted::StaleOffer,
         Planted::RunTwice,
         Planted::EarlyAcknowledgement,
+        Planted::DroppedUpdates,
     ];
 
     /// Its name, which is also the name of its patch.
@@ -45,6 +48,7 @@ impl Planted {
             Planted::StaleOffer => "stale-offer",
             Planted::RunTwice => "run-twice",
             Planted::EarlyAcknowledgement => "early-acknowledgement",
+            Planted::DroppedUpdates => "dropped-updates",
         }
     }
 
@@ -60,6 +64,7 @@ impl Planted {
             Planted::StaleOffer => &["no overcommit"],
             Planted::RunTwice => &["no task on two agents", "converges"],
             Planted::EarlyAcknowledgement => &["converges"],
+            Planted::DroppedUpdates => &["no terminal update is lost"],
         }
     }
 
@@ -70,6 +75,7 @@ impl Planted {
             Planted::StaleOffer => 43,
             Planted::RunTwice => 19,
             Planted::EarlyAcknowledgement => 6,
+            Planted::DroppedUpdates => 2,
         }
     }
 
@@ -82,6 +88,7 @@ impl Planted {
 pub fn apply(planted: Option<Planted>) -> ApplyEntry {
     match planted {
         Some(Planted::StaleOffer) => apply_with_overcommit,
+        Some(Planted::DroppedUpdates) => apply_and_drop_updates,
         _ => state_machine::apply,
     }
 }
@@ -99,6 +106,16 @@ fn apply_with_overcommit(state: &mut State, entry: &Entry) -> Result<Vec<Event>,
     let result = state_machine::apply(state, entry);
     state.agents = agents;
     result
+}
+
+fn apply_and_drop_updates(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> {
+    if let Command::ChangeFramework { id, change: FrameworkChange::Acknowledge { task_id, .. } } =
+        &*entry.command
+        && let Some(framework) = state.frameworks.get_mut(id)
+    {
+        framework.unacknowledged.remove(task_id);
+    }
+    state_machine::apply(state, entry)
 }
 
 /// Returns the offer book, with the bug if it is enabled.

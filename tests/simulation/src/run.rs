@@ -30,6 +30,7 @@ pub struct Outcome {
     pub digest: u64,
     pub events: u64,
     pub acknowledged: usize,
+    pub framework_tasks: usize,
     /// Simulated time of the run.
     pub took: Duration,
 }
@@ -52,7 +53,10 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
     let mut rng = StdRng::seed_from_u64(seed);
     let mut fork_rng = || StdRng::seed_from_u64(rng.random());
     let net = Net::new(seed, NODES + 1, Trace::new(printed));
-    let world = World::new(net, scratch.path(), fork_rng(), fork_rng(), planted);
+    // Frameworks compete with apps, so half of the seeds run without them.
+    let has_frameworks =
+        planted.map_or(seed.is_multiple_of(2), |planted| planted == Planted::DroppedUpdates);
+    let world = World::new(net, scratch.path(), fork_rng(), fork_rng(), planted, has_frameworks);
     let faults = Faults::new(fork_rng(), MASTERS, NODES);
     let fault_duration = Duration::from_millis(fork_rng().random_range(FAULTS_MS));
     let storage = planted.is_none().then(fork_rng);
@@ -87,6 +91,7 @@ impl Run {
             self.tick()?;
         }
         self.world.client.changes_apps = false;
+        self.world.schedulers.record().is_finishing = true;
         self.world.heal();
         let healed = self.world.now;
         self.until(LIVENESS_TIMEOUT, "a write is acknowledged after healing", |world| {
@@ -103,7 +108,9 @@ impl Run {
         let confirmed_apps =
             self.world.client.apps.values().filter(|k| **k != ExpectedApp::Indeterminate).count();
         let took = self.world.now;
-        Ok(Outcome { digest, events, acknowledged: acknowledged + confirmed_apps, took })
+        let framework_tasks = self.world.schedulers.record().ended.len();
+        let acknowledged = acknowledged + confirmed_apps;
+        Ok(Outcome { digest, events, acknowledged, framework_tasks, took })
     }
 
     /// Waits until the cluster has converged and is stable.

@@ -4,6 +4,7 @@ use crate::agent::AgentNode;
 use crate::client::Client;
 use crate::determinism;
 use crate::faults::Fault;
+use crate::framework::Schedulers;
 use crate::master::MasterNode;
 use crate::net::{LinkQuality, Net, NodeIndex};
 use crate::planted::Planted;
@@ -34,6 +35,8 @@ pub const TICK: Duration = Duration::from_millis(5);
 /// other kinds use at most 1,600, so `Racked` always gets its 200. At most one agent fills up
 /// before `Spread` has found two.
 const CPUS_MILLI: u64 = 900;
+/// Only the tasks of frameworks use memory.
+const MEMORY_BYTES: u64 = 256 << 20;
 
 /// A node of the simulation, up or down.
 pub struct Node {
@@ -53,6 +56,7 @@ pub struct World {
     pub masters: Vec<MasterNode>,
     pub agents: Vec<AgentNode>,
     pub client: Client,
+    pub schedulers: Schedulers,
     ids: Arc<Vec<NodeId>>,
     rng: StdRng,
     planted: Option<Planted>,
@@ -68,7 +72,11 @@ fn record(node_index: NodeIndex) -> Agent {
     Agent {
         id: node_id(node_index).agent(),
         name: format!("agent-{node_index}"),
-        total: Resources { cpus_milli: CPUS_MILLI, ..Resources::default() },
+        total: Resources {
+            cpus_milli: CPUS_MILLI,
+            mem_bytes: MEMORY_BYTES,
+            ..Resources::default()
+        },
         ports: Vec::new(),
         attributes: BTreeMap::from([("rack".into(), format!("r{}", node_index % 2))]),
         reachable: true,
@@ -113,7 +121,9 @@ impl World {
         mut rng: StdRng,
         client: StdRng,
         planted: Option<Planted>,
+        has_frameworks: bool,
     ) -> Self {
+        let schedulers = Schedulers::default();
         let ids: Vec<NodeId> = (0..NODES).map(node_id).collect();
         let key = NodeKey::generate().expect("a key");
         let masters = (0..MASTERS).map(|node_index| MasterNode {
@@ -121,6 +131,7 @@ impl World {
             dir: dir.join(format!("master-{node_index}")),
             disk: Arc::new(FakeDisk::new(planted == Some(Planted::UnsyncedVote))),
             key: key.clone(),
+            schedulers: has_frameworks.then(|| schedulers.clone()),
             handles: Arc::new(Mutex::new(None)),
         });
         let nodes = (0..NODES).map(|_| Node {
@@ -136,6 +147,7 @@ impl World {
             net,
             nodes: nodes.collect(),
             masters: masters.collect(),
+            schedulers,
             agents: (MASTERS..NODES).map(|node_index| AgentNode::new(record(node_index))).collect(),
             ids: Arc::new(ids),
             rng,

@@ -3,7 +3,7 @@
 
 use super::WorldView;
 use crate::client::Kind;
-use bramble_core::model::{Goal, State, TaskState};
+use bramble_core::model::{Framework, Goal, State, TaskState};
 
 /// Maximum lag between masters, in entries. Some entries are always in flight.
 const LAG_MAX: u64 = 10;
@@ -44,6 +44,10 @@ fn apps(state: &State) -> Option<String> {
     }
     if let Some(id) = state.unreachable_since.keys().next() {
         return Some(format!("agent {id} is unreachable"));
+    }
+    let is_busy = |it: &Framework| !it.tasks.is_empty() || !it.unacknowledged.is_empty();
+    if let Some((id, _)) = state.frameworks.iter().find(|(_, framework)| is_busy(framework)) {
+        return Some(format!("framework {id} has tasks or unacknowledged updates"));
     }
     for (id, record) in &state.apps {
         if Kind::of(id.as_str()) == Some(Kind::Failing) {

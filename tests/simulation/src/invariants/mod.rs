@@ -3,6 +3,7 @@
 mod acknowledged;
 mod constraints;
 mod converges;
+mod frameworks;
 mod log_matching;
 mod no_overcommit;
 mod one_agent;
@@ -31,7 +32,7 @@ impl CheckedIndexes {
     fn check_changed(
         &mut self,
         view: &WorldView,
-        check: impl Fn(&State) -> Result<(), String>,
+        mut check: impl FnMut(&State) -> Result<(), String>,
     ) -> Result<(), String> {
         for (node_index, master) in view.world.masters.iter().enumerate() {
             let Some(handles) = master.running() else { continue };
@@ -75,5 +76,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(one_agent::OneAgent),
         Box::new(no_overcommit::NoOvercommit::default()),
         Box::new(constraints::Constraints::default()),
+        Box::new(frameworks::OffersUsedOnce::default()),
+        Box::new(frameworks::TerminalUpdates::default()),
     ]
 }
