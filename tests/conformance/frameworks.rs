@@ -1,6 +1,6 @@
 //! Unmodified Mesos frameworks run real work.
 
-use bramble_tests::{BusyboxImage, Client, Node, can_run_containers, succeed};
+use bramble_tests::{BusyboxImage, Client, Node, can_run_containers, has_tools, succeed};
 
 fn start(client: fn(&str) -> Option<Client>) -> Option<(Client, Node)> {
     let client = can_run_containers("frameworks").then(|| client("frameworks"))??;
@@ -54,5 +54,18 @@ fn mesos_framework_runs_tasks_with_ports() {
     let mut command = client.command(&node, "framework.js");
     command.current_dir(node.root());
     succeed(command);
+    node.wait_clean();
+}
+
+#[test]
+fn greedy_frameworks_converge_to_their_drf_shares() {
+    if !can_run_containers("frameworks") || !has_tools("frameworks", &["python3"]) {
+        return;
+    }
+    let node = Node::builder().arg("--resources=cpus:9;mem:18000").start();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/bench/frameworks.py");
+    let mut command = node.inside("python3");
+    command.args(["-B", script, "http://localhost:8080"]);
+    println!("{}", succeed(command));
     node.wait_clean();
 }

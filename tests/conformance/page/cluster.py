@@ -100,6 +100,7 @@ def as_viewer(page: Page) -> None:
                  "volumes/data", "images", "secrets", "events", "frameworks", ""):
         assert page.goto(base + view).ok, view
         expect(page.locator("main").locator("[data-method], [data-open], [href*=create]")).to_have_count(0)
+        usable(page, f"/ui/{view} as a viewer")
     assert page.evaluate("fetch('/ui/api/v2/apps/cache', {method: 'DELETE'}).then((it) => it.status)") == 403
     go(page, "Settings")
     button(page, "Create token").click()
