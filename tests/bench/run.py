@@ -19,6 +19,7 @@ Targets are printed beside what was measured; nothing passes or fails here.
 """
 
 import argparse
+import contextlib
 import functools
 import http.client
 import json
@@ -113,11 +114,13 @@ class Node:
         return answer
 
     def running(self, app, count):
-        while True:
-            answer = self.must("GET", f"/v2/apps/{app}/tasks")
-            if sum(t["state"] == "TASK_RUNNING" for t in answer["tasks"]) == count:
-                return
-            time.sleep(0.002)
+        # The node identifies the process behind each new loopback connection, so polls share one.
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", 8080, timeout=30)) as link:
+            while True:
+                link.request("GET", f"/v2/apps/{app}/tasks")
+                if link.getresponse().read().count(b'"TASK_RUNNING"') == count:
+                    return
+                time.sleep(0.001 if count == 1 else 0.02)
 
     def gone(self):
         while self.must("GET", "/v2/tasks")["tasks"] or self.must("GET", "/v2/deployments"):
