@@ -60,9 +60,8 @@ bench: release ## Measure speed and memory
 	@# Nomad is optional, and conda-forge does not have it for every CPU.
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *nomad* ]] || ! command -v micromamba >/dev/null || \
 		tests/conformance/install.sh nomad target/conformance || echo "Nomad could not be installed."
-	cargo build --quiet --locked --release -j $(JOBS) -p bramble-load
 	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) \
-		--generator $${CARGO_TARGET_DIR:-target}/release/bramble-load $(ARGS)
+		--generator "$$(cross/build.sh "" bramble-load)" $(ARGS)
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *jobs* ]] || \
 		cargo run --quiet --locked --release -j $(JOBS) -p bramble-core --example due
 	@if [[ "$(ARGS)" == *--only* ]]; then :; \

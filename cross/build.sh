@@ -6,7 +6,7 @@
 #   cross/build.sh [TARGET [BINARY...]]
 #
 # TARGET  aarch64 | armv7 | x86_64; default: only bramble, for this host
-# BINARY  bramble-init, bramble-image, bramble; default: all
+# BINARY  bramble-init, bramble-image, bramble, or the load generator bramble-load; default: the first three
 # PROFILE=quick builds much faster, but the binaries are larger and slightly slower.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -18,12 +18,13 @@ binaries=("$@")
 packages=(-p bramble)
 if [[ -z $target ]]; then
     # Running on this host needs only the node binary.
-    binaries=(bramble)
+    [[ ${#binaries[@]} -gt 0 ]] || binaries=(bramble)
 else
     # Always select all packages, so that shared dependencies compile once for any choice of binaries.
     packages+=(-p bramble-image -p bramble-init)
     [[ ${#binaries[@]} -gt 0 ]] || binaries=(bramble-init bramble-image bramble)
 fi
+[[ " ${binaries[*]} " != *" bramble-load "* ]] || packages+=(-p bramble-load)
 
 # shellcheck source=cross/toolchain.sh
 source cross/toolchain.sh

@@ -43,7 +43,8 @@ class Agents:
         masters = [f"--master={host.address}:7443" for host in lab.masters]
         self.process = subprocess.Popen(
             [generator, "agents", *masters, f"--count={size.agents}", f"--gateways={size.gateways}"],
-            env={**os.environ, "BRAMBLE_JOIN_TOKEN": token}, stdout=subprocess.PIPE)
+            # A release build has no unwind tables, and aborts if it captures a backtrace for an error.
+            env={**os.environ, "BRAMBLE_JOIN_TOKEN": token, "RUST_LIB_BACKTRACE": "0"}, stdout=subprocess.PIPE)
         self.counters: dict[str, int] = {}
         threading.Thread(target=self.read, daemon=True).start()
 

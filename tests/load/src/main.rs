@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Barrier, Semaphore};
 use tokio::task::JoinSet;
 
 /// Maximum number of concurrent joins, which is below a master's limit.
@@ -77,14 +77,17 @@ async fn run_agents(
     gateways: u32,
 ) -> Result<()> {
     let (counters, joins) = (Arc::new(Counters::default()), Arc::new(Semaphore::new(JOINS_MAX)));
+    // Joining takes far longer while the agents that have already joined are connected.
+    let all_joined = Arc::new(Barrier::new(count as usize));
     let mut agents = JoinSet::new();
     for number in 0..count {
         let (masters, token) = (masters.clone(), token.clone());
-        let (counters, joins) = (counters.clone(), joins.clone());
+        let (counters, joins, all_joined) = (counters.clone(), joins.clone(), all_joined.clone());
         agents.spawn(async move {
             let permit = joins.acquire().await?;
             let (endpoint, id) = session::join(masters[0], &token, number).await?;
             drop(permit);
+            all_joined.wait().await;
             let agent = SimulatedAgent::new(id, number, number < gateways, counters);
             session::maintain(&endpoint, &masters, agent).await
         });
