@@ -177,7 +177,8 @@ impl<P: Driver> Reconciler<P> {
             remove.retain(|id| !self.retains_across_reboot(id, &put));
             remove.extend(self.superseded_by(&put));
         }
-        let changes = self.task_table.changes_of(generation, &put, &remove);
+        let mut changes = self.task_table.changes_of(generation, &put, &remove);
+        changes.extend(self.task_table.missing_records(&reported));
         self.ledger.write(changes).await.map_err(ReconcileError::Ledger)?;
         for assignment in &put {
             self.resize(assignment);

@@ -110,6 +110,16 @@ impl TaskTable {
         changes
     }
 
+    /// Returns records for the tasks that the leader has reports from, but that this node does not
+    /// know. They must be written with the assignments: after a crash, such a task would otherwise
+    /// count as new, and the leader would ignore its reports as outdated.
+    pub(super) fn missing_records(&self, reported: &BTreeMap<TaskId, u32>) -> Vec<Change> {
+        let unknown = reported.iter().filter(|(id, _)| !self.records.contains_key(*id));
+        let running = TaskRecord { state: TaskState::Running, ..Self::new_record(&self.boot_id) };
+        let record = |sequence| TaskRecord { sequence, ..running.clone() };
+        unknown.map(|(id, sequence)| Change::PutRecord(id.clone(), record(*sequence))).collect()
+    }
+
     /// Applies a new assignment set that has been persisted.
     pub(super) fn apply(&mut self, generation: u64, put: Vec<Arc<Assignment>>, remove: &[TaskId]) {
         self.generation = generation;
