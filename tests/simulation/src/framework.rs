@@ -21,6 +21,8 @@ const SESSION_MS: Range<u64> = 300..5_000;
 const RECONNECT_MS: Range<u64> = 100..600;
 const HANDLING_MS: Range<u64> = 0..150;
 const TASK_MS: Range<u64> = 10..1_500;
+/// Every offer has the memory for a task, but not always this many CPUs.
+const TASK_CPUS: f64 = 0.1;
 /// The states that do not end a task.
 const ACTIVE: [&str; 2] = ["TASK_RUNNING", "TASK_UNREACHABLE"];
 
@@ -106,7 +108,10 @@ impl Scheduler {
         if self.all.record().is_finishing {
             self.call("SUPPRESS", json!({})).await?;
         }
-        if self.all.record().is_finishing || rand::rng().random_ratio(1, 2) {
+        let mut resources = offer["resources"].as_array().into_iter().flatten();
+        let has_cpus = resources
+            .any(|it| it["name"] == "cpus" && it["scalar"]["value"].as_f64() >= Some(TASK_CPUS));
+        if self.all.record().is_finishing || !has_cpus || rand::rng().random_ratio(1, 2) {
             let filters = json!({ "refuse_seconds": 1 });
             let decline = json!({ "offer_ids": [offer["id"]], "filters": filters });
             return self.call("DECLINE", decline).await;
@@ -128,7 +133,7 @@ impl Scheduler {
             "name": task_id,
             "task_id": { "value": task_id },
             "agent_id": offer["agent_id"],
-            "resources": [scalar("cpus", 0.1), scalar("mem", 32.0)],
+            "resources": [scalar("cpus", TASK_CPUS), scalar("mem", 32.0)],
             "command": { "value": format!("run {} ms", random(TASK_MS).as_millis()) },
         });
         let operations = json!([{ "type": "LAUNCH", "launch": { "task_infos": [task] } }]);

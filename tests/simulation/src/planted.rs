@@ -71,10 +71,10 @@ impl Planted {
     /// Returns a seed that has caught the bug, to be tried first. Code changes can invalidate it.
     pub fn likely_seed(self) -> u64 {
         match self {
-            Planted::UnsyncedVote => 64,
+            Planted::UnsyncedVote => 82,
             Planted::StaleOffer => 43,
             Planted::RunTwice => 19,
-            Planted::EarlyAcknowledgement => 6,
+            Planted::EarlyAcknowledgement => 22,
             Planted::DroppedUpdates => 2,
         }
     }
