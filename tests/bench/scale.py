@@ -44,7 +44,8 @@ class Agents:
         self.process = subprocess.Popen(
             [generator, "agents", *masters, f"--count={size.agents}", f"--gateways={size.gateways}"],
             # A release build has no unwind tables, and aborts if it captures a backtrace for an error.
-            env={**os.environ, "BRAMBLE_JOIN_TOKEN": token, "RUST_LIB_BACKTRACE": "0"}, stdout=subprocess.PIPE)
+            env={**os.environ, "BRAMBLE_JOIN_TOKEN": token, "RUST_LIB_BACKTRACE": "0"},
+            stdout=subprocess.PIPE)
         self.counters: dict[str, int] = {}
         threading.Thread(target=self.read, daemon=True).start()
 
