@@ -2,7 +2,7 @@
 
 use super::ownership::destination;
 use super::views::snapshot_view;
-use super::{commit, find, invalid, parse, respond};
+use super::{commit, find, invalid, parse, respond, wait_for_first_agent};
 use crate::api::authorization::permit_name;
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
@@ -150,6 +150,7 @@ pub(in crate::api) async fn import(
     let mut target = Target::find(call, name)?;
     target.volume.check_idle().map_err(rejected)?;
     if target.volume.node.is_none() {
+        wait_for_first_agent(call).await;
         let (id, node) = (target.id, call.query.get("node"));
         let to = call.api().store.read(|state| destination(state, &id, node))?;
         commit(call, VolumeChange::Begin { id, kind: OperationKind::Move { to } }).await?;

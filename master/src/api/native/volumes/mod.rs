@@ -13,6 +13,7 @@ pub(in crate::api) use views::{recorded, views};
 use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
+use crate::api::limits::AGENT_CONNECT_TIMEOUT;
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
@@ -23,6 +24,18 @@ use bramble_protocol::native::{VolumeState, VolumeView};
 use bramble_protocol::rest::error::FieldError;
 use http::StatusCode;
 use serde::de::DeserializeOwned;
+
+/// Gives the first agent of a new cluster time to register, because a node serves its API before
+/// its own agent has a session.
+async fn wait_for_first_agent(call: &RequestContext) {
+    let store = &call.shared.api.store;
+    let mut changes = store.watch();
+    let registered = async {
+        while store.read(|state| state.agents.is_empty()) && changes.changed().await.is_ok() {}
+    };
+    // A cluster without agents gets the error of the request itself.
+    let _ = tokio::time::timeout(AGENT_CONNECT_TIMEOUT, registered).await;
+}
 
 /// `GET volumes`: the volumes in the cluster state, merged with those that connected agents find on
 /// disk.

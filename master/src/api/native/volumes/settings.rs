@@ -90,6 +90,9 @@ pub(in crate::api) async fn create(call: &RequestContext, body: Body) -> Result<
         return Err(invalid("group", message));
     }
     require_level(call)?;
+    if settings.node.is_some() {
+        super::wait_for_first_agent(call).await;
+    }
     let new = call.api().store.read(|state| {
         let source = settings.from.as_deref().map(|from| match state.find_volume(from) {
             Some((id, volume)) => Ok((id.clone(), None, (volume.size_bytes, volume.replication))),
