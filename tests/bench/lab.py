@@ -214,13 +214,13 @@ class Lab:
         status, answer = self.masters[0].try_call("GET", "/v1/bramble/agents")
         return sum(agent["connected"] for agent in answer) if status == 200 else 0
 
-    def wait(self, what, seen, pause=0.01):
-        deadline = time.monotonic() + PATIENCE_S
+    def wait(self, what, seen, pause=0.01, timeout=PATIENCE_S):
+        deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
             if found := seen():
                 return found
             time.sleep(pause)
-        raise TimeoutError(f"timed out after {PATIENCE_S} s waiting for {what}")
+        raise TimeoutError(f"timed out after {timeout} s waiting for {what}")
 
     def close(self):
         for host in self.hosts:

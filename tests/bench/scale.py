@@ -20,7 +20,7 @@ DEPLOYMENTS = 21
 SETTLE_S = 10
 # Time for a deployment's service table to reach all gateways before the next deployment.
 DEPLOYMENT_PAUSE_S = 0.5
-TIMEOUT_S = 600
+TIMEOUT_S = 900
 
 
 class Size(NamedTuple):
@@ -28,6 +28,9 @@ class Size(NamedTuple):
     tasks: int
     # The agents that receive the service table. All of it crosses one host's CPUs once per gateway.
     gateways: int
+
+    def title(self) -> str:
+        return f"scale: {self.agents:,} simulated agents, {self.tasks:,} tasks, {self.gateways:,} gateways"
 
 
 SMALL = Size(agents=3, tasks=30, gateways=3)
@@ -62,10 +65,13 @@ class Agents:
 
 
 def measure(binary: str, root: str, rows: Rows, quick: bool, generator: str, size: Size = LARGE) -> None:
+    if size == HUGE and not quick:
+        rows.append((size.title(), "", ""))
+        run(binary, f"{root}/large", generator, size, rows)
+        return
     baseline = run(binary, f"{root}/small", generator, SMALL, None)
     size = QUICK if quick else size
-    title = f"scale: {size.agents:,} simulated agents, {size.tasks:,} tasks, {size.gateways:,} gateways"
-    rows.append((title, "", ""))
+    rows.append((size.title(), "", ""))
     deployment = run(binary, f"{root}/large", generator, size, rows)
     rows.append((f"  POST to running, median of {DEPLOYMENTS}",
                  f"{deployment:.1f} ms, {deployment / baseline:.1f} x the {baseline:.1f} ms with 3 agents",
@@ -91,11 +97,12 @@ def run(binary: str, root: str, generator: str, size: Size, rows: Rows | None) -
             cpu = idle(lab, 20)[0]
             rows.append(("  idle CPU of the leader, 20 s", f"{cpu:.1f} %", "<= 5 % with 1,000 agents"))
             rows.append(("  memory of the leader (RSS)", memory(leader), "<= 150 MB with 1,000 agents"))
-        took = statistics.median(deploy(leader, number) for number in range(DEPLOYMENTS))
+        # The largest cluster saturates the CPUs, so the time of a deployment would say little.
+        times = [] if size == HUGE else [deploy(leader, number) for number in range(DEPLOYMENTS)]
         if rows is not None:
-            agents.wait("the last task", lambda it: it["started"] >= size.tasks + DEPLOYMENTS)
+            agents.wait("the last task", lambda it: it["started"] >= size.tasks + len(times))
             change_leader(lab, agents, size, rows)
-        return took
+        return statistics.median(times or [0])
     finally:
         if agents:
             agents.process.kill()
@@ -117,7 +124,8 @@ def fill(lab: Lab, agents: Agents, size: Size) -> None:
         status, answer = lab.wait("a leader", lab.leader).call("PUT", "/v2/apps", apps, timeout=60)
         assert status == 200, answer
         agents.wait("the tasks", lambda it, tasks=numbers.stop * INSTANCES: it["started"] >= tasks)
-    lab.wait("the deployments", lambda: lab.masters[0].try_call("GET", "/v2/deployments")[1] == [], pause=0.5)
+    lab.wait("the deployments", lambda: lab.masters[0].try_call("GET", "/v2/deployments")[1] == [],
+             pause=2, timeout=TIMEOUT_S)
     time.sleep(SETTLE_S)
 
 

@@ -14,6 +14,7 @@ use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::sleep;
 
 const JOIN_ATTEMPTS_MAX: u32 = 10;
@@ -25,6 +26,10 @@ const STAGGER: Duration = Duration::from_millis(100);
 const SILENT_SECONDS_MAX: u32 = 3;
 /// The number of service table updates that stay decoded.
 const DECODED_MAX: usize = 32;
+
+/// Limits the agents that are connecting. Real agents have their own CPUs, but these share one, on
+/// which thousands of concurrent handshakes would all time out.
+static CONNECTING: Semaphore = Semaphore::const_new(64);
 
 pub async fn join(
     master: SocketAddr,
@@ -54,6 +59,7 @@ pub async fn maintain(
 ) -> Result<Infallible> {
     let (mut masters, mut delay) = (masters.to_vec(), REDIAL_MIN);
     loop {
+        let mut turn = Some(CONNECTING.acquire().await?);
         let dials = masters.iter().zip(0..).map(|(&address, position)| {
             Box::pin(async move {
                 sleep(STAGGER * position).await;
@@ -62,7 +68,7 @@ pub async fn maintain(
         });
         if let Ok((link, address)) = select_ok(dials).await.map(|(first, _)| first) {
             tokio::select! {
-                _ = exchange(&link.connection, endpoint.incarnation(), &mut agent) => {}
+                _ = exchange(&link.connection, endpoint.incarnation(), &mut agent, &mut turn) => {}
                 () = wait_for_silence(&link.connection) => {}
             }
             link.connection.close(1u32.into(), b"");
@@ -71,6 +77,7 @@ pub async fn maintain(
             masters.sort_by_key(|master| *master == address);
             delay = REDIAL_MIN;
         }
+        drop(turn);
         let jitter = rand::rng().random_range(0.5..1.0);
         sleep(delay.mul_f64(jitter)).await;
         delay = (delay * 2).min(REDIAL_MAX);
@@ -81,6 +88,7 @@ async fn exchange(
     connection: &Connection,
     incarnation: u64,
     agent: &mut SimulatedAgent,
+    turn: &mut Option<SemaphorePermit<'static>>,
 ) -> Result<()> {
     let (mut send, mut receive) = connection.open_bi().await?;
     write_frame(&mut send, &agent.hello(incarnation)).await?;
@@ -89,6 +97,7 @@ async fn exchange(
         if let ToAgent::NotLeading { .. } = *message {
             bail!("this master is not the leader");
         }
+        *turn = None;
         for response in agent.handle(&message) {
             write_frame(&mut send, &response).await?;
         }
