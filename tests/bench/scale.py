@@ -15,7 +15,6 @@ from lab import Host, Lab
 Rows = list[tuple[str, str, str]]
 INSTANCES = 10
 APPS_PER_REQUEST = 100
-DEPLOYMENTS = 21
 # Time for new tasks to become ready, and for their last service table to reach all gateways.
 SETTLE_S = 10
 # Time for a deployment's service table to reach all gateways before the next deployment.
@@ -28,15 +27,15 @@ class Size(NamedTuple):
     tasks: int
     # The agents that receive the service table. All of it crosses one host's CPUs once per gateway.
     gateways: int
-
-    def title(self) -> str:
-        return f"scale: {self.agents:,} simulated agents, {self.tasks:,} tasks, {self.gateways:,} gateways"
+    # The number of deployments to time.
+    deployments: int = 21
 
 
 SMALL = Size(agents=3, tasks=30, gateways=3)
 QUICK = Size(agents=100, tasks=1000, gateways=100)
 LARGE = Size(agents=1000, tasks=10_000, gateways=1000)
-HUGE = Size(agents=10_000, tasks=50_000, gateways=10)
+# This size saturates the CPUs, so the time of a deployment would say little.
+HUGE = Size(agents=10_000, tasks=50_000, gateways=10, deployments=0)
 
 
 class Agents:
@@ -65,21 +64,19 @@ class Agents:
 
 
 def measure(binary: str, root: str, rows: Rows, quick: bool, generator: str, size: Size = LARGE) -> None:
-    if size == HUGE and not quick:
-        rows.append((size.title(), "", ""))
-        run(binary, f"{root}/large", generator, size, rows)
-        return
-    baseline = run(binary, f"{root}/small", generator, SMALL, None)
     size = QUICK if quick else size
-    rows.append((size.title(), "", ""))
-    deployment = run(binary, f"{root}/large", generator, size, rows)
-    rows.append((f"  POST to running, median of {DEPLOYMENTS}",
-                 f"{deployment:.1f} ms, {deployment / baseline:.1f} x the {baseline:.1f} ms with 3 agents",
-                 "<= 2 x with 1,000 agents"))
+    title = f"scale: {size.agents:,} simulated agents, {size.tasks:,} tasks, {size.gateways:,} gateways"
+    rows.append((title, "", ""))
+    if times := run(binary, f"{root}/large", generator, size, rows):
+        took = statistics.median(times)
+        baseline = statistics.median(run(binary, f"{root}/small", generator, SMALL, None))
+        rows.append((f"  POST to running, median of {len(times)}",
+                     f"{took:.1f} ms, {took / baseline:.1f} x the {baseline:.1f} ms with 3 agents",
+                     "<= 2 x with 1,000 agents"))
 
 
-def run(binary: str, root: str, generator: str, size: Size, rows: Rows | None) -> float:
-    """Returns the milliseconds of a deployment. With `rows`, also measures idle load and a leader change."""
+def run(binary: str, root: str, generator: str, size: Size, rows: Rows | None) -> list[float]:
+    """Returns each deployment's milliseconds. With `rows`, also measures idle load and a leader change."""
     lab, agents = Lab(binary, root, masters=3, agents=0), None
     try:
         for host in lab.masters:
@@ -97,12 +94,11 @@ def run(binary: str, root: str, generator: str, size: Size, rows: Rows | None) -
             cpu = idle(lab, 20)[0]
             rows.append(("  idle CPU of the leader, 20 s", f"{cpu:.1f} %", "<= 5 % with 1,000 agents"))
             rows.append(("  memory of the leader (RSS)", memory(leader), "<= 150 MB with 1,000 agents"))
-        # The largest cluster saturates the CPUs, so the time of a deployment would say little.
-        times = [] if size == HUGE else [deploy(leader, number) for number in range(DEPLOYMENTS)]
+        times = [deploy(leader, number) for number in range(size.deployments)]
         if rows is not None:
             agents.wait("the last task", lambda it: it["started"] >= size.tasks + len(times))
             change_leader(lab, agents, size, rows)
-        return statistics.median(times or [0])
+        return times
     finally:
         if agents:
             agents.process.kill()
