@@ -87,6 +87,17 @@ impl OpenOffer<'_> {
 ///
 /// All demands for the same configuration of an app are assumed to have the same `placed`.
 pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Placement {
+    place_batch(offers, demands, policy, usize::MAX)
+}
+
+/// Like [`place`], but stops after `decisions_max` decisions. The remaining demands are neither
+/// placed nor refused.
+pub fn place_batch(
+    offers: &[Offer],
+    demands: &[Demand<'_>],
+    policy: &Policy,
+    decisions_max: usize,
+) -> Placement {
     // A port that any demand requests by number is never allocated as a dynamic port.
     let fixed_ports: BTreeSet<u16> =
         demands.iter().flat_map(|d| d.app.port_requests()).filter_map(|r| r.fixed).collect();
@@ -105,6 +116,9 @@ pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Place
     let mut rules = Rules::default();
     let mut placement = Placement::default();
     for demand in demands {
+        if placement.decisions.len() == decisions_max {
+            break;
+        }
         let tally = tallies
             .entry((&demand.app.id, demand.app.last_config_change))
             .or_insert_with(|| Tally::of(demand.placed.iter()));

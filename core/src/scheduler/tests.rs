@@ -272,6 +272,15 @@ fn tasks_spread_then_prefer_the_most_free_resources() {
 }
 
 #[test]
+fn refused_demands_do_not_count_towards_a_batch() {
+    let (mut large, small) = (small("/large"), leak(small("/small")));
+    large.resources.cpus_milli = 2000;
+    let demands = demands(&[leak(large), small, small, small]);
+    let placement = place_batch(&[offer("n1", 1000, 1000)], &demands, &Policy::default(), 2);
+    assert_eq!((placement.refused.len(), placement.decisions.len()), (1, 2));
+}
+
+#[test]
 fn an_app_is_placed_only_on_agents_that_grant_its_permissions() {
     let mut restrictive = offer("n1", 300, 300);
     restrictive.denied = [Permission::HostVolumes, Permission::Privileged].into();
