@@ -219,7 +219,7 @@ async fn reconcile_loop(
         };
         let plan = Plan::new(&snapshot, &observed);
         let networks = cluster_networks(&snapshot);
-        if last_applied.as_ref() != Some(&(plan.clone(), networks.clone())) {
+        if last_applied.as_ref().is_none_or(|(a, b)| (a, b) != (&plan, &networks)) {
             relay
                 .set_state(RoutingState { plan: plan.clone(), cluster_networks: networks.clone() });
             let failed_ports = match draining_since {

@@ -13,7 +13,7 @@ use bramble_core::services::{Balance, PortExposure, PortOptions, VIP_RANGE};
 use bramble_net::NftError;
 use bramble_net::nft;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
+use std::fmt::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 
@@ -110,11 +110,45 @@ pub(super) struct Environment<'a> {
 /// The dynamic part of the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ruleset {
-    chains: BTreeMap<String, String>,
+    chains: BTreeMap<String, Vec<Rule>>,
     elements: BTreeSet<(&'static str, String)>,
+    /// The sorted elements of the set `remote`.
+    remote: Vec<SocketAddrV4>,
     has_vips: bool,
     /// The UDP frontends whose datagrams the rules translate.
     pub udp_frontends: BTreeSet<Frontend>,
+}
+
+/// A rule of a chain. The parts that grow with the number of tasks become text only when they change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Rule {
+    text: String,
+    /// The backends between which the rule chooses, if any.
+    servers: Vec<DnatTarget>,
+}
+
+impl From<String> for Rule {
+    fn from(text: String) -> Self {
+        Self { text, servers: Vec::new() }
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.servers.is_empty() {
+            return f.write_str(&self.text);
+        }
+        // Each backend gets a range of random numbers whose size is its weight.
+        let (mut count, mut parts) = (0, Vec::new());
+        for DnatTarget { ip, port, weight } in &self.servers {
+            let (first, last) = (count, count + weight - 1);
+            let numbers = if first == last { first.to_string() } else { format!("{first}-{last}") };
+            parts.push(format!("{numbers} : {ip} . {port}"));
+            count += weight;
+        }
+        let (text, servers) = (&self.text, parts.join(", "));
+        write!(f, "{text} dnat ip to numgen random mod {count} map {{ {servers} }}")
+    }
 }
 
 impl Ruleset {
@@ -145,6 +179,8 @@ impl Ruleset {
                 rules.add_vip(plan, host, (transport, address), targets);
             }
         }
+        rules.remote.sort_unstable();
+        rules.remote.dedup();
         rules
     }
 
@@ -175,7 +211,7 @@ impl Ruleset {
         }
         let mut rules = Vec::new();
         if target.is_internal() {
-            rules.push("meta nfproto ipv4 ip saddr != @inside return".to_string());
+            rules.push("meta nfproto ipv4 ip saddr != @inside return".to_string().into());
         }
         rules.extend(self.dnat_rule(plan, host, transport, target));
         // Services that only use the relay share its chain.
@@ -185,7 +221,7 @@ impl Ruleset {
         };
         rules.extend(relay_rules(plan, transport, relay));
         self.add_elements(services, [format!("{port} : goto {chain}")]);
-        self.chains.insert(chain, rules.join("\n"));
+        self.chains.insert(chain, rules);
     }
 
     fn add_vip(
@@ -200,17 +236,19 @@ impl Ruleset {
             true => self
                 .dnat_rule(plan, host, transport, target)
                 .map_or_else(|| relay_rules(plan, transport, relay), |rule| vec![rule]),
-            false => vec!["return".to_string()],
+            false => vec!["return".to_string().into()],
         };
         let mut rules = Vec::new();
         for (clients, target) in &targets.scoped {
             let clients = clients.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
-            rules.extend(
-                route(target).iter().map(|rule| format!("ip saddr {{ {clients} }} {rule}")),
-            );
+            let scope = |rule: Rule| Rule {
+                text: format!("ip saddr {{ {clients} }} {}", rule.text),
+                ..rule
+            };
+            rules.extend(route(target).into_iter().map(scope));
         }
         if let Some(target) = &targets.open {
-            rules.push("ip saddr @internal_tasks return".to_string());
+            rules.push("ip saddr @internal_tasks return".to_string().into());
             rules.extend(route(target));
         }
         let chain = format!("vip_{transport}_{:08x}_{}", address.ip().to_bits(), address.port());
@@ -219,7 +257,7 @@ impl Ruleset {
             [format!("{} : goto {chain}", set_key(transport, address.into()))],
         );
         self.udp_frontends.extend((transport == Transport::Udp).then_some(Frontend::Vip(address)));
-        self.chains.insert(chain, rules.join("\n"));
+        self.chains.insert(chain, rules);
     }
 
     /// Returns the rule that picks a backend in the kernel, or `None` if the target needs the
@@ -230,24 +268,13 @@ impl Ruleset {
         host: &Environment<'_>,
         transport: Transport,
         target: &Target,
-    ) -> Option<String> {
+    ) -> Option<Rule> {
         let servers = dnat_targets(target).filter(|all| host.forwards && !all.is_empty())?;
-        // Each backend gets a range of random numbers whose size is its weight.
-        let (mut count, mut parts) = (0, Vec::new());
-        for DnatTarget { ip, port, weight } in servers {
-            let (first, last) = (count, count + weight - 1);
-            let numbers = if first == last { first.to_string() } else { format!("{first}-{last}") };
-            parts.push(format!("{numbers} : {ip} . {port}"));
-            count += weight;
-            // Replies from a local task pass through this node anyway, so it can see its clients.
-            if !plan.addresses.is_container(ip.into()) && !plan.addresses.is_host(ip.into()) {
-                self.add_elements("remote", [format!("{ip} . {port}")]);
-            }
-        }
-        let servers = parts.join(", ");
-        Some(format!(
-            "meta nfproto ipv4 meta l4proto {transport} dnat ip to numgen random mod {count} map {{ {servers} }}"
-        ))
+        // Replies from a local task pass through this node anyway, so it can see its clients.
+        let is_local = |ip| plan.addresses.is_container(ip) || plan.addresses.is_host(ip);
+        let remote = servers.iter().filter(|server| !is_local(server.ip.into()));
+        self.remote.extend(remote.map(|server| SocketAddrV4::new(server.ip, server.port)));
+        Some(Rule { text: format!("meta nfproto ipv4 meta l4proto {transport}"), servers })
     }
 
     /// Returns the nft commands that update a table from `before` to this ruleset. If `before` is
@@ -270,14 +297,17 @@ impl Ruleset {
                 Some(_) => _ = writeln!(text, "flush chain {table} {name}"),
                 None => _ = writeln!(text, "add chain {table} {name}"),
             }
-            for rule in rules.lines() {
+            for rule in rules {
                 let _ = writeln!(text, "add rule {table} {name} {rule}");
             }
         }
         for (operation, source, excluded) in [("delete", before, self), ("add", self, before)] {
-            let mut changed: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+            let mut changed: BTreeMap<&str, Vec<String>> = BTreeMap::new();
             for (set, element) in source.elements.difference(&excluded.elements) {
-                changed.entry(set).or_default().push(element);
+                changed.entry(set).or_default().push(element.clone());
+            }
+            for at in source.remote.iter().filter(|at| excluded.remote.binary_search(at).is_err()) {
+                changed.entry("remote").or_default().push(format!("{} . {}", at.ip(), at.port()));
             }
             for (set, elements) in changed {
                 let _ = writeln!(
@@ -345,17 +375,18 @@ fn set_key(transport: Transport, address: SocketAddr) -> String {
 }
 
 /// Returns the rules that hand a connection to the userspace proxy.
-fn relay_rules(plan: &Plan, transport: Transport, relay: u16) -> Vec<String> {
+fn relay_rules(plan: &Plan, transport: Transport, relay: u16) -> Vec<Rule> {
     // `redirect` uses the address of the incoming interface, and that of an overlay task has none.
     let from_overlay = plan.addresses.overlay.map(|subnet| {
         let gateway = subnet.gateway();
         format!("ip saddr {subnet} meta l4proto {transport} dnat ip to {gateway}:{relay}")
     });
     let from_others = format!("meta l4proto {transport} redirect to :{relay}");
-    from_overlay.into_iter().chain([from_others]).collect()
+    from_overlay.into_iter().chain([from_others]).map(Rule::from).collect()
 }
 
 /// A backend to which the kernel routes connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct DnatTarget {
     ip: Ipv4Addr,
     port: u16,
