@@ -24,6 +24,7 @@ const NODES_MAX: usize = 16_384;
 pub struct Directory {
     addresses: Mutex<AddressBook>,
     changed: watch::Sender<u64>,
+    masters_changed: watch::Sender<()>,
     /// The leader according to the master in this process, if there is one.
     leader: watch::Sender<Option<NodeId>>,
 }
@@ -54,6 +55,7 @@ impl Default for Directory {
         Self {
             addresses: Mutex::default(),
             changed: watch::Sender::new(0),
+            masters_changed: watch::Sender::default(),
             leader: watch::Sender::default(),
         }
     }
@@ -93,7 +95,7 @@ impl Directory {
         let same_role = std::mem::replace(&mut entry.role, role) == role;
         if put_first(&mut entry.addresses, address, ADDRESSES_MAX) || !same_role {
             drop(inner);
-            self.changed.send_modify(|n| *n += 1);
+            self.notify(role != NodeRole::Agent || !same_role);
         }
     }
 
@@ -118,23 +120,24 @@ impl Directory {
                 changed = true;
             }
         }
+        let is_master = entry.role != NodeRole::Agent;
         drop(inner);
         if changed {
-            self.changed.send_modify(|n| *n += 1);
+            self.notify(is_master);
         }
     }
 
     /// Records an address whose node is unknown.
     pub fn seed(&self, address: SocketAddr) {
         if put_first(&mut self.book().seeds, address, SEEDS_MAX) {
-            self.changed.send_modify(|n| *n += 1);
+            self.notify(true);
         }
     }
 
     /// Removes a node that has left the cluster.
     pub fn forget(&self, node_id: &NodeId) {
         if self.book().nodes.remove(node_id).is_some() {
-            self.changed.send_modify(|n| *n += 1);
+            self.notify(true);
         }
     }
 
@@ -149,7 +152,7 @@ impl Directory {
         inner.removed = removed;
         drop(inner);
         if changed {
-            self.changed.send_modify(|n| *n += 1);
+            self.notify(true);
         }
     }
 
@@ -194,6 +197,10 @@ impl Directory {
         let seeds = inner.seeds.iter().filter(|seed| !masters.iter().any(|(_, a)| a == *seed));
         masters.extend(seeds.map(|seed| (None, *seed)).collect::<Vec<_>>());
         masters
+    }
+
+    pub fn node_count(&self) -> usize {
+        self.book().nodes.len()
     }
 
     /// Returns all known nodes, ordered by ID.
@@ -245,6 +252,19 @@ impl Directory {
     /// Returns a receiver that is notified whenever an address or a node is added or removed.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
+    }
+
+    /// Like [`Directory::changes`], but ignores the addresses of agents, which may be thousands.
+    pub fn master_changes(&self) -> watch::Receiver<()> {
+        self.masters_changed.subscribe()
+    }
+
+    fn notify(&self, affects_masters: bool) {
+        // This order lets a subscriber of both wait for `changed` alone.
+        if affects_masters {
+            self.masters_changed.send_replace(());
+        }
+        self.changed.send_modify(|n| *n += 1);
     }
 
     fn book(&self) -> MutexGuard<'_, AddressBook> {
@@ -341,6 +361,16 @@ mod tests {
         directory.seed(at(5));
         let ports: Vec<u16> = directory.masters().iter().map(|(_, a)| a.port()).collect();
         assert_eq!(ports, [2, 3, 1, 5]);
+    }
+
+    #[test]
+    fn an_agent_is_a_change_of_masters_only_when_its_role_changes() {
+        let directory = Directory::default();
+        let changes = directory.master_changes();
+        directory.record(&node("a"), NodeRole::Agent, at(1));
+        assert!(!changes.has_changed().expect("the sender is alive"));
+        directory.record(&node("a"), NodeRole::Full, at(1));
+        assert!(changes.has_changed().expect("the sender is alive"));
     }
 
     #[test]

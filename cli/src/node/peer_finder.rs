@@ -78,8 +78,11 @@ impl PeerFinder {
             }
         }
         let cluster = Arc::new(cluster.map_or_else(OnceLock::new, OnceLock::from));
-        let writing =
-            persist_addresses(directory.clone(), directory.changes(), peer_cache.to_path_buf());
+        let writing = persist_addresses(
+            directory.clone(),
+            directory.master_changes(),
+            peer_cache.to_path_buf(),
+        );
         tasks.push(tokio::spawn(writing));
         let discovery = match Discovery::start(quic, is_container_link).await {
             Ok(discovery) => Some(discovery),
@@ -220,7 +223,7 @@ async fn record_mdns_peers(
 /// Writes the masters' addresses to a file whenever they change.
 async fn persist_addresses(
     directory: Arc<Directory>,
-    mut changes: watch::Receiver<u64>,
+    mut changes: watch::Receiver<()>,
     file: PathBuf,
 ) {
     let mut persisted = String::new();

@@ -13,10 +13,14 @@ use bramble_core::scaling::{
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between searches for a policy, as a multiple of the time that one takes. Each examines
+/// all apps.
+const PAUSE_FACTOR: u32 = 100;
 
 /// Scales apps until `stop` is cancelled.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
@@ -24,13 +28,18 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let (mut previous_samples, mut histories) = (Vec::new(), BTreeMap::new());
     loop {
         changes.mark_unchanged();
+        let started = Instant::now();
         let policies = control.store.read(policies);
         if policies.is_empty() {
+            let next_pass = started + (started.elapsed() * PAUSE_FACTOR).min(POLL_INTERVAL);
             (previous_samples, histories) = (Vec::new(), BTreeMap::new());
             control.diagnostics.record_metric_errors(BTreeMap::new());
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
+            }
+            if next_pass > Instant::now() {
+                sleep_until(next_pass).await;
             }
         } else {
             // Read concurrently, so that a hanging metric endpoint does not delay other apps.

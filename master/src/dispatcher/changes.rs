@@ -52,15 +52,18 @@ impl Dispatcher {
     pub(super) async fn route_changes(&self) {
         let (subscription, mut changes) = (self.store.subscribe(), self.store.watch());
         let (mut addresses, mut sessions) = (self.directory.changes(), self.changed.subscribe());
+        let mut masters = self.directory.master_changes();
         let (mut volumes, mut have_nodes_changed) = (KnownVolumes::default(), true);
         loop {
             changes.mark_unchanged();
+            let mut have_facts_changed = masters.borrow_and_update().has_changed();
             let agents = self.store.read_changes(&subscription, |state, mut changed| {
+                have_facts_changed |= changed.apps.is_all();
                 have_nodes_changed |= changed.apps.is_all();
                 changed.agents.add(&volumes.update(state, have_nodes_changed));
                 changed.agents
             });
-            if have_nodes_changed {
+            if have_facts_changed {
                 self.publish_facts();
             }
             self.wake(&agents);

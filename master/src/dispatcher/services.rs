@@ -169,7 +169,7 @@ impl Dispatcher {
     pub(super) async fn publish_services(&self) {
         let (subscription, mut changes) = (self.store.subscribe(), self.store.watch());
         let (mut challenge, mut addresses) =
-            (self.acme_challenge.subscribe(), self.directory.changes());
+            (self.acme_challenge.subscribe(), self.directory.master_changes());
         let (mut gateways, mut tables) = (self.gateways.watch(), Tables::default());
         let mut has_new_addresses = true;
         loop {

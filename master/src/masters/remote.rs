@@ -37,7 +37,7 @@ impl RemoteMasters {
 
 /// Resolves the configured seed addresses to node ids, because requests are addressed by node id.
 async fn resolve_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
-    let mut changes = directory.changes();
+    let mut changes = directory.master_changes();
     loop {
         changes.mark_unchanged();
         let seeds = directory.masters().into_iter().filter(|(node, _)| node.is_none());
@@ -74,9 +74,8 @@ async fn resolve_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
 }
 
 fn masters(directory: &Directory) -> Vec<NodeId> {
-    let observed =
-        directory.observations().into_iter().filter(|observed| observed.role != NodeRole::Agent);
-    observed.map(|observed| observed.node_id).take(MASTERS_TRIED_MAX).collect()
+    let observed = directory.observations_of(|_, role| role != NodeRole::Agent);
+    observed.into_iter().map(|observed| observed.node_id).take(MASTERS_TRIED_MAX).collect()
 }
 
 async fn track_masters(
@@ -84,7 +83,7 @@ async fn track_masters(
     mut dismissal: watch::Receiver<Option<CloseReason>>,
     sender: watch::Sender<LeaderRoute>,
 ) {
-    let mut changes = directory.changes();
+    let mut changes = directory.master_changes();
     loop {
         changes.mark_unchanged();
         // Masters do not serve a node that the cluster has rejected.

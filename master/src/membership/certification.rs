@@ -36,7 +36,7 @@ struct DesiredTrust {
 impl Certification {
     /// Tracks the cluster CA until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
-        let mut changes = self.store.watch();
+        let mut changes = self.store.watch_cluster();
         loop {
             changes.mark_unchanged();
             let result = tokio::select! {

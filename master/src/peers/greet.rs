@@ -24,6 +24,8 @@ const LEADERLESS_INTERVAL: Duration = Duration::from_millis(500);
 const GREET_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay after a change, because addresses often change several times in a row.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
+/// Additional delay after an agent's address has changed, because a greeting lists all nodes.
+const DELAY_PER_NODE: Duration = Duration::from_millis(3);
 
 impl Peers {
     /// Greets the other masters periodically, and whenever an address or the leader changes.
@@ -33,9 +35,11 @@ impl Peers {
         mut leadership: watch::Receiver<Leadership>,
         stop: CancellationToken,
     ) {
-        let mut addresses = self.links.directory().changes();
+        let directory = self.links.directory();
+        let (mut masters, mut nodes) = (directory.master_changes(), directory.changes());
         loop {
-            addresses.mark_unchanged();
+            masters.mark_unchanged();
+            nodes.mark_unchanged();
             let has_leader = leadership.borrow_and_update().leader.is_some();
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -45,9 +49,15 @@ impl Peers {
             let is_member = endpoint.dismissal().borrow().is_none();
             let interval =
                 if has_leader || !is_member { GREET_INTERVAL } else { LEADERLESS_INTERVAL };
+            let nodes_changed = async {
+                _ = nodes.changed().await;
+                let count = u32::try_from(directory.node_count()).unwrap_or(u32::MAX);
+                tokio::time::sleep(DELAY_PER_NODE * count).await;
+            };
             let changed = async {
                 tokio::select! {
-                    _ = addresses.changed() => {}
+                    () = nodes_changed => {}
+                    _ = masters.changed() => {}
                     _ = leadership.changed() => {}
                 }
                 tokio::time::sleep(DEBOUNCE_DELAY).await;

@@ -2,7 +2,6 @@
 
 use crate::model::{AgentId, State};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// An agent's share of the cluster's container address range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,8 +27,9 @@ impl State {
         if self.subnets.contains_key(agent_id) {
             return;
         }
-        let used: BTreeSet<u16> = self.subnets.values().copied().collect();
-        if let Some(free) = (0..u16::MAX).find(|number| !used.contains(number)) {
+        let mut is_used = vec![false; usize::from(u16::MAX) + 1];
+        self.subnets.values().for_each(|number| is_used[usize::from(*number)] = true);
+        if let Some(free) = (0..u16::MAX).find(|number| !is_used[usize::from(*number)]) {
             self.subnets.insert(agent_id.clone(), free);
         }
     }
