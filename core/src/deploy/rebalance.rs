@@ -53,7 +53,7 @@ pub fn rebalance(state: &State, now: Time) -> Option<Command> {
     if targets.is_empty() {
         return None;
     }
-    let view = ClusterView::of(state, targets);
+    let view = ClusterView::of(state, targets, CapacityPlan::unless_busy(state)?);
     let task_id = view.task_to_spread().or_else(|| view.task_to_offload())?;
     Some(Command::Rebalance { task_id })
 }
@@ -118,8 +118,7 @@ impl SettledApp<'_> {
 }
 
 impl<'a> ClusterView<'a> {
-    fn of(state: &'a State, targets: BTreeSet<&'a AgentId>) -> Self {
-        let plan = CapacityPlan::of(state);
+    fn of(state: &'a State, targets: BTreeSet<&'a AgentId>, plan: CapacityPlan<'a>) -> Self {
         let schedulable =
             state.agents.values().filter(|a| a.reachable && !state.is_draining(&a.id));
         let totals: BTreeMap<&AgentId, Resources> = schedulable.map(|a| (&a.id, a.total)).collect();
@@ -200,6 +199,9 @@ impl<'a> ClusterView<'a> {
                 (Reverse(load(&task.resources, &self.totals[from])), &app.app.id)
             });
             candidates.extend(on_agent);
+            if candidates.len() >= CANDIDATES_MAX {
+                break;
+            }
         }
         let found = candidates.into_iter().take(CANDIDATES_MAX);
         found

@@ -74,11 +74,20 @@ impl<'a> CapacityPlan<'a> {
     /// Builds a plan. Pending instances are placed first, regardless of their launch delay, along
     /// with the replacements of tasks that are still stopping.
     pub fn of(state: &'a State) -> Self {
+        Self::with(state, &pending(state))
+    }
+
+    /// Like [`CapacityPlan::of`], or `None` if more than one batch of instances is pending.
+    pub fn unless_busy(state: &'a State) -> Option<Self> {
+        let demands = pending(state);
+        let is_busy = demands.len() > super::batch_size(state.agents.len());
+        (!is_busy).then(|| Self::with(state, &demands))
+    }
+
+    fn with(state: &'a State, demands: &[Demand<'a>]) -> Self {
         let offers = offers_from_state(state);
         let mut plan = Self { state, offers, ports: BTreeMap::new(), placements: Vec::new() };
-        let mut demands = state.demands(Time(u64::MAX));
-        demands.extend(missing(state));
-        plan.place(&demands);
+        plan.place(demands);
         plan
     }
 
@@ -178,6 +187,12 @@ fn extra_demand<'a>(state: &'a State, app: &'a App, excluded: Option<&InstanceId
         ineligible,
         avoided: BTreeMap::new(),
     }
+}
+
+fn pending(state: &State) -> Vec<Demand<'_>> {
+    let mut demands = state.demands(Time(u64::MAX));
+    demands.extend(missing(state));
+    demands
 }
 
 /// Returns demands for the instances that the deployer will create in its next pass, for apps whose

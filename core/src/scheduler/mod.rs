@@ -90,6 +90,13 @@ pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Place
     place_batch(offers, demands, policy, usize::MAX)
 }
 
+/// Returns how many instances a control loop may place at once. It blocks the state machine
+/// meanwhile, and a long pause would cost its master the leadership.
+pub fn batch_size(agents: usize) -> usize {
+    const RANKINGS_MAX: usize = 200_000;
+    (RANKINGS_MAX / agents.max(1)).max(1)
+}
+
 /// Like [`place`], but stops after `decisions_max` decisions. The remaining demands are neither
 /// placed nor refused.
 pub fn place_batch(

@@ -23,10 +23,6 @@ const POLL_INTERVAL_MS: u64 = 5_000;
 /// state is up to date.
 const REJECTED_RETRY_MS: u64 = 50;
 
-/// Limit on the placements of one pass times the number of offers. A pass blocks the state machine,
-/// and a long one would cost this master its leadership. Its commit starts the next pass.
-const RANKINGS_MAX: usize = 200_000;
-
 /// Allocating to frameworks examines the whole cluster. It is delayed by this multiple of the time
 /// that it takes, up to a limit, so that it does not hold up the placement of apps.
 const ALLOCATION_DELAY_FACTOR: u32 = 3;
@@ -100,8 +96,9 @@ fn schedule(
             offers = scheduler::with_fixed_ports(state, offers.into_owned(), &demands).into();
         }
         control.frameworks.restrict(state, &offers, &mut demands, now);
-        let (policy, batch) = (Policy { port_seed: *round }, RANKINGS_MAX / offers.len().max(1));
-        let placement = scheduler::place_batch(&offers, &demands, &policy, batch.max(1));
+        // The commit of a batch starts the next pass.
+        let (policy, batch) = (Policy { port_seed: *round }, scheduler::batch_size(offers.len()));
+        let placement = scheduler::place_batch(&offers, &demands, &policy, batch);
         let requirements = demands
             .iter()
             .map(|demand| (demand.instance_id.clone(), demand.app.resources))
