@@ -43,6 +43,13 @@ struct Entry {
     addresses: VecDeque<SocketAddr>,
 }
 
+impl Entry {
+    fn observation(&self, node_id: &NodeId) -> NodeObservation {
+        let addresses = self.addresses.iter().copied().collect();
+        NodeObservation { node_id: node_id.clone(), role: self.role, addresses }
+    }
+}
+
 impl AddressBook {
     fn can_store(&self, node_id: &NodeId) -> bool {
         let has_capacity = self.nodes.contains_key(node_id) || self.nodes.len() < NODES_MAX;
@@ -214,13 +221,12 @@ impl Directory {
         is_included: impl Fn(&NodeId, NodeRole) -> bool,
     ) -> Vec<NodeObservation> {
         let inner = self.book();
-        let to_observation = |(node_id, entry): (&NodeId, &Entry)| NodeObservation {
-            node_id: node_id.clone(),
-            role: entry.role,
-            addresses: entry.addresses.iter().copied().collect(),
-        };
         let included = inner.nodes.iter().filter(|(id, entry)| is_included(id, entry.role));
-        included.map(to_observation).collect()
+        included.map(|(id, entry)| entry.observation(id)).collect()
+    }
+
+    pub fn observation(&self, node_id: &NodeId) -> Option<NodeObservation> {
+        Some(self.book().nodes.get(node_id)?.observation(node_id))
     }
 
     /// Returns the addresses to report to node `to`. Loopback and link-local addresses are omitted

@@ -37,7 +37,7 @@ const ELECTION_SILENCE: Duration = Duration::from_millis(500);
 const RECONNECT_ALLOWANCE: Duration = Duration::from_millis(10);
 /// Maximum number of concurrent probes. Each needs a handshake.
 const PROBES_MAX: usize = 32;
-/// The pause after a session has started or ended, as a multiple of the time that a pass takes.
+/// The pause after a probe or a change of sessions, as a multiple of the time that a pass takes.
 const PAUSE_FACTOR: u32 = 10;
 
 /// The liveness state of one agent.
@@ -113,9 +113,14 @@ impl Dispatcher {
             tokio::select! {
                 () = stop.cancelled() => return,
                 Ok(()) = sessions.changed() => tokio::time::sleep_until(next_pass).await,
-                Some(finished) = probes.join_next() => if let Ok((agent_id, reachability)) = finished {
-                    self.handle_probe_result(&agent_id, reachability, &mut watched, &mut dropouts).await;
-                },
+                Some(first) = probes.join_next() => {
+                    let others = std::iter::from_fn(|| probes.try_join_next());
+                    let finished: Vec<_> = [first].into_iter().chain(others).flatten().collect();
+                    for (agent_id, reachability) in finished {
+                        self.handle_probe_result(&agent_id, reachability, &mut watched, &mut dropouts).await;
+                    }
+                    tokio::time::sleep_until(next_pass).await;
+                }
                 () = pause => {}
             }
         }

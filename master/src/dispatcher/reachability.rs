@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// Maximum number of agents that probe a silent agent.
 const NEIGHBOURS_MAX: usize = 3;
+/// Maximum number of agents among which they are chosen.
+const CANDIDATES_MAX: usize = 64;
 /// Timeout for an indirect probe. The probe itself takes about a second.
 const INDIRECT_PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -47,7 +49,7 @@ impl Dispatcher {
     /// Probes an agent from this node and from other nodes.
     pub(super) async fn probe_agent(&self, agent_id: &AgentId) -> Reachability {
         let node_id = NodeId::new(agent_id.as_str());
-        let observed = self.directory.observations_of(|id, _| *id == node_id);
+        let observed = Vec::from_iter(self.directory.observation(&node_id));
         let direct = async {
             let addresses = observed.first().map(|s| s.addresses.clone()).unwrap_or_default();
             match &self.links {
@@ -82,7 +84,8 @@ impl Dispatcher {
             id != suspect && !local && !same_host
         };
         let sessions = self.sessions();
-        sessions.keys().filter(|id| is_other_host(id)).take(NEIGHBOURS_MAX).cloned().collect()
+        let candidates = sessions.keys().take(CANDIDATES_MAX);
+        candidates.filter(|id| is_other_host(id)).take(NEIGHBOURS_MAX).cloned().collect()
     }
 
     async fn probe_via(
