@@ -121,6 +121,10 @@ test)
     need setfattr attr "extended attributes in volumes"
     need sqlite3 sqlite3 "a database that writes to a replicated volume"
     need pg_ctlcluster postgresql "a database that writes to a replicated volume"
+    need etcd etcd-server "the reference for the key-value endpoint"
+    need etcdctl etcd-client "a client of the key-value endpoint"
+    need /usr/lib/python3/dist-packages/etcd python3-etcd "connects Patroni to the key-value endpoint"
+    need patroni patroni "elects a primary through the key-value endpoint"
     ;;
 screenshots)
     need chromium chromium "takes the screenshots"
@@ -140,6 +144,7 @@ bench)
     need ethtool ethtool "turns off segmentation offload on virtual links"
     need btrfs btrfs-progs "stores replicated volumes"
     need rsync rsync "a file transfer to compare with"
+    need etcd etcd-server "a key-value store to compare with"
     ;;
 fresh)
     need mmdebstrap mmdebstrap "creates a fresh Debian root"
@@ -258,11 +263,12 @@ one_qemu
 # network. Mask them during the installation and leave them disabled afterwards.
 quiet_services=()
 for service in docker-registry haproxy prometheus prometheus-node-exporter libvirt-daemon-system postgresql \
-    samba nfs-ganesha; do
+    samba nfs-ganesha etcd-server patroni; do
     if [[ " ${packages[*]} " == *" $service "* && -d /run/systemd/system ]]; then
         case $service in
         # libvirtd would add a bridge and firewall rules to the host network; the lab has its own network.
         libvirt-daemon-system) quiet_services+=(libvirtd.service libvirtd.socket) ;;
+        etcd-server) quiet_services+=(etcd.service) ;;
         samba) quiet_services+=(smbd.service nmbd.service) ;;
         nfs-ganesha) quiet_services+=(nfs-ganesha.service rpcbind.service rpcbind.socket) ;;
         *) quiet_services+=("$service.service") ;;

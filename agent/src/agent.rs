@@ -2,7 +2,7 @@
 
 use crate::clock::{self, ClockError};
 use crate::config::AgentConfig;
-use crate::driver::ContainerDriver;
+use crate::driver::{ContainerDriver, KvSockets};
 use crate::fetch::{Fetcher, OpenError};
 use crate::gateway::{Gateway, HostState};
 use crate::hardware::{Claims, Hardware, HardwareWatcher};
@@ -21,7 +21,7 @@ use crate::session::{self, SessionContext};
 use crate::streams::{InitClient, Streams};
 use crate::usage::UsageMeter;
 use crate::volumes::{VolumeError, Volumes};
-use bramble_core::model::{AdvertisedAddress, Agent as AgentRecord, NodeId, Permission};
+use bramble_core::model::{AdvertisedAddress, Agent as AgentRecord, KvSupport, NodeId, Permission};
 use bramble_host::{DurableError, write_private};
 use bramble_net::{Endpoint, Link, Links, NodeKey};
 use bramble_protocol::secret::Secret;
@@ -222,6 +222,7 @@ impl Agent {
             volumes: volumes.clone(),
             hardware: watcher.watch(),
             claims: Claims::default(),
+            kv: KvSockets::new(config.kv_server),
             name: config.name,
             allow_host_volumes: config.allow_host_volumes,
             allow_privileged: config.allow_privileged,
@@ -455,7 +456,8 @@ fn withheld(config: &AgentConfig) -> Withheld {
         (Permission::HostVolumes, config.allow_host_volumes),
     ];
     let denied = allowed.into_iter().filter(|(_, allowed)| !allowed).map(|(it, _)| it).collect();
-    Withheld { ports: config.own_ports.clone(), denied, api_port: config.api_port }
+    let kv = if config.host_kv { KvSupport::Host } else { KvSupport::Tasks };
+    Withheld { ports: config.own_ports.clone(), denied, api_port: config.api_port, kv }
 }
 
 /// Returns the record that this agent registers with, and whether memory limits are enforced.

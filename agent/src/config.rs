@@ -2,10 +2,14 @@
 
 use crate::inventory::ResourceOverrides;
 use crate::network::Subnet;
+use bramble_core::model::SpaceId;
 use bramble_core::services::PortExposure;
 use std::collections::BTreeMap;
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::str::FromStr;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio_util::sync::CancellationToken;
 
 /// Default size in bytes at which each log file of a task is rotated.
 pub const LOG_BYTES_MAX: u64 = 10 * 1024 * 1024;
@@ -34,6 +38,15 @@ impl FromStr for DnsAccess {
     }
 }
 
+/// The sockets of one task's key-value endpoint.
+#[derive(Debug)]
+pub struct KvListeners {
+    pub space: SpaceId,
+    pub listeners: Vec<TcpListener>,
+    /// Cancelled when the task has exited.
+    pub closed: CancellationToken,
+}
+
 #[derive(Clone, Debug)]
 pub struct AgentConfig {
     /// Holds the state that must survive a reboot: ledger, sandboxes and images.
@@ -57,6 +70,10 @@ pub struct AgentConfig {
     pub cgroup_parent: String,
     pub allow_host_volumes: bool,
     pub allow_privileged: bool,
+    /// Receives the sockets on which the node must serve the key-value endpoint.
+    pub kv_server: Option<UnboundedSender<KvListeners>>,
+    /// Whether the node serves that endpoint on the host's loopback interface.
+    pub host_kv: bool,
     /// Interface name of the containers' bridge.
     pub bridge: String,
     /// The bridge subnet. `None` selects the first subnet that does not overlap with any in use.

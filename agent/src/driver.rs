@@ -8,8 +8,11 @@ mod command_check;
 mod connect;
 mod external;
 mod image_check;
+mod kv;
 mod pod;
 mod recover;
+
+pub use kv::KvSockets;
 
 use crate::error_chain::chain;
 use crate::fetch::Fetcher;
@@ -57,6 +60,7 @@ pub struct ContainerDriver {
     pub volumes: Volumes,
     pub hardware: watch::Receiver<Arc<Hardware>>,
     pub claims: Claims,
+    pub kv: KvSockets,
     /// The node's name, which is the host name of tasks on the host's network.
     pub name: String,
     pub allow_host_volumes: bool,
@@ -208,6 +212,7 @@ impl Driver for ContainerDriver {
     }
 
     async fn release(&self, task_id: &TaskId) {
+        self.kv.close(task_id);
         if let Err(error) = self.network.detach(task_id).await {
             let error: &dyn Error = &error;
             tracing::warn!(%task_id, error, "failed to detach task from the network");

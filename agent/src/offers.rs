@@ -19,6 +19,7 @@ pub struct Withheld {
     pub denied: BTreeSet<Permission>,
     /// The one of `ports` at which the API listens on loopback.
     pub api_port: Option<u16>,
+    pub kv: bramble_core::model::KvSupport,
 }
 
 /// Creates the offers of one session.
@@ -101,6 +102,7 @@ impl Offers {
             occupied_ports: self.occupied_services.clone(),
             denied: self.withheld.denied.clone(),
             supports_jobs: true,
+            kv: self.withheld.kv,
             api_port: self.withheld.api_port,
             tunnels: self.tunnels.clone(),
         };

@@ -40,6 +40,7 @@ pub fn assignment(task_id: &str, run: bool) -> Assignment {
             probe_early: false,
             subnet: None,
             drain_ms: None,
+            key_space: None,
             overlay: None,
         },
         run,

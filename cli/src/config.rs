@@ -30,7 +30,7 @@ const CONFIG_FILE: &str = "/etc/bramble/bramble.toml";
 
 /// Default for `--data-dir`.
 pub const DATA_DIR: &str = "/var/lib/bramble";
-const KEYS: [(&str, &str); 34] = [
+const KEYS: [(&str, &str); 36] = [
     ("data-dir", DATA_DIR),
     ("run-dir", RUN_DIR),
     ("http", "[::]:8080"),
@@ -49,6 +49,8 @@ const KEYS: [(&str, &str); 34] = [
     ("open-api", "false"),
     ("allow-host-volumes", "false"),
     ("allow-privileged", "false"),
+    ("host-kv", "false"),
+    ("kv-write-rate", "200"),
     ("insecure-registries", ""),
     ("docker-config", ""),
     ("access-control-allow-origin", ""),
@@ -107,6 +109,8 @@ pub struct NodeConfig {
     pub open_api: bool,
     pub allow_host_volumes: bool,
     pub allow_privileged: bool,
+    pub host_kv: bool,
+    pub kv_write_rate: u32,
     pub insecure_registries: Vec<String>,
     pub docker_config: Option<PathBuf>,
     pub allow_origins: Vec<String>,
@@ -251,6 +255,9 @@ impl Settings {
             open_api: self.parsed("open-api", "true or false")?,
             allow_host_volumes: self.parsed("allow-host-volumes", "true or false")?,
             allow_privileged: self.parsed("allow-privileged", "true or false")?,
+            host_kv: self.parsed("host-kv", "true or false")?,
+            kv_write_rate: self
+                .parsed("kv-write-rate", "a number of writes per second, or 0 for no limit")?,
             insecure_registries: list("insecure-registries").map(str::to_string).collect(),
             docker_config: (!docker_config.is_empty()).then(|| docker_config.into()),
             allow_origins: list("access-control-allow-origin").map(str::to_string).collect(),

@@ -15,7 +15,7 @@ const GROUPS: [(&str, &str); 6] = [
         "up down status nodes token drain undrain rm-node agents masters network settings os \
          master agent cluster haproxy completion uninstall",
     ),
-    ("Images and data", "images load volume secret backup restore"),
+    ("Images and data", "images load volume kv secret backup restore"),
     ("Access", "login logout user ca certificates"),
     (
         "Troubleshooting",

@@ -81,6 +81,7 @@ impl Changes {
             | Command::StartRuns { .. }
             | Command::RunJob { .. }
             | Command::StopRuns { .. }
+            | Command::Kv(_)
             | Command::ChangeFramework { .. } => {}
             // After a leader change, every agent registers again.
             Command::RegisterAgent { agent } if is_registered(state, agent) => {}

@@ -178,6 +178,13 @@ pub enum Event {
         app_id: AppId,
         phase: RolloutPhase,
     },
+    KeyChanged {
+        space: SpaceId,
+        change: Arc<KeyChange>,
+    },
+    KeySpaceRemoved {
+        space: SpaceId,
+    },
 }
 
 /// The reason why an assignment made from an offer was rejected by the state machine.

@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::model::{AgentId, State};
 
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = 9;
+pub const LEVEL: u32 = 10;
 
 /// Data of removed apps is retained for a while.
 pub(crate) const RETAINED_DATA: u32 = 1;
@@ -55,6 +55,8 @@ pub const NETWORKS: u32 = 7;
 pub const VOLUMES: u32 = crate::model::VOLUMES_LEVEL;
 /// Mesos frameworks, and the weights and quotas of roles.
 pub const FRAMEWORKS: u32 = 9;
+/// The key-value store.
+pub const KV: u32 = 10;
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
 /// it could not read the log.

@@ -224,7 +224,9 @@ pub fn assignment(app: &App, instance: &Instance) -> Option<Assignment> {
     let task = instance.task.as_ref()?;
     let drain_ms =
         app.labels.get(LABEL_DRAIN_TIMEOUT).and_then(|time| duration_ms(time.trim()).ok());
-    let mut spec = TaskSpec { overlay: instance.address, drain_ms, ..spec(app, instance, task) };
+    let key_space = crate::kv::task_space(app, instance.address.is_some());
+    let mut spec =
+        TaskSpec { overlay: instance.address, drain_ms, key_space, ..spec(app, instance, task) };
     if let (Some(_), TaskNetwork::Bridge(published)) = (instance.address, &mut spec.network) {
         // An open host port would bypass the restriction. Gateways use the overlay instead.
         for (port, _) in published.iter_mut().zip(restricted_host_ports(app)).filter(|it| it.1) {
@@ -330,6 +332,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         subnet: None,
         overlay: None,
         drain_ms: None,
+        key_space: None,
         named_volumes: task.volumes.clone(),
     }
 }

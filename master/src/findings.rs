@@ -83,6 +83,7 @@ mod tests {
             occupied_ports: vec![],
             denied: <_>::default(),
             supports_jobs: true,
+            kv: <_>::default(),
             api_port: None,
             tunnels: <_>::default(),
         }

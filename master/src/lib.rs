@@ -19,6 +19,8 @@ pub mod events;
 pub mod findings;
 pub mod frameworks;
 pub mod holders;
+pub mod key_watchers;
+pub mod kv;
 pub mod log_levels;
 pub mod masters;
 pub mod membership;

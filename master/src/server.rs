@@ -9,8 +9,9 @@ use crate::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
 use crate::control::{self, Control, LoopDiagnostics};
 use crate::dispatcher::Dispatcher;
 use crate::events::{self, Hub};
+use crate::kv::{Replica, Router};
 use crate::log_levels::LogLevels;
-use crate::masters::{self, PeerMasters, Relayed};
+use crate::masters::{self, LeaderRoute, Masters, PeerMasters, Relayed};
 use crate::membership::administration::Administration;
 use crate::membership::admission::{Admission, Connected};
 use crate::membership::authority::Authority;
@@ -39,7 +40,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -91,6 +92,8 @@ pub struct MasterConfig {
     pub acme: Option<AcmeServer>,
     /// The URL that receives alerts.
     pub webhook: Option<String>,
+    /// Writes per second that each key space may make; 0 is unlimited.
+    pub kv_write_rate: u32,
 }
 
 /// A running master.
@@ -104,6 +107,8 @@ pub struct Master {
     member_links: MemberLinks,
     /// The channel that passes other nodes' requests to the API.
     relay: mpsc::Sender<Relayed>,
+    keys: Arc<Replica>,
+    leader_route: watch::Receiver<LeaderRoute>,
     stop: CancellationToken,
     /// Taken when the master stops.
     running: Mutex<Option<Running>>,
@@ -265,10 +270,17 @@ impl Master {
             tokio::spawn(run_peer_tasks(peers, config.endpoint, peer_server.clone(), stop.clone())),
         ];
         let step_down_consensus = consensus.clone();
+        let keys = Replica::new(
+            store.clone(),
+            consensus.clone(),
+            leadership.clone(),
+            config.kv_write_rate,
+        );
         let peer_masters =
             PeerMasters::new(local_id.clone(), config.links, store.clone(), leadership, |pipe| {
                 Box::pin(api::is_responsive(pipe))
             });
+        let leader_route = peer_masters.leader_route();
         let (relay, relayed) = mpsc::channel(api::RELAYED_WAITING_MAX);
         let tokens = authority.clone();
         let https = ApiTls {
@@ -315,6 +327,8 @@ impl Master {
             callers,
             member_links,
             relay,
+            keys: Arc::new(keys),
+            leader_route,
             stop,
             running,
         })
@@ -367,10 +381,19 @@ impl Master {
                 let store = self.peer_server.store.clone();
                 tokio::spawn(masters::serve_forwarded(link, store, self.relay.clone()));
             }
+            Alpn::Kv => {
+                let serving = self.keys.clone().serve(link);
+                tokio::spawn(self.stop.clone().run_until_cancelled_owned(serving));
+            }
             Alpn::Peer => {
                 link.connection.close(1u32.into(), b"this node does not answer that yet");
             }
         }
+    }
+
+    /// Returns a router for the key-value requests of this node's tasks.
+    pub fn key_router(&self, links: Arc<Links>) -> Router {
+        Router::new(Some(self.keys.clone()), self.leader_route.clone(), links)
     }
 
     /// Returns the join token, if this master has it yet.

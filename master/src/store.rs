@@ -1,9 +1,13 @@
 //! Read access to the replicated state, change notifications and cluster time.
 
 use crate::clock::{ClusterClock, WallClock};
+use crate::key_watchers::KeyWatchers;
 use bramble_core::changes::Changes;
+use bramble_core::command::KeyError;
 use bramble_core::event::Event;
-use bramble_core::model::{State, Time};
+use bramble_core::kv::KeyFilter;
+use bramble_core::model::{KeyChange, SpaceId, State, Time};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use tokio::sync::{broadcast, watch};
 
@@ -20,6 +24,14 @@ pub struct Published {
     pub events: Vec<Event>,
 }
 
+/// The subscribers that a write concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topic {
+    /// Only the watchers of the changed keys.
+    Keys,
+    All,
+}
+
 /// Collects the changes that its owner has not read yet; see [`Store::read_changes`].
 pub struct Subscription(Arc<Mutex<Changes>>);
 
@@ -32,6 +44,9 @@ pub struct Store {
     state: RwLock<State>,
     clock: Arc<ClusterClock>,
     index: watch::Sender<u64>,
+    notified_index: AtomicU64,
+    applied: watch::Sender<u64>,
+    pub keys: KeyWatchers,
     cluster: watch::Sender<()>,
     subscriptions: Mutex<Vec<Weak<Mutex<Changes>>>>,
     events: broadcast::Sender<Published>,
@@ -48,6 +63,9 @@ impl Store {
         let index = watch::Sender::new(state.applied_index);
         Self {
             clock: Arc::new(ClusterClock::new(wall, state.now)),
+            notified_index: AtomicU64::new(state.applied_index),
+            applied: watch::Sender::new(state.applied_index),
+            keys: KeyWatchers::default(),
             state: RwLock::new(state),
             index,
             cluster: watch::Sender::default(),
@@ -77,9 +95,42 @@ impl Store {
         &self.clock
     }
 
-    /// Subscribes to state changes. The value is the last applied index.
+    /// Subscribes to state changes, except those of keys. The value is the index of the last one.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
+    }
+
+    /// Returns the index of the last change that [`Store::watch`] reports. May be called while the
+    /// state is being read.
+    pub fn notified_index(&self) -> u64 {
+        self.notified_index.load(Ordering::Relaxed)
+    }
+
+    /// Like [`Store::watch`], but including changes of keys.
+    pub fn watch_all(&self) -> watch::Receiver<u64> {
+        self.applied.subscribe()
+    }
+
+    /// Waits for the first change of a key that matches `filter`, which may have happened already.
+    ///
+    /// # Errors
+    /// The history no longer reaches back to the filter's index.
+    pub async fn key_change(
+        &self,
+        space: &SpaceId,
+        filter: &KeyFilter,
+    ) -> Result<Arc<KeyChange>, KeyError> {
+        loop {
+            let (past, mut watcher) = self.read(|state| {
+                (state.kv.space(space).first_change(filter), self.keys.watch(space, filter))
+            });
+            if let Some(change) = past? {
+                return Ok(change);
+            }
+            if let Ok(change) = (&mut watcher.change).await {
+                return Ok(change);
+            }
+        }
     }
 
     /// Subscribes to changes of nodes, settings and everything else that is not a workload.
@@ -114,19 +165,22 @@ impl Store {
     /// Modifies the state and notifies subscribers. Only `consensus` may call this or, on a node
     /// without a master, the code that records the local tasks.
     pub fn write<R>(&self, change: impl FnOnce(&mut State) -> (R, Vec<Event>)) -> R {
-        self.write_recorded(|state, changes| {
+        let result = self.write_recorded(Topic::All, |state, changes| {
             *changes = Changes::ALL;
             change(state)
-        })
+        });
+        self.keys.reset();
+        result
     }
 
     /// Like [`Store::write`], for a caller that records what it changes apart from instances.
     pub fn write_recorded<R>(
         &self,
+        topic: Topic,
         change: impl FnOnce(&mut State, &mut Changes) -> (R, Vec<Event>),
     ) -> R {
         let mut changes = Changes::default();
-        let (result, index, at, events) = {
+        let (result, index, at, mut events) = {
             let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
             let (result, events) = change(&mut state, &mut changes);
             changes.record_instances(&mut state);
@@ -136,8 +190,16 @@ impl Store {
             // Advance the clock under the lock, so that readers of this state never see an earlier
             // time.
             self.clock.observe(state.now);
+            if topic == Topic::All {
+                self.notified_index.store(state.applied_index, Ordering::Relaxed);
+            }
             (result, state.applied_index, state.now, events)
         };
+        events.retain(|event| !self.keys.deliver(event));
+        self.applied.send_replace(index);
+        if topic == Topic::Keys {
+            return result;
+        }
         if !events.is_empty() {
             // It is not an error if there are no receivers yet.
             let _ = self.events.send(Published { index, at, events });

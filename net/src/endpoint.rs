@@ -106,10 +106,12 @@ pub enum Alpn {
     /// Image transfers and probes between any two nodes. A master without an agent serves only
     /// other masters, and only requests about its own host.
     Peer,
+    /// Key-value requests of tasks, one per stream. Any node may connect; only masters serve it.
+    Kv,
 }
 
 impl Alpn {
-    const ALL: [Alpn; 5] = [Alpn::Agent, Alpn::Raft, Alpn::Join, Alpn::Api, Alpn::Peer];
+    const ALL: [Alpn; 6] = [Alpn::Agent, Alpn::Raft, Alpn::Join, Alpn::Api, Alpn::Peer, Alpn::Kv];
 
     /// The protocol name in the TLS handshake.
     pub fn as_str(self) -> &'static str {
@@ -119,6 +121,7 @@ impl Alpn {
             Alpn::Join => "bramble-join/1",
             Alpn::Api => "bramble-api/1",
             Alpn::Peer => "bramble-peer/1",
+            Alpn::Kv => "bramble-kv/1",
         }
     }
 
@@ -130,9 +133,9 @@ impl Alpn {
     fn allows(self, peer: &Peer, peer_dialled: bool) -> bool {
         match self {
             Alpn::Agent if peer_dialled => peer.is_agent(),
-            Alpn::Api if peer_dialled => true,
+            Alpn::Api | Alpn::Kv if peer_dialled => true,
             Alpn::Peer => true,
-            Alpn::Agent | Alpn::Raft | Alpn::Join | Alpn::Api => peer.is_master(),
+            Alpn::Agent | Alpn::Raft | Alpn::Join | Alpn::Api | Alpn::Kv => peer.is_master(),
         }
     }
 }
@@ -192,6 +195,7 @@ struct ClientConfigs {
     raft: quinn::ClientConfig,
     api: quinn::ClientConfig,
     peer: quinn::ClientConfig,
+    kv: quinn::ClientConfig,
 }
 
 impl Endpoint {
@@ -301,6 +305,7 @@ impl Endpoint {
             Alpn::Raft => configs.raft.clone(),
             Alpn::Api => configs.api.clone(),
             Alpn::Peer => configs.peer.clone(),
+            Alpn::Kv => configs.kv.clone(),
             Alpn::Join => self.client_config(None, alpn, own_ca(&configs.identity))?,
         };
         self.dial(addr, alpn, config, expected_node).await

@@ -42,6 +42,8 @@ const STREAMS_MAX: u32 = 4;
 const STREAMS_AGENT_MAX: u32 = 64;
 const STREAMS_RAFT_MAX: u32 = 256;
 const STREAMS_API_MAX: u32 = 256;
+/// One stream for each connection that a node's key-value endpoints accept.
+const STREAMS_KV_MAX: u32 = 2048;
 /// Size of the datagram buffers.
 const DATAGRAM_BYTES: usize = 4 * 1024;
 /// Requested socket buffer size in bytes. The kernel may grant less (net.core.rmem_max).
@@ -143,6 +145,7 @@ pub(super) fn raise_limits(connection: &quinn::Connection, alpn: Alpn, dialled: 
         Alpn::Api => (STREAMS_API_MAX, LINK_WINDOW_API_BYTES),
         Alpn::Peer => (STREAMS_AGENT_MAX, LINK_WINDOW_PEER_BYTES),
         Alpn::Raft => (STREAMS_RAFT_MAX, LINK_WINDOW_RAFT_BYTES),
+        Alpn::Kv => (STREAMS_KV_MAX, LINK_WINDOW_PEER_BYTES),
         Alpn::Join => return,
     };
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(streams));

@@ -3,9 +3,11 @@
 
 pub mod chronos;
 pub mod codec;
+pub mod etcd;
 pub mod executor;
 pub mod gateway;
 pub mod json;
+pub mod kv;
 pub mod lines;
 pub mod mesos;
 pub mod message;

@@ -2,14 +2,14 @@
 """Measure bramble on this machine and print a report with medians. Run by `make bench`.
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
-              [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|nomad|
+              [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|kv|nomad|
                       scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
 Mesos frameworks (`frameworks`), autoscaling (`scaling`), the cluster network beside nebula and
-wireguard-go (`network`), and replicated volumes beside rsync (`volumes`). `scale` and `scale-10000`, with
-simulated agents, run only on request.
+wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the key-value store beside etcd
+(`kv`). `scale` and `scale-10000`, with simulated agents, run only on request.
 `nomad` compares one node with HashiCorp Nomad, if Nomad is installed.
 `--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
 idle nodes are measured.
@@ -38,6 +38,7 @@ import cluster  # noqa: E402
 import frameworks  # noqa: E402
 import gateway  # noqa: E402
 import jobs  # noqa: E402
+import kv  # noqa: E402
 import network  # noqa: E402
 import nomad  # noqa: E402
 import scale  # noqa: E402
@@ -51,7 +52,7 @@ parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
-                             "frameworks", "nomad", "scale", "scale-10000"])
+                             "frameworks", "kv", "nomad", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
 parser.add_argument("--idle", type=int, metavar="SECONDS")
 OPTIONS = parser.parse_args()
@@ -316,6 +317,8 @@ def main():
             in_a_directory(functools.partial(network.measure, image=busybox_image), binary, rows)
         if OPTIONS.only in (None, "volumes"):
             in_a_directory(volumes.measure, binary, rows)
+        if OPTIONS.only in (None, "kv"):
+            in_a_directory(kv.measure, binary, rows)
         if OPTIONS.only in (None, "nomad"):
             in_a_directory(nomad.measure, binary, rows)
         if OPTIONS.only in ("scale", "scale-10000"):

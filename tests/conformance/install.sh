@@ -3,7 +3,7 @@
 # below DIRECTORY. The versions are pinned beside this script.
 set -euo pipefail
 
-client=${1:?python, dcos, shpkpr, chronos, page, npm, compose, mesos or nomad}
+client=${1:?python, dcos, shpkpr, chronos, etcd, page, npm, compose, mesos or nomad}
 directory=${2:?a directory}
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$directory"
@@ -12,7 +12,7 @@ exec 9>"$directory/$client.lock"
 flock 9
 
 case $client in
-python | dcos | shpkpr | chronos | mesos) pins=("$here/$client/requirements.txt") ;;
+python | dcos | shpkpr | chronos | etcd | mesos) pins=("$here/$client/requirements.txt") ;;
 page) pins=("$here/page/requirements.txt" "$here/page/package.json" "$here/page/package-lock.json") ;;
 npm) pins=("$here/npm/package.json" "$here/npm/package-lock.json") ;;
 compose | nomad) pins=("$here/$client/version") ;;
@@ -41,9 +41,9 @@ python | dcos | shpkpr | page)
     ;;
 esac
 case $client in
-chronos)
+chronos | etcd)
     python3 -m pip install --quiet --disable-pip-version-check --no-cache-dir --no-compile \
-        --no-deps --no-binary chronos-python --require-hashes --target "$place.new" \
+        --no-deps --no-binary chronos-python,python-etcd --require-hashes --target "$place.new" \
         --requirement "${pins[0]}"
     ;;
 mesos)

@@ -7,6 +7,7 @@
 
 mod clients;
 mod compose;
+mod etcd;
 mod frameworks;
 mod haproxy;
 mod marathon_lb;

@@ -6,7 +6,7 @@ use bramble_tests::lab::{Clients, INITIAL};
 
 /// Stops the clients, then checks their history and the final value on every node.
 pub fn assert_consistent(cluster: &Cluster, clients: Clients) {
-    let history = clients.stop();
+    let (register, history) = (clients.register, clients.stop());
     let acknowledged_writes = acknowledged(&history);
     assert!(
         acknowledged_writes > 0,
@@ -14,7 +14,7 @@ pub fn assert_consistent(cluster: &Cluster, clients: Clients) {
     );
     println!("{} requests, {acknowledged_writes} acknowledged writes", history.len());
     check(&history, INITIAL).expect("linearizable");
-    let values = cluster.lab.register();
+    let values = cluster.lab.register(register);
     assert!(values.iter().all(|value| *value == values[0]), "nodes disagree: {values:?}");
     none_lost(&history, INITIAL, values[0]).expect("no acknowledged write is lost");
 }

@@ -67,6 +67,7 @@ fn a_cluster_is_restored_from_a_backup() {
         (ids(&node.running("here", 1)), ids(&node.running("there", 1)));
     wait_for_output(&node, &remote_tasks[0], &digest);
     let token = stdout_of(&node.bramble(&["token"]));
+    node.succeeds(&["kv", "put", "color", "blue"]);
 
     let file = node.root().join("cluster.backup");
     let path = file.display().to_string();
@@ -125,6 +126,7 @@ fn a_cluster_is_restored_from_a_backup() {
     });
     wait_for_output(&node, &new_tasks[0], &digest);
     node.api("GET", "/v2/apps/later", None).expect(404);
+    assert_eq!(node.succeeds(&["kv", "get", "color"]), "blue");
     node.api("POST", "/v2/apps", Some(&app("new", "second", cmd))).expect(201);
     wait_for_output(&node, &ids(&node.running("new", 1))[0], &digest);
     drop(second);

@@ -32,6 +32,7 @@ mod images;
 mod images_between;
 mod jobs;
 mod joining;
+mod kv;
 mod large_input;
 mod monitoring;
 mod networks;

@@ -63,6 +63,11 @@ impl Client {
         Self::install(test, "chronos", &["python3"])
     }
 
+    /// python-etcd from PyPI, for the host's own Python.
+    pub fn etcd(test: &str) -> Option<Self> {
+        Self::install(test, "etcd", &["python3"])
+    }
+
     /// A scripted browser for the web UI.
     pub fn browser(test: &str) -> Option<Self> {
         Self::install(test, "page", &["python3", "chromium"])
@@ -99,7 +104,7 @@ impl Client {
         let mut command = Server::command(node, "timeout");
         command.args(["--kill-after=5", SCRIPT_SECONDS_MAX]);
         match self.name {
-            "python" | "dcos" | "shpkpr" | "chronos" | "page" => command
+            "python" | "dcos" | "shpkpr" | "chronos" | "etcd" | "page" => command
                 .env("PYTHONPATH", &self.directory)
                 .env("PYTHONDONTWRITEBYTECODE", "1")
                 .arg("python3"),

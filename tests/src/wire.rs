@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 /// Maximum size of a response.
 const RESPONSE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const HTTP_PORT: u16 = 8080;
+/// The port of the key-value endpoint, on a node with `host-kv`.
+const KV_PORT: u16 = 4001;
 
 /// The reason why no complete response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +24,7 @@ pub enum RequestError {
 }
 
 /// Sends a request to a node's loopback address and waits up to `timeout` for the complete
-/// response.
+/// response. Paths of etcd's keys API go to the key-value endpoint.
 ///
 /// # Errors
 /// No complete response arrived. The error says whether the request may have taken effect.
@@ -33,7 +35,8 @@ pub fn request(
     timeout: Duration,
 ) -> Result<Response, RequestError> {
     let start = Instant::now();
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, HTTP_PORT));
+    let port = if path.starts_with("/v2/keys/") { KV_PORT } else { HTTP_PORT };
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let connected = within_network(network_pid, || TcpStream::connect_timeout(&address, timeout));
     let Ok(Ok(mut stream)) = connected else { return Err(RequestError::Refused) };
     let (kind, body) = match body {
@@ -41,7 +44,7 @@ pub fn request(
         None => ("", ""),
     };
     let text = format!(
-        "{method} {path} HTTP/1.1\r\nHost: localhost:{HTTP_PORT}\r\nConnection: close\r\n\
+        "{method} {path} HTTP/1.1\r\nHost: localhost:{port}\r\nConnection: close\r\n\
         {kind}Content-Length: {}\r\n\r\n{body}",
         body.len()
     );

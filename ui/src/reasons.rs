@@ -74,6 +74,7 @@ pub fn pending(t: Language, reason: &Reason) -> String {
         Reason::Volume { conflict: VolumeConflict::NoBtrfs { .. }, .. } => t.no_btrfs().into(),
         Reason::Volume { conflict: VolumeConflict::Unsupported, .. }
         | Reason::JobsUnsupported { .. }
+        | Reason::KvUnsupported { .. }
         | Reason::NetworksUnsupported { .. } => t.node_outdated().into(),
         Reason::Forbidden { permission, .. } => t.setting_missing(permission.setting()),
         Reason::AgentMaintenance { .. } => t.node_draining().into(),

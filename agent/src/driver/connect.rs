@@ -28,7 +28,9 @@ impl ContainerDriver {
         let (task_id, pid) = (&owner.task_id, handle.init().pid);
         let attached =
             self.network.attach_to(task_id, pid, ports, owner.spec.subnet, overlay).await;
-        Ok(attached.map_err(|error| TerminalStatus::failed(chain(&error)))?.ip)
+        let ip = attached.map_err(|error| TerminalStatus::failed(chain(&error)))?.ip;
+        self.kv.open(owner, pid).await.map_err(|error| TerminalStatus::failed(chain(&error)))?;
+        Ok(ip)
     }
 
     /// Returns the address at which the containers of `owner` reach the host.

@@ -86,7 +86,12 @@ async fn adopt_networks<'a>(
             continue;
         }
         match driver.network.adopt(&owner.task_id, handle.init().pid, ports).await {
-            Ok(attached) => drop(addresses.insert(owner.task_id.clone(), Some(attached.ip))),
+            Ok(attached) => {
+                addresses.insert(owner.task_id.clone(), Some(attached.ip));
+                if let Err(error) = driver.kv.open(owner, handle.init().pid).await {
+                    tracing::warn!(%task_id, error = chain(&error), "failed to reopen the key-value endpoint");
+                }
+            }
             Err(error) => log_network_error(task_id, &error, "failed to adopt the task's network"),
         }
     }

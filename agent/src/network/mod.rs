@@ -23,7 +23,7 @@ pub use address::{AddressError, Subnet};
 pub use bridge::BridgeError;
 pub use dns_redirect::redirect_dns;
 pub use drain::drain_connections;
-pub use namespace::NamespaceError;
+pub use namespace::{NamespaceError, listen_on_loopback};
 pub use publish::{PortMaps, PublishError, Transport};
 pub use routed::OverlayLink;
 pub use self_test::self_test;

@@ -10,7 +10,7 @@ use nix::sched::{CloneFlags, setns};
 use std::fs::{self, File};
 use std::future::Future;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -52,6 +52,8 @@ pub enum NamespaceError {
     Link(#[source] NetlinkError),
     #[error("there is no interface {0} in the network namespace")]
     NoInterface(&'static str),
+    #[error("failed to listen on 127.0.0.1:{0} in the container")]
+    Listen(u16, #[source] io::Error),
 }
 
 /// An open handle to a network namespace, which stays valid even if the pid is reused.
@@ -161,6 +163,22 @@ impl Namespace {
             .map_err(NamespaceError::Thread)?;
         receiver.await.map_err(|_| NamespaceError::Lost)?
     }
+}
+
+/// Listens on loopback ports in the network namespace of process `pid`.
+///
+/// # Errors
+/// The namespace cannot be entered, or a port is in use.
+pub async fn listen_on_loopback(
+    pid: i32,
+    ports: &'static [u16],
+) -> Result<Vec<TcpListener>, NamespaceError> {
+    let listen = |port: &u16| {
+        let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, *port));
+        bound.map_err(|error| NamespaceError::Listen(*port, error))
+    };
+    let namespace = Namespace::of_process(pid)?;
+    namespace.enter(move |_| std::future::ready(ports.iter().map(listen).collect())).await
 }
 
 impl AsFd for Namespace {

@@ -235,6 +235,7 @@ fn assignment(id: &str, command: TaskCommand, image: Option<TaskImage>) -> Assig
             probe_early: false,
             subnet: None,
             drain_ms: None,
+            key_space: None,
             overlay: None,
         },
         run: true,

@@ -3,6 +3,7 @@
 mod error;
 mod failover;
 mod https;
+mod kv_api;
 mod login;
 pub mod marathon;
 mod marathon_api;
@@ -16,6 +17,7 @@ mod volume_api;
 
 pub use error::{ClientError, EXIT_REFUSED};
 pub use https::{fetch_unverified_ca, is_fingerprint};
+pub use kv_api::KeyQuery;
 pub use login::{KnownNodes, Login, Logins, fingerprint};
 pub use paths::encode;
 #[cfg(test)]

@@ -151,6 +151,14 @@ pub enum ClientCommand {
     Certificates,
     /// List and remove persistent volumes
     Volume(data::volumes::VolumeArgs),
+    /// Read, write and watch keys in the key-value store
+    ///
+    /// Apps with the label BRAMBLE_KV=true reach the same keys through etcd's v2 API. An app uses
+    /// the key space of its first network, or else that of its top-level group.
+    #[command(
+        after_help = "Examples:\n  bramble kv spaces\n  bramble kv --group shop put /config/color blue\n  bramble kv --network db_default ls -r\n  bramble kv --network db_default watch /service"
+    )]
+    Kv(data::kv::KvArgs),
     /// List Mesos frameworks and their tasks, or tear one down
     #[command(
         after_help = "Examples:\n  bramble frameworks\n  bramble frameworks tasks toil\n  bramble frameworks teardown toil"
@@ -205,7 +213,7 @@ pub enum ClientCommand {
     Support(diagnostics::support::SupportArgs),
     /// Back up the cluster state to an encrypted file
     ///
-    /// Includes definitions, versions, deployments, secrets and cluster keys. Excludes images,
+    /// Includes definitions, versions, deployments, secrets, the key-value store and cluster keys. Excludes images,
     /// volume data and task logs. Restore it with `bramble restore`.
     #[command(after_help = "Examples:\n  bramble backup home.backup")]
     Backup(cluster::backup::BackupArgs),
@@ -310,6 +318,7 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Doctor => diagnostics::doctor::run(client, global).await,
         ClientCommand::Secret(args) => access::secret::run(client, global, args).await,
         ClientCommand::Volume(args) => data::volumes::run(client, global, args).await,
+        ClientCommand::Kv(args) => data::kv::run(client, global, args).await,
         ClientCommand::Inspect(args) => workloads::inspect::run(client, args).await,
         ClientCommand::Stop(args) => workloads::apps::stop(client, global, args).await,
         ClientCommand::Start(args) => workloads::apps::start(client, global, args).await,

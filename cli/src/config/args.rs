@@ -59,6 +59,13 @@ pub struct NodeArgs {
     /// Allow privileged containers
     #[arg(long)]
     pub(super) allow_privileged: bool,
+    /// Serve etcd's v2 API at 127.0.0.1:4001 and :2379, to all processes of this host
+    #[arg(long)]
+    pub(super) host_kv: bool,
+    /// Writes per second allowed to each key space, or 0 for no limit. Set on all masters [default:
+    /// 200]
+    #[arg(long, value_name = "N")]
+    pub(super) kv_write_rate: Option<String>,
     /// Registries that may use plain HTTP or an unverified certificate: `host:port,..`
     #[arg(long, value_name = "HOSTS")]
     pub(super) insecure_registries: Option<String>,
@@ -138,6 +145,8 @@ impl NodeArgs {
             "open-api" => switch(self.open_api),
             "allow-host-volumes" => switch(self.allow_host_volumes),
             "allow-privileged" => switch(self.allow_privileged),
+            "host-kv" => switch(self.host_kv),
+            "kv-write-rate" => self.kv_write_rate.clone(),
             "insecure-registries" => self.insecure_registries.clone(),
             "docker-config" => self.docker_config.clone(),
             "access-control-allow-origin" => self.access_control_allow_origin.clone(),

@@ -4,10 +4,11 @@ use super::directories;
 use crate::config::{NodeConfig, short_name};
 use crate::output::print_best_effort;
 use anyhow::Result;
-use bramble_agent::config::LOG_BYTES_MAX;
+use bramble_agent::config::{KvListeners, LOG_BYTES_MAX};
 use bramble_agent::{Agent, AgentConfig, AgentHandle};
 use bramble_net::{Endpoint, Identity, Links};
 use std::sync::Arc;
+use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -34,8 +35,10 @@ impl RunningAgent {
         identity: &Identity,
         endpoint: Arc<Endpoint>,
         links: Arc<Links>,
+        kv_server: UnboundedSender<KvListeners>,
     ) -> Result<Self> {
-        let opened = Agent::open(agent_config(config)?, &identity.key).await?;
+        let config = AgentConfig { kv_server: Some(kv_server), ..agent_config(config)? };
+        let opened = Agent::open(config, &identity.key).await?;
         let shutdown = CancellationToken::new();
         let handle = opened.handle();
         let serving = tokio::spawn(opened.serve(endpoint, links, shutdown.clone()));
@@ -81,6 +84,7 @@ fn agent_config(config: &NodeConfig) -> Result<AgentConfig> {
         own_ports: [config.http.port(), config.quic.port(), config.wireguard_port]
             .into_iter()
             .chain(config.additional_http.iter().map(|address| address.port()))
+            .chain(bramble_core::kv::PORTS.into_iter().filter(|_| config.host_kv))
             .collect(),
         api_port: Some(config.http.port()).filter(|port| {
             *port != 0
@@ -93,6 +97,8 @@ fn agent_config(config: &NodeConfig) -> Result<AgentConfig> {
         cgroup_parent: config.cgroup_parent.clone(),
         allow_host_volumes: config.allow_host_volumes,
         allow_privileged: config.allow_privileged,
+        kv_server: None,
+        host_kv: config.host_kv,
         bridge: bridge_name(&config.cgroup_parent),
         subnet: None,
         wireguard_port: config.wireguard_port,

@@ -8,6 +8,7 @@ mod directories;
 mod down;
 mod joining;
 mod key_files;
+mod kv;
 mod local_state;
 mod log_levels;
 mod offline;
@@ -31,7 +32,8 @@ use bramble_agent::{AgentHandle, streams};
 use bramble_core::model::NodeRole;
 use bramble_master::api::{self, ApiConfig, LocalAccess};
 use bramble_master::artifacts::Artifacts;
-use bramble_master::masters::RemoteMasters;
+use bramble_master::kv::{Endpoints, Router};
+use bramble_master::masters::{Masters, RemoteMasters};
 use bramble_master::membership::bootstrap::identity_dir;
 use bramble_master::relay::{Relay, RelayConfig};
 use bramble_master::server::{Master, MasterConfig};
@@ -92,6 +94,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let listeners = api::bind(&api).await?;
     let http = listeners.http();
     let port = Port::bind(config.quic)?;
+    let (kv_server, kv_sockets) = kv::bind(&config)?;
     let key = node_key(&config.data_dir)?;
     if role != NodeRole::Master {
         // Check this before joining, so that the cluster never admits a node that cannot run.
@@ -161,6 +164,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
                 update_grace: config.update_grace,
                 acme: config.acme.clone(),
                 webhook: config.webhook.clone(),
+                kv_write_rate: config.kv_write_rate,
             };
             Some(Arc::new(Master::start(config).await?))
         }
@@ -174,26 +178,33 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         NodeRole::Master => None,
         NodeRole::Full | NodeRole::Agent => {
             let agent =
-                RunningAgent::start(&config, &identity, endpoint.clone(), links.clone()).await?;
+                RunningAgent::start(&config, &identity, endpoint.clone(), links.clone(), kv_server)
+                    .await?;
             // This cannot fail, because the cell is only set here.
             let _ = agents.set(agent.handle());
             Some(agent)
         }
     };
-    let relay = match (pending_api, &agent) {
-        (Some((api, listeners)), Some(_)) => Some(Relay::start(RelayConfig {
+    let mut key_router = master.as_ref().map(|master| master.key_router(links.clone()));
+    let relay = pending_api.map(|(api, listeners)| {
+        let masters = Arc::new(RemoteMasters::new(endpoint.clone(), links.clone()));
+        key_router = Some(Router::new(None, masters.leader_route(), links.clone()));
+        Relay::start(RelayConfig {
             api,
             listeners,
             key: &identity.key,
-            masters: Arc::new(RemoteMasters::new(endpoint.clone(), links.clone())),
+            masters,
             links,
             local_state: state_source,
             levels,
             dismissal: endpoint.dismissal(),
             tls: local_state::https(agents.clone()),
-        })),
-        _ => None,
-    };
+        })
+    });
+    if let Some(router) = key_router {
+        let endpoints = Endpoints::new(router, &announcement.cluster, &config.name);
+        tokio::spawn(kv::serve(endpoints, kv_sockets));
+    }
     bootstrap::consume(&config, &announcement.cluster);
     let announcement_guard = finder.announce(announcement).await;
     // On other operating systems, another mDNS responder announces the hostname.
@@ -307,7 +318,7 @@ async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, compon
                     }
                 });
             }
-            (Some(master), Alpn::Agent | Alpn::Raft | Alpn::Join | Alpn::Api) => {
+            (Some(master), Alpn::Agent | Alpn::Raft | Alpn::Join | Alpn::Api | Alpn::Kv) => {
                 master.handle_link(link).await;
             }
             _ => link.connection.close(1u32.into(), b"this node does not answer that"),

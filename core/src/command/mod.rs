@@ -1,9 +1,11 @@
 //! The commands that change cluster state, and the reasons for rejecting them.
 
 mod framework;
+mod kv;
 mod volume;
 
 pub use framework::{ExecutorLaunch, FrameworkChange, FrameworkRejection, TaskLaunch};
+pub use kv::{KeyCondition, KeyContent, KeyError, KeyErrorKind, KeyOperation, KeyWrite, KvCommand};
 pub use volume::{FoundVolume, NewVolume, VolumeChange, VolumeRejection};
 
 use crate::model::*;
@@ -217,6 +219,8 @@ pub enum Command {
     ChangeFramework { id: FrameworkId, change: FrameworkChange },
     /// Requires [`crate::level::FRAMEWORKS`].
     PutRole { name: String, settings: RoleSettings },
+    /// Requires [`crate::level::KV`].
+    Kv(KvCommand),
 }
 
 /// How a command is treated while the leader's disk is full.
@@ -272,6 +276,9 @@ impl Command {
             | Command::CreateNetwork { .. }
             | Command::ChangeVolume(VolumeChange::Create(_))
             | Command::RunJob { .. } => DiskPriority::Adds,
+            // Clients can repeat these without limit, but a full disk should not end their leases
+            // at once.
+            Command::Kv(KvCommand::Write { .. }) => DiskPriority::Launches,
             Command::ChangeFramework { change: FrameworkChange::Launch { .. }, .. }
             | Command::Assign { .. }
             | Command::StartRuns { .. }
@@ -509,6 +516,8 @@ pub enum Rejection {
     Volume(#[from] VolumeRejection),
     #[error(transparent)]
     Framework(#[from] FrameworkRejection),
+    #[error(transparent)]
+    Key(#[from] KeyError),
 }
 
 /// Lists the first few apps, pods and jobs.

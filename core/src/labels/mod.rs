@@ -13,6 +13,7 @@ pub use rollout::duration_ms;
 pub(crate) use rollout::ready_after_ms;
 pub use rollout::{BadLabel, RolloutOptions, rollout_options};
 
+use crate::kv::LABEL_KV;
 use crate::model::App;
 use crate::model::{
     LABEL_BLUE_GREEN, LABEL_CANARY, LABEL_DEVICES, LABEL_ON_PARTITION, LABEL_READY_AFTER,
@@ -52,7 +53,7 @@ pub const LABEL_DRAIN_TIMEOUT: &str = "BRAMBLE_DRAIN_TIMEOUT";
 /// The variables that bramble does not add to a task's environment, separated by commas.
 pub const LABEL_OMIT_ENV: &str = "BRAMBLE_OMIT_ENV";
 
-const KNOWN: [&str; 29] = [
+const KNOWN: [&str; 30] = [
     LABEL_AUTOSCALE_CONCURRENCY,
     LABEL_AUTOSCALE_CPU,
     LABEL_AUTOSCALE_IDLE,
@@ -71,6 +72,7 @@ const KNOWN: [&str; 29] = [
     LABEL_FRAMEWORK,
     LABEL_GLOBAL,
     LABEL_HTTP_TIMEOUT,
+    LABEL_KV,
     LABEL_OMIT_ENV,
     LABEL_ON_PARTITION,
     LABEL_PROXY_PROTOCOL,
@@ -92,7 +94,7 @@ pub fn label_warning(name: &str, value: &str) -> Option<String> {
     match name {
         LABEL_RESIZE => expect_value(RESIZE_BY_RESTART),
         LABEL_REBALANCE => expect_value("never"),
-        LABEL_FRAMEWORK | LABEL_GLOBAL => expect_value("true"),
+        LABEL_FRAMEWORK | LABEL_GLOBAL | LABEL_KV => expect_value("true"),
         LABEL_RESTART if value != "always" => expect_value(RESTART_ON_FAILURE),
         LABEL_READY_WHEN if ReadyWhen::parse(value).is_none() => {
             Some(format!("{name} has no effect unless set to started, healthy or completed"))

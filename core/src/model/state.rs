@@ -109,6 +109,8 @@ pub struct State {
     /// The roles that have a weight or a quota.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub roles: BTreeMap<String, super::RoleSettings>,
+    #[serde(default, skip_serializing_if = "super::KvStore::is_unused")]
+    pub kv: super::KvStore,
     /// The feature level of all masters: see [`crate::level`].
     #[serde(default)]
     pub level: u32,

@@ -122,6 +122,7 @@ impl State {
         filtered.jobs.retain(|name, _| is_app_visible(&name.path()));
         filtered.volumes.retain(|_, volume| is_visible(&volume.scope));
         filtered.frameworks.retain(|id, _| is_app_visible(&id.path()));
+        filtered.kv.spaces.clear();
         filtered.callbacks.clear();
         filtered.users.clear();
         filtered

@@ -249,6 +249,7 @@ fn offers_from_state(state: &State) -> Vec<Offer> {
             occupied_ports: vec![],
             denied: <_>::default(),
             supports_jobs: true,
+            kv: crate::model::KvSupport::Host,
             api_port: None,
             tunnels: <_>::default(),
         }

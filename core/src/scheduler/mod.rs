@@ -24,8 +24,8 @@ pub use run::run_pending_reason;
 pub(crate) use volumes::{free_resources, storage_conflict};
 
 use crate::model::{
-    AgentId, App, AppId, Demand, Ineligibility, InstanceId, Offer, ROLE_ANY, Resources, State,
-    TaskPlacement, Time,
+    AgentId, App, AppId, Demand, Ineligibility, InstanceId, KvSupport, Offer, Permission, ROLE_ANY,
+    Resources, State, TaskPlacement, Time,
 };
 use constraint::{Host, Rules, Tally};
 use devices::FreeDevices;
@@ -254,6 +254,16 @@ fn rejection_reasons(
         let host = &candidate.offer.hostname;
         reasons
             .extend(forbidden.map(|it| Reason::Forbidden { permission: *it, host: host.clone() }));
+    }
+    if crate::kv::wants_endpoint(app) {
+        let host = candidate.offer.hostname.clone();
+        match candidate.offer.kv {
+            KvSupport::None => reasons.push(Reason::KvUnsupported { host }),
+            KvSupport::Tasks if app.is_host_network() => {
+                reasons.push(Reason::Forbidden { permission: Permission::HostKv, host });
+            }
+            KvSupport::Tasks | KvSupport::Host => {}
+        }
     }
     if app.id.is_job() && !candidate.offer.supports_jobs {
         reasons.push(Reason::JobsUnsupported { host: candidate.offer.hostname.clone() });

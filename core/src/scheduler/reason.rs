@@ -73,6 +73,10 @@ pub enum Reason {
     JobsUnsupported {
         host: String,
     },
+    /// The agent runs an older version, which has no key-value endpoint.
+    KvUnsupported {
+        host: String,
+    },
     /// The agent runs an older version, which cannot isolate networks.
     NetworksUnsupported {
         host: String,
@@ -116,6 +120,7 @@ impl Reason {
             | Reason::SecretMissing { .. }
             | Reason::DeviceMissing { .. }
             | Reason::JobsUnsupported { .. }
+            | Reason::KvUnsupported { .. }
             | Reason::NetworksUnsupported { .. }
             | Reason::AddressesExhausted { .. }
             | Reason::TaskMigrating => "UnfulfilledConstraint",
@@ -179,6 +184,9 @@ impl Reason {
             Reason::DeviceMissing { id, in_use: false } => format!("device {id} not found"),
             Reason::DeviceMissing { id, in_use: true } => {
                 format!("device {id} is in use by another task")
+            }
+            Reason::KvUnsupported { .. } => {
+                "this version of bramble does not support BRAMBLE_KV".to_string()
             }
             Reason::JobsUnsupported { .. } => {
                 "this version of bramble does not support jobs".to_string()
@@ -257,7 +265,9 @@ impl Reason {
             Reason::DeviceMissing { .. } => {
                 "connect another device, or stop the task that uses it".to_string()
             }
-            Reason::JobsUnsupported { host } | Reason::NetworksUnsupported { host } => {
+            Reason::JobsUnsupported { host }
+            | Reason::KvUnsupported { host }
+            | Reason::NetworksUnsupported { host } => {
                 format!("update bramble on {host}")
             }
             Reason::AddressesExhausted { .. } => {

@@ -228,6 +228,7 @@ fn offer(name: &str, cpus_milli: u64, mem_bytes: u64) -> Offer {
         occupied_ports: vec![],
         denied: <_>::default(),
         supports_jobs: true,
+        kv: <_>::default(),
         api_port: None,
         tunnels: <_>::default(),
     }

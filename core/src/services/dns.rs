@@ -8,6 +8,7 @@ pub use lookup::{DnsAnswer, DnsClient, DnsQuery, NAME_SERVER};
 pub use networks::NetworkTask;
 
 use super::{Backend, NodeAddress, Service, ServiceTable};
+use crate::fingerprint::fingerprint;
 use crate::model::{AppId, Protocol, TaskId};
 use ::core::net::IpAddr;
 use lookup::VipNames;
@@ -207,13 +208,6 @@ pub fn name_of(id: &AppId) -> String {
 /// The name of a single task.
 fn task_name(label: &str, id: &TaskId) -> String {
     format!("{}.{FRAMEWORK}.{ZONE}", task_label(label, id))
-}
-
-/// Hashes a text identically on every node and in every version (FNV-1a).
-pub fn fingerprint(text: &str) -> u64 {
-    text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    })
 }
 
 /// Returns a task's DNS label. mesos-dns ends it with the agent's number, which is always 0 here.

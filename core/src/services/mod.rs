@@ -12,11 +12,12 @@ mod ports;
 mod topology;
 mod traffic_split;
 
+pub use crate::fingerprint::fingerprint;
 pub use builder::TableBuilder;
 pub use cidr::Cidr;
 pub use cluster_network::{ClusterNetwork, OverlayNode, cluster_network};
 pub use dns::{DnsAnswer, DnsClient, DnsQuery, NAME_SERVER, NetworkTask};
-pub use dns::{DnsRecords, SrvTarget, ZONE, fingerprint, label_of, name_of};
+pub use dns::{DnsRecords, SrvTarget, ZONE, label_of, name_of};
 pub use exposure::{closed_host_ports, published_service_ports};
 pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
 pub use members::{Member, MemberGroup, Members};

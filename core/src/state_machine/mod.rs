@@ -61,6 +61,9 @@ pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> 
     state.applied_index = entry.index;
     state.instances.reindex();
     let mut events = dispatch(state, &entry.command)?;
+    if matches!(*entry.command, Command::Kv(_)) {
+        return Ok(events);
+    }
     let definitions = deployed_definitions(state, &entry.command);
     networks::follow(state, &entry.command, &definitions);
     volumes::follow(state, &definitions);
@@ -184,6 +187,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::PutRole { name, settings } => {
             Ok(frameworks::put_role(state, name, settings.clone())?)
         }
+        Command::Kv(command) => Ok(crate::kv::apply(&mut state.kv, command, state.now)?),
         Command::RecordDropout { agent_id } => {
             if state.agents.contains_key(agent_id) {
                 state.dropouts.insert(agent_id.clone(), state.now);

@@ -68,6 +68,7 @@ fn blank() -> TaskSpec {
         subnet: None,
         overlay: None,
         drain_ms: None,
+        key_space: None,
     }
 }
 

@@ -369,6 +369,7 @@ impl TestCluster {
                     occupied_ports: vec![],
                     denied: <_>::default(),
                     supports_jobs: true,
+                    kv: <_>::default(),
                     api_port: None,
                     tunnels: <_>::default(),
                 };

@@ -29,6 +29,7 @@ fn offer() -> impl Strategy<Value = Offer> {
             occupied_ports: vec![],
             denied: <_>::default(),
             supports_jobs: true,
+            kv: <_>::default(),
             api_port: None,
             tunnels: <_>::default(),
         }

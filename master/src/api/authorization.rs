@@ -8,11 +8,12 @@ use super::endpoint::{Requirement, RouteMatch};
 use super::error::ApiError;
 use super::login::{self, Login};
 use super::network_permissions::denied_network;
-use bramble_core::command::{AppChange, Command, GroupChange, UserChange, VolumeChange};
+use bramble_core::command::{AppChange, Command, GroupChange, KvCommand, UserChange, VolumeChange};
+use bramble_core::kv::{task_space, wants_endpoint};
 use bramble_core::labels::{LABEL_CERTIFICATE, LABEL_REPLICATION, may_run_frameworks};
 use bramble_core::model::{
     App, AppId, DeploymentId, ExternalSource, GroupId, InstanceId, JobName, Permissions, Role,
-    State, TaskId, VolumeId, role_at,
+    SpaceId, State, TaskId, VolumeId, role_at,
 };
 use bramble_protocol::is_cluster_secret;
 
@@ -132,6 +133,47 @@ pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), Api
 /// The user lacks the permission.
 pub(super) fn permit_name(call: &RequestContext, name: &str) -> Result<(), ApiError> {
     call.principal.user().map_or(Ok(()), |login| permit_path(login, name))
+}
+
+/// Checks that the client has `role` for everything that shares a key space.
+///
+/// # Errors
+/// The user lacks the permission.
+pub(super) fn permit_key_space(
+    call: &RequestContext,
+    space: &SpaceId,
+    role: Role,
+) -> Result<(), ApiError> {
+    let Some(login) = call.principal.user() else { return Ok(()) };
+    let scopes = call.shared.api.store.read(|state| key_space_scopes(state, space));
+    scopes.iter().try_for_each(|path| require_role(login, role, path))
+}
+
+/// The keys of a network belong to its members, or to the cluster while it has none.
+fn key_space_scopes(state: &State, space: &SpaceId) -> Vec<String> {
+    let members = match space {
+        SpaceId::Group(group) => return vec![group.0.clone()],
+        SpaceId::Network(name) => state.network_users().remove(name).unwrap_or_default(),
+        SpaceId::Host => Default::default(),
+    };
+    match members.is_empty() {
+        true => vec![CLUSTER_SCOPE.into()],
+        false => members.into_iter().map(|app| app.0).collect(),
+    }
+}
+
+/// Returns the scopes of the key space to which a definition gets access for the first time.
+fn newly_shared_keys(state: &State, old: Option<&App>, new: &App) -> Vec<String> {
+    let space = |app: &App| {
+        let of_host = wants_endpoint(app).then_some(SpaceId::Host);
+        task_space(app, state.overlay.since.is_some()).or(of_host)
+    };
+    match space(new).filter(|new| old.and_then(space).as_ref() != Some(new)) {
+        // Joining a network has its own check, which does not cover the keys of former members.
+        Some(ref id @ SpaceId::Network(_)) if !state.kv.spaces.contains_key(id) => Vec::new(),
+        Some(id) => key_space_scopes(state, &id),
+        None => Vec::new(),
+    }
 }
 
 /// Checks that the user may change `path`: an app or group id (with a leading slash), or a secret
@@ -262,6 +304,9 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
         Command::CreateNetwork { .. } | Command::RemoveNetwork { .. } | Command::CheckTunnels => {
             Vec::new()
         }
+        Command::Kv(KvCommand::Write { space, .. } | KvCommand::RemoveSpace(space)) => {
+            key_space_scopes(state, space)
+        }
         Command::ChangeVolume(change) => volume_scopes(state, change),
         Command::ReleaseVolume { id, .. } => vec![scope_of(state, id)],
         _ => vec![CLUSTER_SCOPE.into()],
@@ -317,7 +362,7 @@ fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) 
     deployments.flat_map(|deployment| deployment.affected()).map(|id| id.0).collect()
 }
 
-/// Returns the app's path and the secrets and volumes that the change newly references.
+/// Returns the app's path and the secrets, volumes and keys that the change newly references.
 fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
     let definition = match change {
         AppChange::Create(app) | AppChange::Update(app) => Some(app),
@@ -332,6 +377,7 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
         .filter(|secret| !existing_secrets.contains(secret));
     let existing = state.apps.get(change.app_id()).map(|record| &*record.app);
     let volumes = definition.map(|app| newly_mounted(state, existing, app)).unwrap_or_default();
+    let keys = definition.map(|app| newly_shared_keys(state, existing, app)).unwrap_or_default();
     // A framework can run anything anywhere.
     let cluster = definition
         .into_iter()
@@ -342,6 +388,7 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
         .into_iter()
         .chain(new_secrets)
         .chain(volumes)
+        .chain(keys)
         .chain(cluster)
         .collect()
 }

@@ -6,7 +6,7 @@ use super::endpoint::{Endpoint, PathBehavior, Requirement, Resource, ResponseFor
 use super::marathon::{
     apps, artifacts, deployments, events, groups, logging, pods, queue, system, tasks,
 };
-use super::native::{frameworks, volumes};
+use super::native::{frameworks, kv, volumes};
 use super::transport::reply;
 use super::{jobs, mesos, metrics, native, static_pages, web_ui};
 use http::{Method, StatusCode};
@@ -495,6 +495,24 @@ resources! {
     "/v1/bramble/roles/{role+}", Leader {
         /// Set a role's weight and quota
         PUT Admin => |call, at, content| frameworks::put_role(call, at.text(0), content.body).await,
+    }
+    "/v1/bramble/kv", Leader {
+        /// List key spaces
+        GET View => |call, _, _| Ok(kv::spaces(call)),
+        /// Remove the key space `space` with all its keys
+        DELETE Change => |call, _, _| kv::remove_space(call).await,
+    }
+    "/v1/bramble/kv/keys", Leader {
+        /// Get the key or directory `key` in the key space `space`
+        GET View => |call, _, _| kv::get(call),
+        /// Set `key` in `space` to the request body
+        PUT Change => |call, _, content| kv::write(call, content.body).await,
+        /// Delete `key` in `space`
+        DELETE Change => |call, _, content| kv::write(call, content.body).await,
+    }
+    "/v1/bramble/kv/watch", Leader {
+        /// Stream the changes of `key` in `space`
+        GET View Stream => |call, _, _| kv::watch(call),
     }
     "/v1/bramble/runs", Leader {
         /// Run a command once

@@ -454,6 +454,11 @@ fn rejection_status(rejection: &Rejection) -> StatusCode {
         | Rejection::SecretsFull { .. }
         | Rejection::SecretsTooLarge { .. } => StatusCode::FORBIDDEN,
         Rejection::ServicePortsExhausted { .. } => StatusCode::INTERNAL_SERVER_ERROR,
+        Rejection::Key(error) => match error.kind.describe().1 {
+            // In this API, 403 means that the user lacks a permission.
+            403 => StatusCode::CONFLICT,
+            status => StatusCode::from_u16(status).unwrap_or(StatusCode::CONFLICT),
+        },
         // Every other rejection is a conflict with the current state of the cluster.
         _ => StatusCode::CONFLICT,
     }

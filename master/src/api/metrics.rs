@@ -6,7 +6,7 @@ use super::transport::accept::TEXT;
 use super::transport::reply::{self, Reply};
 use crate::masters::LeaderRoute;
 use bramble_core::alerts::{AlertKind, active_alerts};
-use bramble_core::model::{AgentId, AppId, Occurrence, State, TaskState};
+use bramble_core::model::{AgentId, AppId, KeySpace, Occurrence, State, TaskState};
 use bramble_protocol::gateway::AppTraffic;
 use bramble_protocol::native::FrameworkView;
 use bramble_protocol::usage::UsageReport;
@@ -250,6 +250,7 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
     framework_metrics(out, call);
     api.store.read(|state| {
         cluster_metrics(out, state);
+        key_metrics(out, state);
         let alerts = active_alerts(state, &vitals, now);
         out.head("bramble_problems", "gauge", "Number of active alerts by kind.");
         for kind in AlertKind::KINDS {
@@ -265,6 +266,24 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
             let labels = [("kind", alert.kind.kind()), ("subject", alert.subject.name())];
             out.value("bramble_problem", &labels, 1);
         }
+    });
+}
+
+fn key_metrics(out: &mut PrometheusText, state: &State) {
+    let mut metric = |name: &str, kind: &str, help: &str, value: fn(&KeySpace) -> u64| {
+        out.head(name, kind, help);
+        for (id, space) in &state.kv.spaces {
+            out.value(name, &[("space", &id.to_string())], value(space));
+        }
+    };
+    metric("bramble_kv_keys", "gauge", "Keys and directories in a key space.", |it| {
+        it.keys.len() as u64
+    });
+    metric("bramble_kv_bytes", "gauge", "Size of the keys and values in a key space.", |it| {
+        it.bytes
+    });
+    metric("bramble_kv_changes_total", "counter", "Index of a key space's latest change.", |it| {
+        it.index
     });
 }
 

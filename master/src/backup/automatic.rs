@@ -50,7 +50,7 @@ impl AutomaticBackups {
     /// Writes a backup after the state changes, and a final backup when `stop` is cancelled.
     pub async fn run(self, backups: Arc<Backups>, store: Arc<Store>, stop: CancellationToken) {
         let this = Arc::new(self);
-        let mut changes = store.watch();
+        let mut changes = store.watch_all();
         let mut saved = this.files().last().and_then(|path| index_of(path)).unwrap_or(0);
         // The time at which the burst allowance is fully replenished.
         let mut replenished_at = Instant::now();

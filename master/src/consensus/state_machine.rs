@@ -7,7 +7,7 @@ use super::types::{
     Batch, Entry, LogId, Outcomes, Proposal, RaftId, SnapshotMeta, StorageError, StorageIoError,
     StoredMembership, TypeConfig,
 };
-use crate::store::Store;
+use crate::store::{Store, Topic};
 use bramble_core::command::{self, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::State;
@@ -74,7 +74,10 @@ impl StateMachine {
     /// A reader that waits for this index must see all of the entry's commands. Rejected and empty
     /// entries also advance the index.
     fn apply_batch(&self, index: u64, batch: Batch) -> Outcomes {
-        self.store.write_recorded(|state, changes| {
+        let is_kv = |proposal: &Proposal| matches!(*proposal.command, command::Command::Kv(_));
+        let only_keys = !batch.0.is_empty() && batch.0.iter().all(is_kv);
+        let topic = if only_keys { Topic::Keys } else { Topic::All };
+        self.store.write_recorded(topic, |state, changes| {
             let mut all = Vec::new();
             let mut outcomes = Vec::with_capacity(batch.0.len());
             for proposal in batch.0 {

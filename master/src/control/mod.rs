@@ -8,6 +8,7 @@ mod deployer;
 mod findings;
 mod frameworks;
 mod jobs;
+mod key_expiry;
 mod level;
 mod load;
 mod metric;
@@ -65,6 +66,7 @@ pub async fn run(control: Control, stop: CancellationToken) {
         autoscale::run(&control, &stop),
         frameworks::run(&control, &stop),
         jobs::run(&control, &stop),
+        key_expiry::run(&control, &stop),
         volumes::run(&control, &stop),
     );
 }

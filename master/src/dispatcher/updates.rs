@@ -170,6 +170,8 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
                 let routing = dispatcher.services.routing.borrow();
                 let until = slowest.and_then(|slowest| routing.routed_until(task, slowest));
                 recheck_at.set(recheck_at.get().into_iter().chain(until).min());
+                // Changes of keys advance the log, but do not cause a new table.
+                let stopped_at = stopped_at.min(dispatcher.store.notified_index());
                 until.is_some() || (slowest.is_some() && routing.index < stopped_at)
             };
             // All come from the same state, so that no task arrives before its volume.

@@ -30,8 +30,8 @@ impl Endpoint {
         let client =
             |alpn| self.client_config(Some(&identity), alpn, Trust::Nodes(trust_store.clone()));
         let (agent, raft) = (client(Alpn::Agent)?, client(Alpn::Raft)?);
-        let (api, peer) = (client(Alpn::Api)?, client(Alpn::Peer)?);
-        let configs = Arc::new(ClientConfigs { identity, agent, raft, api, peer });
+        let (api, peer, kv) = (client(Alpn::Api)?, client(Alpn::Peer)?, client(Alpn::Kv)?);
+        let configs = Arc::new(ClientConfigs { identity, agent, raft, api, peer, kv });
         *self.identity.write().expect("the lock is not poisoned") = Some(configs);
         self.quic.set_server_config(Some(server));
         Ok(())

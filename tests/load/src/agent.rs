@@ -161,6 +161,7 @@ impl SimulatedAgent {
             occupied_ports: Vec::new(),
             denied: <_>::default(),
             supports_jobs: true,
+            kv: <_>::default(),
             api_port: None,
             tunnels: <_>::default(),
         }

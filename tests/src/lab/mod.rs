@@ -11,7 +11,7 @@ mod switch;
 use crate::{Node, NodeBuilder, has_tools};
 pub use capture::Capture;
 use nix::sys::signal::Signal;
-pub use register::{Clients, INITIAL};
+pub use register::{Clients, INITIAL, Register};
 use router::Router;
 use slots::HostSlots;
 use std::sync::Arc;

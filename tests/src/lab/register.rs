@@ -1,7 +1,6 @@
 //! Clients that continuously read and write one register, whatever happens to the cluster.
 //!
-//! The register is an environment variable of an app without instances, so a write goes through the
-//! API and the log but starts nothing. Responses are only recorded here; `history` checks them.
+//! Responses are only recorded here; `history` checks them.
 
 use super::Lab;
 use crate::history::{End, Kind, Operation, Value, writable_after};
@@ -21,8 +20,17 @@ pub const INITIAL: Value = 0;
 /// Header that marks a response served from a node's last known state.
 const STALE: &str = "x-bramble-stale";
 
+#[derive(Clone, Copy)]
+pub enum Register {
+    /// An environment variable of an app without instances, so that a write starts nothing.
+    App,
+    /// A key of the host's key space. All nodes need `host-kv`.
+    Key,
+}
+
 /// Running clients; each sends its requests to random nodes.
 pub struct Clients {
+    pub register: Register,
     start: Instant,
     stop: Arc<AtomicBool>,
     history: Arc<Mutex<Vec<Operation>>>,
@@ -31,6 +39,7 @@ pub struct Clients {
 
 /// One client.
 struct Client {
+    register: Register,
     number: usize,
     networks: Arc<Vec<AtomicU32>>,
     start: Instant,
@@ -41,12 +50,29 @@ struct Client {
     rng_state: u64,
 }
 
-/// Returns the register's value in a response, or `None` if the response failed or is stale.
-fn register_value(response: &Response) -> Option<Value> {
-    if response.status != 200 || response.header(STALE).is_some() {
-        return None;
+impl Register {
+    /// Returns the value, or `None` if the request failed or its response is stale.
+    fn read(self, network: u32) -> Option<Value> {
+        let (path, pointer) = match self {
+            Self::App => (APP, "/app/env/VALUE"),
+            Self::Key => ("/v2/keys/register?quorum=true", "/node/value"),
+        };
+        let response = request(network, ("GET", path), None, REQUEST_TIMEOUT).ok()?;
+        if response.status != 200 || response.header(STALE).is_some() {
+            return None;
+        }
+        response.json().pointer(pointer)?.as_str()?.parse().ok()
     }
-    response.json()["app"]["env"]["VALUE"].as_str()?.parse().ok()
+
+    fn write(self, network: u32, value: Value) -> Result<Response, RequestError> {
+        let (path, body) = match self {
+            Self::App => {
+                (format!("{APP}?force=true"), format!(r#"{{"env":{{"VALUE":"{value}"}}}}"#))
+            }
+            Self::Key => (format!("/v2/keys/register?value={value}"), String::new()),
+        };
+        request(network, ("PUT", &path), Some(&body), REQUEST_TIMEOUT)
+    }
 }
 
 impl Lab {
@@ -61,11 +87,23 @@ impl Lab {
                 self.node(0).request("POST", "/v2/apps", Some(&app), REQUEST_TIMEOUT).ok()?;
             matches!(response.status, 201 | 409).then_some(())
         });
+        self.start_clients(Register::App, count)
+    }
+
+    /// Like [`Lab::clients`], with a key as the register.
+    pub fn key_clients(&self, count: usize) -> Clients {
+        let response = Register::Key.write(self.node(0).network_pid(), INITIAL);
+        response.expect("a response").expect(201);
+        self.start_clients(Register::Key, count)
+    }
+
+    fn start_clients(&self, register: Register, count: usize) -> Clients {
         let (start, stop) = (Instant::now(), Arc::new(AtomicBool::new(false)));
         let values = Arc::new(AtomicU64::new(INITIAL + 1));
         let history = Arc::new(Mutex::new(Vec::new()));
         let client = |number: usize| {
             let client = Client {
+                register,
                 number,
                 networks: self.networks(),
                 start,
@@ -77,14 +115,14 @@ impl Lab {
             std::thread::spawn(move || client.run())
         };
         let threads = (0..count).map(client).collect();
-        Clients { start, stop, history, threads }
+        Clients { register, start, stop, history, threads }
     }
 
     /// Reads the register's current value from every host.
-    pub fn register(&self) -> Vec<Value> {
+    pub fn register(&self, register: Register) -> Vec<Value> {
         let read = |host: usize| {
             crate::eventually(&format!("a non-stale response from host {host}"), || {
-                register_value(&self.node(host).request("GET", APP, None, REQUEST_TIMEOUT).ok()?)
+                register.read(self.node(host).network_pid())
             })
         };
         self.all_hosts().map(read).collect()
@@ -161,17 +199,16 @@ impl Client {
         };
         if !is_write {
             let invoked = self.now();
-            let response = request(network, ("GET", APP), None, REQUEST_TIMEOUT).ok()?;
-            let value = register_value(&response)?;
+            let value = self.register.read(network)?;
             return operation(Kind::Read(value), invoked, End::Completed(self.now()));
         }
         let value = self.values.fetch_add(1, Ordering::SeqCst);
-        let body = format!(r#"{{"env":{{"VALUE":"{value}"}}}}"#);
-        let path = format!("{APP}?force=true");
         let invoked = self.now();
-        let outcome = match request(network, ("PUT", &path), Some(&body), REQUEST_TIMEOUT) {
+        let outcome = match self.register.write(network, value) {
             Ok(response) if response.status == 200 => End::Completed(self.now()),
             Ok(response) if (400..500).contains(&response.status) => End::Refused,
+            // The endpoint promises that a write with this error code was not executed.
+            Ok(response) if response.body.contains(r#""errorCode":301"#) => End::Refused,
             Err(RequestError::Refused) => End::Refused,
             // After a 503, the node may have forwarded the write and lost the response.
             Ok(_) | Err(RequestError::NoResponse) => End::Unknown,

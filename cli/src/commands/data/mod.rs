@@ -1,4 +1,5 @@
-//! Commands for images and volumes.
+//! Commands for images, volumes and keys.
 
 pub(super) mod images;
+pub(super) mod kv;
 pub(super) mod volumes;

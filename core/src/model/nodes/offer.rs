@@ -53,6 +53,8 @@ pub struct Offer {
     /// they cannot, or if the agent's version has no executor API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_port: Option<u16>,
+    #[serde(default, skip_serializing_if = "crate::model::KvSupport::is_none")]
+    pub kv: crate::model::KvSupport,
 }
 
 impl Offer {

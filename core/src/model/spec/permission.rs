@@ -12,6 +12,9 @@ pub enum Permission {
     Privileged,
     /// Host files, directories and devices.
     HostVolumes,
+    /// The key-value endpoint on the host network. Offers report it in their `kv` field, because
+    /// older masters cannot decode this variant.
+    HostKv,
 }
 
 impl Permission {
@@ -20,6 +23,7 @@ impl Permission {
         match self {
             Permission::Privileged => "allow-privileged",
             Permission::HostVolumes => "allow-host-volumes",
+            Permission::HostKv => "host-kv",
         }
     }
 
@@ -28,6 +32,7 @@ impl Permission {
         match self {
             Permission::Privileged => "privileged apps",
             Permission::HostVolumes => "apps that use host files or devices",
+            Permission::HostKv => "apps with BRAMBLE_KV on the host network",
         }
     }
 }

@@ -83,6 +83,9 @@ pub struct TaskSpec {
     /// How long open connections may delay the stop signal; `None` = the agent's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_ms: Option<u64>,
+    /// The key space that is served in the task's network namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_space: Option<crate::model::SpaceId>,
     /// The named volumes in `volumes`, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub named_volumes: BTreeMap<String, VolumeId>,

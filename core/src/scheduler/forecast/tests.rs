@@ -38,6 +38,7 @@ fn offer(agent: &str, cpus_milli: u64) -> Offer {
         occupied_ports: vec![],
         denied: <_>::default(),
         supports_jobs: true,
+        kv: <_>::default(),
         api_port: None,
         tunnels: <_>::default(),
     }

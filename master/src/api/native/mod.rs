@@ -11,6 +11,7 @@ mod forecast;
 pub(super) mod frameworks;
 mod history;
 mod images;
+pub(super) mod kv;
 mod logs;
 mod members;
 mod network_settings;

@@ -31,6 +31,7 @@ async fn node() -> Node {
         occupied_ports: vec![],
         denied: <_>::default(),
         supports_jobs: true,
+        kv: <_>::default(),
         api_port: None,
         tunnels: <_>::default(),
     });

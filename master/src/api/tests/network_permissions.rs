@@ -122,3 +122,52 @@ async fn the_networks_of_other_groups_are_hidden() {
     node.edit(|state| state.agents.values_mut().for_each(|agent| agent.reachable = false));
     assert_eq!(joe(&node, "POST", "/v1/bramble/tunnels/check", &Value::Null).await.status, 200);
 }
+
+#[tokio::test]
+async fn keys_need_the_role_for_everything_that_shares_their_space() {
+    let node = shared_node().await;
+    node.edit(|state| state.level = bramble_core::level::KV);
+    let auth = basic("joe", "joe-password");
+    let status = async |method: &str, path: &str, body: &str| {
+        with(&node, &auth, method, path, body).await.status
+    };
+    deploy(&node, &app_on("/shop/web", "own")).await;
+    let spaces = [
+        "group:/shop",
+        "network:own",
+        "group:/",
+        "group:/bank",
+        "network:vault",
+        "network:left",
+        "host",
+    ];
+    for (at, space) in spaces.into_iter().enumerate() {
+        let (key, expected) =
+            (format!("/v1/bramble/kv/keys?space={space}&key=a"), if at < 2 { 200 } else { 403 });
+        assert_eq!(root(&node, "PUT", &key, &json!(1)).await.status, 200, "{space}");
+        assert_eq!(
+            (status("GET", &key, "").await, status("PUT", &key, "2").await),
+            (expected, expected),
+            "{space}"
+        );
+        if expected == 403 {
+            assert_eq!(
+                status("GET", &format!("/v1/bramble/kv/watch?space={space}"), "").await,
+                403
+            );
+            assert_eq!(status("DELETE", &format!("/v1/bramble/kv?space={space}"), "").await, 403);
+        }
+    }
+    let listed = joe(&node, "GET", "/v1/bramble/kv", &Value::Null).await;
+    assert_eq!(listed.text.matches("\"space\"").count(), 2, "{listed:?}");
+
+    for (id, network, expected) in [
+        ("bridge", json!({"mode": "container/bridge"}), 201),
+        ("new", json!({"mode": "container", "name": "new"}), 201),
+        ("left", json!({"mode": "container", "name": "left"}), 403),
+        ("host", json!({"mode": "host"}), 403),
+    ] {
+        let app = json!({"id": format!("/shop/{id}"), "cmd": "true", "networks": [network], "labels": {"BRAMBLE_KV": "true"}});
+        assert_eq!(status("POST", "/v2/apps", &app.to_string()).await, expected, "{id}");
+    }
+}

@@ -134,6 +134,7 @@ async fn why_and_the_queue_name_a_missing_secret() {
         occupied_ports: vec![],
         denied: <_>::default(),
         supports_jobs: true,
+        kv: <_>::default(),
         api_port: None,
         tunnels: <_>::default(),
     };

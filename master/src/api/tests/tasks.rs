@@ -163,6 +163,7 @@ fn offer() -> Offer {
         occupied_ports: vec![],
         denied: <_>::default(),
         supports_jobs: true,
+        kv: <_>::default(),
         api_port: None,
         tunnels: <_>::default(),
     }

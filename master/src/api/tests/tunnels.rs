@@ -40,6 +40,7 @@ fn offer(node: &Node, id: &str, tunnels: TunnelReport) {
         occupied_ports: vec![],
         denied: <_>::default(),
         supports_jobs: true,
+        kv: <_>::default(),
         api_port: None,
         tunnels,
     });

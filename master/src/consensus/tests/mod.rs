@@ -41,6 +41,9 @@ pub fn put(name: &str, bytes: usize) -> Command {
 
 /// A minimal state machine that stores, rejects and returns events.
 pub const APPLY: Apply = |state, entry: &command::Entry| {
+    if let Command::Kv(_) = *entry.command {
+        return bramble_core::state_machine::apply(state, entry);
+    }
     let Command::AdmitNode { node } = &*entry.command else {
         return Err(Rejection::AlreadyBootstrapped);
     };

@@ -1,6 +1,9 @@
 //! Tests of a single voter.
 
 use super::*;
+use bramble_core::command::{KeyOperation, KeyWrite, KvCommand};
+use bramble_core::kv::KeyFilter;
+use bramble_core::model::SpaceId;
 use std::sync::atomic::Ordering;
 
 #[tokio::test]
@@ -23,6 +26,27 @@ async fn a_bootstrapped_voter_leads_and_commits() {
     assert!(matches!(error, ProposeError::Rejected(Rejection::AlreadyBootstrapped)), "{error}");
     assert_eq!(store.read(|state| state.applied_index), first.index + 1);
     assert_eq!(names(&store), ["a"]);
+    voter.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_key_write_wakes_only_the_watchers_of_that_key() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (voter, store) = single(config(dir.path(), 1)).await;
+    let watch = |key: &str| {
+        let filter = KeyFilter { key: key.into(), recursive: true, since: 1, is_replay: false };
+        store.keys.watch(&SpaceId::Host, &filter)
+    };
+    let (mut parent, mut other) = (watch("/a"), watch("/a/c"));
+    let (loops, cluster, mut events) = (store.watch(), store.watch_cluster(), store.events());
+    let (operation, condition) = (KeyOperation::Put(<_>::default()), <_>::default());
+    let write = KeyWrite { key: "/a/b".into(), operation, condition };
+    propose(&voter, Command::Kv(KvCommand::Write { space: SpaceId::Host, write }))
+        .await
+        .expect("commits");
+    assert_eq!(&*parent.change.try_recv().expect("woken").node.key, "/a/b");
+    assert!(other.change.try_recv().is_err() && events.try_recv().is_err());
+    assert!(!loops.has_changed().expect("open") && !cluster.has_changed().expect("open"));
     voter.shutdown().await;
 }
 

@@ -1,0 +1,119 @@
+//! The semantics of the key-value store: reads, writes and watches as in etcd v2, and the limits.
+
+mod space;
+mod watch;
+mod write;
+
+pub use watch::KeyFilter;
+pub(crate) use write::apply;
+
+use crate::command::{KeyContent, KeyError, KeyErrorKind, KeyOperation, KeyWrite};
+use crate::model::{App, GroupId, KeySpace, KvStore, SpaceId, Time};
+use std::borrow::Cow;
+
+/// `true`: the app's tasks get an etcd v2 endpoint on their loopback interface.
+pub const LABEL_KV: &str = "BRAMBLE_KV";
+/// The loopback ports of the endpoint: etcd's original port, and its registered one.
+pub const PORTS: [u16; 2] = [4001, 2379];
+
+pub const KEY_BYTES_MAX: usize = 1024;
+/// Responses nest one level per directory, and JSON parsers limit the depth.
+pub const KEY_DEPTH_MAX: usize = 32;
+pub const VALUE_BYTES_MAX: usize = 256 * 1024;
+/// With [`SPACE_BYTES_MAX`], this keeps a listing of a whole space within one frame.
+pub const SPACE_KEYS_MAX: usize = 20_000;
+pub const SPACE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+pub const SPACES_MAX: usize = 256;
+/// Every master holds all spaces and their history in memory.
+pub const STORE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+pub fn wants_endpoint(app: &App) -> bool {
+    app.labels.get(LABEL_KV).is_some_and(|value| value == "true")
+}
+
+/// Returns the key space that is served in the network namespace of an app's task.
+pub fn task_space(app: &App, is_on_networks: bool) -> Option<SpaceId> {
+    if !wants_endpoint(app) || app.is_host_network() {
+        return None;
+    }
+    if let Some(first) = app.attachments().into_iter().next().filter(|_| is_on_networks) {
+        return Some(SpaceId::Network(first.network));
+    }
+    let top = GroupId::ancestors(app.id.as_str()).nth(1).filter(|_| !app.id.is_job());
+    Some(SpaceId::Group(top.map_or_else(GroupId::root, GroupId::new)))
+}
+
+/// Returns the absolute path of a key, without empty, `.` and `..` segments.
+pub fn normalize(key: &str) -> String {
+    let mut segments = Vec::new();
+    for segment in key.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            _ => segments.push(segment),
+        }
+    }
+    format!("/{}", segments.join("/"))
+}
+
+/// Returns the paths of the directories that contain a key, from the top and without the root.
+pub fn parents(key: &str) -> impl Iterator<Item = &str> {
+    key.match_indices('/').skip(1).map(|(at, _)| &key[..at])
+}
+
+/// # Errors
+/// The key is too long or too deep.
+pub fn check_key(key: &str) -> Result<(), KeyError> {
+    let depth = key.matches('/').count();
+    let cause = if key.len() > KEY_BYTES_MAX {
+        format!("the key has {} bytes, and the limit is {KEY_BYTES_MAX}", key.len())
+    } else if depth > KEY_DEPTH_MAX {
+        format!("the key has {depth} levels, and the limit is {KEY_DEPTH_MAX}")
+    } else {
+        return Ok(());
+    };
+    Err(KeyErrorKind::TooLarge.because(cause))
+}
+
+impl KeyWrite {
+    pub fn content(&self) -> Option<&KeyContent> {
+        match &self.operation {
+            KeyOperation::Put(content) | KeyOperation::Append(content) => Some(content),
+            KeyOperation::Delete { .. } => None,
+        }
+    }
+
+    /// Returns the lengths of the new and the expected value.
+    pub fn value_bytes(&self) -> [usize; 2] {
+        let expected = self.condition.value.as_ref();
+        [self.content().map_or(0, |it| it.value.len()), expected.map_or(0, String::len)]
+    }
+
+    /// # Errors
+    /// The key or a value is too large.
+    pub fn check_size(&self) -> Result<(), KeyError> {
+        check_key(&self.key)?;
+        let mut fields = ["value", "prevValue"].into_iter().zip(self.value_bytes());
+        let Some((field, bytes)) = fields.find(|it| it.1 > VALUE_BYTES_MAX) else { return Ok(()) };
+        let cause = format!("{field} has {bytes} bytes, and the limit is {VALUE_BYTES_MAX}");
+        Err(KeyErrorKind::TooLarge.because(cause))
+    }
+}
+
+impl KvStore {
+    /// Returns a key space, which is empty until its first write.
+    pub fn space(&self, id: &SpaceId) -> Cow<'_, KeySpace> {
+        match self.spaces.get(id) {
+            Some(space) => Cow::Borrowed(space),
+            None => Cow::Owned(KeySpace { index: self.first_index, ..KeySpace::default() }),
+        }
+    }
+
+    /// Returns when the next key expires.
+    pub fn next_deadline(&self) -> Option<Time> {
+        self.spaces.values().filter_map(|space| Some(space.deadlines.first()?.0)).min()
+    }
+}
+
+#[cfg(test)]
+mod tests;

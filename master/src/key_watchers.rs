@@ -1,0 +1,116 @@
+//! Delivers each change of a key to the watchers of that key, and to nothing else.
+
+use bramble_core::event::Event;
+use bramble_core::kv::{KeyFilter, parents};
+use bramble_core::model::{KeyChange, SpaceId, Time};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::{Notify, oneshot};
+
+type Waiting = BTreeMap<u64, (KeyFilter, oneshot::Sender<Arc<KeyChange>>)>;
+
+#[derive(Default)]
+pub struct KeyWatchers {
+    inner: Mutex<Inner>,
+    earlier_deadline: Notify,
+}
+
+#[derive(Default)]
+struct Inner {
+    by_key: BTreeMap<SpaceId, BTreeMap<String, Waiting>>,
+    next_id: u64,
+    /// When the expiry loop wakes up by itself.
+    next_deadline: Option<Time>,
+}
+
+/// A watch for one change. Dropping it ends the watch.
+pub struct Watcher<'a> {
+    watchers: &'a KeyWatchers,
+    place: (SpaceId, String, u64),
+    /// Closed if the state or the key space was replaced, so that the history must be read again.
+    pub change: oneshot::Receiver<Arc<KeyChange>>,
+}
+
+impl Drop for Watcher<'_> {
+    fn drop(&mut self) {
+        let ((space, key, id), mut inner) = (&self.place, self.watchers.lock());
+        let Some(keys) = inner.by_key.get_mut(space) else { return };
+        if let Some(waiting) = keys.get_mut(key) {
+            waiting.remove(id);
+            if waiting.is_empty() {
+                keys.remove(key);
+            }
+        }
+        if keys.is_empty() {
+            inner.by_key.remove(space);
+        }
+    }
+}
+
+impl KeyWatchers {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Call this while reading the state, so that no change is missed.
+    pub fn watch(&self, space: &SpaceId, filter: &KeyFilter) -> Watcher<'_> {
+        let ((sender, change), mut inner) = (oneshot::channel(), self.lock());
+        inner.next_id += 1;
+        let id = inner.next_id;
+        let keys = inner.by_key.entry(space.clone()).or_default();
+        keys.entry(filter.key.clone()).or_default().insert(id, (filter.clone(), sender));
+        Watcher { watchers: self, place: (space.clone(), filter.key.clone(), id), change }
+    }
+
+    /// Resolves when a key gets a deadline before the one last set with [`Self::set_deadline`].
+    pub async fn earlier_deadline(&self) {
+        self.earlier_deadline.notified().await;
+    }
+
+    /// Call this while reading the state, so that no deadline is missed.
+    pub fn set_deadline(&self, next: Option<Time>) {
+        self.lock().next_deadline = next;
+    }
+
+    /// Makes all watchers read the history again.
+    pub(crate) fn reset(&self) {
+        self.lock().by_key.clear();
+    }
+
+    /// Delivers an event of the key-value store. Returns `false` for any other event.
+    pub(crate) fn deliver(&self, event: &Event) -> bool {
+        match event {
+            Event::KeyChanged { space, change } => self.deliver_change(space, change),
+            Event::KeySpaceRemoved { space } => drop(self.lock().by_key.remove(space)),
+            _ => return false,
+        }
+        true
+    }
+
+    fn deliver_change(&self, space: &SpaceId, change: &Arc<KeyChange>) {
+        let mut inner = self.lock();
+        if change.node.deadline.is_some_and(|at| inner.next_deadline.is_none_or(|next| at < next)) {
+            inner.next_deadline = change.node.deadline;
+            self.earlier_deadline.notify_one();
+        }
+        let Some(keys) = inner.by_key.get_mut(space) else { return };
+        let wake = |waiting: &mut Waiting| {
+            let matching = waiting.iter().filter(|(_, it)| it.0.matches(change));
+            let ids: Vec<u64> = matching.map(|(id, _)| *id).collect();
+            for (_, sender) in ids.iter().filter_map(|id| waiting.remove(id)) {
+                // This fails only if the watcher is being dropped.
+                let _ = sender.send(change.clone());
+            }
+        };
+        let key = &*change.node.key;
+        for watched in parents(key).chain(["/", key]) {
+            keys.get_mut(watched).map(wake);
+        }
+        if change.removes_dir() {
+            let prefix = format!("{key}/");
+            let below = keys.range_mut::<str, _>((Bound::Included(&*prefix), Bound::Unbounded));
+            below.take_while(|it| it.0.starts_with(&prefix)).for_each(|it| wake(it.1));
+        }
+    }
+}
