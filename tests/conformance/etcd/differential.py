@@ -152,6 +152,9 @@ def run(servers, seed, seen):
                 fields["waitIndex"] = max(1, servers[0].index + rng.randrange(-20, 5))
             key = request[1].rstrip("/")
             watches.append((key, fields, [server.watch(key, fields) for server in servers]))
+    # Random requests rarely guess the current value.
+    send("PUT", f"{root}/swap", {"value": "1"}, False)
+    send("PUT", f"{root}/swap", {"value": "2", "prevValue": "1"}, False)
     send("GET", root, {"recursive": "true", "sorted": "true"}, False)
     # End every watch with a change of its own key, at an index that no watch is still waiting for.
     for key in [f"{root}/pad"] * 5 + [watch[0] for watch in watches]:
