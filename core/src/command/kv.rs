@@ -48,7 +48,7 @@ pub struct KeyContent {
     pub refresh: bool,
 }
 
-/// What must be true of a key for a write to succeed.
+/// The preconditions of a write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyCondition {
     pub exists: Option<bool>,
