@@ -30,6 +30,9 @@ const DELAY_MAX: Duration = Duration::from_secs(60);
 /// `INTERVAL`.
 const BURST: u32 = 20;
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// The pause after a backup, for each full MiB of its size, up to `INTERVAL`. Backing up a large
+/// state takes seconds of CPU time.
+const PAUSE_PER_MIB: Duration = Duration::from_secs(30);
 
 /// The automatic backups of one node.
 pub struct AutomaticBackups {
@@ -54,13 +57,14 @@ impl AutomaticBackups {
         let mut saved = this.files().last().and_then(|path| index_of(path)).unwrap_or(0);
         // The time at which the burst allowance is fully replenished.
         let mut replenished_at = Instant::now();
+        let mut paused_until = Instant::now();
         while !stop.is_cancelled() {
             let due = async {
                 // This can only fail if the store is dropped, and this task holds a reference to
                 // it.
                 let _ = changes.wait_for(|index| *index > saved).await.map(drop);
                 let earliest = replenished_at.checked_sub(INTERVAL * BURST);
-                sleep_until(earliest.unwrap_or_else(Instant::now)).await;
+                sleep_until(earliest.unwrap_or(paused_until).max(paused_until)).await;
                 let quiet = async { while timeout(QUIET, changes.changed()).await.is_ok() {} };
                 let _busy = timeout(DELAY_MAX, quiet).await;
             };
@@ -74,14 +78,23 @@ impl AutomaticBackups {
             replenished_at = replenished_at.max(Instant::now()) + INTERVAL;
             let (this, backups) = (this.clone(), backups.clone());
             let result = tokio::task::spawn_blocking(move || {
-                let result = backups.make().and_then(|backup| this.write(index, &backup));
+                let result = backups
+                    .make()
+                    .and_then(|backup| this.write(index, &backup).map(|()| backup.len()));
                 // A backup briefly needs several times the memory of the state.
                 trim_memory();
                 result
             });
-            if let Ok(Err(error)) = result.await {
-                let error: &dyn std::error::Error = &error;
-                tracing::warn!(error, "failed to write an automatic backup");
+            match result.await {
+                Ok(Ok(bytes)) => {
+                    let pause = PAUSE_PER_MIB * u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
+                    paused_until = Instant::now() + pause.min(INTERVAL);
+                }
+                Ok(Err(error)) => {
+                    let error: &dyn std::error::Error = &error;
+                    tracing::warn!(error, "failed to write an automatic backup");
+                }
+                Err(_cancelled) => {}
             }
         }
     }
