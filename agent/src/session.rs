@@ -17,7 +17,9 @@ use crate::offers::Withheld;
 use crate::reconciler::ReconcilerHandle;
 use crate::streams::Streams;
 use bramble_core::model::{AdvertisedAddress, Agent, NodeId};
-use bramble_net::{Alpn, CloseReason, Directory, Endpoint, EndpointError, FrameError, Link};
+use bramble_net::{
+    Alpn, CloseReason, Directory, Endpoint, EndpointError, FrameError, Link, wait_for_silence,
+};
 use bramble_protocol::message::{AssignmentSet, NodeObservation};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -39,10 +41,6 @@ const REDIAL_MAX: Duration = Duration::from_secs(2);
 const REDIAL_REJECTED: Duration = Duration::from_secs(30);
 /// Head start that each address gets before the next address is dialed.
 const STAGGER: Duration = Duration::from_millis(100);
-/// Interval between checks for received packets. `SILENT_POLLS_MAX` consecutive checks without a
-/// packet end the session; the leader responds to keep-alives, which are sent every second.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const SILENT_POLLS_MAX: u64 = 3;
 /// Codes with which the agent closes a connection.
 const CLOSE_LEAVING: u32 = 0;
 const CLOSE_FAILED: u32 = 1;
@@ -65,9 +63,9 @@ pub enum SessionError {
     UnexpectedMessage,
     #[error("the leader closed the session")]
     Ended,
-    #[error("the agent's attributes or address changed, reconnecting")]
+    #[error("the agent's attributes, address or heartbeat interval changed, reconnecting")]
     Changed,
-    #[error("no response from the leader for {} s", POLL_INTERVAL.as_secs() * SILENT_POLLS_MAX)]
+    #[error("no response from the leader")]
     Silent,
     #[error("the connection was lost")]
     Lost(#[source] quinn::ConnectionError),
@@ -318,21 +316,6 @@ async fn finish(connection: CloseOnDrop, mut stream_tasks: JoinSet<()>) {
     tracing::info!(streams = stream_tasks.len(), "keeping streams to the previous leader open");
     while stream_tasks.join_next().await.is_some() {}
     drop(connection);
-}
-
-/// Resolves when the leader has been silent for too long. This fires before QUIC's idle timeout,
-/// because another master may already be available.
-async fn wait_for_silence(connection: &quinn::Connection) {
-    let packets = || connection.stats().udp_rx.datagrams;
-    let (mut silent_polls, mut last) = (0, packets());
-    // Count polls instead of elapsed time. A suspended node receives nothing, but that does not
-    // mean that the leader was silent.
-    while silent_polls < SILENT_POLLS_MAX {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let received = packets();
-        silent_polls = if received == last { silent_polls + 1 } else { 0 };
-        last = received;
-    }
 }
 
 /// Closes a connection if its session is cancelled.

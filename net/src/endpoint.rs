@@ -12,6 +12,7 @@ use super::port::Port;
 use super::tls::{self, NodeTrustStore, SERVER_NAME, TlsError, Trust};
 use super::transport;
 use bramble_core::model::NodeId;
+use bramble_protocol::heartbeat::Heartbeat;
 use quinn::{ConnectError, ConnectionError, VarInt};
 use rustls::pki_types::CertificateDer;
 use std::io;
@@ -177,6 +178,7 @@ pub struct Endpoint {
     ready: Mutex<mpsc::Receiver<Link>>,
     acceptor: JoinHandle<()>,
     incarnation: u64,
+    heartbeat: watch::Sender<Heartbeat>,
     dismissal: watch::Sender<Option<CloseReason>>,
     /// The CAs and keys that this endpoint trusts in addition to its own CA.
     trust_store: RwLock<NodeTrustStore>,
@@ -241,6 +243,7 @@ impl Endpoint {
             ready: Mutex::new(ready),
             acceptor,
             incarnation: rand::random::<u64>().max(1),
+            heartbeat: watch::Sender::default(),
             dismissal: watch::Sender::new(None),
             trust_store: RwLock::default(),
             trust_update: std::sync::Mutex::default(),
@@ -256,6 +259,12 @@ impl Endpoint {
     /// processes with the same key.
     pub fn incarnation(&self) -> u64 {
         self.incarnation
+    }
+
+    /// Sets the keep-alive interval of future [`Alpn::Agent`] links, and returns whether it has
+    /// changed. QUIC fixes a link's idle timeout in the handshake.
+    pub fn set_heartbeat(&self, heartbeat: Heartbeat) -> bool {
+        self.heartbeat.send_replace(heartbeat) != heartbeat
     }
 
     /// Returns a receiver for the reason why the cluster rejected this node. The value is `None`
@@ -301,7 +310,11 @@ impl Endpoint {
         let configs = self.identity.read().expect("the lock is not poisoned").clone();
         let configs = configs.ok_or(EndpointError::NoIdentity)?;
         let config = match alpn {
-            Alpn::Agent => configs.agent.clone(),
+            Alpn::Agent => {
+                let (mut config, heartbeat) = (configs.agent.clone(), *self.heartbeat.borrow());
+                config.transport_config(transport::client_transport(self.options, heartbeat));
+                config
+            }
             Alpn::Raft => configs.raft.clone(),
             Alpn::Api => configs.api.clone(),
             Alpn::Peer => configs.peer.clone(),

@@ -21,6 +21,7 @@ mod pki;
 mod port;
 mod probe;
 mod resolver;
+mod silence;
 mod tls;
 mod transport;
 
@@ -67,3 +68,4 @@ pub use pki::web_tls::{AnyCertificate, WebTlsError, certified_key, web_server, w
 pub use port::Port;
 pub use probe::{NodeProbeResult, probe};
 pub use resolver::{ResolveError, connect, resolve, resolve_address, split_address};
+pub use silence::wait_for_silence;

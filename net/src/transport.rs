@@ -5,6 +5,7 @@
 //! after its peer is authenticated.
 
 use super::endpoint::{Alpn, EndpointOptions};
+use bramble_protocol::heartbeat::Heartbeat;
 use quinn::{
     ConnectionId, ConnectionIdGenerator, EndpointConfig, IdleTimeout, TimeSource, TransportConfig,
     VarInt,
@@ -16,12 +17,9 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Keep-alive interval of the connecting side. The peer acknowledges each keep-alive, so the
-/// accepting side needs no timer.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// Idle timeout in milliseconds. It spans several keep-alives, because packets get lost and small
-/// hosts stall.
-const IDLE_TIMEOUT_MS: u32 = 5_000;
+/// Idle timeout with the shortest keep-alive interval. It spans several keep-alives, because packets
+/// get lost and small hosts stall.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Receive window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 /// Receive windows of a link: the initial size, the size for an agent (image loads), and the size
@@ -99,11 +97,10 @@ impl ConnectionIdGenerator for RandomIdGenerator {
     }
 }
 
-fn transport_config(options: EndpointOptions, keep_alive: Option<Duration>) -> TransportConfig {
+fn transport_config(options: EndpointOptions, heartbeat: Heartbeat) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
-        .keep_alive_interval(keep_alive)
-        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))))
+        .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT + heartbeat.extra_silence()).ok())
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
         .receive_window(VarInt::from_u32(LINK_WINDOW_BYTES))
         .send_window(SEND_WINDOW_BYTES)
@@ -116,12 +113,22 @@ fn transport_config(options: EndpointOptions, keep_alive: Option<Duration>) -> T
     transport
 }
 
+/// Only the connecting side sends keep-alives. The peer acknowledges each, so it needs no timer.
+pub(super) fn client_transport(
+    options: EndpointOptions,
+    heartbeat: Heartbeat,
+) -> Arc<TransportConfig> {
+    let mut transport = transport_config(options, heartbeat);
+    transport.keep_alive_interval(Some(heartbeat.interval()));
+    Arc::new(transport)
+}
+
 pub(super) fn client_config(
     crypto: Arc<quinn::crypto::rustls::QuicClientConfig>,
     options: EndpointOptions,
 ) -> quinn::ClientConfig {
     let mut config = quinn::ClientConfig::new(crypto);
-    config.transport_config(Arc::new(transport_config(options, Some(KEEP_ALIVE))));
+    config.transport_config(client_transport(options, Heartbeat::MIN));
     config
 }
 
@@ -131,7 +138,8 @@ pub(super) fn server_config(
 ) -> quinn::ServerConfig {
     let mut config = quinn::ServerConfig::with_crypto(crypto);
     config
-        .transport_config(Arc::new(transport_config(options, None)))
+        // QUIC uses the shorter of the two idle timeouts, so the connecting side decides.
+        .transport_config(Arc::new(transport_config(options, Heartbeat::MAX)))
         .max_incoming(INCOMING_MAX)
         .time_source(Arc::new(MonotonicTimeSource(Instant::now())));
     config

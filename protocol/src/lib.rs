@@ -6,6 +6,7 @@ pub mod codec;
 pub mod etcd;
 pub mod executor;
 pub mod gateway;
+pub mod heartbeat;
 pub mod json;
 pub mod kv;
 pub mod lines;

@@ -5,6 +5,7 @@
 //! bidirectional streams on the same connection: one [`StreamRequest`] frame, one [`StreamReply`]
 //! frame back, then the data of each kind.
 
+use crate::heartbeat::Heartbeat;
 pub use crate::observation::NodeObservation;
 use crate::secret::Secret;
 use crate::usage::Span;
@@ -123,6 +124,9 @@ pub enum ToAgent {
         masters: Vec<NodeId>,
         /// All removed nodes. The agent must reject their requests.
         removed: Vec<NodeId>,
+        /// An agent that uses another interval reconnects with this one.
+        #[serde(default)]
+        heartbeat: Heartbeat,
     },
     /// A service table update. The first message of a session has the full table.
     Services(ServiceUpdate),

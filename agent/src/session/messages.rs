@@ -120,10 +120,13 @@ async fn receive_loop(
             ToAgent::Masters(masters) => {
                 masters.iter().for_each(|observation| directory.record_gossip(observation))
             }
-            ToAgent::Members { masters, removed } => {
+            ToAgent::Members { masters, removed, heartbeat } => {
                 directory.set_removed(removed.into_iter().collect());
                 if let Some(Err(error)) = endpoint.map(|e| e.pin(masters.into_iter().collect())) {
                     tracing::error!(%error, "failed to pin the masters' keys");
+                }
+                if endpoint.is_some_and(|endpoint| endpoint.set_heartbeat(heartbeat)) {
+                    return Err(SessionError::Changed);
                 }
             }
             ToAgent::Identity { certificate, ca } => {

@@ -3,7 +3,8 @@
 use super::Dispatcher;
 use bramble_core::changes::Scope;
 use bramble_core::model::{AgentId, NodeId, NodeRole, State, VolumeId, VolumeRecord};
-use bramble_protocol::message::NodeObservation;
+use bramble_protocol::heartbeat::Heartbeat;
+use bramble_protocol::message::{NodeObservation, ToAgent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -15,6 +16,14 @@ pub(super) struct ClusterFacts {
     pub master_addresses: Vec<NodeObservation>,
     pub ca: Option<Vec<u8>>,
     pub level: u32,
+    pub heartbeat: Heartbeat,
+}
+
+impl ClusterFacts {
+    pub fn members(&self) -> ToAgent {
+        let (masters, removed) = (self.masters.clone(), self.removed.clone());
+        ToAgent::Members { masters, removed, heartbeat: self.heartbeat }
+    }
 }
 
 /// The volumes as of the previous change.
@@ -85,6 +94,7 @@ impl Dispatcher {
                 master_addresses,
                 ca: state.cluster.as_ref().map(|cluster| cluster.ca_certificate.clone()),
                 level: state.level,
+                heartbeat: Heartbeat::for_cluster(state.nodes.len()),
             }
         });
         if self.facts.borrow().as_deref() != Some(&facts) {

@@ -11,6 +11,7 @@ use super::reachability::Reachability;
 use bramble_core::command::Command;
 use bramble_core::level;
 use bramble_core::model::{AgentId, NodeId};
+use bramble_protocol::heartbeat::Heartbeat;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +21,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Delay before a failed reachability change is proposed again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Interval between checks of the sessions' packet counters.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Silence after which an agent is probed. Agents send a heartbeat every second.
+/// Delay between the probes of an agent that no other node can probe.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// Silence after which an agent is probed, if it sends a heartbeat every second.
 const SUSPECT_AFTER: Duration = Duration::from_millis(2_250);
 /// Silence after which this master's own probe is sufficient, if no other node could probe the
 /// agent.
@@ -43,7 +44,8 @@ const PAUSE_FACTOR: u32 = 10;
 /// The liveness state of one agent.
 #[derive(Clone, Copy, Debug)]
 struct AgentLiveness {
-    /// The last contact with the agent, or when it was first found missing.
+    /// The last contact with the agent, or when it was first found missing. It is moved forward
+    /// by any silence that is expected, so it may be in the future.
     last_contact: Instant,
     /// The session's received packet count at `last_contact`.
     packets: u64,
@@ -64,7 +66,8 @@ impl Dispatcher {
         // Agents that no node could reach, each with its incarnation at that time.
         let mut dropouts: BTreeMap<AgentId, u64> = BTreeMap::new();
         self.poll_sessions(&mut watched, Instant::now());
-        let allowance = RECONNECT_ALLOWANCE * u32::try_from(watched.len()).unwrap_or(u32::MAX);
+        let allowance = RECONNECT_ALLOWANCE * u32::try_from(watched.len()).unwrap_or(u32::MAX)
+            + self.heartbeat().extra_silence();
         for liveness in watched.values_mut().filter(|liveness| liveness.disconnected_at.is_some()) {
             liveness.last_contact += allowance;
             liveness.disconnected_at = Some(liveness.last_contact);
@@ -101,7 +104,7 @@ impl Dispatcher {
             }
             // A master whose only agent is local does not need to poll.
             let has_remote_agents = watched.keys().any(|id| !self.is_own(id));
-            let next = has_remote_agents.then(|| now + POLL_INTERVAL);
+            let next = has_remote_agents.then(|| now + self.heartbeat().interval() / 2);
             let next =
                 next.into_iter().chain(due(&watched, timeout, now)).chain(retry.take()).min();
             let pause = async {
@@ -126,6 +129,10 @@ impl Dispatcher {
         }
     }
 
+    fn heartbeat(&self) -> Heartbeat {
+        self.store.read(|state| Heartbeat::for_cluster(state.nodes.len()))
+    }
+
     /// Updates the last contact and session status of every agent that is not already unreachable.
     fn poll_sessions(&self, watched: &mut BTreeMap<AgentId, AgentLiveness>, now: Instant) {
         let expected: BTreeSet<AgentId> = self.store.read(|state| {
@@ -134,12 +141,13 @@ impl Dispatcher {
             reachable.cloned().collect()
         });
         watched.retain(|id, _| expected.contains(id));
+        let contact = now + self.heartbeat().extra_silence();
         let sessions = self.sessions();
         for id in expected {
             let session = sessions.get(&id);
             let packets = session.map(super::Session::packets);
             let initial = AgentLiveness {
-                last_contact: now,
+                last_contact: if session.is_some() { contact } else { now },
                 packets: packets.unwrap_or_default(),
                 disconnected_at: None,
                 next_probe_at: None,
@@ -149,7 +157,7 @@ impl Dispatcher {
             match packets {
                 Some(packets) => {
                     if liveness.disconnected_at.take().is_some() || packets != liveness.packets {
-                        (liveness.last_contact, liveness.packets) = (now, packets);
+                        (liveness.last_contact, liveness.packets) = (contact, packets);
                     }
                 }
                 None => {
@@ -193,7 +201,7 @@ impl Dispatcher {
             Reachability::Unconfirmed => {
                 // Without other nodes to help, the probe returns immediately, so delay the next
                 // probe.
-                liveness.next_probe_at = Some(Instant::now() + POLL_INTERVAL);
+                liveness.next_probe_at = Some(Instant::now() + PROBE_INTERVAL);
                 since_contact >= UNCONFIRMED_TIMEOUT
             }
         };

@@ -139,9 +139,9 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
             self.sent.masters = masters;
         }
         let sent = self.sent.facts.replace(facts.clone());
-        if sent.is_none_or(|it| (&it.masters, &it.removed) != (&facts.masters, &facts.removed)) {
-            let (masters, removed) = (facts.masters.clone(), facts.removed.clone());
-            self.send(&ToAgent::Members { masters, removed }).await?;
+        let members = facts.members();
+        if sent.is_none_or(|sent| sent.members() != members) {
+            self.send(&members).await?;
         }
         if dispatcher.current_ca().is_none_or(|ca| ca == self.issuer) {
             return Ok(None);

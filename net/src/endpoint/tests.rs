@@ -234,6 +234,29 @@ async fn the_wall_clock_is_not_consulted() {
     assert!(second.accept().await.is_some());
 }
 
+#[tokio::test]
+async fn a_session_with_a_long_heartbeat_outlasts_the_usual_idle_timeout() {
+    let ca = ca();
+    let ((master, _), (agent, _)) = (endpoint(&ca, NodeRole::Full), endpoint(&ca, NodeRole::Agent));
+    assert!(agent.set_heartbeat(Heartbeat::MAX) && !agent.set_heartbeat(Heartbeat::MAX));
+    let session = agent.connect(addr(&master), Alpn::Agent, None).await.expect("connects");
+    let accepted = master.accept().await.expect("accepts");
+    let other = agent.connect(addr(&master), Alpn::Api, None).await.expect("connects");
+    let pings = |link: &Link| link.connection.stats().frame_tx.ping;
+    let mut polls = tokio::time::interval(Duration::from_millis(100));
+    let eight_keep_alives = async {
+        while pings(&other) < 8 {
+            polls.tick().await;
+        }
+    };
+    tokio::select! {
+        () = eight_keep_alives => assert!(pings(&session) < 4, "{}", pings(&session)),
+        () = crate::wait_for_silence(&session.connection) => panic!("the master counts as silent"),
+        error = accepted.connection.closed() => panic!("the session has closed: {error}"),
+        error = other.connection.closed() => panic!("the other link has closed: {error}"),
+    }
+}
+
 /// A node that stops in the middle of its handshake does not delay others.
 #[tokio::test]
 async fn a_stalled_handshake_does_not_block_others() {

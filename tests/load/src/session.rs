@@ -3,7 +3,9 @@
 use crate::agent::{SimulatedAgent, name};
 use anyhow::{Context, Result, bail};
 use bramble_core::model::{AgentId, NodeRole};
-use bramble_net::{Alpn, Endpoint, Identity, JoinToken, JoiningNode, NodeKey, write_frame};
+use bramble_net::{
+    Alpn, Endpoint, Identity, JoinToken, JoiningNode, NodeKey, wait_for_silence, write_frame,
+};
 use bramble_protocol::codec;
 use bramble_protocol::message::ToAgent;
 use futures_util::future::select_ok;
@@ -22,8 +24,6 @@ const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(2);
 /// Head start that each master gets before the next is dialed.
 const STAGGER: Duration = Duration::from_millis(100);
-/// A session ends after this many seconds without a packet.
-const SILENT_SECONDS_MAX: u32 = 3;
 /// The number of service table updates that stay decoded.
 const DECODED_MAX: usize = 32;
 
@@ -67,14 +67,13 @@ pub async fn maintain(
             })
         });
         if let Ok((link, address)) = select_ok(dials).await.map(|(first, _)| first) {
-            tokio::select! {
-                _ = exchange(&link.connection, endpoint.incarnation(), &mut agent, &mut turn) => {}
-                () = wait_for_silence(&link.connection) => {}
-            }
+            let is_leader = tokio::select! {
+                result = exchange(&link.connection, endpoint, &mut agent, &mut turn) => result.is_ok(),
+                () = wait_for_silence(&link.connection) => false,
+            };
             link.connection.close(1u32.into(), b"");
             agent.disconnect();
-            // This master is not the leader, or no longer.
-            masters.sort_by_key(|master| *master == address);
+            masters.sort_by_key(|master| (*master == address) != is_leader);
             delay = REDIAL_MIN;
         }
         drop(turn);
@@ -84,18 +83,23 @@ pub async fn maintain(
     }
 }
 
+/// Returns `Ok` if the leader has changed the heartbeat interval.
 async fn exchange(
     connection: &Connection,
-    incarnation: u64,
+    endpoint: &Endpoint,
     agent: &mut SimulatedAgent,
     turn: &mut Option<SemaphorePermit<'static>>,
 ) -> Result<()> {
     let (mut send, mut receive) = connection.open_bi().await?;
-    write_frame(&mut send, &agent.hello(incarnation)).await?;
+    write_frame(&mut send, &agent.hello(endpoint.incarnation())).await?;
     loop {
         let message = read(&mut receive).await?;
-        if let ToAgent::NotLeading { .. } = *message {
-            bail!("this master is not the leader");
+        match *message {
+            ToAgent::NotLeading { .. } => bail!("this master is not the leader"),
+            ToAgent::Members { heartbeat, .. } if endpoint.set_heartbeat(heartbeat) => {
+                return Ok(());
+            }
+            _ => {}
         }
         *turn = None;
         for response in agent.handle(&message) {
@@ -121,14 +125,4 @@ async fn read(stream: &mut RecvStream) -> Result<Arc<ToAgent>> {
         decoded.push_front((body, message.clone()));
     }
     Ok(message)
-}
-
-async fn wait_for_silence(connection: &Connection) {
-    let (mut silent_seconds, mut last) = (0, 0);
-    while silent_seconds < SILENT_SECONDS_MAX {
-        sleep(Duration::from_secs(1)).await;
-        let received = connection.stats().udp_rx.datagrams;
-        silent_seconds = if received == last { silent_seconds + 1 } else { 0 };
-        last = received;
-    }
 }
