@@ -117,7 +117,11 @@ mod tests {
     fn tasks<T: std::fmt::Debug>(
         value: impl Strategy<Value = T>,
     ) -> impl Strategy<Value = BTreeMap<TaskId, T>> {
-        prop::collection::btree_map((0..8u8).prop_map(|n| TaskId(format!("t{n}"))), value, 0..8)
+        prop::collection::btree_map(
+            (0..8u8).prop_map(|n| TaskId::new(format!("t{n}"))),
+            value,
+            0..8,
+        )
     }
 
     proptest! {

@@ -77,8 +77,8 @@ fn plain_variables(app: &App) -> impl Iterator<Item = (String, String)> {
 fn common(app: &App, task: &Task, id: &TaskId) -> BTreeMap<String, String> {
     let mut env = BTreeMap::from([
         ("HOST".into(), task.advertised_host().to_string()),
-        ("MESOS_TASK_ID".into(), id.0.clone()),
-        ("MARATHON_APP_ID".into(), app.id.0.clone()),
+        ("MESOS_TASK_ID".into(), id.to_string()),
+        ("MARATHON_APP_ID".into(), app.id.to_string()),
         ("MARATHON_APP_VERSION".into(), app.version.to_timestamp()),
         (ENFORCES_ROLE.into(), "FALSE".into()),
     ]);
@@ -264,7 +264,7 @@ pub fn assignments_on(state: &State, agent_id: &AgentId) -> Vec<Assignment> {
 
 /// Whether the app's top-level group enforces its role.
 fn enforces_role(state: &State, app_id: &AppId) -> bool {
-    let top = app_id.0.trim_start_matches('/').split_once('/').map(|(top, _)| top);
+    let top = app_id.as_str().trim_start_matches('/').split_once('/').map(|(top, _)| top);
     let record = top.and_then(|top| state.groups.get(&GroupId::new(format!("/{top}"))));
     record.and_then(|group| group.enforce_role).unwrap_or(false)
 }

@@ -174,7 +174,7 @@ fn a_restarted_agent_adopts_tasks(fixture: Fixture) -> Outcome {
 fn long_task_ids(fixture: Fixture) -> Outcome {
     let id = format!("{}.instance-1._app.1", "long_name_".repeat(40));
     let mut launch = fixture.command("t", "echo ok");
-    launch.assignment.task_id.0 = id.clone();
+    launch.assignment.task_id = bramble_core::model::TaskId::new(&id);
     let mut handle = fixture.start(launch)?;
     let ids = fixture.runtime.list().map_err(text)?;
     expect(ids == [id.clone()], format!("{ids:?}"))?;

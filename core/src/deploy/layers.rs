@@ -201,7 +201,9 @@ mod tests {
         assert_eq!(edges, 2001);
         let layers = layers(&all);
         assert!(
-            all.apps.keys().all(|id| layers.of[id.as_str()] == usize::from(id.0.starts_with("/g")))
+            all.apps
+                .keys()
+                .all(|id| layers.of[id.as_str()] == usize::from(id.as_str().starts_with("/g")))
         );
     }
 }

@@ -94,7 +94,7 @@ fn restarts_can_be_forced() {
 
 #[test]
 fn a_long_chain_is_planned_without_recursion() {
-    let id = |n: u32| AppId(format!("/app{n:05}"));
+    let id = |n: u32| AppId::new(format!("/app{n:05}"));
     let link = |n: u32| {
         let mut app = App::with_defaults(id(n));
         app.dependencies = n.checked_sub(1).map(id).into_iter().collect();
@@ -201,7 +201,7 @@ fn instances_stop_in_order_of_preference() {
         let sets = InstanceSets::of(&state, &app.id);
         let chosen = choose_to_stop(&state, &app, &sets, count);
         let prefix = InstanceId::prefix(&app.id);
-        chosen.into_iter().map(|id| id.0.replace(&prefix, "")).collect::<Vec<_>>()
+        chosen.into_iter().map(|id| id.as_str().replace(&prefix, "")).collect::<Vec<_>>()
     };
     let mut app = app("/a", 0, "x", &[]);
     app.last_config_change = Time(5);

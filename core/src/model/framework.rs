@@ -19,14 +19,14 @@ const UPDATE_BYTES: usize = 400;
 impl FrameworkId {
     /// Returns the app path under which the framework's instances appear.
     pub fn path(&self) -> AppId {
-        AppId(format!("{PATH}{self}"))
+        AppId::new(format!("{PATH}{self}"))
     }
 }
 
 impl AppId {
     /// Returns the framework that has this path.
     pub fn framework(&self) -> Option<FrameworkId> {
-        self.0.strip_prefix(PATH).map(FrameworkId::new)
+        self.as_str().strip_prefix(PATH).map(FrameworkId::new)
     }
 }
 

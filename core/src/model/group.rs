@@ -57,7 +57,7 @@ impl Group {
         let prefix = group.prefix();
         let from = AppId::new(prefix.clone());
         let descendants =
-            self.apps.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix));
+            self.apps.range(from..).take_while(move |(id, _)| id.as_str().starts_with(&prefix));
         descendants.map(|(id, app)| (id, app.as_ref()))
     }
 
@@ -66,7 +66,7 @@ impl Group {
         let prefix = group.prefix();
         let from = GroupId::new(prefix.clone());
         let descendants =
-            self.groups.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix));
+            self.groups.range(from..).take_while(move |(id, _)| id.as_str().starts_with(&prefix));
         // The root's own path is its prefix.
         descendants.filter(|(id, _)| !id.is_root())
     }
@@ -97,7 +97,7 @@ impl State {
     pub fn apps_below(&self, group: &GroupId) -> impl Iterator<Item = (&AppId, &super::AppRecord)> {
         let prefix = group.prefix();
         let from = AppId::new(prefix.clone());
-        self.apps.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix))
+        self.apps.range(from..).take_while(move |(id, _)| id.as_str().starts_with(&prefix))
     }
 
     /// Returns an app's definition at a version, from the app's history or the group history.
@@ -177,8 +177,8 @@ mod tests {
         assert_eq!(all, ["/", "/a", "/a/b"]);
         let descendants = |id: &str| {
             let id = GroupId::new(id);
-            let apps: Vec<_> = root.apps_below(&id).map(|(id, _)| id.0.clone()).collect();
-            let groups: Vec<_> = root.groups_below(&id).map(|(id, _)| id.0.clone()).collect();
+            let apps: Vec<_> = root.apps_below(&id).map(|(id, _)| id.to_string()).collect();
+            let groups: Vec<_> = root.groups_below(&id).map(|(id, _)| id.to_string()).collect();
             (apps.join(" "), groups.join(" "))
         };
         assert_eq!(descendants("/"), ("/a/b/x /a/y /ab".into(), "/a /a/b".into()));

@@ -1,19 +1,21 @@
 //! Identifiers. Each kind is its own type, so that one kind cannot be used in place of another.
+//! Clones share their text, because indexes, service tables and snapshots copy ids by the thousand.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::Arc;
 
 macro_rules! string_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(transparent)]
-        pub struct $name(pub String);
+        pub struct $name(Arc<str>);
 
         impl $name {
             /// Wraps text that is known to be valid.
             pub fn new(text: impl Into<String>) -> Self {
-                Self(text.into())
+                Self(text.into().into())
             }
 
             /// The identifier's text.
@@ -83,7 +85,7 @@ impl GroupId {
     }
 
     pub fn is_root(&self) -> bool {
-        self.0 == "/"
+        self.as_str() == "/"
     }
 
     /// Returns the path prefix of the group's members: `/prod/`, or `/`.
@@ -124,7 +126,7 @@ impl AppId {
 impl InstanceId {
     /// Builds the id of a new instance from its app id and a UUID.
     pub fn compose(app: &AppId, uuid: &str) -> Self {
-        Self(format!("{}{uuid}", Self::prefix(app)))
+        Self::new(format!("{}{uuid}", Self::prefix(app)))
     }
 
     /// Returns the id prefix of an app's instances. Another app whose last path segment looks like
@@ -142,13 +144,13 @@ impl InstanceId {
 
     /// Returns the id of this instance's task number `incarnation` (1-based).
     pub fn task(&self, incarnation: u32) -> TaskId {
-        TaskId(format!("{}._app.{incarnation}", self.0))
+        TaskId::new(format!("{}._app.{incarnation}", self.0))
     }
 
     /// Returns the id of this pod instance's task number `incarnation`, which covers all its
     /// containers. No container can be named `_pod`, because names cannot contain underscores.
     pub fn pod_task(&self, incarnation: u32) -> TaskId {
-        TaskId(format!("{}._pod.{incarnation}", self.0))
+        TaskId::new(format!("{}._pod.{incarnation}", self.0))
     }
 }
 
@@ -158,7 +160,7 @@ impl TaskId {
     pub fn of_container(&self, name: &str) -> Option<TaskId> {
         let (rest, incarnation) = self.0.rsplit_once('.')?;
         let (instance, _container) = rest.rsplit_once('.')?;
-        Some(TaskId(format!("{instance}.{name}.{incarnation}")))
+        Some(TaskId::new(format!("{instance}.{name}.{incarnation}")))
     }
 
     /// Returns whether an app owns this task, rather than a job or a framework.
@@ -171,7 +173,7 @@ impl TaskId {
         let (rest, n) = self.0.rsplit_once('.')?;
         n.parse::<u32>().ok()?;
         let (instance, _container) = rest.rsplit_once('.')?;
-        Some(InstanceId(instance.to_string()))
+        Some(InstanceId::new(instance))
     }
 }
 
@@ -198,7 +200,7 @@ mod tests {
         let instance = InstanceId::compose(&AppId::new("/prod/web.x"), "u-1");
         let pod = instance.pod_task(3);
         let container = pod.of_container("side-car").expect("a valid task id");
-        assert_eq!(container.0, "prod_web.x.instance-u-1.side-car.3");
+        assert_eq!(container.as_str(), "prod_web.x.instance-u-1.side-car.3");
         assert_eq!(
             container.of_container("b").map(|id| id.0).as_deref(),
             Some("prod_web.x.instance-u-1.b.3")

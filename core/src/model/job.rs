@@ -51,7 +51,7 @@ impl JobName {
                 c => path.push(c),
             }
         }
-        AppId(path)
+        AppId::new(path)
     }
 }
 
@@ -64,12 +64,12 @@ impl fmt::Display for JobName {
 impl AppId {
     /// Whether this is the path of a job.
     pub fn is_job(&self) -> bool {
-        self.0.starts_with(PATH)
+        self.as_str().starts_with(PATH)
     }
 
     /// Returns the name of the job that has this path.
     pub fn job_name(&self) -> Option<&str> {
-        self.0.strip_prefix(PATH)
+        self.as_str().strip_prefix(PATH)
     }
 }
 
@@ -353,8 +353,8 @@ impl State {
     pub fn runs_of(&self, name: &JobName) -> Vec<&super::Instance> {
         let path = name.path();
         let prefix = InstanceId::prefix(&path);
-        let matching = self.instances.range(InstanceId(prefix.clone())..);
-        let matching = matching.take_while(|(id, _)| id.0.starts_with(&prefix));
+        let matching = self.instances.range(InstanceId::new(prefix.clone())..);
+        let matching = matching.take_while(|(id, _)| id.as_str().starts_with(&prefix));
         matching
             .map(|(_, instance)| instance)
             .filter(|candidate| candidate.app_id == path)

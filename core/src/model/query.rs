@@ -107,9 +107,11 @@ impl State {
     /// consistent.
     fn instances_with_app_prefix(&self, app_id: &AppId) -> impl Iterator<Item = &Instance> {
         let prefix = InstanceId::prefix(app_id);
-        let from = InstanceId(prefix.clone());
-        let range =
-            self.instances.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix));
+        let from = InstanceId::new(prefix.clone());
+        let range = self
+            .instances
+            .range(from..)
+            .take_while(move |(id, _)| id.as_str().starts_with(&prefix));
         range.map(|(_, instance)| instance)
     }
 

@@ -242,7 +242,7 @@ fn small(id: &str) -> App {
 
 fn demands(apps: &[&'static App]) -> Vec<Demand<'static>> {
     let demand = |(at, app): (usize, &&'static App)| Demand {
-        instance_id: InstanceId(format!("i{at}")),
+        instance_id: InstanceId::new(format!("i{at}")),
         app,
         reservation: None,
         placed: vec![],

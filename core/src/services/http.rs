@@ -294,7 +294,8 @@ mod tests {
         add("/c", &[("PATH", "/api")]);
         add("/first", &[("PATH", "/api/v2"), ("BACKEND_WEIGHT", "5")]);
         routes.sort();
-        let app = |host: &str, path: &str| routes.find(host, path).map(|entry| entry.app.0.clone());
+        let app =
+            |host: &str, path: &str| routes.find(host, path).map(|entry| entry.app.to_string());
         for (path, want) in [
             ("/", "/a"),
             ("/x", "/a"),

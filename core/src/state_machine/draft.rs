@@ -94,9 +94,9 @@ fn check_kinds(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Resul
 fn check_paths(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Result<(), Rejection> {
     let app_exists = |id: &AppId| current(state, apps, id).is_some();
     for id in apps.keys().filter(|id| app_exists(id) && !state.apps.contains_key(*id)) {
-        let parents = id.0.char_indices().filter(|(at, c)| *c == '/' && *at > 0);
+        let parents = id.as_str().char_indices().filter(|(at, c)| *c == '/' && *at > 0);
         for (at, _) in parents {
-            let parent = AppId::new(&id.0[..at]);
+            let parent = AppId::new(&id.as_str()[..at]);
             if app_exists(&parent) {
                 return Err(Rejection::PathTaken(parent, id.clone()));
             }
@@ -106,8 +106,8 @@ fn check_paths(state: &State, apps: &BTreeMap<AppId, Option<Arc<App>>>) -> Resul
         let stored = state.apps.range(from.clone()..).map(|(k, _)| k);
         let drafted = apps.range(from..).map(|(k, _)| k);
         let child = stored
-            .take_while(|k| k.0.starts_with(&prefix))
-            .chain(drafted.take_while(|k| k.0.starts_with(&prefix)))
+            .take_while(|k| k.as_str().starts_with(&prefix))
+            .chain(drafted.take_while(|k| k.as_str().starts_with(&prefix)))
             .find(|k| app_exists(k));
         if let Some(child) = child {
             return Err(Rejection::PathTaken(id.clone(), child.clone()));

@@ -82,7 +82,7 @@ fn put_draft(state: &State, groups: &mut Groups, id: &GroupId, dependencies: &[A
 fn remove_draft(state: &State, groups: &mut Groups, id: &GroupId, apps: &mut Apps) {
     apps.extend(state.apps_below(id).map(|(app, _)| (app.clone(), None)));
     let prefix = id.prefix();
-    let is_descendant = |other: &GroupId| other.0.starts_with(&prefix) && !other.is_root();
+    let is_descendant = |other: &GroupId| other.as_str().starts_with(&prefix) && !other.is_root();
     let stored: Vec<GroupId> = state.groups.keys().filter(|g| is_descendant(g)).cloned().collect();
     groups.extend(stored.into_iter().map(|group| (group, None)));
     for (_, drafted) in groups.iter_mut().filter(|(group, _)| is_descendant(group)) {
@@ -112,16 +112,16 @@ pub(super) fn check_paths(
     for (id, _) in new {
         let group = GroupId::new(id.as_str());
         let prefix = group.prefix();
-        let is_blocking = |other: &GroupId| *other == group || other.0.starts_with(&prefix);
+        let is_blocking = |other: &GroupId| *other == group || other.as_str().starts_with(&prefix);
         let stored = state.groups.range(group.clone()..).map(|(other, _)| other);
         // Paths that merely share the prefix (`/a-b`) may sort between a group and its members.
-        let same_prefix = stored.take_while(|other| other.0.starts_with(id.as_str()));
+        let same_prefix = stored.take_while(|other| other.as_str().starts_with(id.as_str()));
         let conflicting: Vec<GroupId> =
             same_prefix.filter(|other| is_blocking(other)).cloned().collect();
         for other in conflicting {
             let record = drafted_or_stored(state, groups, &other);
             if record.is_some_and(|record| !record.dependencies.is_empty()) {
-                return Err(Rejection::PathTaken(id.clone(), AppId(other.0)));
+                return Err(Rejection::PathTaken(id.clone(), AppId::new(other.to_string())));
             }
             groups.insert(other, None);
         }
@@ -140,9 +140,10 @@ pub(super) fn stamp(state: &State, draft: &mut Draft) {
     let changed = draft.changed(state);
     let is_removed = |id: &AppId| draft.apps.get(id).is_some_and(Option::is_none);
     let paths = |alive: bool| {
-        let apps = changed.iter().filter(move |id| is_removed(id) != alive).map(|id| id.0.clone());
+        let apps =
+            changed.iter().filter(move |id| is_removed(id) != alive).map(|id| id.to_string());
         let groups = draft.groups.iter().filter(move |(_, g)| g.is_some() == alive);
-        apps.chain(groups.map(|(id, _)| id.0.clone())).collect::<Vec<String>>()
+        apps.chain(groups.map(|(id, _)| id.to_string())).collect::<Vec<String>>()
     };
     let (removed_paths, alive) = (paths(false), paths(true));
     let version = draft.version;

@@ -57,7 +57,7 @@ fn add_instances_of_version(
         return Err(Rejection::InstanceExists(duplicate.clone()));
     }
     let prefix = InstanceId::prefix(app_id);
-    if let Some(id) = ids.iter().find(|id| !id.0.starts_with(&prefix)) {
+    if let Some(id) = ids.iter().find(|id| !id.as_str().starts_with(&prefix)) {
         return Err(Rejection::InstanceMisnamed(id.clone(), app_id.clone()));
     }
     let (reused, new_count) = addable(state, &state.apps[app_id], version, desired, ids.len());

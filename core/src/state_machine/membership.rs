@@ -76,7 +76,7 @@ pub(super) fn store_ca(
 }
 
 pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Event>, Rejection> {
-    if !state.nodes.contains_key(&NodeId(agent.id.0.clone())) {
+    if !state.nodes.contains_key(&NodeId::new(agent.id.to_string())) {
         return Err(Rejection::NotAdmitted(agent.id.clone()));
     }
     let was_reachable = state.agents.get(&agent.id).is_none_or(|record| record.reachable);

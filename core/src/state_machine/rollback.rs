@@ -87,9 +87,10 @@ fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupCha
         // A group that the deployment created is removed, unless other apps use it now.
         let was_created =
             !deployment.original.groups.contains_key(id) && state.groups.contains_key(id);
-        let is_outermost = !removed.iter().any(|ancestor| id.0.starts_with(&ancestor.prefix()));
+        let is_outermost =
+            !removed.iter().any(|ancestor| id.as_str().starts_with(&ancestor.prefix()));
         let prefix = id.prefix();
-        let inner = state.groups.keys().filter(|group| group.0.starts_with(&prefix));
+        let inner = state.groups.keys().filter(|group| group.as_str().starts_with(&prefix));
         let mut inner = inner.map(|group| deployment.target.groups.contains_key(group));
         if was_created
             && is_outermost
@@ -100,7 +101,9 @@ fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupCha
         }
     }
     apps.retain(|change| match change {
-        AppChange::Remove(app) => !removed.iter().any(|group| app.0.starts_with(&group.prefix())),
+        AppChange::Remove(app) => {
+            !removed.iter().any(|group| app.as_str().starts_with(&group.prefix()))
+        }
         _ => true,
     });
     let to_change = |(id, record): (&GroupId, &GroupRecord)| GroupChange::Put {

@@ -171,7 +171,8 @@ pub(super) fn adopt(state: &mut State, id: &VolumeId, epoch: u64, found: &FoundV
     let events = seize(state, id, &found.agent_id, &reason);
     if let Some(volume) = state.volumes.get_mut(id) {
         volume.take_over(&found.agent_id, &found.data);
-        let is_member = |agent_id: &AgentId| state.nodes.keys().any(|it| it.0 == agent_id.0);
+        let is_member =
+            |agent_id: &AgentId| state.nodes.keys().any(|it| it.as_str() == agent_id.as_str());
         volume.replicas.retain(|agent_id, _| is_member(agent_id));
     }
     Ok(events)

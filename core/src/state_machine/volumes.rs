@@ -202,7 +202,7 @@ fn create_missing(state: &mut State, app: &App) {
             continue;
         }
         let group = GroupId::parent_of(app.id.as_str()).filter(|it| !it.is_root());
-        let scope = group.map_or_else(|| app.id.to_string(), |group| group.0);
+        let scope = group.map_or_else(|| app.id.to_string(), |group| group.to_string());
         let mut volume = VolumeRecord::new(mount.name.into(), scope, state.now);
         volume.size_bytes = mount.size_bytes;
         let project = app.labels.get_key_value(LABEL_PROJECT);

@@ -10,7 +10,7 @@ pub(super) fn environment(run: &Run, instance: &Instance, task: &Task) -> Vec<(S
     let app = &run.app;
     let mut env: BTreeMap<String, String> = port_variables(app, task).into_iter().collect();
     env.extend(plain_variables(app));
-    let id = task.id.0.clone();
+    let id = task.id.to_string();
     let resources = &app.resources;
     env.extend(
         [

@@ -24,7 +24,7 @@ const SEGMENT_REGEX: &str = "^(([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])\\.)*([a-z
 pub fn resolve(text: &str, base: &str) -> Result<AppId, Vec<String>> {
     let id = normalize(text, base)?;
     let violations = id_violations(&id);
-    if violations.is_empty() { Ok(AppId(id)) } else { Err(violations) }
+    if violations.is_empty() { Ok(AppId::new(id)) } else { Err(violations) }
 }
 
 /// Resolves a group id against the absolute path `base` and validates it. The root is a valid

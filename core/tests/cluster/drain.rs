@@ -28,7 +28,8 @@ fn hosts(cluster: &TestCluster, id: &str) -> Vec<String> {
 }
 
 fn running_count(state: &State, id: &str) -> u32 {
-    let running = state.instances.values().filter(|i| i.goal == Goal::Running && i.app_id.0 == id);
+    let running =
+        state.instances.values().filter(|i| i.goal == Goal::Running && i.app_id.as_str() == id);
     let tasks = running.filter_map(|i| i.task.as_ref());
     tasks.filter(|t| t.state == TaskState::Running).count() as u32
 }
@@ -139,7 +140,7 @@ fn a_singleton_migrates_only_if_its_replacement_fits() {
     cluster.settle();
     let goals = |cluster: &TestCluster| {
         let all = cluster.state.instances.values();
-        all.map(|i| (i.app_id.0.clone(), i.goal)).collect::<Vec<_>>()
+        all.map(|i| (i.app_id.to_string(), i.goal)).collect::<Vec<_>>()
     };
     let expected = [("/a".to_string(), Goal::Decommissioned), ("/b".to_string(), Goal::Running)];
     assert_eq!(goals(&cluster), expected, "n2 has room for one of the two");
@@ -195,7 +196,7 @@ fn constraints_fixed_ports_and_pods_move_too() {
         labels: <_>::default(),
     }];
     let count_migrated = |definition: App, agents: &[&str]| {
-        let id = definition.id.0.clone();
+        let id = definition.id.to_string();
         let agents = agents.iter().map(|name| agent(name, 2000, 400)).collect();
         let mut cluster = TestCluster::with(agents);
         cluster.create(definition);

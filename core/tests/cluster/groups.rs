@@ -332,7 +332,8 @@ fn a_long_chain_without_instances_takes_few_steps() {
     let mut cluster = crate::harness::TestCluster::with(Vec::new());
     let link = |n: u32| {
         let mut app = crate::harness::app(&format!("/chain/a{n}"), 0);
-        app.dependencies.extend(n.checked_sub(1).map(|before| AppId(format!("/chain/a{before}"))));
+        app.dependencies
+            .extend(n.checked_sub(1).map(|before| AppId::new(format!("/chain/a{before}"))));
         AppChange::Create(app)
     };
     let (deployment_id, changes) = (DeploymentId::new("chain"), (0..300).map(link).collect());

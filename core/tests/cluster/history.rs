@@ -348,7 +348,7 @@ fn check_invariants(state: &State) -> Result<(), TestCaseError> {
     }
     for (id, record) in &state.apps {
         let prefix = format!("{id}/");
-        prop_assert!(!state.apps.keys().any(|other| other.0.starts_with(&prefix)));
+        prop_assert!(!state.apps.keys().any(|other| other.as_str().starts_with(&prefix)));
         prop_assert!(record.versions.iter().all(|v| v.version < record.app.version));
         prop_assert!(record.app.last_scaling <= record.app.version);
         prop_assert!(record.app.last_config_change <= record.app.version);

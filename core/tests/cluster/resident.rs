@@ -42,7 +42,7 @@ fn the_first_task_reserves_volumes_and_later_tasks_reuse_them() {
     cluster.finish();
     let first = cluster.instances("/db")[0].clone();
     let reservation = first.reservation.clone().expect("reserved with the first task");
-    let uuid = first.id.0.rsplit_once("instance-").expect("an instance id").1;
+    let uuid = first.id.as_str().rsplit_once("instance-").expect("an instance id").1;
     assert_eq!(reservation.volumes[0].id.as_str(), format!("db#data#{uuid}"));
     assert_eq!((reservation.volumes[0].id.uuid(), reservation.host.as_str()), (uuid, "n1"));
 

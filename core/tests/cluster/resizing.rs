@@ -24,7 +24,7 @@ fn started(app: App, agents: Vec<Agent>) -> TestCluster {
 
 fn ids(cluster: &TestCluster) -> Vec<String> {
     let tasks = cluster.state.instances.values().filter_map(|i| i.task.as_ref());
-    tasks.map(|t| t.id.0.clone()).collect()
+    tasks.map(|t| t.id.to_string()).collect()
 }
 
 fn used_mib(cluster: &TestCluster, agent: &str) -> u64 {
@@ -119,7 +119,7 @@ fn only_the_task_that_no_longer_fits_moves() {
     let before = ids(&cluster);
     let task_on = |cluster: &TestCluster, host: &str| {
         let tasks = cluster.state.instances.values().filter_map(|i| i.task.as_ref());
-        let id = tasks.filter(|t| t.host == host).map(|t| t.id.0.clone());
+        let id = tasks.filter(|t| t.host == host).map(|t| t.id.to_string());
         id.collect::<Vec<_>>()
     };
     let (first, second) = (task_on(&cluster, "n1"), task_on(&cluster, "n2"));

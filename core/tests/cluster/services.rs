@@ -17,7 +17,7 @@ fn the_app_that_had_a_service_port_first_keeps_it() {
     let mut cluster = TestCluster::with(vec![agent("n1", 8000, 4096)]);
     let conflicts = |cluster: &TestCluster, name: &str| -> BTreeMap<u16, String> {
         let ports = ports_of(&cluster.state, &AppId::new(name));
-        ports[0].conflicts.iter().map(|(port, app)| (*port, app.0.clone())).collect()
+        ports[0].conflicts.iter().map(|(port, app)| (*port, app.to_string())).collect()
     };
     let lost_to = |port: u16, to: &str| BTreeMap::from([(port, to.to_string())]);
     cluster.create(with_port("/a", 80, &[]));

@@ -152,13 +152,13 @@ pub(super) fn permit_key_space(
 /// The keys of a network belong to its members, or to the cluster while it has none.
 fn key_space_scopes(state: &State, space: &SpaceId) -> Vec<String> {
     let members = match space {
-        SpaceId::Group(group) => return vec![group.0.clone()],
+        SpaceId::Group(group) => return vec![group.to_string()],
         SpaceId::Network(name) => state.network_users().remove(name).unwrap_or_default(),
         SpaceId::Host => Default::default(),
     };
     match members.is_empty() {
         true => vec![CLUSTER_SCOPE.into()],
-        false => members.into_iter().map(|app| app.0).collect(),
+        false => members.into_iter().map(|app| app.to_string()).collect(),
     }
 }
 
@@ -232,7 +232,7 @@ fn target_path(target: &RouteMatch) -> String {
         return format!("/{text}");
     }
     if path_contains(&["{job}"]) {
-        return JobName::new(text).path().0;
+        return JobName::new(text).path().to_string();
     }
     if path_contains(&["{task+}"]) {
         return app_of(text);
@@ -243,7 +243,7 @@ fn target_path(target: &RouteMatch) -> String {
 /// Returns the paths of all resources that a command changes or reads.
 fn affected_paths(state: &State, command: &Command) -> Vec<String> {
     let deployment_paths = |id: &DeploymentId| match state.deployments.get(id) {
-        Some(deployment) => deployment.affected().into_iter().map(|id| id.0).collect(),
+        Some(deployment) => deployment.affected().into_iter().map(|id| id.to_string()).collect(),
         // The state machine rejects the command anyway.
         None => Vec::new(),
     };
@@ -252,7 +252,7 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
             let instance_app = state.instances.get(id).map(|instance| &instance.app_id);
             let app = instance_app
                 .or_else(|| state.retained_data.get(id).map(|retained| &retained.app_id));
-            app.map(|app| app.0.clone())
+            app.map(|app| app.to_string())
         };
         ids.iter().filter_map(app).collect()
     };
@@ -267,18 +267,18 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
                 GroupChange::Put { id, dependencies } => {
                     let unchanged =
                         state.group(id).is_some_and(|g| g.dependencies == *dependencies);
-                    (!unchanged).then(|| id.0.clone())
+                    (!unchanged).then(|| id.to_string())
                 }
-                GroupChange::Create { id, .. } | GroupChange::Remove(id) => Some(id.0.clone()),
+                GroupChange::Create { id, .. } | GroupChange::Remove(id) => Some(id.to_string()),
             });
             let apps_of = apps.iter().flat_map(|change| paths_of_change(state, change));
             changed.chain(apps_of).chain(cancelled_deployment_apps(state, apps, *force)).collect()
         }
-        Command::EnforceRole { group, .. } => vec![group.0.clone()],
-        Command::ResetDelay { app_id: AppId(id) }
-        | Command::StayStopped { app_id: AppId(id) }
-        | Command::Scale { app_id: AppId(id), .. } => {
-            vec![id.clone()]
+        Command::EnforceRole { group, .. } => vec![group.to_string()],
+        Command::ResetDelay { app_id }
+        | Command::StayStopped { app_id }
+        | Command::Scale { app_id, .. } => {
+            vec![app_id.to_string()]
         }
         Command::Decommission { ids } | Command::Wipe { ids } | Command::StopRuns { ids, .. } => {
             instance_paths(ids)
@@ -294,12 +294,12 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
                 secrets(&job.app).into_iter().filter(|secret| !existing_secrets.contains(secret));
             let existing = state.jobs.get(&job.name).map(|record| &*record.job.app);
             let volumes = newly_mounted(state, existing, &job.app);
-            [job.name.path().0].into_iter().chain(new_secrets).chain(volumes).collect()
+            [job.name.path().to_string()].into_iter().chain(new_secrets).chain(volumes).collect()
         }
         Command::RemoveJob { name }
         | Command::RunJob { name, .. }
         | Command::ReportRun { name, .. }
-        | Command::SucceedJob { name } => vec![name.path().0],
+        | Command::SucceedJob { name } => vec![name.path().to_string()],
         // A network belongs to no group. Its members decide who may change it.
         Command::CreateNetwork { .. } | Command::RemoveNetwork { .. } | Command::CheckTunnels => {
             Vec::new()
@@ -359,7 +359,7 @@ fn newly_mounted(state: &State, old: Option<&App>, new: &App) -> Vec<String> {
 fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) -> Vec<String> {
     let affected = changes.iter().filter(|_| force).map(AppChange::app_id);
     let deployments = affected.flat_map(|id| state.deployments_touching(id));
-    deployments.flat_map(|deployment| deployment.affected()).map(|id| id.0).collect()
+    deployments.flat_map(|deployment| deployment.affected()).map(|id| id.to_string()).collect()
 }
 
 /// Returns the app's path and the secrets, volumes and keys that the change newly references.
@@ -384,7 +384,7 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
         .chain(existing)
         .any(may_run_frameworks)
         .then(|| CLUSTER_SCOPE.into());
-    [change.app_id().0.clone()]
+    [change.app_id().to_string()]
         .into_iter()
         .chain(new_secrets)
         .chain(volumes)

@@ -57,7 +57,7 @@ impl Translator {
     fn flush_group(&mut self) {
         if let Some((group_id, version)) = self.group.take() {
             let version = timestamp::format(version);
-            self.emit(EventBody::GroupChangeSuccess { group_id: group_id.0, version });
+            self.emit(EventBody::GroupChangeSuccess { group_id: group_id.to_string(), version });
         }
     }
 
@@ -98,9 +98,9 @@ impl Translator {
             }
             Event::InstanceAdded { instance_id, app_id, version } => {
                 self.emit(EventBody::InstanceChanged {
-                    instance_id: instance_id.0,
+                    instance_id: instance_id.to_string(),
                     condition: "Scheduled".into(),
-                    run_spec_id: app_id.0,
+                    run_spec_id: app_id.to_string(),
                     agent_id: None,
                     host: None,
                     run_spec_version: timestamp::format(version),
@@ -126,14 +126,19 @@ impl Translator {
             Event::TaskReachable { instance, reachable: true } => self.emit_task_state(&instance),
             Event::TaskReachable { instance, reachable: false } => self.emit_unreachable(&instance),
             Event::AppTerminated { app_id } => {
-                self.emit(EventBody::AppTerminated { app_id: app_id.0 });
+                self.emit(EventBody::AppTerminated { app_id: app_id.to_string() });
             }
             Event::AppScaled { app_id, before, instances, reason } => {
-                self.emit(EventBody::AppScaled { app_id: app_id.0, before, instances, reason });
+                self.emit(EventBody::AppScaled {
+                    app_id: app_id.to_string(),
+                    before,
+                    instances,
+                    reason,
+                });
             }
             Event::RunEnded { job, run } => self.emit(EventBody::JobRun {
                 job: job.0,
-                run: run.instance_id.0,
+                run: run.instance_id.to_string(),
                 state: run.outcome.as_str(),
                 exit_code: run.exit_code,
                 message: run.message,
@@ -195,7 +200,7 @@ impl Translator {
         if !deployment.plan.steps.is_empty() {
             self.emit_step_success(deployment, deployment.current_step);
         }
-        let (id, plan) = (deployment.id.0.clone(), plan(deployment));
+        let (id, plan) = (deployment.id.to_string(), plan(deployment));
         self.emit_for_deployment(deployment, EventBody::DeploymentSuccess { id, plan });
     }
 
@@ -203,7 +208,7 @@ impl Translator {
         let current_step = step_at(deployment, deployment.current_step);
         let failure = EventBody::DeploymentStepFailure { plan: plan(deployment), current_step };
         self.emit_for_deployment(deployment, failure);
-        let (id, plan) = (deployment.id.0.clone(), plan(deployment));
+        let (id, plan) = (deployment.id.to_string(), plan(deployment));
         let reason = reason.to_string();
         self.emit_for_deployment(deployment, EventBody::DeploymentFailed { id, plan, reason });
     }
@@ -216,10 +221,10 @@ impl Translator {
             self.emit(EventBody::StatusUpdate(Box::new(status_update(instance, task))));
         }
         self.emit(EventBody::InstanceChanged {
-            instance_id: instance.id.0.clone(),
+            instance_id: instance.id.to_string(),
             condition: condition(task.state),
-            run_spec_id: instance.app_id.0.clone(),
-            agent_id: Some(task.agent_id.0.clone()),
+            run_spec_id: instance.app_id.to_string(),
+            agent_id: Some(task.agent_id.to_string()),
             host: Some(task.advertised_host().to_string()),
             run_spec_version: timestamp::format(instance.version),
         });
@@ -234,7 +239,7 @@ impl Translator {
             let Some(id) = id else { continue };
             let pod_update = status_update(instance, task);
             self.emit(EventBody::StatusUpdate(Box::new(StatusUpdateJson {
-                task_id: id.0,
+                task_id: id.to_string(),
                 task_status: status.state.as_str(),
                 message: status.message.clone(),
                 ..pod_update
@@ -249,10 +254,10 @@ impl Translator {
         let status = StatusUpdateJson { task_status: TASK_UNREACHABLE, ..status };
         self.emit(EventBody::StatusUpdate(Box::new(status)));
         self.emit(EventBody::InstanceChanged {
-            instance_id: instance.id.0.clone(),
+            instance_id: instance.id.to_string(),
             condition: "Unreachable".into(),
-            run_spec_id: instance.app_id.0.clone(),
-            agent_id: Some(task.agent_id.0.clone()),
+            run_spec_id: instance.app_id.to_string(),
+            agent_id: Some(task.agent_id.to_string()),
             host: Some(task.advertised_host().to_string()),
             run_spec_version: timestamp::format(instance.version),
         });
@@ -267,8 +272,8 @@ impl Translator {
         let Some(task) = &instance.task else { return };
         for check in failed_checks {
             self.emit(EventBody::FailedHealthCheck {
-                app_id: instance.app_id.0.clone(),
-                task_id: instance.id.0.clone(),
+                app_id: instance.app_id.to_string(),
+                task_id: instance.id.to_string(),
                 health_check: Box::new(health_check(check)),
             });
         }
@@ -292,15 +297,15 @@ impl Translator {
         let version = timestamp::format(instance.version);
         if let Some(alive) = healthy {
             self.emit(EventBody::HealthStatusChanged {
-                app_id: instance.app_id.0.clone(),
-                instance_id: instance.id.0.clone(),
+                app_id: instance.app_id.to_string(),
+                instance_id: instance.id.to_string(),
                 version: version.clone(),
                 alive,
             });
         }
         self.emit(EventBody::InstanceHealthChanged {
-            instance_id: instance.id.0.clone(),
-            run_spec_id: instance.app_id.0.clone(),
+            instance_id: instance.id.to_string(),
+            run_spec_id: instance.app_id.to_string(),
             healthy,
             run_spec_version: version,
         });
@@ -310,7 +315,7 @@ impl Translator {
         let Some(instance_id) = task_id.instance() else { return };
         self.emit(EventBody::UnknownInstanceTerminated {
             run_spec_id: app_of(&instance_id),
-            instance_id: instance_id.0,
+            instance_id: instance_id.to_string(),
             condition: condition(state),
         });
     }
@@ -328,24 +333,24 @@ fn is_job_event(event: &Event) -> bool {
 
 fn check_added(app_id: &AppId, version: Time, check: &HealthCheck) -> EventBody {
     EventBody::AddHealthCheck {
-        app_id: app_id.0.clone(),
+        app_id: app_id.to_string(),
         version: timestamp::format(version),
         health_check: Box::new(health_check(check)),
     }
 }
 
 fn checks_removed(app_id: &AppId, count: u32) -> impl Iterator<Item = EventBody> {
-    let app_id = app_id.0.clone();
+    let app_id = app_id.to_string();
     (0..count).map(move |_| EventBody::RemoveHealthCheck { app_id: app_id.clone() })
 }
 
 fn status_update(instance: &Instance, task: &Task) -> StatusUpdateJson {
     StatusUpdateJson {
-        slave_id: task.agent_id.0.clone(),
-        task_id: task.id.0.clone(),
+        slave_id: task.agent_id.to_string(),
+        task_id: task.id.to_string(),
         task_status: task.state.as_str(),
         message: task.message.clone(),
-        app_id: instance.app_id.0.clone(),
+        app_id: instance.app_id.to_string(),
         host: task.advertised_host().to_string(),
         ip_addresses: ip_addresses(task),
         ports: task.ports.clone(),
@@ -355,13 +360,13 @@ fn status_update(instance: &Instance, task: &Task) -> StatusUpdateJson {
 
 fn unhealthy_kill(instance: &Instance, task: &Task) -> EventBody {
     EventBody::UnhealthyInstanceKill {
-        app_id: instance.app_id.0.clone(),
-        task_id: task.id.0.clone(),
-        instance_id: instance.id.0.clone(),
+        app_id: instance.app_id.to_string(),
+        task_id: task.id.to_string(),
+        instance_id: instance.id.to_string(),
         version: timestamp::format(instance.version),
         reason: task.message.clone(),
         host: task.advertised_host().to_string(),
-        slave_id: task.agent_id.0.clone(),
+        slave_id: task.agent_id.to_string(),
     }
 }
 

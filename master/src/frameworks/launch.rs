@@ -106,7 +106,9 @@ impl Launcher {
             {
                 Some(TaskError::TooLittleMemory)
             }
-            () if agent_id.unwrap_or(info.get("agent_id")).id()? != self.offer.agent_id.0 => {
+            () if agent_id.unwrap_or(info.get("agent_id")).id()?
+                != self.offer.agent_id.as_str() =>
+            {
                 Some(TaskError::OtherAgent)
             }
             () if executor.is_set() == info.get("command").is_set() => {

@@ -34,7 +34,7 @@ pub struct GroupChanges {
 /// Every rule that the id violates, reported at `/id`.
 pub fn resolve_group_id(text: &str, base: &GroupId) -> Result<GroupId, FieldError> {
     match validate::resolve_path(text, base.as_str()) {
-        Ok(path) => Ok(GroupId(path)),
+        Ok(path) => Ok(GroupId::new(path)),
         Err(errors) => Err(FieldError { path: "/id".into(), errors }),
     }
 }
@@ -171,7 +171,7 @@ impl<'a> Walk<'a> {
                 return None;
             }
         };
-        if !self.apps.insert(id.0.clone()) {
+        if !self.apps.insert(id.to_string()) {
             self.fail(path, FieldError::new("/id", format!("{id} is defined twice")));
             return None;
         }
@@ -190,7 +190,7 @@ impl<'a> Walk<'a> {
         let mut update = update.clone();
         if let Field::Given(texts) = &update.dependencies {
             let ids = self.dependencies(&texts.clone(), group.as_str(), path);
-            update.dependencies = Field::Given(ids.into_iter().map(|id| id.0).collect());
+            update.dependencies = Field::Given(ids.into_iter().map(|id| id.to_string()).collect());
         }
         let app = match normalize(&update, id.clone(), None, self.now) {
             Ok(app) => app,
@@ -226,7 +226,7 @@ impl<'a> Walk<'a> {
                 None => Err(FieldError::new("/id", "error.path.missing")),
             };
             match resolved {
-                Ok(id) if !self.groups.insert(id.0.clone()) => {
+                Ok(id) if !self.groups.insert(id.to_string()) => {
                     self.fail(&path, FieldError::new("/id", format!("{id} is defined twice")));
                 }
                 Ok(id) => {
@@ -249,7 +249,7 @@ impl<'a> Walk<'a> {
         // An app in the request may be inside a group that the request does not list.
         let is_retained = |id: &GroupId| {
             let prefix = id.prefix();
-            let group = listed.iter().any(|l| l == id || l.0.starts_with(&prefix));
+            let group = listed.iter().any(|l| l == id || l.as_str().starts_with(&prefix));
             group || self.apps.iter().any(|app| app.starts_with(&prefix))
         };
         let removed: Vec<GroupId> = removed
@@ -325,12 +325,12 @@ pub fn restore(current: &Group, id: &GroupId, previous: &Group) -> GroupChanges 
         subtree(current).into_iter().filter(|(id, _)| !retained.iter().any(|(k, _)| k == id));
     let mut removed: Vec<GroupId> = Vec::new();
     for (group, _) in removed_groups {
-        if !removed.iter().any(|above| group.0.starts_with(&above.prefix())) {
+        if !removed.iter().any(|above| group.as_str().starts_with(&above.prefix())) {
             removed.push(group);
         }
     }
     let is_in_removed_group =
-        |app: &AppId| removed.iter().any(|group| app.0.starts_with(&group.prefix()));
+        |app: &AppId| removed.iter().any(|group| app.as_str().starts_with(&group.prefix()));
     for (app, _) in current.apps_below(id) {
         if !previous.apps.contains_key(app) && !is_in_removed_group(app) {
             changes.apps.push(AppChange::Remove(app.clone()));

@@ -66,7 +66,7 @@ pub enum IdentityError {
 
 /// Returns the node ID for a public key: the lowercase hex SHA-256 of its SPKI DER.
 pub fn node_id_of(public_key_spki: &[u8]) -> NodeId {
-    NodeId(hex::encode(Sha256::digest(public_key_spki)))
+    NodeId::new(hex::encode(Sha256::digest(public_key_spki)))
 }
 
 /// Verifies an Ed25519 signature with a public key in SPKI DER.

@@ -84,7 +84,7 @@ pub fn scheduler(body: &Value) -> Result<SchedulerRequest<'_>, Invalid> {
     let offers = || body.get("offer_ids").list().iter().map(Field::id).collect::<Result<_, _>>();
     let roles = || names(&body.get("roles"), &body.get("role"));
     let (agent_id, executor_id) =
-        (|| body.get("agent_id").id().map(AgentId), || body.get("executor_id").id());
+        (|| body.get("agent_id").id().map(AgentId::new), || body.get("executor_id").id());
     let call = match kind.text()? {
         "SUBSCRIBE" => return subscription(&root).map(SchedulerRequest::Subscribe),
         "ACCEPT" => {
@@ -115,7 +115,7 @@ pub fn scheduler(body: &Value) -> Result<SchedulerRequest<'_>, Invalid> {
         "REQUEST" => SchedulerCall::Request,
         other => return Err(kind.invalid(format!("is {other}, which bramble does not support"))),
     };
-    Ok(SchedulerRequest::Call(FrameworkId(root.get("framework_id").id()?), call))
+    Ok(SchedulerRequest::Call(FrameworkId::new(root.get("framework_id").id()?), call))
 }
 
 fn names(list: &Field<'_>, single: &Field<'_>) -> Result<Vec<String>, Invalid> {
@@ -162,7 +162,7 @@ fn subscription(root: &Field<'_>) -> Result<Subscription, Invalid> {
             (field.id()?, |c: char| c.is_ascii_alphanumeric() || ".-".contains(c));
         let problem = format!("must have at most {ID_BYTES_MAX} letters, digits, '.' and '-'");
         let is_valid = id.len() <= ID_BYTES_MAX && id.chars().all(is_allowed);
-        is_valid.then_some(FrameworkId(id)).ok_or_else(|| field.invalid(problem))
+        is_valid.then_some(FrameworkId::new(id)).ok_or_else(|| field.invalid(problem))
     });
     let mut roles = BTreeSet::from_iter(names(&info.get("roles"), &info.get("role"))?);
     roles.remove("");
@@ -248,7 +248,7 @@ pub fn executor(body: &Value) -> Result<(FrameworkId, String, ExecutorCall<'_>),
         "HEARTBEAT" => ExecutorCall::Heartbeat,
         other => return Err(kind.invalid(format!("is {other}, which bramble does not support"))),
     };
-    Ok((FrameworkId(root.get("framework_id").id()?), root.get("executor_id").id()?, call))
+    Ok((FrameworkId::new(root.get("framework_id").id()?), root.get("executor_id").id()?, call))
 }
 
 fn executor_update(update: &Field<'_>) -> Result<ExecutorUpdate, Invalid> {

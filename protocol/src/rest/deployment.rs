@@ -16,7 +16,7 @@ pub struct DeploymentResult {
 
 /// Returns the response to a change that started deployment `id`.
 pub fn result(version: Time, id: &DeploymentId) -> DeploymentResult {
-    DeploymentResult { version: timestamp::format(version), deployment_id: id.0.clone() }
+    DeploymentResult { version: timestamp::format(version), deployment_id: id.to_string() }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -75,10 +75,10 @@ pub fn deployment(
         deployment.affected().into_iter().partition(|id| deployment.affects_pod(id));
     let current = usize::try_from(deployment.current_step).ok().and_then(|i| steps.get(i));
     DeploymentJson {
-        id: deployment.id.0.clone(),
+        id: deployment.id.to_string(),
         version: timestamp::format(deployment.version),
-        affected_apps: apps.into_iter().map(|id| id.0).collect(),
-        affected_pods: pods.into_iter().map(|id| id.0).collect(),
+        affected_apps: apps.into_iter().map(|id| id.to_string()).collect(),
+        affected_pods: pods.into_iter().map(|id| id.to_string()).collect(),
         steps: steps.iter().map(step).collect(),
         current_actions: current.map(|s| current_actions(s, readiness)).unwrap_or_default(),
         current_step: deployment.current_step.saturating_add(1).min(total),
@@ -92,7 +92,7 @@ pub fn step(step: &Step) -> StepJson {
 }
 
 fn action(action: &DeploymentAction) -> ActionJson {
-    let id = action.app_id.0.clone();
+    let id = action.app_id.to_string();
     match action.pod {
         true => ActionJson { action: action.kind.on_pod(), of: ActionTargetJson::Pod(id) },
         false => ActionJson { action: action.kind.as_str(), of: ActionTargetJson::App(id) },

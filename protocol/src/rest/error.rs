@@ -48,7 +48,7 @@ pub struct DeploymentRef {
 
 impl From<&DeploymentId> for DeploymentRef {
     fn from(id: &DeploymentId) -> Self {
-        Self { id: id.0.clone() }
+        Self { id: id.to_string() }
     }
 }
 

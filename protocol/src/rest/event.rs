@@ -218,7 +218,7 @@ pub struct PlanGroupJson {
 /// Converts a deployment's plan to the light JSON form.
 pub fn plan(deployment: &Deployment) -> PlanJson {
     PlanJson {
-        id: deployment.id.0.clone(),
+        id: deployment.id.to_string(),
         original: None,
         target: None,
         steps: deployment.plan.steps.iter().map(step).collect(),

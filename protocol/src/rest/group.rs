@@ -60,11 +60,11 @@ impl<A> GroupJson<A> {
     /// A group without its members.
     pub fn bare(id: &GroupId, record: &GroupRecord) -> Self {
         Self {
-            id: id.0.clone(),
+            id: id.to_string(),
             apps: None,
             pods: None,
             groups: None,
-            dependencies: record.dependencies.iter().map(|id| id.0.clone()).collect(),
+            dependencies: record.dependencies.iter().map(|id| id.to_string()).collect(),
             version: timestamp::format(record.version),
             enforce_role: record.enforce_role,
         }

@@ -85,7 +85,7 @@ fn health_result(instance: &Instance, result: &HealthResult) -> Option<HealthChe
         last_failure: result.last_failure.map(timestamp::format),
         last_success: result.last_success.map(timestamp::format),
         last_failure_cause: result.last_failure_cause.clone(),
-        instance_id: instance.id.0.clone(),
+        instance_id: instance.id.to_string(),
     })
 }
 
@@ -93,7 +93,7 @@ fn health_result(instance: &Instance, result: &HealthResult) -> Option<HealthChe
 pub fn readiness_results(task: &Task) -> impl Iterator<Item = ReadinessCheckResultJson> + '_ {
     task.probes.readiness.iter().map(|result: &ReadinessResult| ReadinessCheckResultJson {
         name: result.name.clone(),
-        task_id: task.id.0.clone(),
+        task_id: task.id.to_string(),
         ready: result.ready,
         last_response: result.last_response.as_ref().map(http_response),
     })

@@ -84,13 +84,13 @@ pub fn task(instance: &Instance, task: &Task, checks: usize, service_ports: Vec<
     let active = !task.state.is_terminal();
     let time = |t: Time| active.then(|| timestamp::format(t));
     TaskJson {
-        app_id: instance.app_id.0.clone(),
-        id: task.id.0.clone(),
+        app_id: instance.app_id.to_string(),
+        id: task.id.to_string(),
         host: task.advertised_host().to_string(),
         ports: task.ports.clone(),
         service_ports,
         ip_addresses: ip_addresses(task),
-        slave_id: task.agent_id.0.clone(),
+        slave_id: task.agent_id.to_string(),
         state: task.state.as_str(),
         staged_at: time(task.staged_at),
         started_at: task.started_at.and_then(time),
@@ -108,10 +108,10 @@ pub fn task(instance: &Instance, task: &Task, checks: usize, service_ports: Vec<
 pub fn local_volumes(instance: &Instance) -> Vec<LocalVolumeJson> {
     let volumes = instance.reservation.iter().flat_map(|r| &r.volumes);
     let json = |volume: &LocalVolume| LocalVolumeJson {
-        run_spec_id: instance.app_id.0.clone(),
+        run_spec_id: instance.app_id.to_string(),
         container_path: volume.container_path.clone(),
         uuid: volume.id.uuid().to_string(),
-        persistence_id: volume.id.0.clone(),
+        persistence_id: volume.id.to_string(),
     };
     volumes.map(json).collect()
 }
@@ -125,14 +125,14 @@ pub fn of_instance(instance: &Instance, app: &App) -> Option<TaskJson> {
 /// Builds `lastTaskFailure`.
 pub fn last_failure(app_id: &AppId, failure: &TaskFailure) -> TaskFailureJson {
     TaskFailureJson {
-        app_id: app_id.0.clone(),
+        app_id: app_id.to_string(),
         host: failure.host.clone(),
         message: failure.message.clone(),
         state: failure.state.as_str(),
-        task_id: failure.task_id.0.clone(),
+        task_id: failure.task_id.to_string(),
         timestamp: timestamp::format(failure.at),
         version: timestamp::format(failure.version),
-        slave_id: failure.agent_id.0.clone(),
+        slave_id: failure.agent_id.to_string(),
     }
 }
 

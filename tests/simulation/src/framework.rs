@@ -89,7 +89,7 @@ impl Scheduler {
             panic!("the subscription is valid");
         };
         let suppressed = Vec::from_iter(self.all.record().is_finishing.then(|| self.name.into()));
-        let framework = (&FrameworkId(self.name.into()), subscription.info);
+        let framework = (&FrameworkId::new(self.name), subscription.info);
         let stream = (self.name.to_string(), outbox.clone());
         self.calls.subscribe(framework, &suppressed, stream, Value::Null).await?;
         while let Some(record) = outbox.next().await {

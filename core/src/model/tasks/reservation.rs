@@ -65,13 +65,13 @@ impl VolumeId {
     /// unique forever and a released volume is never needed again.
     pub fn compose(instance: &InstanceId, app: &AppId, container_path: &str) -> Self {
         let prefix = InstanceId::prefix(app);
-        let uuid = instance.0.strip_prefix(&prefix).unwrap_or(&instance.0);
-        Self(format!("{}#{container_path}#{uuid}", app.safe()))
+        let uuid = instance.as_str().strip_prefix(&prefix).unwrap_or(instance.as_str());
+        Self::new(format!("{}#{container_path}#{uuid}", app.safe()))
     }
 
     /// Returns the instance UUID at the end of the id.
     pub fn uuid(&self) -> &str {
-        self.0.rsplit_once('#').map_or("", |(_, uuid)| uuid)
+        self.as_str().rsplit_once('#').map_or("", |(_, uuid)| uuid)
     }
 }
 

@@ -137,7 +137,7 @@ pub struct StorageSupport {
 impl VolumeId {
     /// Builds the id of a named volume. Time and log index make it unique, even after a restore.
     pub fn named(name: &str, now: Time, index: u64) -> Self {
-        Self(format!("volume#{name}#{:x}-{index:x}", now.0))
+        Self::new(format!("volume#{name}#{:x}-{index:x}", now.0))
     }
 }
 

@@ -86,7 +86,7 @@ fn containers_share_the_network_and_know_all_endpoints() {
     ]);
     app.labels = [("tier".to_string(), "x".to_string())].into();
     let assignment = pod_assignment(&app, &[31_005, 9000]);
-    assert_eq!(assignment.task_id.0, "prod_pair.instance-u1._pod.2");
+    assert_eq!(assignment.task_id.to_string(), "prod_pair.instance-u1._pod.2");
     let spec = assignment.spec;
     let published = |host_port, container_port| PublishedPort {
         host_port,

@@ -20,7 +20,7 @@ fn ids_commands_and_environment_are_checked() {
         (with(app(), |a| a.id = AppId::new("/A_b")), "/id", "must fully match"),
         (with(app(), |a| a.id = AppId::new("/")), "/id", "must not be root"),
         (with(app(), |a| a.id = AppId::new("/a/tasks")), "/id", "must not end with"),
-        (with(app(), |a| a.id = AppId("/a".repeat(91))), "/id", "must be at most 180"),
+        (with(app(), |a| a.id = AppId::new("/a".repeat(91))), "/id", "must be at most 180"),
         (with(app(), |a| a.cmd = None), "/", EITHER),
         (with(app(), |a| a.args = Some(vec!["x".into()])), "/", EITHER),
         (with(bridged(vec![]), |a| a.args = Some(vec!["x".into()])), "/", EITHER),

@@ -87,7 +87,7 @@ impl HttpProxy {
             servers.swap(0, at);
         }
         let app =
-            |target: &Target| target.app.as_ref().map(|app| app.0.clone()).unwrap_or_default();
+            |target: &Target| target.app.as_ref().map(|app| app.to_string()).unwrap_or_default();
         let Some(first) = servers.first().copied() else {
             let text = format!("{} has no running instances", app(&target));
             return pages::page(StatusCode::SERVICE_UNAVAILABLE, accept.as_ref(), &text);

@@ -113,7 +113,7 @@ fn active(instance: &Instance, pending_reason: impl Fn() -> String) -> Option<Ru
     let started = run.started.or(task.and_then(|task| task.started_at));
     let failed = run.failed.as_ref();
     Some(RunView {
-        id: instance.id.0.clone(),
+        id: instance.id.to_string(),
         state: stage(instance).into(),
         cause: run.cause.as_str().into(),
         due: timestamp::format(run.due),
@@ -126,14 +126,14 @@ fn active(instance: &Instance, pending_reason: impl Fn() -> String) -> Option<Ru
         task: task
             .map(|task| &task.id)
             .or(failed.map(|attempt| &attempt.task_id))
-            .map(|id| id.0.clone()),
+            .map(|id| id.to_string()),
         host: task.map(|task| &task.host).or(failed.map(|attempt| &attempt.host)).cloned(),
     })
 }
 
 fn past(run: &PastRun) -> RunView {
     RunView {
-        id: run.instance_id.0.clone(),
+        id: run.instance_id.to_string(),
         state: run.outcome.as_str().into(),
         cause: run.cause.as_str().into(),
         due: timestamp::format(run.due),
@@ -143,7 +143,7 @@ fn past(run: &PastRun) -> RunView {
         exit_code: run.exit_code,
         reason: run.reason,
         message: run.message.clone(),
-        task: run.last.as_ref().map(|(task, ..)| task.0.clone()),
+        task: run.last.as_ref().map(|(task, ..)| task.to_string()),
         host: run.last.as_ref().map(|(_, _, host)| host.clone()),
     }
 }
@@ -212,7 +212,7 @@ pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<
 /// `POST /v1/bramble/jobs/{job}/runs?arguments=`.
 pub(in crate::api) async fn run(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let run = change::start(call, name, call.query.get("arguments")).await?;
-    let started = RunStarted { job: name.into(), run: run.0 };
+    let started = RunStarted { job: name.into(), run: run.to_string() };
     Ok(reply::json(StatusCode::CREATED, &started))
 }
 
@@ -243,7 +243,7 @@ pub(in crate::api) async fn run_once(call: &RequestContext, body: Body) -> Resul
     log::commit(call, Command::PutJob { job, next, left: runs_left, counts }).await?;
     let committed = log::commit(call, Command::RunJob { name: name.clone(), app: None }).await?;
     let run = added_run(&committed).ok_or(ApiError::ProposeTimeout)?;
-    Ok(reply::json(StatusCode::CREATED, &RunStarted { job: name.0, run: run.0 }))
+    Ok(reply::json(StatusCode::CREATED, &RunStarted { job: name.0, run: run.to_string() }))
 }
 
 /// Generates a unique, recognizable name for a one-off run.

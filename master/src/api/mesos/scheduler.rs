@@ -139,7 +139,7 @@ async fn subscribe(
     if call.api().store.read(|state| state.level < level::FRAMEWORKS) {
         return Err(ApiError::UpgradeFirst("frameworks"));
     }
-    let id = id.unwrap_or_else(|| FrameworkId(Uuid::new_v4().to_string()));
+    let id = id.unwrap_or_else(|| FrameworkId::new(Uuid::new_v4().to_string()));
     let user = call.principal.user();
     info.principal = user.map(|login| login.name.clone());
     if let Some(owner) =

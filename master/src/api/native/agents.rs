@@ -183,7 +183,7 @@ fn device_view(state: &State, agent_id: &AgentId, device: &OfferedDevice) -> Dev
     DeviceView {
         ids: device.ids.clone(),
         shared: device.shared,
-        tasks: tasks.map(|task| task.id.0.clone()).collect(),
+        tasks: tasks.map(|task| task.id.to_string()).collect(),
     }
 }
 

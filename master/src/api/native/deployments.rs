@@ -43,13 +43,13 @@ fn view(deployment: &Deployment, state: &State) -> DeploymentView {
     let is_starting = |app: &Progress<'_>| matches!(app.stage, Stage::Canary | Stage::Green);
     let steps = u32::try_from(deployment.plan.steps.len()).unwrap_or(u32::MAX);
     DeploymentView {
-        id: deployment.id.0.clone(),
+        id: deployment.id.to_string(),
         version: timestamp::format(deployment.version),
         current_step: deployment.current_step.saturating_add(1).min(steps),
         total_steps: steps,
         waiting: apps.iter().any(is_waiting) && !apps.iter().any(is_starting),
         undoes: deployment.rollback_of.as_ref().map(|undo| RollbackView {
-            deployment_id: undo.id.0.clone(),
+            deployment_id: undo.id.to_string(),
             reason: undo.reason.to_string(),
         }),
         apps: apps.iter().map(rollout).collect(),
@@ -59,7 +59,7 @@ fn view(deployment: &Deployment, state: &State) -> DeploymentView {
 fn rollout(app: &Progress<'_>) -> RolloutView {
     let deadline = app.rollout.and_then(|rollout| rollout.deadline);
     RolloutView {
-        app: app.app_id.0.clone(),
+        app: app.app_id.to_string(),
         phase: phase(app.stage).into(),
         old: set(&app.old),
         new: set(&app.new),

@@ -58,8 +58,8 @@ fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
 
 fn task(state: &State, agent_id: &AgentId, remaining: &RemainingTask<'_>) -> DrainTask {
     DrainTask {
-        id: remaining.task.id.0.clone(),
-        app: remaining.instance.app_id.0.clone(),
+        id: remaining.task.id.to_string(),
+        app: remaining.instance.app_id.to_string(),
         goes: remaining.status.leaves_automatically(),
         message: describe_drain_status(state, agent_id, &remaining.status),
     }

@@ -60,16 +60,17 @@ pub(super) fn excluding(
 
 pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView {
     let Forecast { desired, placements, unplaced, blockers, without_offer } = forecast;
-    let host = |id: &AgentId| state.agents.get(id).map_or_else(|| id.0.clone(), |a| a.name.clone());
+    let host =
+        |id: &AgentId| state.agents.get(id).map_or_else(|| id.to_string(), |a| a.name.clone());
     let placement = |(id, instances): (AgentId, u32)| PlacementView {
         host: host(&id),
-        agent_id: id.0,
+        agent_id: id.to_string(),
         instances,
     };
     let obstacle = |id: AgentId, offers, reasons: &[Reason]| ObstacleView {
         host: host(&id),
         reasons: reasons.iter().map(|why| reason(state, &id, why)).collect(),
-        agent_id: id.0,
+        agent_id: id.to_string(),
         offers,
     };
     let mut agents: Vec<ObstacleView> =
@@ -78,7 +79,7 @@ pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView
         agents.extend(without_offer.into_iter().map(|id| obstacle(id, false, &[])));
     }
     ForecastView {
-        app: app.id.0.clone(),
+        app: app.id.to_string(),
         wanted: desired,
         considered: desired.min(INSTANCES_CONSIDERED_MAX),
         placements: placements.into_iter().map(placement).collect(),

@@ -63,7 +63,7 @@ fn find(state: &State, name: &str) -> Result<FrameworkId, ApiError> {
             let last = removed.max_by_key(|it| it.1.removed_at).map(|it| it.0.clone());
             last.ok_or(ProposeError::Rejected(FrameworkRejection::Unknown(id).into()).into())
         }
-        1 => Ok(FrameworkId(candidates.remove(0))),
+        1 => Ok(FrameworkId::new(candidates.remove(0))),
         _ => Err(ApiError::Ambiguous { name: name.into(), candidates, away: Vec::new() }),
     }
 }
@@ -80,7 +80,7 @@ pub(in crate::api) fn get(call: &RequestContext, name: &str) -> Result<Reply, Ap
             state: task.status.state.as_str().into(),
             message: task.status.message.clone(),
             node: state.agent_name(&task.agent_id),
-            container: task.container().0,
+            container: task.container().to_string(),
             resources: amounts(&task.resources),
         };
         let completed = framework.completed.iter().rev().map(|it| (&it.0, &it.1));

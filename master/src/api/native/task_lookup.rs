@@ -90,7 +90,8 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
 
 fn unique_match(name: &str, mut matching: Vec<TaskMatch>) -> Result<TaskMatch, ApiError> {
     if matching.len() > 1 {
-        let candidates = matching.into_iter().map(|candidate| candidate.task_id.0).collect();
+        let candidates =
+            matching.into_iter().map(|candidate| candidate.task_id.to_string()).collect();
         return Err(ApiError::Ambiguous { name: name.to_string(), candidates, away: Vec::new() });
     }
     matching.pop().ok_or_else(|| ApiError::TaskUnknown(name.to_string()))

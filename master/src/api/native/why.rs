@@ -80,10 +80,10 @@ fn explain(
     unreached.extend(overlay_problems(state, &offers, id));
     let outlook = excluding(lacking, offers, |offers| forecast_pending(state, offers, &record.app));
     let mut why = Why {
-        app: id.0.clone(),
+        app: id.to_string(),
         instances: record.app.instances,
         delay_seconds: record.delay.until.since_ms(now).div_ceil(SECOND_MS),
-        deployments: state.deployments_touching(id).map(|d| d.id.0.clone()).collect(),
+        deployments: state.deployments_touching(id).map(|d| d.id.to_string()).collect(),
         last_failure: record.last_failure.as_ref().map(|f| f.message.clone()),
         ends: record.exits.iter().map(|exit| task_exit_view(record, exit, now)).collect(),
         avoided: avoided(state, record, now),
@@ -109,7 +109,7 @@ fn explain(
         };
         let instance_app = state.app_of(instance).unwrap_or(&record.app);
         if let Some(toleration) = state.toleration(instance) {
-            why.progress.push((task.id.0.clone(), describe_unreachable(toleration, now)));
+            why.progress.push((task.id.to_string(), describe_unreachable(toleration, now)));
             continue;
         }
         match task.state {
@@ -136,7 +136,7 @@ fn explain(
             })
             .or_else(|| describe_restarts(task));
         if let Some(message) = message.filter(|_| why.progress.len() < PROGRESS_MAX) {
-            why.progress.push((task.id.0.clone(), message));
+            why.progress.push((task.id.to_string(), message));
         }
     }
     Some(why)
@@ -218,7 +218,7 @@ fn lost_ports(state: &State, offers: &[Offer], id: &AppId) -> Vec<PortConflictVi
             let occupied = offers.iter().filter(|offer| offer.occupied_ports.contains(&number));
             let conflict = PortConflictView {
                 port: number,
-                app: port.conflicts.get(&number).map(|app| app.0.clone()),
+                app: port.conflicts.get(&number).map(|app| app.to_string()),
                 hosts: occupied.map(|offer| offer.hostname.clone()).collect(),
             };
             if conflict.app.is_some() || !conflict.hosts.is_empty() {
@@ -231,8 +231,8 @@ fn lost_ports(state: &State, offers: &[Offer], id: &AppId) -> Vec<PortConflictVi
 
 fn task_exit_view(record: &AppRecord, exit: &TaskExit, now: Time) -> TaskExitView {
     TaskExitView {
-        app: record.app.id.0.clone(),
-        task_id: exit.task_id.0.clone(),
+        app: record.app.id.to_string(),
+        task_id: exit.task_id.to_string(),
         host: exit.host.clone(),
         state: exit.state.as_str().into(),
         message: exit.message.clone(),
@@ -247,10 +247,11 @@ fn task_exit_view(record: &AppRecord, exit: &TaskExit, now: Time) -> TaskExitVie
 }
 
 fn avoided(state: &State, record: &AppRecord, now: Time) -> Vec<AvoidedView> {
-    let host = |id: &AgentId| state.agents.get(id).map_or_else(|| id.0.clone(), |a| a.name.clone());
+    let host =
+        |id: &AgentId| state.agents.get(id).map_or_else(|| id.to_string(), |a| a.name.clone());
     let avoided = record.avoided(now).into_iter();
     avoided
-        .map(|(id, failures)| AvoidedView { host: host(&id), agent_id: id.0, failures })
+        .map(|(id, failures)| AvoidedView { host: host(&id), agent_id: id.to_string(), failures })
         .collect()
 }
 

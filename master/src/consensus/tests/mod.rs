@@ -55,7 +55,7 @@ pub const APPLY: Apply = |state, entry: &command::Entry| {
 
 /// The names in the state, in order.
 pub fn names(store: &Store) -> Vec<String> {
-    store.read(|state| state.nodes.keys().map(|id| id.0.clone()).collect())
+    store.read(|state| state.nodes.keys().map(|id| id.to_string()).collect())
 }
 
 /// A config whose disk is never too full.

@@ -47,9 +47,9 @@ fn apps_of(value: &Value, group: &str) -> Vec<(String, Value)> {
     let id = value["id"].as_str().unwrap();
     let is_group = value.get("apps").is_some() || value.get("groups").is_some();
     if !is_group {
-        return vec![(resolve_id(id, group).unwrap().0, value.clone())];
+        return vec![(resolve_id(id, group).unwrap().to_string(), value.clone())];
     }
-    let path = resolve_id(id, group).unwrap().0;
+    let path = resolve_id(id, group).unwrap().to_string();
     let members = ["apps", "groups"].into_iter().filter_map(|key| value[key].as_array());
     members.flatten().flat_map(|v| apps_of(v, &path)).collect()
 }
@@ -65,7 +65,7 @@ fn samples_are_valid_and_survive_a_round_trip() {
         }
         for (id, body) in apps_of(&sample, "/") {
             let update = app_update(&body).unwrap_or_else(|e| panic!("{name}: {e:?}"));
-            let app = normalize(&update, AppId(id), None, NOW)
+            let app = normalize(&update, AppId::new(id), None, NOW)
                 .unwrap_or_else(|e| panic!("{name}: {e:?}"));
             assert_eq!(validate::validate(&app), [], "{name}");
             let serialized = serde_json::to_value(canonical(&app)).unwrap();
@@ -151,7 +151,7 @@ fn ids_resolve_as_paths() {
         ("a.b-c.1", "/", "/a.b-c.1"),
     ];
     for (text, base, expected) in valid {
-        assert_eq!(resolve_id(text, base).unwrap().0, expected);
+        assert_eq!(resolve_id(text, base).unwrap().to_string(), expected);
     }
     let pattern = "must fully match regular expression \
         '^(([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])\\.)*([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])|(\\.|\\.\\.)$'";

@@ -188,7 +188,7 @@ pub enum UnreachableJson {
 /// Converts an app to the canonical JSON form.
 pub fn canonical(app: &App) -> AppJson {
     AppJson {
-        id: app.id.0.clone(),
+        id: app.id.to_string(),
         accepted_resource_roles: app.accepted_resource_roles.clone(),
         args: app.args.clone().unwrap_or_default(),
         backoff_factor: Decimal::from_ppm(app.backoff.factor_ppm),
@@ -197,7 +197,7 @@ pub fn canonical(app: &App) -> AppJson {
         constraints: app.constraints.iter().map(constraint).collect(),
         container: app.container.as_ref().map(container::write),
         cpus: Decimal::from_milli(app.resources.cpus_milli),
-        dependencies: app.dependencies.iter().map(|id| id.0.clone()).collect(),
+        dependencies: app.dependencies.iter().map(|id| id.to_string()).collect(),
         disk: Decimal::from_bytes(app.resources.disk_bytes),
         env: app.env.iter().map(|(k, v)| (k.clone(), env(v))).collect(),
         executor: app.executor.clone(),

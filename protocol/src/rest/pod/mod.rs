@@ -105,7 +105,7 @@ pub struct PodVolumeJson {
 pub fn pod(app: &App) -> Option<PodJson> {
     let pod = app.pod.as_ref()?;
     Some(PodJson {
-        id: app.id.0.clone(),
+        id: app.id.to_string(),
         version: timestamp::format(app.version),
         labels: app.labels.clone(),
         user: app.user.clone(),

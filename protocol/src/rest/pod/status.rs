@@ -141,7 +141,10 @@ pub struct TerminatedInstanceJson {
 
 fn terminated_instance(exit: &TaskExit) -> TerminatedInstanceJson {
     TerminatedInstanceJson {
-        instance_id: exit.task_id.instance().map_or_else(|| exit.task_id.0.clone(), |id| id.0),
+        instance_id: exit
+            .task_id
+            .instance()
+            .map_or_else(|| exit.task_id.to_string(), |id| id.to_string()),
         started_at: timestamp::format(exit.started_at.unwrap_or(exit.at)),
         terminated_at: timestamp::format(exit.at),
         message: exit.message.clone(),
@@ -173,7 +176,7 @@ pub fn pod_status(
     let changed = instances.iter().map(|i| changed(i)).fold(since, Time::max);
     let message = message.filter(|text| !text.is_empty() && status == PodStatus::Degraded);
     Some(PodStatusJson {
-        id: app.id.0.clone(),
+        id: app.id.to_string(),
         spec,
         status: status.as_str(),
         status_since: timestamp::format(since),
@@ -201,12 +204,12 @@ fn instance_status(
     let message = task.map(|t| t.message.clone()).filter(|text| !text.is_empty());
     let changed = timestamp::format(changed(instance));
     Some(InstanceStatusJson {
-        id: instance.id.0.clone(),
+        id: instance.id.to_string(),
         status: instance.pod_state(state, app).as_str(),
         status_since: timestamp::format(instance.pod_state_since()),
         message,
         agent_hostname: task.map(|t| t.advertised_host().to_string()),
-        agent_id: task.map(|t| t.agent_id.0.clone()),
+        agent_id: task.map(|t| t.agent_id.to_string()),
         resources: resources(&app.resources),
         networks: task.map(|t| networks(app, t)).unwrap_or_default(),
         containers: task.map(|t| containers(pod, t)).unwrap_or_default(),
@@ -257,7 +260,11 @@ fn container(
         status_since: timestamp::format(observed.since),
         conditions: conditions(definition, status.healthy, &changed),
         // The cluster generates all task IDs, so a container ID can always be derived from them.
-        container_id: task.id.of_container(&definition.name).map(|id| id.0).unwrap_or_default(),
+        container_id: task
+            .id
+            .of_container(&definition.name)
+            .map(|id| id.to_string())
+            .unwrap_or_default(),
         endpoints: endpoints.collect(),
         resources: resources(&definition.resources),
         termination: status
@@ -337,7 +344,7 @@ pub fn instance(state: &State, app: &App, instance: &Instance) -> InstanceJson {
     };
     let attributes = |agent: &Agent| agent.attributes.iter().map(attribute).collect();
     InstanceJson {
-        instance_id: instance.id.0.clone(),
+        instance_id: instance.id.to_string(),
         state: InstanceStateJson {
             condition: task.map_or_else(|| "Scheduled".into(), |t| condition(t.state)),
             since: timestamp::format(instance.pod_state_since()),
@@ -351,7 +358,7 @@ pub fn instance(state: &State, app: &App, instance: &Instance) -> InstanceJson {
         },
         agent_info: task.map(|t| AgentInfoJson {
             host: t.advertised_host().to_string(),
-            agent_id: t.agent_id.0.clone(),
+            agent_id: t.agent_id.to_string(),
             attributes: state.agents.get(&t.agent_id).map(attributes).unwrap_or_default(),
         }),
         run_spec_version: timestamp::format(instance.version),

@@ -60,7 +60,7 @@ pub(crate) fn group_exists(state: &State, prefix: &str) -> Result<(), ApiError> 
     let group = if path.is_empty() { GroupId::root() } else { GroupId::new(path) };
     match state.group(&group) {
         Some(_) => Ok(()),
-        None => Err(ApiError::GroupUnknown(group.0)),
+        None => Err(ApiError::GroupUnknown(group.to_string())),
     }
 }
 

@@ -108,7 +108,7 @@ pub(crate) async fn delete(call: &RequestContext, id: GroupId) -> Result<Reply, 
     let changes = GroupChanges { groups: vec![GroupChange::Remove(id.clone())], apps: Vec::new() };
     let started = start(call, &id, changes).await?;
     let prefix = id.prefix();
-    change::wipe(call, |app| app.0.starts_with(&prefix)).await?;
+    change::wipe(call, |app| app.as_str().starts_with(&prefix)).await?;
     Ok(change::result(StatusCode::OK, &started))
 }
 
@@ -204,7 +204,7 @@ async fn start(
     let committed =
         change::commit(call, command(&id, group, changes, force)).await.inspect_err(|error| {
             api.events.publish(EventBody::GroupChangeFailed {
-                group_id: group.0.clone(),
+                group_id: group.to_string(),
                 version: timestamp::format(api.store.now()),
                 reason: error.to_string(),
             });

@@ -100,7 +100,7 @@ pub(super) fn require_version(
 }
 
 pub(super) fn unknown(id: &GroupId) -> ApiError {
-    ApiError::GroupUnknown(id.0.clone())
+    ApiError::GroupUnknown(id.to_string())
 }
 
 pub(super) fn existing(state: &State, id: &GroupId) -> Result<Group, ApiError> {

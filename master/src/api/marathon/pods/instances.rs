@@ -45,7 +45,8 @@ async fn kill_instances(
 ) -> Result<Vec<InstanceJson>, ApiError> {
     let views: Vec<InstanceJson> = call.api().store.read(|state| {
         let record = state.pod(id).ok_or_else(|| unknown(id))?;
-        let selected = state.instances_of(id).filter(|i| names.contains(&i.id.0));
+        let selected =
+            state.instances_of(id).filter(|i| names.iter().any(|name| name == i.id.as_str()));
         let views = selected.map(|i| instance(state, state.app_of(i).unwrap_or(&record.app), i));
         Ok::<_, ApiError>(views.collect())
     })?;

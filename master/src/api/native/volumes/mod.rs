@@ -104,6 +104,6 @@ async fn commit(call: &RequestContext, change: VolumeChange) -> Result<(), ApiEr
 
 fn respond(call: &RequestContext, status: StatusCode, id: &VolumeId) -> Result<Reply, ApiError> {
     let mut all = views::recorded(call, Some(id)).into_values();
-    let view = all.find(|view| view.id == id.0 && view.name.is_some());
+    let view = all.find(|view| view.id == id.as_str() && view.name.is_some());
     Ok(reply::json(status, &view.ok_or_else(|| ApiError::VolumeUnknown(id.to_string()))?))
 }

@@ -74,7 +74,7 @@ fn reserved_volumes(state: &State) -> BTreeMap<Key, VolumeView> {
         let kind = if parked { VolumeState::Kept } else { VolumeState::Used };
         for volume in &reservation.volumes {
             let view = VolumeView {
-                app: Some(instance.app_id.0.clone()),
+                app: Some(instance.app_id.to_string()),
                 reserved_bytes: volume.size_bytes,
                 ..view(&reservation.agent_id, reservation.host.clone(), &volume.id, kind)
             };
@@ -85,7 +85,7 @@ fn reserved_volumes(state: &State) -> BTreeMap<Key, VolumeView> {
         let Reservation { agent_id, host, volumes } = &data.reservation;
         for volume in volumes {
             let view = VolumeView {
-                app: Some(data.app_id.0.clone()),
+                app: Some(data.app_id.to_string()),
                 reserved_bytes: volume.size_bytes,
                 kept_until: Some(timestamp::format(data.expires_at())),
                 ..view(agent_id, host.clone(), &volume.id, VolumeState::Kept)
@@ -106,8 +106,8 @@ fn reserved_volumes(state: &State) -> BTreeMap<Key, VolumeView> {
 
 fn view(agent_id: &AgentId, host: String, id: &VolumeId, state: VolumeState) -> VolumeView {
     VolumeView {
-        id: id.0.clone(),
-        agent_id: agent_id.0.clone(),
+        id: id.to_string(),
+        agent_id: agent_id.to_string(),
         host,
         state,
         ..VolumeView::default()
