@@ -14,7 +14,7 @@ use ::core::net::IpAddr;
 use lookup::VipNames;
 use networks::NetworkNames;
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 /// The DNS zone of the names of mesos-dns.
 pub const ZONE: &str = "mesos";
@@ -38,7 +38,7 @@ pub struct SrvTarget {
 pub struct DnsRecords {
     table: ServiceTable,
     /// Two apps may share a name (`/a/b` and `/b-a`), which then resolves to both.
-    apps: BTreeMap<String, Vec<AppId>>,
+    apps: Arc<BTreeMap<String, Vec<AppId>>>,
     /// The indexes are built on first use, because tables can change more often than they are
     /// queried.
     networks: OnceLock<NetworkNames>,
@@ -51,7 +51,15 @@ impl DnsRecords {
         for id in table.services.keys() {
             apps.entry(label_of(id)).or_default().push(id.clone());
         }
-        DnsRecords { table, apps, networks: OnceLock::new(), vips: OnceLock::new() }
+        DnsRecords { table, apps: apps.into(), ..Self::default() }
+    }
+
+    /// Like [`Self::of`], but reuses the index of app names if no app was added or removed.
+    pub fn updated(&self, table: ServiceTable) -> DnsRecords {
+        match self.table.services.keys().eq(table.services.keys()) {
+            true => DnsRecords { table, apps: self.apps.clone(), ..Self::default() },
+            false => Self::of(table),
+        }
     }
 
     /// Returns the underlying service table.

@@ -96,7 +96,8 @@ impl Default for Dns {
 impl Dns {
     /// Replaces the DNS records with the records for this service table.
     pub fn set_table(&self, table: ServiceTable) {
-        *self.names.write().unwrap_or_else(PoisonError::into_inner) = DnsRecords::of(table).into();
+        let names = self.names().updated(table);
+        *self.names.write().unwrap_or_else(PoisonError::into_inner) = names.into();
     }
 
     fn names(&self) -> Arc<DnsRecords> {

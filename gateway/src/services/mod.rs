@@ -203,6 +203,7 @@ async fn reconcile_loop(
 ) {
     let (mut last_applied, mut draining_since) = (None, None);
     let (mut known_unreachable, mut last_check) = (BTreeSet::new(), Instant::now());
+    let mut inputs = (Sources::default(), HostObservation::default());
     loop {
         let snapshot = sources.borrow_and_update().clone();
         let table = snapshot.nft_table();
@@ -217,9 +218,11 @@ async fn reconcile_loop(
         } else {
             HostObservation::default()
         };
-        let plan = Plan::new(&snapshot, &observed);
-        let networks = cluster_networks(&snapshot);
-        if last_applied.as_ref().is_none_or(|(a, b)| (a, b) != (&plan, &networks)) {
+        // Most passes are polls that find no change.
+        let is_current = last_applied.is_some() && (&snapshot, &observed) == (&inputs.0, &inputs.1);
+        let planned =
+            (!is_current).then(|| (Plan::new(&snapshot, &observed), cluster_networks(&snapshot)));
+        if let Some((plan, networks)) = planned.filter(|it| last_applied.as_ref() != Some(it)) {
             relay
                 .set_state(RoutingState { plan: plan.clone(), cluster_networks: networks.clone() });
             let failed_ports = match draining_since {
@@ -240,6 +243,7 @@ async fn reconcile_loop(
         known_unreachable = unreachable;
         relay.close_idle();
         publish(&applied_version, snapshot.version);
+        inputs = (snapshot, observed);
         publish(&alert, listeners.alert.clone().or_else(|| unreachable_alert(&never_reached)));
         // Check the firewall last, so that reading its rules does not delay an update.
         if has_ports && last_check.elapsed() > FIREWALL_POLL_INTERVAL {

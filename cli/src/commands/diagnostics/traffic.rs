@@ -25,7 +25,7 @@ pub async fn run(global: &GlobalArgs, args: TrafficArgs) -> Result<u8> {
     let traffic = query_gateway(global).await?;
     if global.json {
         let app = |app: &AppTraffic| json!({"requests": app.requests, "errors": app.errors, "latency": app.latency});
-        let apps = traffic.apps.iter().map(|(id, counters)| (id.0.clone(), app(counters)));
+        let apps = traffic.apps.iter().map(|(id, counters)| (id.to_string(), app(counters)));
         let apps: serde_json::Map<String, serde_json::Value> = apps.collect();
         print_json(&json!({"seconds": traffic.seconds, "apps": apps,
             "log": traffic.log.iter().map(entry).collect::<Vec<_>>()}))?;
@@ -64,7 +64,7 @@ fn summary(traffic: &Traffic) -> String {
             None => "> 16 s".into(),
         };
         table.row(vec![
-            id.0.clone(),
+            id.to_string(),
             app.requests.to_string(),
             format!("{:.1}", app.requests as f64 / traffic.seconds.max(1) as f64),
             app.errors.to_string(),

@@ -39,6 +39,7 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use pool::Pool;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -122,16 +123,15 @@ impl HttpProxy {
 
     /// Closes pooled connections and drops counters that the plan no longer needs.
     pub fn prune(&self, plan: &Plan) {
-        let targets = plan.ports.values().chain(plan.http_routes.targets());
-        let servers: HashSet<SocketAddr> =
-            targets.flat_map(|target| &target.servers).map(|server| server.address).collect();
+        let targets = || plan.ports.values().chain(plan.http_routes.targets());
+        // A gateway that has proxied nothing needs neither set.
+        let servers = LazyCell::new(|| -> HashSet<SocketAddr> {
+            targets().flat_map(|target| &target.servers).map(|server| server.address).collect()
+        });
+        let apps = LazyCell::new(|| -> HashSet<&AppId> {
+            targets().filter_map(|target| target.app.as_ref()).collect()
+        });
         self.pool.prune(|server| servers.contains(server));
-        let apps: HashSet<&AppId> = plan
-            .http_routes
-            .targets()
-            .chain(plan.ports.values())
-            .filter_map(|entry| entry.app.as_ref())
-            .collect();
         self.counters.retain_apps(|app| apps.contains(app));
         self.connections.retain_apps(|app| apps.contains(app));
     }
