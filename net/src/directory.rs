@@ -154,7 +154,7 @@ impl Directory {
     pub fn set_removed(&self, removed: BTreeSet<NodeId>) {
         let mut inner = self.book();
         let before = inner.nodes.len();
-        inner.nodes.retain(|id, _| !removed.contains(id));
+        removed.iter().for_each(|id| _ = inner.nodes.remove(id));
         let changed = inner.nodes.len() < before;
         inner.removed = removed;
         drop(inner);
