@@ -212,6 +212,7 @@ async fn session(
     rejecting: &RejectingMasters,
     welcomed: &mut bool,
 ) -> Result<(), SessionError> {
+    let dismissal = endpoint.dismissal();
     let link = dial(endpoint, &session_context.directory, preferred, rejecting).await?;
     let connection = CloseOnDrop(link.connection.clone());
     let address: SocketAddr = link.connection.remote_address();
@@ -256,7 +257,11 @@ async fn session(
     .await;
     handshake_result.map_err(classify_error)?;
     *welcomed = true;
-    endpoint.set_dismissal(None);
+    // Another link of this node may have learned of a removal that is newer than this welcome.
+    let is_new = dismissal.has_changed().unwrap_or(false);
+    if !is_new || *dismissal.borrow() != Some(CloseReason::Removed) {
+        endpoint.set_dismissal(None);
+    }
     session_context.reconciling.set_connected(true).await;
     tracing::info!(%address, "connected to leader");
     let SessionContext {
