@@ -25,6 +25,10 @@ const BATCH_BYTES_MAX: usize = 512 * 1024;
 /// Maximum encoded size of a command in bytes. It is half the frame limit, so that the command can
 /// be sent to a follower.
 const COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// After an entry with more commands than this, the next entry waits for the queue to settle.
+const BUSY_COMMANDS: usize = 8;
+/// The queue has settled when it has not grown for this many turns of the runtime.
+const SETTLED_TURNS: usize = 3;
 /// Timeout for a quorum to commit an entry, after which its proposers get an error.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -82,7 +86,7 @@ impl Proposer {
 impl Batcher {
     /// Writes entries until the proposer is dropped.
     pub async fn run(mut self) {
-        let mut leftover = None;
+        let (mut leftover, mut is_busy) = (None, false);
         loop {
             let first = match leftover.take() {
                 Some(waiting) => waiting,
@@ -91,9 +95,24 @@ impl Batcher {
                     None => return,
                 },
             };
+            if is_busy {
+                self.settle().await;
+            }
             let (commands, replies);
             ((commands, replies), leftover) = self.gather(first);
+            is_busy = commands.len() > BUSY_COMMANDS && leftover.is_none();
             self.commit(commands, replies).await;
+        }
+    }
+
+    /// Yields while commands keep arriving. The clients of the last entry usually write again at
+    /// once, and would otherwise just miss the next entry and its fsync. A timer is too coarse.
+    async fn settle(&self) {
+        let mut quiet_turns = 0;
+        while quiet_turns < SETTLED_TURNS && self.queue.len() < BATCH_COMMANDS_MAX {
+            let queued = self.queue.len();
+            tokio::task::yield_now().await;
+            quiet_turns = if self.queue.len() == queued { quiet_turns + 1 } else { 0 };
         }
     }
 
