@@ -3,6 +3,7 @@
 import ctypes
 import http.client
 import json
+import os
 import re
 import statistics
 import subprocess
@@ -12,6 +13,7 @@ from contextlib import contextmanager
 
 from jobs import deploys
 from lab import Host, Lab
+from network import node_memory_mb
 
 Rows = list[tuple[str, str, str]]
 PORT, ETCD_PORT, ETCD_PEER_PORT = 2379, 12379, 12380
@@ -34,6 +36,7 @@ PATRONI_VALUE_BYTES = 200
 
 def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
     rounds, seconds = (1, 2) if quick else (5, 5)
+    rows.append(unused_memory(binary, f"{root}/unused", 1 if quick else 10))
     lab = Lab(binary, root, masters=3, agents=0)
     lab.resources += ["--host-kv", "--kv-write-rate=0"]
     with open(f"{root}/put.lua", "w") as script:
@@ -41,13 +44,17 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
     try:
         lab.form()
         leader = lab.leader()
-        rows.append(disk_writes(leader, 200 if quick else 12_000))
         rows.append(deployment(lab, leader, root))
         with etcd(lab, root) as etcd_leader:
+            leaders, written = ((leader, PORT), (etcd_leader, ETCD_PORT)), "needs a block device"
+            if os.path.exists(device_counters(root)):
+                own, peer = (disk_writes(host, port, 200 if quick else 12_000) for host, port in leaders)
+                written = f"{own:.0f} MB, etcd {peer:.0f} MB"
+            rows.append(("kv: daily disk writes of each master for three Patroni members", written, ""))
             for role, offset in (("leader", 0), ("follower", 1)):
                 pair = [
                     (lab.masters[(lab.masters.index(host) + offset) % 3], port)
-                    for host, port in ((leader, PORT), (etcd_leader, ETCD_PORT))
+                    for host, port in leaders
                 ]
                 rates = [
                     [write_rate(host, port, root, seconds) for host, port in pair] for _ in range(rounds)
@@ -225,16 +232,46 @@ def index(host: Host) -> int:
     return host.call("GET", "/v1/bramble/kv")[1][0]["index"]
 
 
-def disk_writes(host: Host, count: int) -> tuple[str, str, str]:
-    """Sends Patroni's refreshes one at a time, so that each is synced on its own, as in real use."""
+def disk_writes(leader: Host, port: int, count: int) -> float:
+    """Returns the MB per day and member that Patroni's refreshes write, with the file system's journal.
+
+    The refreshes are sent one at a time, so that each is synced on its own, as in real use.
+    """
 
     def written() -> int:
-        with open(f"/proc/{host.process.pid}/io") as counters:
-            return int(re.findall(r"^write_bytes: (\d+)", counters.read(), re.MULTILINE)[0])
+        os.sync()
+        with open(device_counters(leader.root)) as counters:
+            return int(counters.read().split()[6]) * 512
 
-    connection, before = connect(host, PORT), written()
+    connection, before = connect(leader, port), written()
     for number in range(count):
         value = "pg1" if number % 4 == 0 else "v" * PATRONI_VALUE_BYTES
         put(connection, f"service/postgres/members/pg{number % 4}", f"ttl=30&value={value}")
-    per_day = (written() - before) / count * PATRONI_WRITES_PER_DAY
-    return "kv: written by each master for three Patroni members", f"{per_day / 1e6:.0f} MB per day", ""
+    return (written() - before) / 3 / count * PATRONI_WRITES_PER_DAY / 1e6
+
+
+def device_counters(path: str) -> str:
+    device = os.stat(path).st_dev
+    return f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat"
+
+
+def unused_memory(binary: str, root: str, settle_seconds: int) -> tuple[str, str, str]:
+    """Compares three agents whose task has an endpoint with three whose task has none."""
+    lab = Lab(binary, root, masters=1, agents=6)
+    try:
+        lab.form()
+        master = lab.masters[0]
+        for number, host in enumerate(lab.agents):
+            status, response = master.call("POST", "/v2/apps", {
+                "id": host.name, "cmd": "exec sleep 100000", "cpus": 0.1, "mem": 16,
+                "container": {"type": "MESOS"}, "networks": [{"mode": "container/bridge"}],
+                "labels": {"BRAMBLE_KV": "true"} if number % 2 else {},
+                "constraints": [["hostname", "CLUSTER", host.name]]})
+            assert status == 201, response
+        lab.wait("the tasks", lambda: master.call("GET", "/v2/deployments")[1] == [])
+        time.sleep(settle_seconds)
+        memory = [node_memory_mb(host) for host in lab.agents]
+        extra = statistics.median(memory[1::2]) - statistics.median(memory[::2])
+        return "kv: extra memory of a node with an unused endpoint", f"{extra:.2f} MB", "<= 0.5 MB"
+    finally:
+        lab.close()
