@@ -47,6 +47,7 @@ def run(work):
     workload.check_container_network(client, addresses)
     client.deploy(workload.database())
     workload.write_note(client)
+    workload.write_key(client)
     workload.check_job(client)
     workload.check_framework(client, nodes["n2"].address)
     assert timing.count_forced_pulls(lan, client, "n1") == 0
@@ -69,9 +70,11 @@ def run(work):
     storage.check_repaired(nodes["n2"])
     workload.check_serving(addresses)
     workload.check_note(client)
+    workload.check_key(client)
 
     update_cluster(client, nodes, addresses)
     workload.check_note(client)
+    workload.check_key(client)
     workload.check_container_network(client, addresses)
     follow_usb_device(client, usb)
     for node in nodes.values():

@@ -34,10 +34,13 @@ def run(work, docker):
     deploy(client)
     check_workload(host, client, firewall=docker)
     workload.check_framework(client, host.address)
+    workload.write_key(client)
     check_restart(host, client)
+    workload.check_key(client)
     check_isolation(host, client)
     if not docker:
         check_storage(host, client)
+        workload.check_key(client)
     resolve_in_debian_13(host)
     if not docker:
         replicate_to_node_image(host, client)

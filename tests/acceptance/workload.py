@@ -34,7 +34,7 @@ def web(host_port=0, **fields):
 
 def database(**fields):
     volume = {"containerPath": "/data", "mode": "RW", "persistent": {"size": 10}}
-    return app("/db", container={"volumes": [volume]}, **fields)
+    return app("/db", container={"volumes": [volume]}, labels={"BRAMBLE_KV": "true"}, **fields)
 
 
 class Client:
@@ -121,6 +121,20 @@ def check_note(client):
     note = until("the database", lambda: client.inside("db", "cat /data/note; true"), lambda n: n is not None)
     assert note == NOTE, note
     step("the data is intact")
+
+
+def write_key(client: Client) -> None:
+    created = client.inside("db", f"wget -qO- --post-data 'value={NOTE}' 127.0.0.1:4001/v2/keys/notes")
+    assert created, "the key-value endpoint did not accept the write"
+    key = json.loads(created)["node"]["key"]
+    until("the key", lambda: client.attempt("kv", "get", key).stdout.strip(), lambda value: value == NOTE)
+    step("a container wrote a key, and the CLI read it")
+
+
+def check_key(client: Client) -> None:
+    listing = until("the key", lambda: client.inside("db", "wget -qO- 127.0.0.1:2379/v2/keys/notes"))
+    assert [node["value"] for node in json.loads(listing)["node"]["nodes"]] == [NOTE], listing
+    step("the container still reads its key")
 
 
 def check_doctor(client):
