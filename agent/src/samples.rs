@@ -41,6 +41,7 @@ pub fn assignment(task_id: &str, run: bool) -> Assignment {
             subnet: None,
             drain_ms: None,
             key_space: None,
+            omit_stop_signal: false,
             overlay: None,
         },
         run,

@@ -333,6 +333,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         overlay: None,
         drain_ms: None,
         key_space: None,
+        omit_stop_signal: instance.owner.framework().is_some_and(|run| run.task.is_none()),
         named_volumes: task.volumes.clone(),
     }
 }

@@ -66,7 +66,7 @@ pub struct ExecutorSpec {
     /// Additional groups, by name or number.
     #[serde(default)]
     pub groups: Vec<String>,
-    /// Signal for stopping the container gracefully. Defaults to SIGTERM.
+    /// Signal for stopping the container gracefully. Defaults to SIGTERM; 0 sends none.
     #[serde(default)]
     pub stop_signal: Option<i32>,
     /// Init process of another container in the same pod. This container joins its network

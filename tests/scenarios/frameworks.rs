@@ -223,7 +223,10 @@ fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
     let (mut scheduler, offer) = subscribe(&node, "custom");
     let task = |id| {
         let mut task = shell_task(&offer, id, "", 1.0);
-        let command = format!("{EXECUTOR_CALL} call SUBSCRIBE subscribe {{}}");
+        let command = format!(
+            "{EXECUTOR_CALL} call SUBSCRIBE subscribe {{}} | tee events & \
+             until grep -qs SHUTDOWN events; do sleep 0.5; done; exit 7"
+        );
         (task["command"], task["data"]) = (Value::Null, "ZGF0YQ==".into());
         task["executor"] =
             json!({"executor_id": {"value": "runner"}, "command": {"value": command}});
@@ -272,7 +275,9 @@ fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
         received(expected);
     }
     scheduler.call("SHUTDOWN", executor);
-    assert_eq!(scheduler.until("two", "TASK_KILLED")["reason"], "REASON_EXECUTOR_TERMINATED");
+    let killed = scheduler.until("two", "TASK_KILLED");
+    assert_eq!(killed["reason"], "REASON_EXECUTOR_TERMINATED");
+    assert_eq!(killed["message"], "Command exited with status 7", "it exits by itself");
     scheduler.event("failure", |event| event["failure"]["executor_id"]["value"] == "runner");
     scheduler.call("TEARDOWN", json!({}));
     node.wait_clean();

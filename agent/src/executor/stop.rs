@@ -31,12 +31,17 @@ pub struct Target<'a> {
     pub init: ProcessKey,
     /// Signal every process (command tasks), not only init (image tasks).
     pub all: bool,
+    /// With 0, no signal is sent and the container has the whole grace period.
     pub signal: i32,
 }
 
 impl Stop {
     /// Sends the stop signal and gives the container `grace` to exit.
     pub fn begin(target: &Target<'_>, grace: Duration) -> Self {
+        if target.signal == 0 {
+            let awaited = vec![target.init];
+            return Self { deadline: deadline_after(grace), awaited, killed: false };
+        }
         let recipients = match target.all {
             true => target.cgroup.processes(),
             false => vec![target.init.pid],

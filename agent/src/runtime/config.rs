@@ -215,6 +215,9 @@ fn signal_number(text: &str) -> Option<i32> {
 }
 
 fn stop_signal(launch: &Launch, parameters: &Parameters) -> Option<i32> {
+    if launch.assignment.spec.omit_stop_signal {
+        return Some(0);
+    }
     let image = launch.image.as_ref().and_then(|i| i.stop_signal.as_deref());
     let text = parameters.stop_signal.as_deref().or(image)?.to_ascii_uppercase();
     signal_number(&text).filter(|number| (1..=RT_MAX).contains(number))

@@ -236,6 +236,7 @@ fn assignment(id: &str, command: TaskCommand, image: Option<TaskImage>) -> Assig
             subnet: None,
             drain_ms: None,
             key_space: None,
+            omit_stop_signal: false,
             overlay: None,
         },
         run: true,

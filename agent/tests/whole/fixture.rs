@@ -215,6 +215,7 @@ pub fn command_task(id: &str, line: &str) -> Assignment {
             subnet: None,
             drain_ms: None,
             key_space: None,
+            omit_stop_signal: false,
             overlay: None,
         },
         run: true,

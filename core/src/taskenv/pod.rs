@@ -69,6 +69,7 @@ fn blank() -> TaskSpec {
         overlay: None,
         drain_ms: None,
         key_space: None,
+        omit_stop_signal: false,
     }
 }
 

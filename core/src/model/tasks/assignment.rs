@@ -86,6 +86,10 @@ pub struct TaskSpec {
     /// The key space that is served in the task's network namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_space: Option<crate::model::SpaceId>,
+    /// Whether the task gets its grace period without a stop signal, as a framework's executor does
+    /// after its SHUTDOWN event.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omit_stop_signal: bool,
     /// The named volumes in `volumes`, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub named_volumes: BTreeMap<String, VolumeId>,
