@@ -130,7 +130,10 @@ fn tasks_create_their_network_and_their_volume() {
     task["container"] = json!({"type": "MESOS", "mesos": {"image": {"docker": {"name": "tool"}}},
         "network_infos": {"name": "backend"},
         "volumes": {"container_path": "/data", "source": {"docker_volume": {"name": "data"}}}});
-    scheduler.launch(&offer, &[task]);
+    let mut server = shell_task(&offer, "server", "exec sleep 1000", 0.1);
+    server["container"] = json!({"type": "DOCKER", "network_infos": {"name": "backend"},
+        "docker": {"image": "tool", "parameters": {"key": "network-alias", "value": "api"}}});
+    scheduler.launch(&offer, &[task, server]);
     let status = scheduler.until("task", "TASK_FINISHED");
     let address =
         text(&status["container_status"]["network_infos"][0]["ip_addresses"][0]["ip_address"]);
@@ -140,6 +143,9 @@ fn tasks_create_their_network_and_their_volume() {
         "{status}"
     );
     assert!(node.succeeds(&["network", "ls"]).contains("backend"));
+    scheduler.until("server", "TASK_RUNNING");
+    assert!(node.succeeds(&["--json", "network", "inspect", "backend"]).contains(r#""api""#));
+    assert!(node.fails(&["network", "rm", "backend"]).contains(&scheduler.id));
 }
 
 #[test]

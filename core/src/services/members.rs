@@ -52,6 +52,7 @@ impl MemberGroup {
         }
         let names = match app.id.job_name() {
             Some(job) => vec![job.to_ascii_lowercase()],
+            None if app.id.framework().is_some() => Vec::new(),
             None => {
                 let short = app.id.segments().next_back().unwrap_or_default();
                 vec![short.to_ascii_lowercase(), label_of(&app.id)]

@@ -129,18 +129,20 @@ impl State {
         attachments
     }
 
-    /// Returns the apps, pods and jobs whose definitions or tasks use each network.
+    /// Returns the apps, pods, jobs and frameworks whose definitions or tasks use each network.
     pub fn network_users(&self) -> BTreeMap<String, BTreeSet<AppId>> {
         let apps = self.apps.values().map(|record| &*record.app);
         let jobs = self.jobs.values().map(|record| &*record.job.app);
-        let is_older = |instance: &&Instance| {
+        let has_own_definition = |instance: &&Instance| {
+            let is_older =
+                || self.apps.contains_key(&instance.app_id) && !self.is_current(instance);
             instance.task_address().is_some()
-                && self.apps.contains_key(&instance.app_id)
-                && !self.is_current(instance)
+                && (instance.owner.framework().is_some() || is_older())
         };
-        let older = self.instances.values().filter(is_older).filter_map(|i| self.app_of(i));
+        let others =
+            self.instances.values().filter(has_own_definition).filter_map(|i| self.app_of(i));
         let mut users: BTreeMap<String, BTreeSet<AppId>> = BTreeMap::new();
-        for app in apps.chain(jobs).chain(older) {
+        for app in apps.chain(jobs).chain(others) {
             for attachment in self.attachments_of(app) {
                 users.entry(attachment.network).or_default().insert(app.id.clone());
             }
