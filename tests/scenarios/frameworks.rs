@@ -106,6 +106,7 @@ fn tasks_get_images_ports_logs_and_exec_and_outlive_their_scheduler() {
     assert_eq!((text(&reconciled["state"]), &reconciled["uuid"]), ("TASK_RUNNING", &Value::Null));
     assert_eq!(next.peek("other")["state"], "TASK_LOST");
     assert!(node.succeeds(&["frameworks", "tasks", "first"]).contains("TASK_FAILED"));
+    assert_eq!(node.get("/slaves")["slaves"][0]["framework_ids"][1], json!(next.id));
     assert_eq!(node.get("/v2/tasks")["tasks"], json!([]));
     assert_eq!(node.get("/metrics/snapshot")["master/cpus_used"], 1.0);
     next.call("KILL", json!({"task_id": {"value": "web"}}));

@@ -69,6 +69,10 @@ pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> 
     let live = LiveAgents::of(call);
     let (masters, address) = (masters(call), call.shared.advertised_address());
     let connections = call.api().frameworks.connections();
+    let select = |mut all: Vec<Value>, parameter: &str, field: &str| {
+        all.retain(|item| call.query.get(parameter).is_none_or(|id| item[field] == id));
+        all
+    };
     let body = call.api().store.read(|state| {
         let view = View { call, state, offers: &live.offers, address: &address, connections };
         match endpoint {
@@ -79,12 +83,15 @@ pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> 
                 "slaves": view.slaves(),
                 "frameworks": view.frameworks(false),
             }),
-            MasterEndpoint::Slaves => json!({ "slaves": view.slaves(), "recovered_slaves": [] }),
+            MasterEndpoint::Slaves => json!({
+                "slaves": select(view.slaves(), "slave_id", "id"),
+                "recovered_slaves": [],
+            }),
             MasterEndpoint::Frameworks => json!({
-                           "frameworks": view.frameworks(true),
-            "completed_frameworks": view.completed_frameworks(),
-                           "unregistered_frameworks": [],
-                       }),
+                "frameworks": select(view.frameworks(true), "framework_id", "id"),
+                "completed_frameworks": select(view.completed_frameworks(), "framework_id", "id"),
+                "unregistered_frameworks": [],
+            }),
             MasterEndpoint::Tasks => {
                 let mut all = view.tasks();
                 all.extend(view.completed_tasks());
@@ -93,10 +100,10 @@ pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> 
                         frameworks::all_tasks(framework).map(|task| frameworks::task(id, task)),
                     );
                 }
-                for (parameter, field) in [("framework_id", "framework_id"), ("task_id", "id")] {
-                    all.retain(|task| call.query.get(parameter).is_none_or(|id| task[field] == id));
-                }
-                json!({ "tasks": all })
+                let all = select(select(all, "framework_id", "framework_id"), "task_id", "id");
+                let page = all.into_iter().skip(call.query.number("offset").unwrap_or(0));
+                let page = page.take(call.query.number("limit").unwrap_or(usize::MAX));
+                json!({ "tasks": page.collect::<Value>() })
             }
         }
     });
@@ -251,31 +258,31 @@ impl View<'_> {
         let created_at = self.state.cluster.as_ref().map(|cluster| cluster.created_at);
         let active = self.state.agents.values().filter(|agent| agent.reachable).count();
         json!({
-                   "id": self.call.api().node_id.as_str(),
-                   "version": MESOS_VERSION,
-                   "hostname": ip,
-                   "pid": pid,
-                   "leader": pid,
-                   "leader_info": {
-                       "id": self.call.api().node_id.as_str(),
-                       "pid": pid,
-                       "hostname": ip,
-                       "port": port,
-                   },
-                   "cluster": self.cluster(),
-                   "start_time": created_at.map(seconds),
-                   "elected_time": created_at.map(seconds),
-                   "activated_slaves": active,
-                   "deactivated_slaves": 0,
-                   "unreachable_slaves": self.state.agents.len() - active,
-                   "flags": {},
-                   "slaves": self.slaves(),
-                   "recovered_slaves": [],
-                   "frameworks": self.frameworks(true),
-        "completed_frameworks": self.completed_frameworks(),
-                   "unregistered_frameworks": [],
-                   "orphan_tasks": [],
-               })
+            "id": self.call.api().node_id.as_str(),
+            "version": MESOS_VERSION,
+            "hostname": ip,
+            "pid": pid,
+            "leader": pid,
+            "leader_info": {
+                "id": self.call.api().node_id.as_str(),
+                "pid": pid,
+                "hostname": ip,
+                "port": port,
+            },
+            "cluster": self.cluster(),
+            "start_time": created_at.map(seconds),
+            "elected_time": created_at.map(seconds),
+            "activated_slaves": active,
+            "deactivated_slaves": 0,
+            "unreachable_slaves": self.state.agents.len() - active,
+            "flags": {},
+            "slaves": self.slaves(),
+            "recovered_slaves": [],
+            "frameworks": self.frameworks(true),
+            "completed_frameworks": self.completed_frameworks(),
+            "unregistered_frameworks": [],
+            "orphan_tasks": [],
+        })
     }
 
     fn slaves(&self) -> Vec<Value> {
@@ -292,6 +299,8 @@ impl View<'_> {
             true => (&agent.name, &agent.name),
             false => (&agent.reach.host, &agent.reach.ip),
         };
+        let runs = self.state.tasks_on(&agent.id).filter_map(|it| it.0.owner.framework());
+        let frameworks: BTreeSet<&str> = runs.map(|run| run.framework.as_str()).collect();
         let mut slave = json!({
             "id": agent.id.as_str(),
             "hostname": host,
@@ -308,7 +317,7 @@ impl View<'_> {
             "offered_resources":
                 resources(&offer.map(|offer| offer.free).unwrap_or_default(), ""),
             "attributes": attributes,
-            "framework_ids": [self.cluster()],
+            "framework_ids": std::iter::once(self.cluster()).chain(frameworks).collect::<Value>(),
         });
         let tasks = self.state.tasks_on(&agent.id).map(|(_, task)| task.state);
         add(&mut slave, counts(tasks));

@@ -24,6 +24,10 @@ async fn mesos_master_endpoints_are_served() {
         line("agents", "GET /master/slaves", 200).has("/slaves/0/used_resources/cpus"),
         line("frameworks", "GET /master/frameworks", 200).has("/frameworks/0/tasks"),
         line("tasks", "GET /master/tasks", 200).has("/tasks/0/slave_id"),
+        line("limit", "GET /tasks?limit=0", 200).is("/tasks", json!([])),
+        line("offset", "GET /tasks?offset=99", 200).is("/tasks", json!([])),
+        line("one agent", "GET /slaves?slave_id=no", 200).is("/slaves", json!([])),
+        line("one framework", "GET /frameworks?framework_id=no", 200).is("/frameworks", json!([])),
         line("read-only", "POST /master/state", 405).header("allow", "GET, HEAD, OPTIONS"),
         line("unsupported", "GET /master/flags", 404).part("message"),
     ])
