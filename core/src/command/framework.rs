@@ -61,7 +61,7 @@ pub struct ExecutorLaunch {
 pub enum FrameworkRejection {
     #[error("framework {0} does not exist")]
     Unknown(FrameworkId),
-    #[error("framework {0} has been removed")]
+    #[error("framework {0} has already been removed")]
     Removed(FrameworkId),
     #[error("too many frameworks (limit {max}). Remove one with `bramble frameworks teardown`")]
     Full { max: u32 },

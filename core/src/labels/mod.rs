@@ -94,7 +94,7 @@ pub fn label_warning(name: &str, value: &str) -> Option<String> {
     match name {
         LABEL_RESIZE => expect_value(RESIZE_BY_RESTART),
         LABEL_REBALANCE => expect_value("never"),
-        LABEL_FRAMEWORK | LABEL_GLOBAL | LABEL_KV => expect_value("true"),
+        LABEL_FRAMEWORK | LABEL_GLOBAL | LABEL_KV if value != "false" => expect_value("true"),
         LABEL_RESTART if value != "always" => expect_value(RESTART_ON_FAILURE),
         LABEL_READY_WHEN if ReadyWhen::parse(value).is_none() => {
             Some(format!("{name} has no effect unless set to started, healthy or completed"))

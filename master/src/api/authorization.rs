@@ -79,7 +79,7 @@ fn decide(requirement: Requirement, target: &RouteMatch, rights: &Permissions) -
         Requirement::ViewAll => require(Role::View, CLUSTER_SCOPE.into()),
         Requirement::Own => Decision::Allowed,
         Requirement::Change if rights.values().max() >= Some(&Role::Operate) => Decision::ByCommand,
-        Requirement::Change => Decision::Denied(Role::Operate, CLUSTER_SCOPE.into()),
+        Requirement::Change => Decision::Denied(Role::Operate, "the affected group".into()),
         // Task names can be abbreviated, and must not match other groups' tasks.
         Requirement::Operate if target.resource.path.contains("{task+}") => {
             match require(Role::Operate, target_path(target)) {

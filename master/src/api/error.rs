@@ -109,6 +109,8 @@ pub(crate) enum ApiError {
     NotAcceptable,
     #[error("Unsupported Media Type")]
     MediaType,
+    #[error("protobuf is not supported. Use the content type application/json")]
+    Protobuf,
     #[error("the request body exceeds the limit of {limit} bytes")]
     BodyTooLarge { limit: usize },
     #[error("the value exceeds the limit of {limit} bytes. Mount larger files as a volume")]
@@ -126,6 +128,11 @@ pub(crate) enum ApiError {
         turn_on("open-api")
     )]
     AccessDenied { peer: IpAddr },
+    #[error(
+        "the framework is not authenticated. Send a user's credentials, or connect to 127.0.0.1 \
+         on a node as root or from an app with the label BRAMBLE_FRAMEWORK=true"
+    )]
+    FrameworkUnauthenticated,
     #[error(
         "{} may not use this API, because it grants root access to the cluster: run as root \
          or as the user who started the node, or {}",
@@ -261,12 +268,13 @@ impl ApiError {
             E::Volume(_) => StatusCode::CONFLICT,
             E::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             E::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
-            E::MediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            E::MediaType | E::Protobuf => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             E::BodyTooLarge { .. } | E::SecretTooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             E::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
             E::UpgradeNeeded(_) => StatusCode::UPGRADE_REQUIRED,
             E::AccessDenied { .. }
             | E::UntrustedLocal { .. }
+            | E::FrameworkUnauthenticated
             | E::ExternalNetwork { .. }
             | E::InvalidCredentials => StatusCode::UNAUTHORIZED,
             E::NoMetronome => StatusCode::NOT_FOUND,
@@ -352,6 +360,7 @@ impl ApiError {
             }
             ApiError::AccessDenied { .. }
             | ApiError::UntrustedLocal { .. }
+            | ApiError::FrameworkUnauthenticated
             | ApiError::InvalidCredentials => {
                 let challenge =
                     HeaderValue::from_static("Basic realm=\"bramble\", charset=\"UTF-8\"");

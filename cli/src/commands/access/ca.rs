@@ -1,10 +1,11 @@
 //! `ca`: prints the CA certificate that clients must trust to reach apps over HTTPS.
 
-use crate::client::{Client, fingerprint};
+use crate::client::{Client, ClientError, fingerprint};
 use crate::commands::args::GlobalArgs;
 use crate::output::print;
 use anyhow::{Context, Result};
 use clap::Args;
+use http::StatusCode;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
@@ -16,10 +17,15 @@ pub struct CaArgs {
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: CaArgs) -> Result<u8> {
-    let response = client.https_ca().await.context(
-        "the CA is only created once an app has a hostname (label HAPROXY_0_VHOST) or \
-             the cluster has a user",
-    )?;
+    let response = match client.https_ca().await {
+        Err(error @ ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => {
+            return Err(error).context(
+                "the CA is only created once an app has a hostname (label HAPROXY_0_VHOST) or \
+                 the cluster has a user",
+            );
+        }
+        response => response?,
+    };
     let Some(ca) = global.print_or_parse(response)? else { return Ok(0) };
     match args.fingerprint {
         true => print(&format!("{}\n", fingerprint(&certificate_der(&ca.certificate)?)))?,

@@ -59,16 +59,16 @@ struct Settings {
     /// Share relative to other roles, which have 1 by default
     #[arg(long, value_parser = amount)]
     weight: Option<f64>,
-    /// Most cores that the role's tasks may reserve
+    /// Maximum number of cores that the role's tasks may reserve
     #[arg(long, value_parser = amount)]
     cpus: Option<f64>,
-    /// Most memory that they may reserve
+    /// Maximum memory that the role's tasks may reserve
     #[arg(long, value_name = "MIB", value_parser = amount)]
     mem: Option<f64>,
-    /// Most disk space that they may reserve
+    /// Maximum disk space that the role's tasks may reserve
     #[arg(long, value_name = "MIB", value_parser = amount)]
     disk: Option<f64>,
-    /// Most GPUs that they may reserve
+    /// Maximum number of GPUs that the role's tasks may reserve
     #[arg(long)]
     gpus: Option<u32>,
     /// Mount a host path in the role's framework tasks that have no image (repeatable; replaces the list)

@@ -59,7 +59,7 @@ fn respond(result: Result<Reply, CallError>) -> Result<Reply, ApiError> {
 async fn read(call: &RequestContext, body: Body) -> Result<Value, ApiError> {
     let kind = call.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     if kind.is_some_and(|kind| kind.contains("protobuf")) {
-        return Err(ApiError::MediaType);
+        return Err(ApiError::Protobuf);
     }
     body::any_json(&call.headers, body).await
 }
@@ -124,7 +124,7 @@ async fn identify(
             call.principal = Principal::User(login);
             revocation::watch(&call);
         }
-        None => return Err(denied(&call)),
+        None => return Err(ApiError::FrameworkUnauthenticated),
     }
     Ok(call)
 }

@@ -68,7 +68,7 @@ fn task(state: &State, agent_id: &AgentId, remaining: &RemainingTask<'_>) -> Dra
 /// Explains why a task is still on an agent.
 fn describe_drain_status(state: &State, agent_id: &AgentId, status: &DrainStatus) -> String {
     match status {
-        DrainStatus::Run => "waiting for the job run to finish".into(),
+        DrainStatus::Run => "waiting for the job run or framework task to finish".into(),
         DrainStatus::NotDraining => "its agent is not draining".into(),
         DrainStatus::Stopping => "stopping".into(),
         DrainStatus::Migrating => "will migrate as soon as its app can spare it".into(),

@@ -145,7 +145,8 @@ pub(in crate::api) async fn put_role(
     let refuse = |message: &str| ApiError::Argument(message.into());
     if !is_role(name) {
         return Err(refuse(
-            "a role has no spaces, and no part of it starts with '-' or is '.' or '..'",
+            "invalid role name: it must have no spaces, and no segment may start with '-' or be \
+             '.' or '..'",
         ));
     }
     let weight = Some(weight.unwrap_or(1.0)).filter(|weight| WEIGHTS.contains(weight));
@@ -164,9 +165,7 @@ pub(in crate::api) async fn put_role(
         let path = text.strip_suffix(":ro").unwrap_or(text);
         let is_valid = path.starts_with('/') && path.len() > 1 && !path.contains([':', '\0']);
         let error = || {
-            refuse(
-                "each of mounts must be an absolute path other than /, optionally followed by :ro",
-            )
+            refuse("each mount must be an absolute path other than /, optionally followed by :ro")
         };
         is_valid.then(|| (path.to_string(), path != text)).ok_or_else(error)
     };
