@@ -10,6 +10,7 @@ pub(crate) use write::apply;
 use crate::command::{KeyContent, KeyError, KeyErrorKind, KeyOperation, KeyWrite};
 use crate::model::{App, GroupId, KeySpace, KvStore, SpaceId, Time};
 use std::borrow::Cow;
+use std::sync::Arc;
 
 /// `true`: the app's tasks get an etcd v2 endpoint on their loopback interface.
 pub const LABEL_KV: &str = "BRAMBLE_KV";
@@ -106,6 +107,16 @@ impl KvStore {
         match self.spaces.get(id) {
             Some(space) => Cow::Borrowed(space),
             None => Cow::Owned(KeySpace { index: self.first_index, ..KeySpace::default() }),
+        }
+    }
+
+    /// Continues all spaces at `index`, without history. After changes were lost, their indexes are
+    /// then never reused, and watchers get an error that makes them read the keys again.
+    pub fn skip_to(&mut self, index: u64) {
+        self.first_index = index;
+        for space in self.spaces.values_mut().map(Arc::make_mut) {
+            (space.index, space.history_bytes) = (index, 0);
+            space.history.clear();
         }
     }
 

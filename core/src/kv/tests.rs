@@ -88,8 +88,10 @@ fn the_index_continues_after_a_space_is_removed() {
     let root = store.space(&SpaceId::Host).get("/", true).unwrap();
     assert_eq!(
         root.children.iter().map(|it| (&*it.key, it.created)).collect::<Vec<_>>(),
-        [("/b", 2)]
+        [("/b", 3)]
     );
+    let watched = store.space(&SpaceId::Host).first_change(&filter("/a", 2));
+    assert_eq!(watched.unwrap_err().kind, KeyErrorKind::HistoryCleared);
 }
 
 #[test]

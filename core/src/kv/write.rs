@@ -71,7 +71,8 @@ pub(crate) fn apply(
         KvCommand::RemoveSpace(id) => {
             let space = store.spaces.remove(id);
             let space = space.ok_or_else(|| Kind::NotFound.because(format!("key space {id}")))?;
-            store.first_index = store.first_index.max(space.index);
+            // The removal takes an index, so that watchers notice the gap in the history.
+            store.first_index = store.first_index.max(space.index + 1);
             events.push(Event::KeySpaceRemoved { space: id.clone() });
         }
     }

@@ -63,7 +63,7 @@ impl KvSupport {
 pub struct KvStore {
     /// Shared, so that a copy of the state does not copy the keys.
     pub spaces: BTreeMap<SpaceId, Arc<KeySpace>>,
-    /// The index at which a new space starts: the highest index of any removed space. Clients
+    /// The index at which a new space starts: beyond that of any removed space. Clients
     /// therefore never see an index go back.
     pub first_index: u64,
 }

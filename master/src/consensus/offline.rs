@@ -18,7 +18,7 @@ use super::types::{LogId, Peer, RaftId, StorageError, StoredMembership, Vote, ra
 use super::watermark::Watermark;
 use bramble_core::command::{self, Command};
 use bramble_core::model::{AgentId, Node, NodeId, NodeRole, NodeTombstone, State, Time};
-use bramble_core::state_machine;
+use bramble_core::{level, state_machine};
 use bramble_host::WatermarkFile;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{CommittedLeaderId, Membership, RaftLogReader};
@@ -168,6 +168,9 @@ async fn write_single_voter_snapshot(
 ) -> Result<Vec<(NodeId, String)>, ConsensusError> {
     let index = jump_index(state.applied_index, clock);
     let removed = remove_other_masters(&mut state, node, index);
+    if state.level >= level::KV {
+        state.kv.skip_to(index);
+    }
     let log_id = LogId::new(CommittedLeaderId::new(term, id), index);
     let peers = BTreeMap::from([(id, Peer { id: node.clone() })]);
     let membership = Membership::new(vec![BTreeSet::from([id])], peers);

@@ -3,7 +3,10 @@
 use super::cluster::{Mesh, MeshLink};
 use super::*;
 use crate::consensus::snapshot::Contents;
-use bramble_core::model::{Agent, AgentId, Cluster, Resources};
+use bramble_core::command::{KeyErrorKind, KeyOperation, KeyWrite, KvCommand};
+use bramble_core::kv::KeyFilter;
+use bramble_core::level;
+use bramble_core::model::{Agent, AgentId, Cluster, Resources, SpaceId};
 use std::collections::BTreeSet;
 
 const HALF_A_DAY_MS: u64 = 12 * 3600 * 1000;
@@ -235,6 +238,34 @@ async fn a_snapshot_is_restored_as_another_voter() {
         let second_restore = restore_snapshot(&config(&at, 7), image, clock, |_| {}).await;
         assert!(matches!(second_restore, Err(ConsensusError::NotEmpty { .. })));
     }
+}
+
+#[tokio::test]
+async fn a_restore_keeps_keys_and_does_not_reuse_their_indexes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (old, _store) = open_voter(config(&dir.path().join("old"), 1), Arc::new(NoPeers)).await;
+    old.bootstrap().await.expect("bootstraps");
+    old.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
+    let operation = KeyOperation::Put(<_>::default());
+    let write = KeyWrite { key: "/a".into(), operation, condition: <_>::default() };
+    let write = Command::Kv(KvCommand::Write { space: SpaceId::Host, write });
+    for command in [bootstrap_command(), Command::RaiseLevel { level: level::KV }, write] {
+        propose(&old, command).await.expect("commits");
+    }
+    let backup = StateSnapshot::decode(&old.export_snapshot().expect("exports")).expect("decodes");
+    old.shutdown().await;
+
+    let config = config(&dir.path().join("new"), 1);
+    restore_snapshot(&config, backup, Time(0), |_| {}).await.expect("restores");
+    let (voter, store) = open_voter(config, Arc::new(NoPeers)).await;
+    assert!(store.read(|state| state.kv.space(&SpaceId::Host).get("/a", false)).is_ok());
+    // This watcher has seen changes that the backup lacks.
+    let filter = KeyFilter { key: "/a".into(), recursive: false, since: 500, is_replay: false };
+    for space in [SpaceId::Host, SpaceId::Network("created-later".into())] {
+        let change = store.read(|state| state.kv.space(&space).first_change(&filter));
+        assert_eq!(change.expect_err("a gap").kind, KeyErrorKind::HistoryCleared);
+    }
+    voter.shutdown().await;
 }
 
 fn empty_snapshot() -> Vec<u8> {
