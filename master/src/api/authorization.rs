@@ -176,6 +176,15 @@ fn newly_shared_keys(state: &State, old: Option<&App>, new: &App) -> Vec<String>
     }
 }
 
+/// Returns whether a definition joins a network that has keys but no members. Its first member
+/// would own those keys, with or without an endpoint.
+fn adopts_keys(state: &State, app: &App) -> bool {
+    app.attachments().into_iter().any(|it| {
+        state.kv.spaces.contains_key(&SpaceId::Network(it.network.clone()))
+            && !state.network_users().contains_key(&it.network)
+    })
+}
+
 /// Checks that the user may change `path`: an app or group id (with a leading slash), or a secret
 /// name.
 fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
@@ -213,8 +222,9 @@ fn permission_denied(login: &Login, role: Role, path: &str) -> ApiError {
         Role::Operate => "operate",
         Role::Admin => "admin",
     };
-    // Jobs belong to no group, so only a permission for the whole cluster covers them.
-    let scope = if AppId::new(path).is_job() { CLUSTER_SCOPE } else { path };
+    // Jobs and frameworks belong to no group, so only a role for the whole cluster covers them.
+    let id = AppId::new(path);
+    let scope = if id.is_job() || id.framework().is_some() { CLUSTER_SCOPE } else { path };
     ApiError::PermissionDenied { user: login.name.clone(), needed, place: scope.to_string() }
 }
 
@@ -389,6 +399,7 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
         .chain(new_secrets)
         .chain(volumes)
         .chain(keys)
+        .chain(definition.filter(|app| adopts_keys(state, app)).map(|_| CLUSTER_SCOPE.into()))
         .chain(cluster)
         .collect()
 }

@@ -170,4 +170,7 @@ async fn keys_need_the_role_for_everything_that_shares_their_space() {
         let app = json!({"id": format!("/shop/{id}"), "cmd": "true", "networks": [network], "labels": {"BRAMBLE_KV": "true"}});
         assert_eq!(status("POST", "/v2/apps", &app.to_string()).await, expected, "{id}");
     }
+    let networks = json!([{"mode": "container", "name": "left"}]);
+    let unlabelled = json!({"id": "/shop/plain", "cmd": "true", "networks": networks});
+    assert_eq!(status("POST", "/v2/apps", &unlabelled.to_string()).await, 403);
 }
