@@ -84,6 +84,10 @@ fn operators_read_write_and_watch_keys() {
     assert!(node.fails(&["kv", "get", "dir"]).contains("is a directory"));
     assert!(node.fails(&["kv", "get", "none"]).contains("Key not found"));
     assert!(node.fails(&["kv", "ls", "--group", "a/b"]).contains("top-level group"));
+    assert!(node.fails(&["kv", "put", "a", "b", "--group", "Sh%op"]).contains("--group must"));
+    assert!(node.fails(&["kv", "--host", "rm", "--all", "--group", "/"]).contains("only one of"));
+    assert!(node.fails(&["kv", "rm", "dir"]).contains("--recursive"));
+    assert!(node.fails(&["kv", "rm", "-r", "/"]).contains("--all"));
 
     let mut watch = node.command(&["kv", "watch", "/dir"]).stdout(Stdio::piped()).spawn().unwrap();
     let (lines, output) =

@@ -4,9 +4,11 @@ use crate::client::{Client, KeyQuery, with_retries};
 use crate::commands::args::GlobalArgs;
 use crate::output::{escape_line, note, print, write};
 use crate::table::{Table, size};
-use anyhow::{Context, Result, bail};
-use bramble_core::kv::VALUE_BYTES_MAX;
-use bramble_core::model::KeyAction;
+use anyhow::{Context, Result, anyhow, bail};
+use bramble_core::command::KeyErrorKind;
+use bramble_core::kv::{VALUE_BYTES_MAX, normalize};
+use bramble_core::model::{KeyAction, check_network_name};
+use bramble_core::validate::resolve_path;
 use bramble_protocol::etcd::{Node, Response};
 use clap::{Args, Subcommand};
 use http::Method;
@@ -87,19 +89,25 @@ enum KvCommand {
 const PREVIEW_CHARS: usize = 60;
 
 impl KvArgs {
-    fn space(&self) -> String {
-        match (&self.network, &self.group) {
-            _ if self.host => "host".into(),
-            (Some(network), _) => format!("network:{network}"),
-            (None, group) => {
-                format!("group:/{}", group.as_deref().unwrap_or_default().trim_matches('/'))
+    /// clap does not detect conflicts between flags on different sides of a subcommand.
+    fn space(&self) -> Result<String> {
+        match (self.host, &self.network, &self.group) {
+            (true, None, None) => Ok("host".into()),
+            (false, Some(network), None) => {
+                check_network_name(network).map_err(|rule| anyhow!("--network {rule}"))?;
+                Ok(format!("network:{network}"))
             }
+            (false, None, group) => match resolve_path(group.as_deref().unwrap_or("/"), "/") {
+                Ok(path) if path.rfind('/') == Some(0) => Ok(format!("group:{path}")),
+                _ => bail!("--group must be / or a top-level group, such as shop for /shop/eu/web"),
+            },
+            _ => bail!("use only one of --network, --group and --host"),
         }
     }
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: KvArgs) -> Result<u8> {
-    let space = args.space();
+    let space = args.space()?;
     let query = |key: &str| KeyQuery::new(&space).with("key", Some(key));
     let call = async |method, query: KeyQuery, value: &[u8]| {
         let response = client.key(method, &query, value).await;
@@ -123,9 +131,18 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: KvArgs) -> Result<u
                 print(&format!("set {} in {space}\n", path(&node)))?;
             }
         }
+        KvCommand::Rm { key: Some(key), .. } if normalize(&key) == "/" => {
+            bail!("the root directory cannot be deleted. Use --all to delete the key space")
+        }
         KvCommand::Rm { key: Some(key), recursive, .. } => {
             let query = query(&key).with("recursive", Some(recursive));
-            if let Some(node) = call(Method::DELETE, query, &[]).await? {
+            let removed = call(Method::DELETE, query, &[]).await;
+            if let Err(error) = &removed
+                && error.root_cause().to_string().starts_with(KeyErrorKind::NotFile.message())
+            {
+                bail!("{key} is a directory. Delete it with --recursive");
+            }
+            if let Some(node) = removed? {
                 print(&format!("removed {} from {space}\n", path(&node)))?;
             }
         }
