@@ -88,6 +88,7 @@ pub enum KeyErrorKind {
     TooLarge,
     Full,
     Throttled,
+    InvalidForm,
 }
 
 impl KeyErrorKind {
@@ -109,6 +110,7 @@ impl KeyErrorKind {
             Self::TtlNotNumber => (202, 400, "The given TTL in POST form is not a number"),
             Self::IndexNotNumber => (203, 400, "The given index in POST form is not a number"),
             Self::InvalidField => (209, 400, "Invalid field"),
+            Self::InvalidForm => (210, 400, "Invalid POST form"),
             Self::RefreshWithValue => (211, 400, "Value provided on refresh"),
             Self::RefreshWithoutTtl => (212, 400, "A TTL must be provided on refresh"),
             Self::Unavailable => (300, 500, "Raft Internal Error"),

@@ -124,6 +124,7 @@ impl Session {
         }
         let (form, _permit) = self.form(head, body).await?;
         let query = head.uri.query().unwrap_or_default().as_bytes();
+        [&form[..], query].into_iter().try_for_each(check_escapes)?;
         let fields = form_urlencoded::parse(&form).chain(form_urlencoded::parse(query));
         let parameters =
             Parameters::parse(&fields.collect::<Vec<_>>(), head.method == Method::GET)?;
@@ -246,6 +247,20 @@ impl Watch {
         }
         Ok(Some((line(&response(&result)?), Some(watch).filter(|watch| watch.is_stream))))
     }
+}
+
+/// Rejects a `%` without two hexadecimal digits, which shows that a value was not encoded.
+fn check_escapes(form: &[u8]) -> Result<(), KeyError> {
+    for field in form.split(|byte| *byte == b'&') {
+        let escapes = (0..field.len()).filter(|at| field[*at] == b'%');
+        for escape in escapes.map(|at| &field[at..field.len().min(at + 3)]) {
+            if escape.len() < 3 || !escape[1..].iter().all(u8::is_ascii_hexdigit) {
+                let cause = format!("invalid URL escape {:?}", String::from_utf8_lossy(escape));
+                return Err(KeyErrorKind::InvalidForm.because(cause));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn response(result: &KvResult) -> Result<etcd::Response, KeyError> {

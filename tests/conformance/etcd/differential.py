@@ -47,7 +47,7 @@ class Server:
         absolute = {
             name: value + self.base if isinstance(value, int) else value for name, value in fields.items()
         }
-        return "/v2/keys" + quote(key), urlencode(absolute)
+        return "/v2/keys" + quote(key), urlencode(absolute, safe="%")
 
     def call(self, method, key, fields, is_form):
         path, query = self.target(key, fields)
@@ -155,6 +155,8 @@ def run(servers, seed, seen):
     # Random requests rarely guess the current value.
     send("PUT", f"{root}/swap", {"value": "1"}, False)
     send("PUT", f"{root}/swap", {"value": "2", "prevValue": "1"}, False)
+    for malformed in ("100%", "%zz", "%4", "%%41"):
+        send("PUT", f"{root}/swap", {"value": malformed, "ttl": "1000"}, seed % 2 == 0)
     send("GET", root, {"recursive": "true", "sorted": "true"}, False)
     # End every watch with a change of its own key, at an index that no watch is still waiting for.
     for key in [f"{root}/pad"] * 5 + [watch[0] for watch in watches]:
@@ -198,6 +200,7 @@ def main():
         202,
         203,
         209,
+        210,
         211,
         212,
     }
