@@ -51,7 +51,10 @@ pub fn volume_url(id: &str) -> String {
 }
 
 pub fn app(id: &str) -> Markup {
-    html! { a href=(app_url(id)) { (id) } }
+    match AppId::new(id).framework() {
+        Some(id) => html! { a href=(framework_url(id.as_str())) { (id.as_str()) } },
+        None => html! { a href=(app_url(id)) { (id) } },
+    }
 }
 
 pub fn job(name: &str) -> Markup {
