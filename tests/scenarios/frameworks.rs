@@ -230,9 +230,10 @@ fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
     let (mut scheduler, offer) = subscribe(&node, "custom");
     let task = |id| {
         let mut task = shell_task(&offer, id, "", 1.0);
+        // The brackets keep the pattern from matching itself in the SUBSCRIBED event.
         let command = format!(
             "{EXECUTOR_CALL} call SUBSCRIBE subscribe {{}} | tee events & \
-             until grep -qs SHUTDOWN events; do sleep 0.5; done; exit 7"
+             until grep -qs SHUTDOW[N] events; do sleep 0.5; done; exit 7"
         );
         (task["command"], task["data"]) = (Value::Null, "ZGF0YQ==".into());
         task["executor"] =
