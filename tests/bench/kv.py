@@ -256,7 +256,7 @@ def device_counters(path: str) -> str:
 
 
 def unused_memory(binary: str, root: str, settle_seconds: int) -> tuple[str, str, str]:
-    """Compares three agents whose task has an endpoint with three whose task has none."""
+    """Compares three agents whose task has an endpoint with three without, `settle_seconds` after the start."""
     lab = Lab(binary, root, masters=1, agents=6)
     try:
         lab.form()
@@ -269,6 +269,7 @@ def unused_memory(binary: str, root: str, settle_seconds: int) -> tuple[str, str
                 "constraints": [["hostname", "CLUSTER", host.name]]})
             assert status == 201, response
         lab.wait("the tasks", lambda: master.call("GET", "/v2/deployments")[1] == [])
+        # No event marks the return of freed memory to the OS, so the sample is taken after a fixed time.
         time.sleep(settle_seconds)
         memory = [node_memory_mb(host) for host in lab.agents]
         extra = statistics.median(memory[1::2]) - statistics.median(memory[::2])
