@@ -229,7 +229,7 @@ def deployment(lab: Lab, leader: Host, root: str) -> tuple[str, str, str]:
 
 
 def index(host: Host) -> int:
-    return host.call("GET", "/v1/bramble/kv")[1][0]["index"]
+    return sum(space["index"] for space in host.call("GET", "/v1/bramble/kv")[1])
 
 
 def disk_writes(leader: Host, port: int, count: int) -> float:
