@@ -110,8 +110,8 @@ impl KvStore {
         }
     }
 
-    /// Continues all spaces at `index`, without history. After changes were lost, their indexes are
-    /// then never reused, and watchers get an error that makes them read the keys again.
+    /// Advances all spaces to `index` and clears their history, so that a restore never reuses the
+    /// indexes of lost changes. Watchers get an error that makes them read the keys again.
     pub fn skip_to(&mut self, index: u64) {
         self.first_index = index;
         for space in self.spaces.values_mut().map(Arc::make_mut) {

@@ -164,6 +164,9 @@ fn key_space_scopes(state: &State, space: &SpaceId) -> Vec<String> {
 
 /// Returns the scopes of the key space to which a definition gets access for the first time.
 fn newly_shared_keys(state: &State, old: Option<&App>, new: &App) -> Vec<String> {
+    if joins_orphaned_key_space(state, new) {
+        return vec![CLUSTER_SCOPE.into()];
+    }
     let space = |app: &App| {
         let of_host = wants_endpoint(app).then_some(SpaceId::Host);
         task_space(app, state.overlay.since.is_some()).or(of_host)
@@ -178,7 +181,7 @@ fn newly_shared_keys(state: &State, old: Option<&App>, new: &App) -> Vec<String>
 
 /// Returns whether a definition joins a network that has keys but no members. Its first member
 /// would own those keys, with or without an endpoint.
-fn adopts_keys(state: &State, app: &App) -> bool {
+fn joins_orphaned_key_space(state: &State, app: &App) -> bool {
     app.attachments().into_iter().any(|it| {
         state.kv.spaces.contains_key(&SpaceId::Network(it.network.clone()))
             && !state.network_users().contains_key(&it.network)
@@ -399,7 +402,6 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
         .chain(new_secrets)
         .chain(volumes)
         .chain(keys)
-        .chain(definition.filter(|app| adopts_keys(state, app)).map(|_| CLUSTER_SCOPE.into()))
         .chain(cluster)
         .collect()
 }
