@@ -256,7 +256,7 @@ def device_counters(path: str) -> str:
 
 
 def unused_memory(binary: str, root: str, settle_seconds: int) -> tuple[str, str, str]:
-    """Compares three agents whose task has an endpoint with three without, `settle_seconds` after the start."""
+    """Compares three agents whose task has an endpoint with three without, after `settle_seconds`."""
     lab = Lab(binary, root, masters=1, agents=6)
     try:
         lab.form()
