@@ -15,7 +15,7 @@ from lab import Host, Lab
 Rows = list[tuple[str, str, str]]
 INSTANCES = 10
 APPS_PER_REQUEST = 100
-# Time for new tasks to become ready, and for their last service table to reach all gateways.
+# Longer than a new task takes to become ready, which causes its last service table.
 SETTLE_S = 10
 # Time for a deployment's service table to reach all gateways before the next deployment.
 DEPLOYMENT_PAUSE_S = 0.5
@@ -49,11 +49,13 @@ class Agents:
             env={**os.environ, "BRAMBLE_JOIN_TOKEN": token, "RUST_LIB_BACKTRACE": "0"},
             stdout=subprocess.PIPE)
         self.counters: dict[str, int] = {}
+        self.changed = time.monotonic()
         threading.Thread(target=self.read, daemon=True).start()
 
     def read(self) -> None:
         for line in self.process.stdout or ():
-            self.counters = json.loads(line)
+            if (counters := json.loads(line)) != self.counters:
+                self.changed, self.counters = time.monotonic(), counters
 
     def wait(self, what: str, is_reached: Callable[[dict[str, int]], bool]) -> None:
         deadline = time.monotonic() + TIMEOUT_S
@@ -61,6 +63,10 @@ class Agents:
             if self.process.poll() is not None or time.monotonic() > deadline:
                 raise RuntimeError(f"gave up waiting for {what}: {self.counters}")
             time.sleep(0.05)
+
+    def wait_until_idle(self) -> None:
+        """Waits until no session, task or service table has arrived for `SETTLE_S`."""
+        self.wait("an idle cluster", lambda _: time.monotonic() > self.changed + SETTLE_S)
 
 
 def measure(binary: str, root: str, rows: Rows, quick: bool, generator: str, size: Size = LARGE) -> None:
@@ -122,7 +128,7 @@ def fill(lab: Lab, agents: Agents, size: Size) -> None:
         agents.wait("the tasks", lambda it, tasks=numbers.stop * INSTANCES: it["started"] >= tasks)
     lab.wait("the deployments", lambda: lab.masters[0].try_call("GET", "/v2/deployments")[1] == [],
              pause=2, timeout=TIMEOUT_S)
-    time.sleep(SETTLE_S)
+    agents.wait_until_idle()
 
 
 def deploy(leader: Host, number: int) -> float:
@@ -151,7 +157,6 @@ def change_leader(lab: Lab, agents: Agents, size: Size, rows: Rows) -> None:
     rows.append(("  leader killed, until all agents reconnect", f"{time.monotonic() - begin:.1f} s", ""))
     agents.wait("all service tables", lambda it: it["synced"] == size.gateways)
     rows.append(("  until all gateways have the new leader's table", f"{time.monotonic() - begin:.1f} s", ""))
-    # No event shows that a task will not be replaced, so replacements are counted for this long.
-    time.sleep(SETTLE_S)
+    agents.wait_until_idle()
     rows.append(("  tasks replaced", str(agents.counters["started"] - before["started"]), "0"))
     rows.append(("  memory of the new leader (RSS)", memory(lab.wait("a leader", lab.leader)), ""))

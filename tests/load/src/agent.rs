@@ -25,8 +25,9 @@ pub struct Counters {
     connected: AtomicU32,
     /// Gateways that have received a complete service table in the current session.
     synced: AtomicU32,
-    /// Sessions and tasks since the start.
+    /// Sessions, service tables and tasks since the start.
     sessions: AtomicU32,
+    tables: AtomicU32,
     started: AtomicU32,
     stopped: AtomicU32,
 }
@@ -37,6 +38,7 @@ impl Counters {
             "connected": self.connected.load(Relaxed),
             "synced": self.synced.load(Relaxed),
             "sessions": self.sessions.load(Relaxed),
+            "tables": self.tables.load(Relaxed),
             "started": self.started.load(Relaxed),
             "stopped": self.stopped.load(Relaxed),
         });
@@ -114,6 +116,7 @@ impl SimulatedAgent {
             ToAgent::Services(update) if !update.more => {
                 let is_first = !std::mem::replace(&mut self.is_synced, true);
                 self.counters.synced.fetch_add(is_first.into(), Relaxed);
+                self.counters.tables.fetch_add(1, Relaxed);
                 vec![ToMaster::TableApplied(update.number)]
             }
             _ => Vec::new(),
