@@ -11,8 +11,8 @@ export PATH="$PATH:/usr/sbin:/sbin" PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$PWD/te
 TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export TARGET_DIR
 results=$TARGET_DIR/acceptance
-# Preparation is cached and does not count.
-journey_seconds_max=1200
+# Detects a hang: the longest journeys take about 20 minutes without KVM. Preparation does not count.
+journey_seconds_max=2400
 journeys=("$@")
 [[ $# -gt 0 ]] || journeys=(image network volumes package package-docker lab arm)
 
