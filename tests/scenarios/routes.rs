@@ -94,7 +94,8 @@ fn requests_are_routed_to_their_app() {
             get(host, path, &[]).contains(expected).then_some(())
         });
     }
-    // While tasks start, the first one that becomes ready replaces the others as the only backend.
+    // The backends change until the deployment ends: first all tasks serve, then the ready ones.
+    node.deployed();
     eventually("both tasks to serve", || {
         let responses = [(); 8].map(|()| get("shop.lan", "/", &[]));
         let cookies = responses.iter().flat_map(|response| response.lines());
