@@ -19,4 +19,5 @@ shellcheck -x "${shell[@]}"
 "$place/bin/ruff" check --quiet --config tests/lint/ruff.toml tests examples
 tsc --noEmit --allowJs --checkJs --strict --noUnusedLocals --noImplicitReturns --target es2022 \
     --module es2022 --moduleResolution node --lib es2022,dom,dom.iterable ui/assets/*.js
+python3 tests/lint/rust_version.py
 echo "lint: ${#shell[@]} shell scripts, all of Python and the page's script are in order"
