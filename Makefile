@@ -25,7 +25,7 @@ FROM ?= 1
 SEED ?=
 CASES ?= 250
 
-.PHONY: run help install dist check test test-boot acceptance bench soak lint fix
+.PHONY: run help install dist dist-fast check test test-boot acceptance bench soak lint fix
 .PHONY: build release cross deb test-vm test-arm fuzz verify deny advisories cargo-deny
 .PHONY: soak-simulation soak-corruption screenshots
 
@@ -37,6 +37,9 @@ install: release ## Build the release binary and install it in /usr/local/bin
 
 dist: ## Build packages, node images and the installer into target/dist
 	@TARGETS="$(TARGETS)" BASE_URL="$(BASE_URL)" cross/dist.sh
+
+dist-fast: ## Build the same files without link-time optimisation, for `make acceptance`
+	@TARGETS="$(TARGETS)" BASE_URL="$(BASE_URL)" PROFILE=dist-fast cross/dist.sh
 
 check: ## Check formatting and lints, and run the unit tests; needs no root
 	@cross/prerequisites.sh check

@@ -29,7 +29,7 @@ for shell in bash zsh fish; do
     "$here" completion "$shell" >"$manual/$shell"
 done
 # Nothing is compiled here, so the host toolchain is sufficient.
-package=$(cargo deb --no-build --no-strip --target "$triple" -p bramble | tail -n 1)
+package=$(cargo deb --no-build --no-strip --profile "${PROFILE:-release}" --target "$triple" -p bramble | tail -n 1)
 [[ -e $package ]] || fail "cargo-deb produced no package"
 
 case $triple in

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Run user journeys against the output of `make dist`, under QEMU. Requires root.
+# Run user journeys against the output of `make dist` or `make dist-fast`, under QEMU. Requires root.
 #
 #   tests/acceptance/run.sh [JOURNEY...]     image network volumes package package-docker lab arm; default: all
 #
@@ -47,7 +47,8 @@ prepare() {
 for journey in "${journeys[@]}"; do
     [[ " image network volumes package package-docker lab arm boot timing " == *" $journey "* ]] ||
         fail "there is no journey '$journey'; choose image, network, volumes, package, package-docker, lab or arm"
-    [[ $journey == boot || -e $TARGET_DIR/dist/SHA256SUMS ]] || fail "there is no release; run 'make dist' first"
+    [[ $journey == boot || -e $TARGET_DIR/dist/SHA256SUMS ]] || fail "there is no release; run 'make dist-fast' first"
+    [[ $journey != timing || ! -e $TARGET_DIR/dist/FAST-BUILD ]] || fail "timings need the output of 'make dist'"
 done
 [[ $(uname -m) == x86_64 ]] || fail "the journeys run on x86_64 hosts only"
 as_root=()
