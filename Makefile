@@ -6,6 +6,10 @@ export PATH := $(HOME)/.cargo/bin:$(PATH)
 ROOT := $(if $(filter 0,$(shell id -u)),,sudo --preserve-env=CI,PATH)
 # Concurrent compilers, or virtual machines.
 export JOBS ?= 2
+# `make test`, `make test-full` and `make stress`: run only the tests whose names contain one of these words.
+TEST ?=
+# `make stress`: the number of runs.
+RUNS ?= 20
 # Arguments of `make run`, `make bench` and `make screenshots`.
 ARGS ?=
 # `make dist`: the CPUs to build for, and the URL at which the release will be published.
@@ -25,9 +29,9 @@ FROM ?= 1
 SEED ?=
 CASES ?= 250
 
-.PHONY: run help install dist dist-fast check test test-boot acceptance bench soak lint fix
-.PHONY: build release cross deb test-vm test-arm fuzz verify deny advisories cargo-deny
-.PHONY: soak-simulation soak-corruption screenshots
+.PHONY: run help install dist dist-fast check test test-full stress test-boot acceptance bench soak lint fix
+.PHONY: build release cross deb test-vm test-arm fuzz fuzz-check verify deny advisories
+.PHONY: soak-simulation soak-properties soak-corruption screenshots
 
 run: build ## Build an unoptimised binary and start a node (default)
 	@$(ROOT) $$(cat target/bramble-path) up $(ARGS)
@@ -44,16 +48,23 @@ dist-fast: ## Build the same files without link-time optimisation, for `make acc
 check: ## Check formatting and lints, and run the unit tests; needs no root
 	@cross/prerequisites.sh check
 	cargo fmt --all --check
-	env -u CI RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/lint/clippy.sh" \
-		cargo test --locked -j $(JOBS) --workspace --exclude bramble-simulation --lib --bins --test cluster --test tidy
+	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/lint/clippy.sh" cargo test --locked -j $(JOBS)
 
-test: ## Run all tests that need no virtual machine
-	@tests/run.sh
+test: ## Run the unit tests, real containers, clusters with faults and a short simulation
+	@tests/run.sh $(if $(TEST),any $(TEST),quick --label-flaky)
+
+# `make test test-full` runs no test twice.
+test-full: ## Also test with third-party clients and servers, a browser, databases and earlier releases
+	@tests/run.sh $(if $(filter test,$(MAKECMDGOALS)),extra,full) $(or $(TEST),--label-flaky)
+
+stress: ## Run the tests that match TEST=name 20 times under CPU load
+	@[[ -n "$(TEST)" ]] || { echo "usage: make stress TEST=name [RUNS=20]" >&2; exit 2; }
+	@PROPTEST_RNG_SEED=random tests/run.sh any --repeat $(RUNS) --cpu-load $(TEST)
 
 test-boot: ## Boot the x86 node image under QEMU and test it
 	@tests/vm/suite.sh boot
 
-acceptance: ## Run the user journeys on the output of `make dist`
+acceptance: ## Run the user journeys on the output of `make dist` or `make dist-fast`
 	@tests/acceptance/run.sh $(JOURNEY)
 
 bench: release ## Measure speed and memory
@@ -68,7 +79,8 @@ bench: release ## Measure speed and memory
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *jobs* ]] || \
 		cargo run --quiet --locked --release -j $(JOBS) -p bramble-core --example due
 	@if [[ "$(ARGS)" == *--only* ]]; then :; \
-	elif [[ -e $${CARGO_TARGET_DIR:-target}/dist/SHA256SUMS ]]; then tests/acceptance/run.sh timing; \
+	elif dist=$${CARGO_TARGET_DIR:-target}/dist; [[ -e $$dist/SHA256SUMS && ! -e $$dist/FAST-BUILD ]]; \
+	then tests/acceptance/run.sh timing; \
 	else echo "The node image was not measured: run 'make dist TARGETS=x86_64' first."; fi
 
 screenshots: release
@@ -76,17 +88,18 @@ screenshots: release
 	tests/conformance/install.sh page target/conformance
 	$(ROOT) python3 tests/bench/screenshots.py $$(cat target/bramble-path) $(ARGS)
 
-soak: soak-simulation $(if $(SEED),,soak-corruption) ## Run many simulation seeds and the corruption sweep
+soak: soak-simulation $(if $(SEED),,soak-properties soak-corruption) ## Run many seeds and corruption cases
 
 lint: ## Lint the Rust code and all scripts
-	@cross/prerequisites.sh test
 	tests/lint/run.sh
 	cargo fmt --all --check
 	cargo clippy --locked -j $(JOBS) --workspace --all-targets -- -D warnings
+	cargo clippy --locked -j $(JOBS) --workspace --test e2e -- -D warnings
 
 fix: ## Format the code and apply clippy's suggestions
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty
+	cargo clippy --workspace --test e2e --fix --allow-dirty
 
 help: ## Show this list
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -124,28 +137,27 @@ fuzz:
 	@cross/prerequisites.sh fuzz
 	tests/fuzz/run.sh $(FUZZ_SECONDS)
 
+fuzz-check:
+	@tests/fuzz/check.sh
+
 # --workspace gives dependencies the same features as in tests/build.sh, which avoids a rebuild.
 soak-simulation:
-	@cross/prerequisites.sh test
+	@cross/prerequisites.sh check
 	cargo test --locked -j $(JOBS) --workspace --test simulation -- \
 		$(if $(SEED),--seed $(SEED) --trace,--seeds $(SEEDS) --from $(FROM))
 
+soak-properties:
+	@PROPTEST_RNG_SEED=random tests/run.sh quick --repeat 5 bramble_ cluster:: --skip netns::
+
 soak-corruption:
-	@cross/prerequisites.sh test
-	tests/build.sh
-	BRAMBLE_CORRUPTION_CASES=$(CASES) tests/run-as-root.sh cargo test --locked -j $(JOBS) --workspace \
-		--exclude bramble-simulation --test netns -- corruption:: --nocapture
+	@BRAMBLE_CORRUPTION_CASES=$(CASES) tests/run.sh any --show-output --timeout 86400 netns::corruption::
 
 verify: FUZZ_SECONDS = 30
-verify: lint deny advisories test fuzz
+verify: lint deny advisories test-full fuzz
 
-deny: cargo-deny
-	cargo deny check bans licenses sources
+deny:
+	@tests/lint/deny.sh bans licenses sources
 
 # Separate from `deny`, because it downloads the advisory database.
-advisories: cargo-deny
-	cargo deny check advisories
-
-# A debug build takes half as long, and the tool runs for only seconds.
-cargo-deny:
-	@command -v cargo-deny >/dev/null || cargo install --locked --debug -j $(JOBS) cargo-deny
+advisories:
+	@tests/lint/deny.sh advisories

@@ -21,7 +21,7 @@ triple=$(basename "$(dirname "$(dirname "$binary")")")
 manual=target/manual
 rm -rf "$manual" && mkdir -p "$manual"
 here=${BRAMBLE_HOST:-$binary}
-"$here" --version >/dev/null 2>&1 || { tests/build.sh programs >&2 && here=target/debug/bramble; }
+"$here" --version >/dev/null 2>&1 || { tests/build.sh --bin bramble --test tidy >&2 && here=target/debug/bramble; }
 "$here" manual "$manual"
 # The main page is not generated; see cross/deb/bramble.1.
 rm "$manual/bramble.1"

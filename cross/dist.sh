@@ -53,7 +53,7 @@ build_binaries() {
 host_binary() {
     local released
     released=$out/$1-$version-$(uname -m)
-    [[ -x $released ]] || { tests/build.sh programs >&2 && released=$target/debug/$1; }
+    [[ -x $released ]] || { tests/build.sh --bin "$1" --test tidy >&2 && released=$target/debug/$1; }
     echo "$released"
 }
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Install the missing prerequisites for a purpose:
-# run | check | test | lint | fresh | fuzz | vm | lab | image | deb | acceptance | file-servers | bench |
-# screenshots | cross-TARGET | emulate-TARGET.
+# run | test | test-full | lint | fresh | fuzz | vm | lab | image | deb | acceptance | file-servers |
+# bench | screenshots | cross-TARGET | emulate-TARGET.
 # Supports Debian, Ubuntu and Raspberry Pi OS. On other systems, it lists the missing packages.
 set -euo pipefail
 
@@ -32,7 +32,7 @@ if [[ $(printf '%s\n' "$rust_least" "${rust_here:-0}" | sort -V | head -n 1) != 
     exit 1
 fi
 case $purpose in
-run | test | bench | screenshots)
+run | bench | screenshots)
     if [[ $(id -u) -ne 0 ]] && ! command -v sudo >/dev/null; then
         echo "Containers need root: run this as root, or install sudo." >&2
         exit 1
@@ -71,19 +71,17 @@ compiler_for() {
 }
 
 case $purpose in
-check | test | bench | screenshots)
-    need busybox busybox-static "test images"
-    ;;&
 test | bench | screenshots)
-    need python3 python3 "reports"
+    need busybox busybox-static "test images"
+    need python3 python3 "test servers and reports"
     need tc iproute2 "slows links down while testing"
     need nsenter util-linux "enters the networks of hosts while testing"
     need iptables iptables "sets up a firewall like Docker's while testing"
     ;;&
-check | test | image | vm)
+test | image | vm)
     need fsck.vfat dosfstools "checks the file systems of images"
     ;;&
-check | test | vm)
+vm)
     need cpio cpio "packs and reads an initramfs"
     ;;&
 image | vm)
@@ -94,17 +92,21 @@ image | vm)
     need xz xz-utils "compresses images"
     ;;&
 test)
-    need docker-registry docker-registry "a third-party registry to pull from"
-    need skopeo skopeo "creates test images in every format"
-    need htpasswd apache2-utils "the registry's users"
     need ssh-keygen openssh-client "keys of a lab"
-    need openssl openssl "the registry's certificates"
+    need openssl openssl "test certificates"
     need zstd zstd "compressed archives"
     need bzip2 bzip2 "compressed archives"
     need xz xz-utils "compressed archives"
     need zip zip "compressed archives"
-    need setpriv util-linux "stops servers when their test exits"
+    need setpriv util-linux "stops a test when its runner exits"
     need faketime faketime "a node that boots with a wrong clock"
+    need btrfs btrfs-progs "stores replicated volumes"
+    need setfattr attr "extended attributes in volumes"
+    ;;
+test-full)
+    need docker-registry docker-registry "a third-party registry to pull from"
+    need skopeo skopeo "creates test images in every format"
+    need htpasswd apache2-utils "the registry's users"
     need haproxy haproxy "a load balancer fed from the task list"
     need dnsmasq dnsmasq-base "a DNS server that runs as an app"
     need nghttpd nghttp2-server "an HTTP/2-only server, like gRPC servers"
@@ -117,8 +119,6 @@ test)
     need_pip "installs a third-party client for the tests"
     need chromium chromium "a browser for the web UI tests"
     need buildah buildah "builds the image of a Compose service"
-    need btrfs btrfs-progs "stores replicated volumes"
-    need setfattr attr "extended attributes in volumes"
     need sqlite3 sqlite3 "a database that writes to a replicated volume"
     need pg_ctlcluster postgresql "a database that writes to a replicated volume"
     need etcd etcd-server "the reference for the key-value endpoint"
@@ -238,8 +238,9 @@ if [[ $(id -u) -ne 0 ]]; then
     fi
     as_root=(sudo)
 fi
-echo "Installing: ${packages[*]}"
-"${as_root[@]}" apt-get update -q
+say
+echo "Installing them with apt-get." >&2
+"${as_root[@]}" apt-get update -q >&2
 # Debian's QEMU packages conflict with those of other releases. If qemu-utils came from backports, install
 # the same version of the new packages. If no source has that version, replace qemu-utils with the release's
 # version.
@@ -287,7 +288,7 @@ if [[ ${#quiet_services[@]} -gt 0 ]]; then
     trap '"${as_root[@]}" systemctl unmask --quiet "${quiet_services[@]}"' EXIT
 fi
 "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
-    apt-get install -y -q --no-install-recommends --no-remove --allow-downgrades "${packages[@]}"
+    apt-get install -y -q --no-install-recommends --no-remove --allow-downgrades "${packages[@]}" >&2
 if [[ ${#quiet_services[@]} -gt 0 ]]; then
     "${as_root[@]}" systemctl unmask --quiet "${quiet_services[@]}"
     trap - EXIT

@@ -1,42 +1,43 @@
 #!/usr/bin/env bash
-# Build the previous release in test configuration and print the path of its binary. Prints nothing outside
-# a git repository or in a clone without history.
+# Build debug binaries of the releases in releases.txt, once, and link them into target/releases.
 #
-#   cross/previous.sh [REVISION]     build this revision instead
+#   cross/previous.sh [NAME...]     default: all
+#
+# A source archive or a shallow clone lacks these commits, and the tests that need them are then skipped.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH"
-target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)
-# The baseline release until a version is tagged (vX.Y.Z).
-first=73be8eb
-# Search from HEAD^, so that a release is not its own predecessor. safe.directory allows a checkout owned by
-# another user.
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+releases=$target/releases
+mkdir -p "$releases"
+# safe.directory allows a checkout owned by another user.
 git() { command git -c safe.directory='*' "$@"; }
-revision=${1:-$(git describe --tags --abbrev=0 --match 'v[0-9]*' 'HEAD^' 2>/dev/null ||
-    git rev-parse --verify --quiet "$first^{commit}" || true)}
-[[ -n $revision ]] || exit 0
-commit=$(git rev-parse --verify --quiet "$revision^{commit}") || {
-    echo "cross/previous.sh: unknown revision $revision" >&2
-    exit 1
-}
-binary=$target/previous/bramble-$commit
-if [[ ! -x $binary ]]; then
-    source=$target/previous/source
+
+build() {
+    local commit=$1 source=$releases/source
     rm -rf "$source"
-    mkdir -p "$source"
+    mkdir "$source"
     git archive "$commit" | tar -x -C "$source"
-    # Share the target directory, so that unchanged dependencies build once. Change the version, because
-    # cargo identifies workspace packages by name and version rather than by path.
+    # Cargo identifies workspace packages by name and version rather than by path.
     sed -i -E '0,/^version = "([^"]*)"/s//version = "\1-previous"/' "$source/Cargo.toml"
-    # Include one test so that dependencies get their test features (tests/build.sh). Unset the wrapper,
-    # because current lints do not apply to old code.
-    env -u RUSTC_WORKSPACE_WRAPPER CARGO_TARGET_DIR="$target" cargo build ${JOBS:+-j "$JOBS"} --workspace \
-        --exclude bramble-simulation --bin bramble --test tidy \
-        --manifest-path "$source/Cargo.toml" >&2
-    cp "$target/debug/bramble" "$binary.new"
-    mv "$binary.new" "$binary"
+    # Reuse the dependencies of tests/build.sh without overwriting its binaries, which may be in use. Unset
+    # the wrapper, because current lints do not apply to old code.
+    env -u RUSTC_WORKSPACE_WRAPPER CARGO_BUILD_BUILD_DIR="$target" CARGO_TARGET_DIR="$source/target" \
+        CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build ${JOBS:+-j "$JOBS"} --workspace \
+        --exclude bramble-simulation --bin bramble --test tidy --manifest-path "$source/Cargo.toml"
+    mv "$source/target/debug/bramble" "$releases/bramble-$commit"
     rm -rf "$source"
-    # Restore the current version's binary for the tests.
-    tests/build.sh >&2
-fi
-echo "$binary"
+}
+
+exec 9> "$releases/lock"
+flock 9
+mapfile -t names < <(awk '!/^#/ { print $1 }' cross/releases.txt)
+[[ $# -eq 0 ]] || names=("$@")
+for name in "${names[@]}"; do
+    commit=$(sed -n "s/^$name //p" cross/releases.txt)
+    [[ -n $commit ]] || { echo "cross/releases.txt has no release '$name'" >&2 && exit 2; }
+    if [[ ! -x $releases/bramble-$commit ]] && git cat-file -e "$commit^{commit}" 2>/dev/null; then
+        build "$commit"
+    fi
+    ln -sf "bramble-$commit" "$releases/$name"
+done

@@ -2,13 +2,13 @@
 # Check that this host can build bramble after `cross/prerequisites.sh PURPOSE`: compile a C file and link a
 # small static binary with the compiler, flags and libraries of the real build.
 #
-#   tests/links.sh run | test | cross-TARGET
+#   tests/links.sh run | cross-TARGET
 set -euo pipefail
 cd "$(dirname "$0")/.."
-purpose=${1:?run, test or cross-TARGET}
+purpose=${1:?run or cross-TARGET}
 cross/prerequisites.sh "$purpose"
 # A second run must find everything that the first one installed.
-left=$(cross/prerequisites.sh "$purpose")
+left=$(cross/prerequisites.sh "$purpose" 2>&1)
 [[ -z $left ]] || { echo "a second run installed packages again: $left" >&2; exit 1; }
 target=
 [[ $purpose != cross-* ]] || target=${purpose#cross-}

@@ -1,46 +1,65 @@
 #!/usr/bin/env bash
-# Run every test that needs no virtual machine (`make test`), and print a summary.
+# Install what the tests need, build them, and run them as root.
 #
-# The simulation uses virtual time, so it runs at idle priority beside the other tests. If IDLE is set,
-# that command runs after it at the same priority.
+#   tests/run.sh TIER [RUNNER-OPTION...] [FILTER...]
+#
+# TIER is `quick` (make test), `full` (make test-full), or `extra`: only the tests that `full` adds. With
+# `any`, the filters select from all tests, but only the prerequisites of `quick` are installed.
+# `tests/run.sh any --help` lists the runner's options.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-export PATH="$HOME/.cargo/bin:$PATH" JOBS=${JOBS:-2}
-target=${CARGO_TARGET_DIR:-target}
-logs=$target/test-logs
-begun=$SECONDS
+tier=${1:?usage: tests/run.sh quick|full|extra|any [OPTION...] [FILTER...]}
+shift
+export PATH="$HOME/.cargo/bin:$PATH:/usr/sbin:/sbin"
+# Property tests use the same cases in every run, unless the seed is `random`.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
+[[ $PROPTEST_RNG_SEED != random ]] || unset PROPTEST_RNG_SEED
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+logs=$target/test-logs/$tier
+rm -rf "$logs"
 mkdir -p "$logs"
 
-cross/prerequisites.sh test
-# Install the clients before anything runs as root, so that the current user owns them. If there is no
-# network, the tests report it.
-for client in python npm; do
-    tests/conformance/install.sh "$client" "$target/conformance" || true
-done
-tests/build.sh
-BRAMBLE_PREVIOUS=$(cross/previous.sh)
-export BRAMBLE_PREVIOUS
-
-# Build this first: at idle priority it would hold cargo's build lock and block the other tests.
-cargo test --locked -j "$JOBS" --workspace --test simulation --no-run
-simulate() {
-    cargo test --locked -j "$JOBS" --workspace --test simulation
-    bash -c "${IDLE:-}"
+# stage NAME COMMAND...: run a command, and record its times for the summary.
+stage() {
+    local name=$1 TIMEFORMAT='%1R %1U %1S'
+    shift
+    echo "== $name"
+    { time "$@" 2>&3; } 3>&2 2> "$logs/time"
+    awk -v name="$name" '{ printf "%7.1f s %7.1f s  %s\n", $1, $2 + $3, name }' "$logs/time" >> "$logs/stages"
 }
-export -f simulate
-setsid tests/idle.sh bash -euc simulate > "$logs/simulation.log" 2>&1 < /dev/null &
-simulation=$!
-trap 'kill -- "-$simulation" 2>/dev/null || true' EXIT
-tests/run-as-root.sh cargo test --locked -j "$JOBS" --workspace --exclude bramble-simulation \
-    --no-fail-fast 2>&1 | tee "$logs/tests.log"
-wait "$simulation" || { cat "$logs/simulation.log" >&2; exit 1; }
-trap - EXIT
-grep -v Compiling "$logs/simulation.log"
 
-passed=$(sed -n 's/^test result: ok\. \([0-9]*\) passed.*/\1/p' "$logs/tests.log" |
-    awk '{ sum += $1 } END { print sum + 0 }')
-more=$(grep -c '^test .* \.\.\. ok (' "$logs/tests.log" || true)
-printf '\nAll passed: %s tests and the simulation, in %s min.\n' \
-    "$((passed + more))" "$(((SECONDS - begun + 59) / 60))"
-# List the skipped tests with their reasons.
-grep -h SKIPPED "$logs/tests.log" || true
+install_for_full_tier() {
+    local client
+    cross/prerequisites.sh test-full
+    # Install the clients before anything runs as root, so that the current user owns them. A client that
+    # cannot be installed makes its tests skip.
+    for client in python dcos shpkpr chronos etcd page npm compose mesos; do
+        tests/conformance/install.sh "$client" "$target/conformance" || true
+    done
+}
+
+build() {
+    tests/build.sh --message-format json-render-diagnostics "$@" >> "$logs/cargo.json"
+}
+
+stage packages cross/prerequisites.sh test
+stage "build of the binaries" build --bins --test e2e
+stage "build of the unit tests" build --tests
+if [[ $tier == full || $tier == extra ]]; then
+    stage "third-party software" install_for_full_tier
+    stage "build of earlier releases" cross/previous.sh
+fi
+
+as_root=()
+if [[ $(id -u) -ne 0 ]]; then
+    if command -v sudo >/dev/null; then
+        # sudo would replace PATH and remove the other variables.
+        mapfile -t variables < <(env | grep -E '^(BRAMBLE_|PROPTEST_|RUST_|CI=|PATH=|TMPDIR=)')
+        as_root=(sudo env "${variables[@]}")
+    else
+        echo "sudo is not installed, so the tests that need root will be skipped." >&2
+    fi
+fi
+runner=$(sed -n 's|.*"executable":"\([^"]*/e2e-[^"]*\)".*|\1|p' "$logs/cargo.json")
+exec "${as_root[@]}" "$runner" --tier "${tier/any/full}" --cargo-messages "$logs/cargo.json" \
+    --logs "$logs" --stages "$logs/stages" ${SLOTS:+--slots "$SLOTS"} "$@"

@@ -15,7 +15,7 @@ mod wireguard;
 
 pub use cluster_address::self_test as cluster_address_self_test;
 pub use control::main;
-#[cfg(fuzzing)]
+#[cfg(feature = "fuzzing")]
 pub use dns::handle_fuzz_query;
 pub use overlay::self_test as overlay_self_test;
 pub use services::self_test;

@@ -103,11 +103,9 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn localhost_replies_to_pings() {
-        if Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4)).is_err() {
-            eprintln!("not root: pings are not tested");
-            return;
-        }
+        bramble_skip::require_root();
         for loopback in [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)] {
             timeout(Duration::from_secs(5), ping(loopback)).await.expect("a response");
         }

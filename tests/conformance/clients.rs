@@ -1,73 +1,62 @@
 //! Strict third-party clients, which raise an error on any unknown key in a response.
 
-use bramble_tests::{BusyboxImage, Client, Node, can_run_containers, succeed};
+use bramble_tests::{BusyboxImage, Client, Node, e2e, succeed};
 
 /// Runs one script against a new node, and checks that it leaves nothing behind on the host.
-fn run_client(client: fn(&str) -> Option<Client>, script: &str) {
-    if !can_run_containers(script) {
-        return;
-    }
-    let Some(client) = client(script) else { return };
+fn run_client(client: fn() -> Client, script: &str) {
+    let client = client();
     let node = Node::start();
     client.run(&node, script);
     node.wait_clean();
 }
 
-#[test]
+#[e2e(full)]
 fn the_pypi_client_manages_apps() {
     run_client(Client::python, "apps.py");
 }
 
-#[test]
+#[e2e(full)]
 fn the_pypi_client_manages_tasks_deployments_and_the_queue() {
     run_client(Client::python, "tasks.py");
 }
 
-#[test]
+#[e2e(full)]
 fn the_chronos_client_manages_jobs() {
-    let test = "the client of Chronos";
-    if !can_run_containers(test) {
-        return;
-    }
-    let Some(client) = Client::chronos(test) else { return };
+    let client = Client::chronos();
     let node = Node::builder().arg("--chronos").arg("127.0.0.1:4400").start();
     node.load(&BusyboxImage::new("tool", &["sh", "-c", "exit 0"]));
     client.run_at(&node, "jobs.py", "http://127.0.0.1:4400");
     node.wait_clean();
 }
 
-#[test]
+#[e2e(full)]
 fn the_npm_client_manages_apps_and_receives_events() {
     run_client(Client::npm, "client.js");
 }
 
-#[test]
+#[e2e(full)]
 fn the_pypi_client_manages_groups() {
     run_client(Client::python, "groups.py");
 }
 
-#[test]
+#[e2e(full)]
 fn the_pypi_client_makes_the_leader_step_down() {
     run_client(Client::python, "leader.py");
 }
 
-#[test]
+#[e2e(full)]
 fn the_pypi_client_receives_every_event() {
     run_client(Client::python, "events.py");
 }
 
-#[test]
+#[e2e(full)]
 fn the_dcos_cli_lists_nodes_tasks_and_apps() {
     run_client(Client::dcos, "verbs.py");
 }
 
-#[test]
+#[e2e(full)]
 fn the_web_ui_works_in_a_browser() {
-    let test = "the web UI";
-    if !can_run_containers(test) {
-        return;
-    }
-    let Some(client) = Client::browser(test) else { return };
+    let client = Client::browser();
     let node = Node::start();
     let archive = BusyboxImage::new("redis", &["sleep", "1000"]).save(node.root());
     let mut command = client.command(&node, "walk.py");
@@ -75,13 +64,9 @@ fn the_web_ui_works_in_a_browser() {
     println!("{}", succeed(command));
 }
 
-#[test]
+#[e2e(full)]
 fn a_remote_client_uses_basic_auth() {
-    let test = "a client with a password";
-    if !can_run_containers(test) {
-        return;
-    }
-    let Some(client) = Client::python(test) else { return };
+    let client = Client::python();
     let mut node = Node::builder().prepare();
     node.connect("10.97.0.1/24");
     node.up();

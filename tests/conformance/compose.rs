@@ -3,7 +3,7 @@
 //! Each project must give the same definition as the single file that `docker-compose config`
 //! resolves it to.
 
-use bramble_tests::{Client, Node};
+use bramble_tests::{Client, Node, e2e};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -169,9 +169,9 @@ fn apps(node: &Node, directory: &Path, arguments: &[&str]) -> Result<Vec<Value>,
     Ok(apps)
 }
 
-#[test]
+#[e2e(full)]
 fn generated_projects_resolve_as_in_docker_compose() {
-    let Some(compose) = Client::docker_compose("Compose files") else { return };
+    let compose = Client::docker_compose();
     let (node, mut compared) = (Node::start(), 0);
     for seed in 0..PROJECTS {
         let directory = node.root().join(format!("project{seed}"));
@@ -214,9 +214,9 @@ fn generated_projects_resolve_as_in_docker_compose() {
     assert!(compared > PROJECTS * 3 / 4, "only {compared} projects were valid");
 }
 
-#[test]
+#[e2e(full)]
 fn the_list_of_keys_is_that_of_the_schema_in_docker_compose() {
-    let Some(compose) = Client::docker_compose("the Compose schema") else { return };
+    let compose = Client::docker_compose();
     let program = std::fs::read(compose.path("docker-compose")).expect("it is readable");
     let program = String::from_utf8_lossy(&program);
     let id = program.find(r#""$id": "compose_spec.json""#).expect("the schema is embedded");

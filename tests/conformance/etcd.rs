@@ -1,17 +1,19 @@
 //! The key-value endpoint, compared with etcd and used by etcd's clients.
 
-use bramble_tests::{Client, Node, Server, can_run_containers, has_tools, succeed};
+use bramble_tests::{Client, Node, Server, e2e, require_programs, succeed};
 use serde_json::json;
 
-fn start(write_rate: &str) -> Option<(Client, Node)> {
-    let can_run = can_run_containers("etcd") && has_tools("etcd", &["etcd", "etcdctl"]);
-    let client = can_run.then(|| Client::etcd("etcd"))??;
-    Some((client, Node::builder().arg("--host-kv").arg("--kv-write-rate").arg(write_rate).start()))
+fn start(write_rate: &str) -> (Client, Node) {
+    require_programs(&["etcd", "etcdctl"]);
+    (
+        Client::etcd(),
+        Node::builder().arg("--host-kv").arg("--kv-write-rate").arg(write_rate).start(),
+    )
 }
 
-#[test]
+#[e2e(full)]
 fn random_requests_get_the_same_responses_as_from_etcd() {
-    let Some((client, node)) = start("0") else { return };
+    let (client, node) = start("0");
     let url = "http://127.0.0.1:12379";
     let mut etcd = Server::command(&node, "etcd");
     etcd.args(["--enable-v2", "--listen-client-urls", url, "--advertise-client-urls", url]);
@@ -22,15 +24,15 @@ fn random_requests_get_the_same_responses_as_from_etcd() {
     println!("{}", succeed(script));
 }
 
-#[test]
+#[e2e(full)]
 fn python_etcd_works_including_locks() {
-    let Some((client, node)) = start("200") else { return };
+    let (client, node) = start("200");
     client.run(&node, "client.py");
 }
 
-#[test]
+#[e2e(full)]
 fn a_client_beyond_a_limit_gets_an_error_and_affects_no_other_key_space() {
-    let Some((client, node)) = start("20") else { return };
+    let (client, node) = start("20");
     let app = json!({"id": "other", "cmd": "exec sleep 1000", "cpus": 0.1, "mem": 64,
         "labels": {"BRAMBLE_KV": "true"}, "networks": [{"mode": "container/bridge"}]});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
@@ -40,9 +42,9 @@ fn a_client_beyond_a_limit_gets_an_error_and_affects_no_other_key_space() {
     assert_eq!(node.succeeds(&["exec", "other", "--", "sh", "-c", line]), "b\n/a\n");
 }
 
-#[test]
+#[e2e(full)]
 fn etcdctl_works_in_a_task() {
-    let Some((_, node)) = start("200") else { return };
+    let (_, node) = start("200");
     let script = r#"set -e; export ETCDCTL_API=2
         etcdctl cluster-health | tail -n 1
         etcdctl member list | grep -o 'clientURLs=.*'

@@ -1,15 +1,14 @@
 //! Unmodified Mesos frameworks run real work.
 
-use bramble_tests::{BusyboxImage, Client, Node, can_run_containers, has_tools, succeed};
+use bramble_tests::{BusyboxImage, Client, Node, e2e, require_programs, succeed};
 
-fn start(client: fn(&str) -> Option<Client>) -> Option<(Client, Node)> {
-    let client = can_run_containers("frameworks").then(|| client("frameworks"))??;
-    Some((client, Node::builder().arg("--allow-host-volumes").start()))
+fn start(client: fn() -> Client) -> (Client, Node) {
+    (client(), Node::builder().arg("--allow-host-volumes").start())
 }
 
-#[test]
+#[e2e(full)]
 fn toil_runs_a_workflow_in_its_own_executor() {
-    let Some((client, node)) = start(Client::mesos) else { return };
+    let (client, node) = start(Client::mesos);
     let (installation, jobs) = (client.path(""), node.root().join("jobs"));
     std::fs::create_dir(&jobs).unwrap();
     let (read_only, writable) =
@@ -28,17 +27,17 @@ fn toil_runs_a_workflow_in_its_own_executor() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e(full)]
 fn task_processing_runs_containers_and_reads_their_logs() {
-    let Some((client, node)) = start(Client::mesos) else { return };
+    let (client, node) = start(Client::mesos);
     node.load(&BusyboxImage::new("tool", &["sh"]));
     client.run(&node, "yelp.py");
     node.wait_clean();
 }
 
-#[test]
+#[e2e(full)]
 fn avmesos_logs_in_from_another_address() {
-    let Some((client, node)) = start(Client::mesos) else { return };
+    let (client, node) = start(Client::mesos);
     node.connect("10.97.0.1/24");
     let added = node.bramble_with_input(&["user", "add", "joe", "operate"], b"long-password");
     assert!(added.status.success(), "{added:?}");
@@ -47,9 +46,9 @@ fn avmesos_logs_in_from_another_address() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e(full)]
 fn mesos_framework_runs_tasks_with_ports() {
-    let Some((client, node)) = start(Client::npm) else { return };
+    let (client, node) = start(Client::npm);
     std::fs::create_dir(node.root().join("logs")).unwrap();
     let mut command = client.command(&node, "framework.js");
     command.current_dir(node.root());
@@ -57,13 +56,11 @@ fn mesos_framework_runs_tasks_with_ports() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn greedy_frameworks_converge_to_their_drf_shares() {
-    if !can_run_containers("frameworks") || !has_tools("frameworks", &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let node = Node::builder().arg("--resources=cpus:9;mem:18000").start();
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/bench/frameworks.py");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/bench/frameworks.py");
     let mut command = node.inside("python3");
     command.args(["-B", script, "http://localhost:8080"]);
     println!("{}", succeed(command));

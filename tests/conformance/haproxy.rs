@@ -3,7 +3,7 @@
 //! every change.
 
 use bramble_tests::{
-    BusyboxImage, Node, Server, bramble, can_run_containers, eventually, has_tools, succeed,
+    BusyboxImage, Node, Server, bramble, e2e, eventually, require_programs, succeed,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -110,11 +110,9 @@ fn scale(node: &Node, app: &str, instances: usize) -> Vec<Value> {
     node.running(app, instances)
 }
 
-#[test]
+#[e2e(full)]
 fn requests_reach_every_instance_and_follow_scaling() {
-    if !can_run_containers("haproxy") || !has_tools("haproxy", &["haproxy"]) {
-        return;
-    }
+    require_programs(&["haproxy"]);
     let node = start_networked_node();
     let web = json!({"id": "shop/web", "instances": 2, "cpus": 0.1, "mem": 16, "ports": [9080],
         "cmd": "echo $PORT0 >index.html; exec busybox httpd -f -p $PORT0"});
@@ -151,11 +149,9 @@ fn requests_reach_every_instance_and_follow_scaling() {
     eventually("no backend for the port", || page(&node, 9080).is_none().then_some(()));
 }
 
-#[test]
+#[e2e(full)]
 fn requests_reach_bridged_containers() {
-    if !can_run_containers("haproxy, bridge") || !has_tools("haproxy", &["haproxy"]) {
-        return;
-    }
+    require_programs(&["haproxy"]);
     let node = start_networked_node();
     let script = "echo $HOST $PORT_80 >/www/index.html; exec httpd -f -p 80 -h /www";
     load(&node, &BusyboxImage::new("bramble-test/bridged:1", &["sh", "-c", script]));
@@ -170,11 +166,9 @@ fn requests_reach_bridged_containers() {
     assert_served_by(&node, 9081, &expected);
 }
 
-#[test]
+#[e2e(full)]
 fn the_haproxy_command_keeps_haproxy_up_to_date() {
-    if !can_run_containers("bramble haproxy") || !has_tools("bramble haproxy", &["haproxy"]) {
-        return;
-    }
+    require_programs(&["haproxy"]);
     let node = start_networked_node();
     let web = json!({"id": "shop/web", "instances": 2, "cpus": 0.1, "mem": 16, "ports": [9082],
         "labels": {"BRAMBLE_SERVICE": "off"},

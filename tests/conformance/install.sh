@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Install a client that the conformance tests drive, or a peer of the benchmarks, into its own directory
-# below DIRECTORY. The versions are pinned beside this script.
+# Install a client that the conformance tests drive, a peer of the benchmarks, or a linter, into its own
+# directory below DIRECTORY. The versions are pinned beside this script.
 set -euo pipefail
 
-client=${1:?python, dcos, shpkpr, chronos, etcd, page, npm, compose, mesos or nomad}
+client=${1:?python, dcos, shpkpr, chronos, etcd, page, npm, compose, mesos, nomad or cargo-deny}
 directory=${2:?a directory}
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$directory"
@@ -15,7 +15,7 @@ case $client in
 python | dcos | shpkpr | chronos | etcd | mesos) pins=("$here/$client/requirements.txt") ;;
 page) pins=("$here/page/requirements.txt" "$here/page/package.json" "$here/page/package-lock.json") ;;
 npm) pins=("$here/npm/package.json" "$here/npm/package-lock.json") ;;
-compose | nomad) pins=("$here/$client/version") ;;
+compose | nomad | cargo-deny) pins=("$here/$client/version") ;;
 *) echo "no such client: $client" >&2 && exit 2 ;;
 esac
 wanted=$(cat "${pins[@]}" | sha256sum)
@@ -55,15 +55,11 @@ mesos)
     echo "$wanted" >"$place/pins"
     exit
     ;;
-compose)
-    # Debian 12 has only version 1, which follows other rules.
-    conda_forge "$place.new/prefix" --no-deps "docker-compose=$(<"${pins[0]}")"
-    cp "$place.new/prefix/bin/docker-compose" "$place.new/"
-    rm -r "$place.new/prefix"
-    ;;
-nomad)
-    conda_forge "$place.new/prefix" --no-deps "nomad=$(<"${pins[0]}")"
-    cp "$place.new/prefix/bin/nomad" "$place.new/"
+compose | nomad | cargo-deny)
+    # Debian 12 has only version 1 of Docker Compose, which follows other rules.
+    program=${client/compose/docker-compose}
+    conda_forge "$place.new/prefix" --no-deps "$program=$(<"${pins[0]}")"
+    cp "$place.new/prefix/bin/$program" "$place.new/"
     rm -r "$place.new/prefix"
     ;;
 npm | page)

@@ -4,7 +4,7 @@
 //!
 //! It supports only apps in a deployment group, without virtual hosts or TLS.
 
-use crate::haproxy::DEFAULTS;
+use crate::conformance::haproxy::DEFAULTS;
 use bramble_tests::{EVENTUALLY_TIMEOUT, Node, Server, eventually, request};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

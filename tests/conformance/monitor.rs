@@ -1,10 +1,9 @@
 //! Prometheus finds tasks with its Marathon service discovery and scrapes them at the discovered
 //! addresses.
 
-use crate::haproxy::start_networked_node;
-use bramble_tests::{Node, Server, can_run_containers, eventually, has_tools, succeed};
+use crate::conformance::haproxy::start_networked_node;
+use bramble_tests::{Node, Server, e2e, eventually, repository_path, require_programs, succeed};
 use serde_json::{Value, json};
-use std::path::Path;
 use std::process::Command;
 
 const CONFIGURATION: &str = "\
@@ -14,11 +13,9 @@ scrape_configs:
   marathon_sd_configs: [{servers: ['http://localhost:8080'], refresh_interval: 1s}]
 ";
 
-#[test]
+#[e2e(full)]
 fn prometheus_scrapes_what_it_discovers() {
-    if !can_run_containers("Prometheus") || !has_tools("Prometheus", &["prometheus", "busybox"]) {
-        return;
-    }
+    require_programs(&["prometheus"]);
     let node = start_networked_node();
     let app = json!({"id": "/shop/web", "cpus": 0.1, "mem": 16, "instances": 2,
         "cmd": "mkdir www; echo 'sold_total 7' > www/metrics; \
@@ -47,12 +44,9 @@ fn prometheus_scrapes_what_it_discovers() {
     });
 }
 
-#[test]
+#[e2e(full)]
 fn dashboard_and_alerts_use_exported_metrics() {
-    let test = "the dashboard";
-    if !can_run_containers(test) || !has_tools(test, &["promtool", "python3"]) {
-        return;
-    }
+    require_programs(&["promtool", "python3"]);
     let node = Node::start();
     let app = json!({"id": "/shop/web", "cpus": 0.1, "mem": 16, "cmd": "exec sleep 1000"});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
@@ -74,7 +68,7 @@ fn dashboard_and_alerts_use_exported_metrics() {
     let mut lint = Command::new("promtool");
     lint.args(["check", "metrics"]).stdin(std::fs::File::open(&file).expect("the file exists"));
     succeed(lint);
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let tests = repository_path("tests");
     let mut check_names = Command::new("python3");
     check_names.arg(tests.join("conformance/monitoring/check.py")).arg(&all);
     println!("{}", succeed(check_names));

@@ -1,13 +1,12 @@
 //! Third-party pod definitions are accepted verbatim, round-trip unchanged, and run.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, repository_path};
 use serde_json::Value;
-use std::path::Path;
 
 const SAMPLES: [&str; 3] = ["sys-pod-bridge", "sys-pod-ephemeral", "sys-pod-simple"];
 
 fn sample(name: &str) -> String {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let directory = repository_path("tests");
     let directory = directory.join("../master/src/normalize/fixtures/pods");
     std::fs::read_to_string(directory.join(format!("{name}.json"))).expect("a sample can be read")
 }
@@ -39,11 +38,8 @@ fn is_superset(actual: &Value, expected: &Value) -> bool {
     }
 }
 
-#[test]
+#[e2e]
 fn every_pod_round_trips() {
-    if !can_run_containers("samples, pods") {
-        return;
-    }
     // One of the samples mounts a directory of the host.
     let node = Node::builder().arg("--allow-host-volumes").start();
     for name in SAMPLES {
@@ -61,11 +57,8 @@ fn every_pod_round_trips() {
     }
 }
 
-#[test]
+#[e2e]
 fn containers_of_a_pod_share_its_volume_as_in_mesos() {
-    if !can_run_containers("samples, a pod running") {
-        return;
-    }
     let node = Node::start();
     node.load(&BusyboxImage::new("busybox", &["sh"]));
     node.api("POST", "/v2/pods", Some(&sample("sys-pod-ephemeral"))).expect(201);

@@ -3,10 +3,9 @@
 //! They must be accepted verbatim, returned in canonical form, and accepted unchanged in that form.
 //! To run them, unavailable images and commands are replaced with `sleep`.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers};
+use bramble_tests::{BusyboxImage, Node, e2e, repository_path};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::path::Path;
 
 /// Not apps: groups and an array of apps.
 const OTHER_KINDS: [&str; 3] = ["old-group-0.8", "sys-sleep-group", "raml-apps-create"];
@@ -26,7 +25,7 @@ const SERVER_FIELDS: [&str; 9] = [
 ];
 
 fn samples() -> BTreeMap<String, String> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let directory = repository_path("tests");
     let directory = directory.join("../master/src/normalize/fixtures/samples");
     let entries = std::fs::read_dir(directory).expect("the samples directory exists");
     let paths = entries.map(|entry| entry.expect("the samples can be read").path());
@@ -115,11 +114,8 @@ fn assert_preserved(name: &str, request: &Value, app: &Value) {
     }
 }
 
-#[test]
+#[e2e]
 fn every_app_round_trips_in_canonical_form() {
-    if !can_run_containers("samples") {
-        return;
-    }
     let node = Node::start();
     for (name, text) in apps() {
         let response = node.api("POST", "/v2/apps", Some(&text));
@@ -144,11 +140,8 @@ fn every_app_round_trips_in_canonical_form() {
     }
 }
 
-#[test]
+#[e2e]
 fn the_same_app_in_two_forms_means_the_same() {
-    if !can_run_containers("samples, two forms") {
-        return;
-    }
     let node = Node::start();
     let samples = samples();
     let networks = ["mlb-nginx-old", "mlb-nginx-15"].map(|name| {
@@ -160,11 +153,8 @@ fn the_same_app_in_two_forms_means_the_same() {
     assert_eq!(networks[0], networks[1]);
 }
 
-#[test]
+#[e2e]
 fn an_array_of_apps_is_one_deployment() {
-    if !can_run_containers("samples, array") {
-        return;
-    }
     let node = Node::start();
     let response = node.api("PUT", "/v2/apps", Some(&samples()["raml-apps-create"])).expect(200);
     let deployment = response.json()["deploymentId"].clone();
@@ -184,11 +174,8 @@ fn collect_app_ids(group: &Value, ids: &mut Vec<String>) {
     }
 }
 
-#[test]
+#[e2e]
 fn groups_are_created_with_all_their_members() {
-    if !can_run_containers("samples, groups") {
-        return;
-    }
     let node = Node::start();
     let department = [
         "/department-a/product-a/service-a",
@@ -238,11 +225,8 @@ fn with_substitute_command(text: &str) -> Value {
     app
 }
 
-#[test]
+#[e2e]
 fn every_app_runs_with_a_substitute_command() {
-    if !can_run_containers("samples, running") {
-        return;
-    }
     let node = Node::start();
     let image = BusyboxImage::new("bramble-test/sleeper:1", &["sleep", "1000"]);
     let archive = image.save(node.root());

@@ -1,11 +1,9 @@
 //! `shpkpr` deploys blue-green: it starts a new app beside the old one, and removes the old one
 //! when marathon-lb sends it no more requests.
 
-use crate::haproxy::{assert_served_by, start_networked_node};
-use crate::marathon_lb::{self, Balancer};
-use bramble_tests::{
-    BusyboxImage, Client, Node, Server, can_run_containers, eventually, has_tools,
-};
+use crate::conformance::haproxy::{assert_served_by, start_networked_node};
+use crate::conformance::marathon_lb::{self, Balancer};
+use bramble_tests::{BusyboxImage, Client, Node, Server, e2e, eventually, require_programs};
 use std::path::Path;
 use std::process::Child;
 
@@ -59,13 +57,10 @@ fn apps(node: &Node) -> Vec<String> {
     apps.iter().map(|app| app["id"].as_str().expect("an id").to_string()).collect()
 }
 
-#[test]
+#[e2e(full)]
 fn shpkpr_replaces_an_app_and_no_request_fails() {
-    let test = "shpkpr";
-    if !can_run_containers(test) || !has_tools(test, &["haproxy"]) {
-        return;
-    }
-    let Some(tool) = Client::shpkpr(test) else { return };
+    require_programs(&["haproxy"]);
+    let tool = Client::shpkpr();
     let node = start_networked_node();
     node.load(&image("one"));
     node.load(&image("two"));

@@ -12,12 +12,13 @@ host=$(rustc -vV | sed -n 's/^host: //p')
 root=${CARGO_TARGET_DIR:-$(cd ../.. && pwd)/target}
 export CARGO_TARGET_DIR=$root/fuzz
 # With --target, these flags do not apply to build scripts or procedural macros.
-RUSTFLAGS="--cfg fuzzing -Ccodegen-units=1 -Cpasses=sancov-module"
+RUSTFLAGS="-Ccodegen-units=1 -Cpasses=sancov-module"
 for option in level=4 inline-8bit-counters pc-table trace-compares; do
     RUSTFLAGS+=" -Cllvm-args=-sanitizer-coverage-$option"
 done
 export RUSTFLAGS
-cargo build --locked --release --target "$host" -j "${JOBS:-2}" "${targets[@]/#/--bin=}"
+cargo build --locked --profile fuzz --target "$host" -j "${JOBS:-2}" -p bramble-fuzz --features libfuzzer \
+    "${targets[@]/#/--bin=}"
 
 for target in "${targets[@]}"; do
     corpus=$CARGO_TARGET_DIR/corpus/$target
@@ -26,7 +27,7 @@ for target in "${targets[@]}"; do
     [ "$target" != app_json ] \
         || extra=(seeds ../../master/src/normalize/fixtures/samples -dict=app_json.dict)
     echo "fuzzing $target for $seconds s"
-    if ! "$CARGO_TARGET_DIR/$host/release/$target" "$corpus" "${extra[@]}" \
+    if ! "$CARGO_TARGET_DIR/$host/fuzz/$target" "$corpus" "${extra[@]}" \
         -max_total_time="$seconds" -max_len=16384 -timeout=20 -rss_limit_mb=2048 \
         -artifact_prefix="$CARGO_TARGET_DIR/$target-" -print_final_stats=1 \
         > "$CARGO_TARGET_DIR/$target.log" 2>&1; then

@@ -1,16 +1,12 @@
 //! All nodes lose power, or change their addresses, at once.
 
-use crate::cluster::{Cluster, hosts, sleep_app};
-use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{OBSERVATION_PERIOD, throughout};
+use crate::netns::cluster::{Cluster, hosts, sleep_app};
+use crate::netns::consistency::assert_consistent;
+use bramble_tests::{OBSERVATION_PERIOD, e2e, throughout};
 use std::time::Instant;
 
-#[test]
+#[e2e(slots = 3)]
 fn every_task_runs_exactly_once_after_a_blackout() {
-    if !can_set_up_lab("a blackout") {
-        return;
-    }
     let mut cluster = Cluster::form(3, 3);
     let clients = cluster.lab.clients(2);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("back", "77021", 12));
@@ -35,11 +31,8 @@ fn every_task_runs_exactly_once_after_a_blackout() {
     });
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn every_address_changes_at_once() {
-    if !can_set_up_lab("renumbering") {
-        return;
-    }
     // The first network interface has the same, fixed address on every host.
     let hosts = hosts(3, 2).into_iter().map(|host| host.nat()).collect();
     let mut cluster = Cluster::form_with_hosts(hosts, 3);
@@ -62,11 +55,8 @@ fn every_address_changes_at_once() {
 }
 
 /// The hardest case: one of five masters is dead when all addresses change.
-#[test]
+#[e2e(slots = 3)]
 fn every_address_changes_while_a_master_is_dead() {
-    if !can_set_up_lab("renumbering without one of five") {
-        return;
-    }
     let hosts = hosts(5, 0).into_iter().map(|host| host.nat()).collect();
     let mut cluster = Cluster::form_with_hosts(hosts, 5);
     let clients = cluster.lab.clients(2);

@@ -4,10 +4,9 @@
 //! or in a random order with pauses; being killed right after bootstrapping; and two nodes having
 //! the file.
 
-use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up_lab;
+use crate::netns::cluster::{Cluster, hosts};
 use bramble_tests::{
-    EVENTUALLY_TIMEOUT, OBSERVATION_PERIOD, bramble, eventually, throughout, within,
+    EVENTUALLY_TIMEOUT, OBSERVATION_PERIOD, bramble, e2e, eventually, throughout, within,
 };
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -118,11 +117,8 @@ impl BootstrapLab {
     }
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_first() {
-    if !can_set_up_lab("the founder first") {
-        return;
-    }
     let mut eight = BootstrapLab::new(8);
     let file = eight.start_with_file(0);
     for host in 1..8 {
@@ -133,11 +129,8 @@ fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_first() {
     assert!(!file.exists(), "a used bootstrap file is removed");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_last() {
-    if !can_set_up_lab("the founder last") {
-        return;
-    }
     let mut eight = BootstrapLab::new(8);
     for host in (0..7).rev() {
         eight.start_with_token(host);
@@ -164,11 +157,8 @@ fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_last() {
     assert_eq!(eight.bootstrap_count(), 1);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn eight_nodes_survive_a_crash_right_after_bootstrap() {
-    if !can_set_up_lab("a founder that dies") {
-        return;
-    }
     let mut eight = BootstrapLab::new(8);
     // Start the nodes, including the bootstrap node, in a random order with pauses.
     let mut rng_state = 0x9e37_79b9_7f4a_7c15_u64;
@@ -205,11 +195,8 @@ fn eight_nodes_survive_a_crash_right_after_bootstrap() {
     assert!(others.clone().all(|host| !eight.has_logged(host, BOOTSTRAP_MESSAGE)));
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn only_one_node_with_the_same_file_bootstraps() {
-    if !can_set_up_lab("a founding file given twice") {
-        return;
-    }
     let mut lab = BootstrapLab::new(4);
     lab.start_with_token(3);
     // One node has no network, so it must not conclude that no cluster exists.
@@ -233,11 +220,8 @@ fn only_one_node_with_the_same_file_bootstraps() {
     assert!(files.iter().all(|file| !file.exists()), "nodes that joined also remove the file");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_reflashed_bootstrap_node_rejoins_its_cluster() {
-    if !can_set_up_lab("a card written anew") {
-        return;
-    }
     let mut lab = BootstrapLab::new(3);
     lab.start_with_file(0);
     (1..3).for_each(|host| lab.start_with_token(host));
@@ -260,11 +244,8 @@ fn a_reflashed_bootstrap_node_rejoins_its_cluster() {
     assert_eq!(lab.bootstrap_count(), 1);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn partitioned_bootstrap_nodes_merge_when_the_partition_heals() {
-    if !can_set_up_lab("founders apart") {
-        return;
-    }
     let mut lab = BootstrapLab::new(2);
     lab.cluster.lab.split(&[&[0], &[1]]);
     (0..2).for_each(|host| drop(lab.start_with_file(host)));
@@ -277,11 +258,8 @@ fn partitioned_bootstrap_nodes_merge_when_the_partition_heals() {
     assert!((0..2).any(|host| lab.has_logged(host, "abandoning this node's bootstrap")));
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_waiting_node_bootstraps_when_the_preferred_node_disappears() {
-    if !can_set_up_lab("a founder that is gone") {
-        return;
-    }
     let mut lab = BootstrapLab::new(2);
     (0..2).for_each(|host| drop(lab.start_with_file(host)));
     let waiting_host = lab.cluster.wait_for("a node that defers bootstrapping", || {

@@ -1,19 +1,16 @@
 //! Wall clocks that are decades wrong, and that jump.
 
-use crate::cluster::{Cluster, hosts, sleep_app};
-use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up_lab;
+use crate::netns::cluster::{Cluster, hosts, sleep_app};
+use crate::netns::consistency::assert_consistent;
+use bramble_tests::e2e;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Seconds that bramble adds to the wall clock.
 const OFFSET: &str = "BRAMBLE_TEST_CLOCK_OFFSET_S";
 const SEVENTY_YEARS_S: u64 = 70 * 365 * 24 * 3600;
 
-#[test]
+#[e2e(slots = 3)]
 fn clocks_decades_apart_form_elect_and_run() {
-    if !can_set_up_lab("wrong clocks") {
-        return;
-    }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
     let mut all = hosts(3, 1);
     // The first node's clock shows 1970, as on a Pi without a network. Another clock is far ahead.

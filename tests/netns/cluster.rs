@@ -97,17 +97,10 @@ impl Cluster {
         self.leader_among(&(0..self.masters).collect::<Vec<_>>())
     }
 
-    /// The number of masters that vote, from the latest change in the leaders' logs.
-    pub fn voters(&self) -> usize {
-        let logs = (0..self.masters).map(|host| self.lab.node(host).log());
-        let changes: Vec<String> = logs
-            .flat_map(|log| log.lines().map(str::to_string).collect::<Vec<_>>())
-            .filter(|line| line.contains("change=SetVoters("))
-            .collect();
-        // Each line starts with a timestamp. All IDs have the same length, and only this change
-        // lists several.
-        let latest = changes.iter().max().map(|line| line.split("SetVoters(").nth(1));
-        latest.flatten().map_or(1, |ids| ids.split(',').count())
+    /// Returns the number of masters that vote according to this host.
+    fn voters(&self, host: usize) -> Option<usize> {
+        let masters = self.try_get(host, "/v1/bramble/masters")?;
+        Some(masters.as_array()?.iter().filter(|master| master["standing"] == "voter").count())
     }
 
     /// The latest term in which a master saw a leader, from the masters' logs.
@@ -137,7 +130,7 @@ impl Cluster {
     fn wait_joined(&self, all: usize) {
         self.wait_for("a healthy cluster", || {
             let leader = self.leader_seen_by(0)?;
-            let all_joined = self.voters() == self.masters && self.connected(leader)? == all;
+            let all_joined = self.voters(leader)? == self.masters && self.connected(leader)? == all;
             (all_joined && (0..self.masters).all(|host| self.leader_seen_by(host) == Some(leader)))
                 .then_some(())
         });

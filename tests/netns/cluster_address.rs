@@ -1,8 +1,8 @@
 //! The floating cluster address.
 
-use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::{Host, can_set_up_lab};
-use bramble_tests::{bramble, has_tools, processes_with_argument, succeed, throughout};
+use crate::netns::cluster::{Cluster, hosts};
+use bramble_tests::lab::Host;
+use bramble_tests::{bramble, e2e, processes_with_argument, require_programs, succeed, throughout};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -60,16 +60,13 @@ except TimeoutError:
 "#;
 
 /// Forms a cluster of one master and two agents, with a client on the same link.
-fn form() -> Option<Cluster> {
-    let test = "the cluster address";
-    if !can_set_up_lab(test) || !has_tools(test, &["curl", "python3"]) {
-        return None;
-    }
+fn form() -> Cluster {
+    require_programs(&["python3"]);
     let mut plans = hosts(1, 2);
     plans.push(Host::new("client", "up"));
     let mut cluster = Cluster::of(plans, 1);
     cluster.start_some(NODES.len());
-    Some(cluster)
+    cluster
 }
 
 fn set(cluster: &Cluster, value: &str) {
@@ -160,9 +157,9 @@ fn gateways(cluster: &Cluster, host: usize) -> Vec<i32> {
     processes_with_argument(&run_dir).into_iter().filter(|pid| all.contains(pid)).collect()
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn the_address_survives_power_losses_with_and_without_a_master() {
-    let Some(mut cluster) = form() else { return };
+    let mut cluster = form();
     deploy(&cluster);
     set(&cluster, ADDRESS);
     let first = wait_for_holder(&cluster, &NODES);
@@ -192,9 +189,9 @@ fn the_address_survives_power_losses_with_and_without_a_master() {
     lose_power(&mut cluster, holder, &[last]);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_partition_has_two_holders_until_it_heals() {
-    let Some(cluster) = form() else { return };
+    let cluster = form();
     set(&cluster, ADDRESS);
     let first = wait_for_holder(&cluster, &NODES);
     let others = without(first);
@@ -213,9 +210,9 @@ fn a_partition_has_two_holders_until_it_heals() {
     assert_stays(&cluster, &NODES, third);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn the_address_stays_during_an_upgrade_and_leaves_a_stopped_node() {
-    let Some(mut cluster) = form() else { return };
+    let mut cluster = form();
     deploy(&cluster);
     set(&cluster, ADDRESS);
     let first = wait_for_holder(&cluster, &NODES);
@@ -260,9 +257,9 @@ fn the_address_stays_during_an_upgrade_and_leaves_a_stopped_node() {
     println!("reachable {:?} after a clean stop", start.elapsed());
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn an_address_of_another_host_is_reported_and_not_taken() {
-    let Some(cluster) = form() else { return };
+    let cluster = form();
     let master = cluster.lab.node(0);
     let change = |verb: &str| ip(&cluster, CLIENT, &format!("addr {verb} {ADDRESS}/24 dev eth0"));
     change("add");
@@ -281,9 +278,9 @@ fn an_address_of_another_host_is_reported_and_not_taken() {
     assert_eq!(holders(&cluster, &NODES, ADDRESS), [0; 0]);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn the_address_serves_https_and_is_never_a_node_address() {
-    let Some(cluster) = form() else { return };
+    let cluster = form();
     deploy(&cluster);
     let master = cluster.lab.node(0);
     master.succeeds(&["user", "add", "joe", "operate", "--no-password"]);

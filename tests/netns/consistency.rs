@@ -1,6 +1,6 @@
 //! Checks the clients' request history at the end of a test.
 
-use crate::cluster::Cluster;
+use crate::netns::cluster::Cluster;
 use bramble_tests::history::{acknowledged, check, none_lost};
 use bramble_tests::lab::{Clients, INITIAL};
 

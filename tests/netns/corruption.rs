@@ -3,10 +3,9 @@
 //! After a restart everything must be intact, or repaired from other masters, or reported and then
 //! restorable. `BRAMBLE_CORRUPTION_CASES` sets the number of cases of each sweep (`make soak`).
 
-use crate::cluster::{Cluster, hosts, sleep_app};
-use crate::stateful::database;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{BusyboxImage, Node, eventually};
+use crate::netns::cluster::{Cluster, hosts, sleep_app};
+use crate::netns::stateful::database;
+use bramble_tests::{BusyboxImage, Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -194,28 +193,22 @@ fn sweep(masters: usize, marker: &str, default_cases: usize) -> BTreeMap<Outcome
     outcomes
 }
 
-#[test]
+#[e2e(full, slots = 3)]
 fn a_single_master_reports_damage_and_is_restored() {
-    if can_set_up_lab("corruption") {
-        assert!(sweep(1, "77111", 24).contains_key(&Outcome::ReportedAndRestored));
-    }
+    assert!(sweep(1, "77111", 24).contains_key(&Outcome::ReportedAndRestored));
 }
 
-#[test]
+#[e2e(full, slots = 3)]
 fn one_of_three_masters_is_repaired_by_the_others() {
-    if can_set_up_lab("corruption") {
-        assert!(sweep(3, "77112", 12).contains_key(&Outcome::RepairedFromPeers));
-    }
+    assert!(sweep(3, "77112", 12).contains_key(&Outcome::RepairedFromPeers));
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_store_on_which_sled_panics_is_set_aside() {
     // A log of 2 MiB with one zeroed block: "tried to serialize Uninitialized".
-    const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/netns/format/sled-panic.tar.xz");
+    const STORE: &str =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/netns/format/sled-panic.tar.xz");
     const MARK: &str = "77115";
-    if !can_set_up_lab("corruption") {
-        return;
-    }
     let mut cluster = populated_cluster(1, MARK);
     let tasks = cluster.wait_for_sleepers(MARK, 2);
     for (file, outcome) in [(LOG, Outcome::ReportedAndRestored), (LEDGER, Outcome::RepairedLocally)]
@@ -233,11 +226,8 @@ fn a_store_on_which_sled_panics_is_set_aside() {
     assert_eq!(cluster.lab.node(0).log().matches("sled cannot read a store").count(), 2);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_damaged_master_does_not_make_a_quorum() {
-    if !can_set_up_lab("corruption") {
-        return;
-    }
     let mut cluster = Cluster::form(3, 0);
     // Only masters 0 and 1 acknowledge the write. Then 0 is powered off and 1 loses its log.
     cluster.lab.power_off(2);
@@ -255,12 +245,9 @@ fn a_damaged_master_does_not_make_a_quorum() {
     assert!(has_replicated(cluster.lab.node(1), "acknowledged"));
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn after_a_power_cut_a_damaged_ledger_is_rebuilt_and_volumes_stay() {
     const MARK: &str = "77114";
-    if !can_set_up_lab("corruption") {
-        return;
-    }
     let mut cluster = Cluster::form_with_hosts(hosts(1, 1), 1);
     cluster.write(&[0], "POST", "/v2/apps", &database("agent1", MARK));
     cluster.lab.node(0).deployed();

@@ -1,14 +1,11 @@
 //! A disconnected node still reports its own tasks.
 
-use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up_lab;
+use crate::netns::cluster::Cluster;
+use bramble_tests::e2e;
 use serde_json::json;
 
-#[test]
+#[e2e(slots = 3)]
 fn a_disconnected_node_serves_its_task_states_and_logs() {
-    if !can_set_up_lab("a disconnected node") {
-        return;
-    }
     let cluster = Cluster::form(3, 1);
     let app = |id: &str, labels: serde_json::Value| {
         json!({"id": id, "instances": 4, "cpus": 0.05, "mem": 16, "labels": labels,

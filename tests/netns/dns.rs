@@ -1,8 +1,7 @@
 //! Every node resolves the DNS names of apps.
 
-use crate::cluster::Cluster;
-use bramble_tests::has_tools;
-use bramble_tests::lab::can_set_up_lab;
+use crate::netns::cluster::Cluster;
+use bramble_tests::{e2e, require_programs};
 use serde_json::json;
 use std::time::Instant;
 
@@ -20,11 +19,8 @@ fn resolve(cluster: &Cluster, client_host: usize, server: usize, name: &str) -> 
     addresses
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn every_node_resolves_app_names() {
-    if !can_set_up_lab("names") {
-        return;
-    }
     let mut cluster = Cluster::form(1, 2);
     let pin_to = |cluster: &Cluster, name: &str| {
         let app = json!({"id": "/prod/db", "cmd": "exec sleep 79", "cpus": 0.05, "mem": 16,
@@ -59,11 +55,9 @@ fn every_node_resolves_app_names() {
     wait_resolves(&cluster, 2, &[1, 2]);
 }
 
-#[test]
+#[e2e(full, slots = 3)]
 fn a_dns_app_with_service_port_53_responds_on_every_node() {
-    if !can_set_up_lab("DNS app") || !has_tools("DNS app", &["dnsmasq"]) {
-        return;
-    }
+    require_programs(&["dnsmasq"]);
     let cluster = Cluster::form(1, 2);
     let command = "exec /usr/sbin/dnsmasq --no-daemon --conf-file=/dev/null --no-resolv \
         --address=/ads.test/192.0.2.1";

@@ -1,8 +1,7 @@
 //! Nodes whose network fails for a moment keep their tasks, and a job never runs twice.
 
-use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::throughout;
+use crate::netns::cluster::Cluster;
+use bramble_tests::{e2e, throughout};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use std::time::Duration;
@@ -27,12 +26,9 @@ fn survives_a_dropout(cluster: &Cluster, host: usize, marker: &str) {
     assert_eq!(cluster.sleepers(marker), before);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
     const MARK: &str = "77121";
-    if !can_set_up_lab("dropout tolerance") {
-        return;
-    }
     let cluster = Cluster::form(1, 2);
     spread(&cluster, MARK);
     let node = cluster.lab.node(0);
@@ -46,13 +42,10 @@ fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
     node.doctor_reports("agent2");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_node_that_dropped_out_gets_more_time_but_not_one_that_rebooted() {
     const MARK: &str = "77122";
     const RECORDED: &str = "returned from a network dropout";
-    if !can_set_up_lab("repeated dropouts") {
-        return;
-    }
     let mut cluster = Cluster::form(1, 2);
     cluster.lab.power_off(1);
     cluster.lab.node(0).doctor_reports("agent1");
@@ -69,12 +62,9 @@ fn a_node_that_dropped_out_gets_more_time_but_not_one_that_rebooted() {
     survives_a_dropout(&cluster, 2, MARK);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_run_without_a_master_ends_before_the_next_one_starts() {
     const MARK: &str = "77123";
-    if !can_set_up_lab("a disconnected run") {
-        return;
-    }
     let mut cluster = Cluster::form(1, 2);
     let job = json!({"schedule": "R//PT1S", "command": format!("exec sleep {MARK}"), "cpus": 0.05,
         "mem": 16, "disk": 1, "retryDelaySeconds": 1, "maxDisconnectSeconds": 5,

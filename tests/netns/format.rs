@@ -2,13 +2,17 @@
 //! working.
 //!
 //! `format/N.tar.xz` holds the data directories of two masters as that release left them: format 1
-//! is commit 00f5759, format 2 is commit 73be8eb. Format 2 adds users, jobs and a backup. To create
-//! an archive, set `BRAMBLE_PREVIOUS` to the release's binary and run the format 2 test with
-//! `BRAMBLE_FORMAT=FILE`.
+//! is commit 00f5759, format 2 is commit 73be8eb, and format 3 is commit ad64ad1e. Format 2 adds
+//! users, jobs and a backup. To write an archive with the previous release, run the test of the
+//! newest format with `BRAMBLE_FORMAT=FILE`.
 
-use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{BusyboxImage, eventually, previous};
+mod third;
+
+use crate::netns::cluster::{Cluster, hosts};
+use bramble_tests::{
+    BusyboxImage, Release, e2e, eventually, repository_path, require_btrfs, require_programs,
+    require_root,
+};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Output};
@@ -27,9 +31,11 @@ const BACKUP_FILE: &str = "backup";
 const PASSPHRASE_FILE: &str = "passphrase";
 
 fn unpack(format: u32) -> TempDir {
-    let archive = format!("{}/netns/format/{format}.tar.xz", env!("CARGO_MANIFEST_DIR"));
+    require_root();
+    require_programs(&["xz"]);
+    let archive = repository_path(&format!("tests/netns/format/{format}.tar.xz"));
     let files = tempfile::tempdir().expect("a directory can be made");
-    tar(&["-xJf", &archive], files.path());
+    tar(&["-xJf", archive.to_str().unwrap()], files.path());
     files
 }
 
@@ -149,7 +155,7 @@ fn check_definitions(cluster: &Cluster) {
 }
 
 /// Tasks start again on the nodes that have their images, data and secrets.
-fn check_tasks(cluster: &Cluster) {
+fn check_tasks(cluster: &Cluster, volume_count: usize) {
     let node = cluster.lab.node(0);
     // The image is for x86_64 only.
     if cfg!(target_arch = "x86_64") {
@@ -157,7 +163,7 @@ fn check_tasks(cluster: &Cluster) {
     }
     node.running("shop/store", 1);
     let volumes = node.get("/v1/bramble/volumes");
-    assert_eq!(volumes.as_array().map(Vec::len), Some(1), "{volumes}");
+    assert_eq!(volumes.as_array().map(Vec::len), Some(volume_count), "{volumes}");
     let stdout = eventually("a second line in the stateful app's volume", || {
         let output = node.bramble(&["exec", "shop/store", "--", "cat", "data/said"]);
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -167,7 +173,7 @@ fn check_tasks(cluster: &Cluster) {
 }
 
 fn write_release_fixture(to: &str) {
-    let binary = previous().expect("BRAMBLE_PREVIOUS is set to the release's binary");
+    let binary = Release::Previous.binary();
     let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
     for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).set_program(&binary);
@@ -175,6 +181,7 @@ fn write_release_fixture(to: &str) {
     cluster.start_all();
     populate(&cluster);
     let all = tempfile::tempdir().expect("a directory can be made");
+    third::populate(&cluster, all.path());
     populate_users_and_jobs(&cluster, all.path());
     for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).down();
@@ -187,7 +194,7 @@ fn write_release_fixture(to: &str) {
         let done = Command::new("cp").arg("-a").arg(data.join(".")).arg(destination).status();
         assert!(done.expect("cp runs").success());
     }
-    tar(&["-cJf", to, "."], all.path());
+    tar(&["--sparse", "-cJf", to, "."], all.path());
 }
 
 /// Starts a cluster on the data directories in `files`.
@@ -202,37 +209,49 @@ fn start_on(files: &Path) -> Cluster {
     cluster
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn data_directories_of_format_1_open() {
-    if !can_set_up_lab("format 1") {
-        return;
-    }
     let cluster = start_on(unpack(1).path());
     check_definitions(&cluster);
-    check_tasks(&cluster);
+    check_tasks(&cluster, 1);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn data_directories_of_format_2_open() {
-    if !can_set_up_lab("format 2") {
-        return;
-    }
-    if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
-        return write_release_fixture(&to);
-    }
     let files = unpack(2);
     let cluster = start_on(files.path());
     check_definitions(&cluster);
     check_users_and_jobs(&cluster, files.path());
-    check_tasks(&cluster);
+    check_tasks(&cluster, 1);
 }
 
-#[test]
-fn a_backup_of_format_2_is_restored() {
-    if !can_set_up_lab("a backup of format 2") {
-        return;
+#[e2e(slots = 3)]
+fn data_directories_of_format_3_open() {
+    require_btrfs();
+    if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
+        write_release_fixture(&to);
     }
-    let files = unpack(2);
+    let files = unpack(3);
+    let cluster = start_on(files.path());
+    check_definitions(&cluster);
+    third::check_definitions(&cluster);
+    check_users_and_jobs(&cluster, files.path());
+    check_tasks(&cluster, 3);
+    third::check_tasks(&cluster, files.path());
+}
+
+#[e2e(slots = 3)]
+fn a_backup_of_format_2_is_restored() {
+    restore_and_check(2);
+}
+
+#[e2e(slots = 3)]
+fn a_backup_of_format_3_is_restored() {
+    third::check_definitions(&restore_and_check(3));
+}
+
+fn restore_and_check(format: u32) -> Cluster {
+    let files = unpack(format);
     let mut cluster = Cluster::of(hosts(1, 0), VOTERS);
     let node = cluster.lab.node(0);
     let mut restore = node.command(&["restore", "--yes", "--name", &node.name]);
@@ -243,4 +262,5 @@ fn a_backup_of_format_2_is_restored() {
     cluster.leader();
     check_definitions(&cluster);
     check_users_and_jobs(&cluster, files.path());
+    cluster
 }

@@ -1,13 +1,10 @@
 //! Nodes form a cluster without any configured address.
 
-use crate::cluster::{Cluster, hosts, sleep_app};
-use bramble_tests::lab::can_set_up_lab;
+use crate::netns::cluster::{Cluster, hosts, sleep_app};
+use bramble_tests::e2e;
 
-#[test]
+#[e2e(slots = 3)]
 fn three_nodes_with_one_token_form_a_cluster_of_three_voters() {
-    if !can_set_up_lab("cluster formation") {
-        return;
-    }
     // As in virtual machines, the first network interface of each host has the same address and
     // cannot reach the others.
     let hosts = hosts(3, 0).into_iter().map(|host| host.nat()).collect();

@@ -1,15 +1,11 @@
 //! Mesos frameworks in a cluster that loses nodes.
 
-use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{Scheduler, has_tools, shell_task};
+use crate::netns::cluster::Cluster;
+use bramble_tests::{Scheduler, e2e, shell_task};
 use serde_json::json;
 
-#[test]
+#[e2e(slots = 3)]
 fn a_framework_and_its_tasks_survive_a_leader_change() {
-    if !can_set_up_lab("a framework") || !has_tools("a framework", &["curl"]) {
-        return;
-    }
     let (mut cluster, agent) = (Cluster::form(3, 1), 3);
     let mut info = json!({"name": "survivor", "id": {"value": "survivor"}, "capabilities": {"type": "PARTITION_AWARE"}});
     let mut scheduler = Scheduler::subscribe(cluster.lab.node(agent), info.clone());

@@ -1,7 +1,7 @@
 //! Jobs during the loss of leaders and nodes.
 
-use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up_lab;
+use crate::netns::cluster::Cluster;
+use bramble_tests::e2e;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
@@ -27,11 +27,8 @@ impl ObservedRuns {
     }
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn each_due_time_starts_one_run_despite_leader_failovers() {
-    if !can_set_up_lab("jobs without their leaders") {
-        return;
-    }
     let mut cluster = Cluster::form(3, 1);
     let all: Vec<usize> = cluster.lab.all_hosts().collect();
     // The schedule is finite, so that all runs can be counted.
@@ -64,11 +61,8 @@ fn each_due_time_starts_one_run_despite_leader_failovers() {
     assert!(duplicates.is_empty(), "started more than once: {duplicates:?}");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn job_run_survives_a_master_restart_and_a_power_cut_leaves_an_unknown_outcome() {
-    if !can_set_up_lab("a run without power") {
-        return;
-    }
     let mut cluster = Cluster::form(1, 1);
     let job = json!({"command": "exec sleep 77091", "retries": 0, "mem": 8, "disk": 1,
         "constraints": [["hostname", "EQUALS", cluster.lab.node(1).name]]});

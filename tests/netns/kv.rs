@@ -1,9 +1,8 @@
 //! The key-value store while leaders and the quorum are lost.
 
-use crate::cluster::{Cluster, hosts};
-use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{EVENTUALLY_TIMEOUT, Response, request, throughout};
+use crate::netns::cluster::{Cluster, hosts};
+use crate::netns::consistency::assert_consistent;
+use bramble_tests::{EVENTUALLY_TIMEOUT, Response, e2e, request, throughout};
 use std::time::{Duration, Instant};
 
 const MASTERS: [usize; 3] = [0, 1, 2];
@@ -19,11 +18,8 @@ fn call(cluster: &Cluster, host: usize, method: &str, key: &str) -> Response {
     cluster.lab.node(host).request(method, &path, None, EVENTUALLY_TIMEOUT).expect("a response")
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn writes_and_quorum_reads_are_linearizable_through_leader_losses() {
-    if !can_set_up_lab("keys through leader losses") {
-        return;
-    }
     let mut cluster = form();
     let clients = cluster.lab.key_clients(4);
     let network = cluster.lab.node(AGENT).network_pid();
@@ -55,11 +51,8 @@ fn writes_and_quorum_reads_are_linearizable_through_leader_losses() {
     );
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn without_a_quorum_reads_work_writes_fail_and_no_key_expires() {
-    if !can_set_up_lab("keys without a quorum") {
-        return;
-    }
     const TTL: Duration = Duration::from_secs(10);
     let mut cluster = form();
     let leader = cluster.leader();

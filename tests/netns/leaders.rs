@@ -1,9 +1,8 @@
 //! Leaders that crash or are partitioned, in one or both directions, while clients write.
 
-use crate::cluster::{Cluster, REQUEST_TIMEOUT, sleep_app};
-use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::throughout;
+use crate::netns::cluster::{Cluster, REQUEST_TIMEOUT, sleep_app};
+use crate::netns::consistency::assert_consistent;
+use bramble_tests::{e2e, throughout};
 use std::time::Duration;
 
 /// Clients that write and read all the time.
@@ -22,11 +21,8 @@ fn others(cluster: &Cluster, excluded: usize) -> Vec<usize> {
     (0..cluster.masters).filter(|host| *host != excluded).collect()
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
-    if !can_set_up_lab("a killed leader") {
-        return;
-    }
     let mut cluster = Cluster::form(3, 0);
     let clients = cluster.lab.clients(CLIENTS);
     for round in 0..3 {
@@ -51,11 +47,8 @@ fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
     assert_consistent(&cluster, clients);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_leader_without_a_quorum_reports_no_leader() {
-    if !can_set_up_lab("a leader without a quorum") {
-        return;
-    }
     let mut cluster = Cluster::form(3, 0);
     let leader = cluster.leader();
     let rest = others(&cluster, leader);
@@ -79,11 +72,8 @@ fn a_leader_without_a_quorum_reports_no_leader() {
     cluster.wait_for_sleepers("77061", 1);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_leader_that_is_cut_off_steps_down() {
-    if !can_set_up_lab("a leader cut off") {
-        return;
-    }
     let cluster = Cluster::form(3, 0);
     let clients = cluster.lab.clients(CLIENTS);
     let leader = cluster.leader();
@@ -110,11 +100,8 @@ fn a_leader_that_is_cut_off_steps_down() {
     assert_consistent(&cluster, clients);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_leader_behind_a_one_way_partition_is_replaced() {
-    if !can_set_up_lab("one-way cuts") {
-        return;
-    }
     let cluster = Cluster::form(3, 0);
     let clients = cluster.lab.clients(CLIENTS);
     type Fault = fn(&Cluster, usize, bool);
@@ -136,11 +123,8 @@ fn a_leader_behind_a_one_way_partition_is_replaced() {
     assert_consistent(&cluster, clients);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn slow_links_do_not_cause_repeated_elections() {
-    if !can_set_up_lab("slow links") {
-        return;
-    }
     let cluster = Cluster::form(3, 0);
     let clients = cluster.lab.clients(1);
     let leader = cluster.leader();

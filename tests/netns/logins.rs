@@ -1,19 +1,16 @@
 //! Credentials work, and stop working, on every kind of node.
 
-use crate::cluster::{Cluster, hosts, sleep_app};
-use bramble_tests::lab::{Host, can_set_up_lab};
-use bramble_tests::{has_tools, succeed};
+use crate::netns::cluster::{Cluster, hosts, sleep_app};
+use bramble_tests::lab::Host;
+use bramble_tests::{e2e, succeed};
 use serde_json::Value;
 use std::fs;
 use std::io::Write;
 use std::process::{Output, Stdio};
 
-#[test]
+#[e2e(slots = 3)]
 fn a_new_token_works_at_once_and_its_streams_end_with_it() {
     const MARK: &str = "77131";
-    if !can_set_up_lab("tokens") || !has_tools("tokens", &["curl"]) {
-        return;
-    }
     let cluster = Cluster::form(3, 1);
     let leader = cluster.leader();
     let (root, follower) = (cluster.lab.node(leader), (leader + 1) % 3);
@@ -62,12 +59,9 @@ fn remotely(cluster: &Cluster, arguments: &[&str], input: &str) -> Output {
     child.wait_with_output().expect("the process exits")
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_login_covers_all_nodes_of_its_cluster() {
     const PASSWORD: &str = "joe-password";
-    if !can_set_up_lab("logins") {
-        return;
-    }
     let mut plans = hosts(1, 3);
     plans.push(Host::new("laptop", "up"));
     let mut cluster = Cluster::of(plans, 1);

@@ -1,8 +1,8 @@
 //! Nodes that are removed, cloned, or have a duplicate name.
 
-use crate::cluster::{Cluster, REQUEST_TIMEOUT, hosts, sleep_app};
-use bramble_tests::lab::{Host, Lab, can_set_up_lab};
-use bramble_tests::{EVENTUALLY_TIMEOUT, OBSERVATION_PERIOD, throughout, within};
+use crate::netns::cluster::{Cluster, REQUEST_TIMEOUT, hosts, sleep_app};
+use bramble_tests::lab::{Host, Lab};
+use bramble_tests::{EVENTUALLY_TIMEOUT, OBSERVATION_PERIOD, e2e, throughout, within};
 use std::path::Path;
 use std::process::Command;
 
@@ -44,11 +44,8 @@ impl Cluster {
     }
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
-    if !can_set_up_lab("a removed agent") {
-        return;
-    }
     let mut cluster = Cluster::form(1, 2);
     let removed = cluster.lab.named("agent1");
     // At most two per host, so that all three hosts are needed.
@@ -95,11 +92,8 @@ fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     cluster.wait_for("the node reconnects", || (cluster.connected(0)? == 3).then_some(()));
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn removing_a_master_rotates_the_keys() {
-    if !can_set_up_lab("a removed master") {
-        return;
-    }
     let mut cluster = Cluster::form(3, 2);
     let (offline_agent, online_agent) = (cluster.lab.named("agent1"), cluster.lab.named("agent2"));
     let secret = r#"{"value":"open sesame"}"#;
@@ -188,11 +182,8 @@ fn removing_a_master_rotates_the_keys() {
     assert_eq!(cluster.run_ok(other_masters[0], &["token"]).trim(), token);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn removing_the_only_voter_hands_over_to_the_learner() {
-    if !can_set_up_lab("one of two masters removed") {
-        return;
-    }
     // The number of voters is kept odd, so the second master is a learner.
     let cluster = Cluster::form_with_hosts(hosts(2, 0), 1);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("stays", "77103", 1));
@@ -213,11 +204,8 @@ fn removing_the_only_voter_hands_over_to_the_learner() {
     assert!(!output.status.success() && stderr.contains("last master"), "{stderr}");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_new_master_catches_up_on_a_long_log() {
-    if !can_set_up_lab("a long history") {
-        return;
-    }
     let mut cluster = Cluster::of(hosts(3, 0), 1);
     cluster.lab.start([0]);
     let token = cluster.token();
@@ -254,11 +242,8 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.expect("cp runs").success());
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn cloned_disks_and_duplicate_names_are_detected() {
-    if !can_set_up_lab("a copied disk") {
-        return;
-    }
     let mut plans = hosts(1, 1);
     plans.push(Host::new("copy", "agent"));
     plans.push(Host::new("agent1", "agent"));

@@ -1,16 +1,12 @@
 //! Agents that lose power or network, and clusters without any master.
 
-use crate::cluster::{Cluster, sleep_app};
-use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{OBSERVATION_PERIOD, throughout};
+use crate::netns::cluster::{Cluster, sleep_app};
+use crate::netns::consistency::assert_consistent;
+use bramble_tests::{OBSERVATION_PERIOD, e2e, throughout};
 use std::time::Instant;
 
-#[test]
+#[e2e(slots = 3)]
 fn tasks_of_an_agent_without_power_run_elsewhere() {
-    if !can_set_up_lab("an agent without power") {
-        return;
-    }
     let mut cluster = Cluster::form(3, 3);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("moves", "77011", 12));
     let before = cluster.wait_for_sleepers("77011", 12);
@@ -29,11 +25,8 @@ fn tasks_of_an_agent_without_power_run_elsewhere() {
     cluster.wait_for_sleepers("77011", 12);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn no_task_runs_twice_after_a_partitioned_agent_returns() {
-    if !can_set_up_lab("an agent cut off") {
-        return;
-    }
     let cluster = Cluster::form(3, 3);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("once", "77012", 8));
     let before = cluster.wait_for_sleepers("77012", 8);
@@ -51,11 +44,8 @@ fn no_task_runs_twice_after_a_partitioned_agent_returns() {
     });
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn tasks_survive_the_loss_and_return_of_all_masters() {
-    if !can_set_up_lab("no masters") {
-        return;
-    }
     let mut cluster = Cluster::form(3, 2);
     let clients = cluster.lab.clients(2);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("stays", "77013", 10));

@@ -1,19 +1,14 @@
 //! Service ports of apps on networks, and helpers that run clients and servers inside tasks.
 
-use crate::cluster::{Cluster, hosts};
-use crate::services::{CLIENT, SERVER, server_reply};
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{BusyboxImage, has_tools, succeed};
+use crate::netns::cluster::{Cluster, hosts};
+use crate::netns::services::{CLIENT, SERVER, server_reply};
+use bramble_tests::{BusyboxImage, e2e, require_programs, succeed};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 const IMAGE: &str = "bramble-test/ports:1";
-
-pub fn has_lab(test: &str) -> bool {
-    can_set_up_lab(test) && has_tools(test, &["python3"])
-}
 
 /// Runs an nft command on a host and returns its output.
 pub fn nft(cluster: &Cluster, host: usize, command: &str) -> String {
@@ -114,11 +109,9 @@ fn mapping(port: u16, labels: Value) -> Value {
         "labels": labels})
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_service_port_uses_the_overlay_and_falls_back_to_the_host_port() {
-    if !has_lab("overlay backends") {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
     let through_relay = json!({"BRAMBLE_BALANCE": "leastconn"});
     let mappings = json!([mapping(9000, json!({})), mapping(9001, through_relay)]);
@@ -150,11 +143,9 @@ fn a_service_port_uses_the_overlay_and_falls_back_to_the_host_port() {
     wait_for_path(false);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_restricted_port_of_an_app_on_a_network_admits_no_container_and_no_other_node() {
-    if !has_lab("isolated service ports") {
-        return;
-    }
+    require_programs(&["python3"]);
     // The last host is a client outside the cluster.
     let mut cluster = Cluster::of(hosts(1, 2), 1);
     cluster.start_some(2);

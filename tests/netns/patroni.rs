@@ -1,8 +1,7 @@
 //! The PostgreSQL example survives the loss of its primary's node.
 
-use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{BusyboxImage, has_tools, succeed};
+use crate::netns::cluster::{Cluster, hosts};
+use bramble_tests::{BusyboxImage, e2e, require_programs, succeed};
 use std::time::Instant;
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/patroni/compose.yaml");
@@ -36,11 +35,9 @@ fn key(cluster: &Cluster, host: usize, name: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-#[test]
+#[e2e(full, slots = 3)]
 fn a_replica_takes_over_when_the_node_of_the_primary_loses_power() {
-    if !can_set_up_lab("Patroni") || !has_tools("Patroni", &["patroni", "pg_ctlcluster"]) {
-        return;
-    }
+    require_programs(&["patroni", "pg_ctlcluster"]);
     let hosts = hosts(3, 0).into_iter().map(|host| host.arg("--allow-host-volumes"));
     let mut cluster = Cluster::form_with_hosts(hosts.collect(), 3);
     let node = cluster.lab.node(0);

@@ -1,8 +1,7 @@
 //! Clients reach tasks from other hosts, which cannot resolve node names.
 
-use crate::cluster::Cluster;
-use bramble_tests::BusyboxImage;
-use bramble_tests::lab::can_set_up_lab;
+use crate::netns::cluster::Cluster;
+use bramble_tests::{BusyboxImage, e2e};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -24,11 +23,8 @@ fn running(cluster: &Cluster, app: &str, count: usize) -> Vec<Value> {
     })
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn tasks_are_reachable_at_their_host_address_without_dns() {
-    if !can_set_up_lab("reaching tasks") {
-        return;
-    }
     let cluster = Cluster::form(1, 2);
     let app = json!({"id": "web", "instances": 3, "cpus": 0.05, "mem": 16,
         "cmd": "mkdir www; echo $HOST > www/index.html; exec busybox httpd -f -p $PORT0 -h www",
@@ -70,7 +66,7 @@ fn tasks_are_reachable_at_their_host_address_without_dns() {
             cluster
                 .lab
                 .node(0)
-                .request("GET", "/v2/apps/there", None, crate::cluster::REQUEST_TIMEOUT)
+                .request("GET", "/v2/apps/there", None, crate::netns::cluster::REQUEST_TIMEOUT)
                 .ok()
                 .filter(|response| response.status == 404)
         });
@@ -78,12 +74,9 @@ fn tasks_are_reachable_at_their_host_address_without_dns() {
 }
 
 /// In VirtualBox, the default route of every node has the same NAT address.
-#[test]
+#[e2e(slots = 3)]
 fn the_first_node_advertises_the_shared_network_once_another_has_joined() {
-    if !can_set_up_lab("nodes behind NAT") {
-        return;
-    }
-    let hosts = crate::cluster::hosts(1, 1).into_iter().map(|host| host.nat()).collect();
+    let hosts = crate::netns::cluster::hosts(1, 1).into_iter().map(|host| host.nat()).collect();
     let cluster = Cluster::form_with_hosts(hosts, 1);
     let app = json!({"id": "first", "cmd": "sleep 79", "cpus": 0.05, "mem": 16,
         "constraints": [["hostname", "CLUSTER", "master1"]]});
@@ -94,11 +87,8 @@ fn the_first_node_advertises_the_shared_network_once_another_has_joined() {
     assert!(leader.starts_with(&format!("\"{shared}:")), "{leader}");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn container_addresses_do_not_collide_across_nodes() {
-    if !can_set_up_lab("containers of two machines") {
-        return;
-    }
     let cluster = Cluster::form(1, 1);
     let image = BusyboxImage::new("bramble-test/web:1", &["httpd", "-f", "-p", "80", "-h", "/www"]);
     cluster.lab.node(0).load(&image);
@@ -131,11 +121,8 @@ fn container_addresses_do_not_collide_across_nodes() {
 }
 
 /// A node that was off while an image tag was reloaded runs the new image.
-#[test]
+#[e2e(slots = 3)]
 fn a_tag_resolves_to_the_latest_load_on_every_node() {
-    if !can_set_up_lab("images of one name") {
-        return;
-    }
     let mut cluster = Cluster::form(1, 2);
     let load = |cluster: &Cluster, content: &str| {
         let image = BusyboxImage::new("bramble-test/says:latest", &["sleep", "1"])
@@ -166,12 +153,9 @@ fn a_tag_resolves_to_the_latest_load_on_every_node() {
 }
 
 /// Raft restarts when the second master joins, which clients of the first master must not notice.
-#[test]
+#[e2e(slots = 3)]
 fn streams_and_image_loads_survive_a_joining_master() {
-    if !can_set_up_lab("streams through a join") {
-        return;
-    }
-    let mut cluster = Cluster::of(crate::cluster::hosts(3, 0), 3);
+    let mut cluster = Cluster::of(crate::netns::cluster::hosts(3, 0), 3);
     cluster.lab.start([0]);
     let token = cluster.token();
     let app = json!({"id": "ticks", "cpus": 0.05, "mem": 16,

@@ -1,8 +1,7 @@
 //! HTTP routes to a task on another node.
 
-use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{BusyboxImage, has_tools};
+use crate::netns::cluster::Cluster;
+use bramble_tests::{BusyboxImage, e2e, require_programs};
 use serde_json::json;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -15,12 +14,8 @@ fn post(cluster: &Cluster) -> Command {
     curl
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_post_waits_for_a_proxied_task_that_starts_from_zero() {
-    let test = "waking behind a firewall";
-    if !can_set_up_lab(test) || !has_tools(test, &["curl", "nft"]) {
-        return;
-    }
     let cluster = Cluster::form(1, 1);
     // As on a Docker host, forwarded packets are dropped, so the agent proxies its host ports.
     let rules = "add table inet filter; add chain inet filter forward \
@@ -66,12 +61,9 @@ class Web(http.server.BaseHTTPRequestHandler):
 http.server.ThreadingHTTPServer(("", int(sys.argv[1])), Web).serve_forever()
 "#;
 
-#[test]
+#[e2e(slots = 3)]
 fn a_post_outlasts_a_short_silence_of_its_node() {
-    let test = "a silent node";
-    if !can_set_up_lab(test) || !has_tools(test, &["curl", "python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
     // The task must not be replaced during the silence.
     let output = cluster.lab.node(0).bramble(&["settings", "dropout-tolerance=60s"]);

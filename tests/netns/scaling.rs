@@ -1,19 +1,15 @@
 //! Autoscaling and scale to zero.
 
-use crate::cluster::Cluster;
-use crate::traffic::{Clients, app};
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{has_tools, succeed, within};
+use crate::netns::cluster::Cluster;
+use crate::netns::traffic::{Clients, app};
+use bramble_tests::{e2e, require_programs, succeed, within};
 use serde_json::{Value, json};
 use std::process::Stdio;
 use std::time::Duration;
 
-#[test]
+#[e2e(slots = 3)]
 fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
-    let test = "autoscaling";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 3);
     let mut app = app(1, "1");
     app["labels"]["BRAMBLE_AUTOSCALE_MAX"] = "4".into();
@@ -89,12 +85,9 @@ for thread in threads: thread.join()
 print(f"{len(failed)} failed of {count}, the longest took {longest:.3f} s, the first {awake:.3f} s", failed[:5])
 "#;
 
-#[test]
+#[e2e(slots = 3)]
 fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
-    let test = "from zero and back";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
     let mut app = app(1, "1");
     let labels = app["labels"].as_object_mut().expect("labels");
@@ -160,12 +153,9 @@ fn wait_for_instances(cluster: &Cluster, id: &str, desired: u32) {
     });
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn the_first_request_waits_until_the_app_is_ready() {
-    let test = "an app that warms up";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3", "curl"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
     let labels = json!({"BRAMBLE_AUTOSCALE_IDLE": "1s", "HAPROXY_0_VHOST": "web.lan"});
     let mut app = slow_start_app("web", 9000, &labels);
@@ -187,12 +177,9 @@ fn the_first_request_waits_until_the_app_is_ready() {
     assert_eq!(history.matches("a request arrived").count(), 2, "{history}");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn an_idle_app_is_stopped_by_scaling_but_not_by_redeploying() {
-    let test = "changes of an app that sleeps";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
     let mut app = slow_start_app("/shop/web", 9000, &json!({"BRAMBLE_AUTOSCALE_IDLE": "1s"}));
     let put = |path: &str, body: &Value| cluster.write(&[0], "PUT", path, &body.to_string());
@@ -220,12 +207,9 @@ fn an_idle_app_is_stopped_by_scaling_but_not_by_redeploying() {
     }
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn apps_follow_their_metric_their_cpu_and_requests_that_hang() {
-    let test = "other targets";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3", "curl"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
     let app = |id: &str, port, target: &str, value: &str| {
         let labels = json!({"BRAMBLE_AUTOSCALE_MAX": "2", format!("BRAMBLE_AUTOSCALE_{target}"): value,

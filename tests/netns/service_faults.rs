@@ -1,9 +1,9 @@
 //! Service ports while tasks, nodes and other programs misbehave.
 
-use crate::cluster::Cluster;
-use crate::overlay_ports::{Process, container_app, has_lab, nft, start_task};
-use crate::services::{SERVER, app, server_reply};
-use bramble_tests::{OBSERVATION_PERIOD, throughout};
+use crate::netns::cluster::Cluster;
+use crate::netns::overlay_ports::{Process, container_app, nft, start_task};
+use crate::netns::services::{SERVER, app, server_reply};
+use bramble_tests::{OBSERVATION_PERIOD, e2e, require_programs, throughout};
 use serde_json::{Value, json};
 use std::process::Stdio;
 
@@ -47,11 +47,9 @@ fn python(cluster: &Cluster, host: usize, script: &str, arguments: &[&str]) -> P
     Process::spawn(command)
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_udp_client_with_one_socket_is_served_again_when_a_task_returns() {
-    if !has_lab("UDP flows") {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
     // The second app keeps the rules, and with them connection tracking, in place.
     for app in [on_agent1("/udp", 9000, json!({})), on_agent1("/other", 9001, json!({}))] {
@@ -66,11 +64,9 @@ fn a_udp_client_with_one_socket_is_served_again_when_a_task_returns() {
     }
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_connection_survives_a_short_outage_of_its_backend() {
-    if !has_lab("a silent backend") {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 3);
     let mut app = app("/web", 9000, json!({}));
     app["constraints"] = json!([["hostname", "LIKE", "agent[12]"], ["hostname", "UNIQUE"]]);
@@ -113,11 +109,9 @@ fn a_connection_survives_a_short_outage_of_its_backend() {
     }
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_task_sees_the_address_of_a_client_that_connects_to_its_node() {
-    if !has_lab("client addresses") {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
     let mapping = json!({"containerPort": 80, "hostPort": 31_080, "servicePort": 9000});
     let task = start_task(&cluster, container_app("web", 1, None, json!([mapping])));
@@ -132,11 +126,9 @@ fn a_task_sees_the_address_of_a_client_that_connects_to_its_node() {
     }
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_node_that_starts_to_drop_pings_keeps_its_clients() {
-    if !has_lab("dropped pings") {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
     cluster.write(&[0], "POST", "/v2/apps", &app("/web", 9000, json!({})).to_string());
     let has_both = || nft(&cluster, 0, "list ruleset").contains("numgen random mod 2 ");
@@ -156,11 +148,9 @@ fn a_node_that_starts_to_drop_pings_keeps_its_clients() {
     throughout(OBSERVATION_PERIOD, "both backends stay", has_both);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_program_on_loopback_keeps_only_that_address() {
-    if !has_lab("a listener on loopback") {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
     let on_loopback = SERVER.replace(r#"("", port)"#, r#"("127.0.0.1", port)"#);
     let _program = python(&cluster, 0, &on_loopback, &["mine", "80"]);
@@ -195,11 +185,9 @@ fn a_program_on_loopback_keeps_only_that_address() {
     check();
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn an_app_gets_service_port_53_while_containers_resolve_cluster_names() {
-    if !has_lab("service port 53") {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
     let container = start_task(&cluster, container_app("client", 0, None, json!([])));
     cluster.write(&[0], "POST", "/v2/apps", &on_agent1("/dns", 53, json!({})).to_string());

@@ -1,8 +1,7 @@
 //! Service ports on every node.
 
-use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{has_tools, succeed};
+use crate::netns::cluster::{Cluster, hosts};
+use bramble_tests::{e2e, require_programs, succeed};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -53,12 +52,9 @@ pub fn app(id: &str, port: u16, mut labels: Value) -> Value {
         "portDefinitions": [{"port": port, "protocol": "udp,tcp"}], "labels": labels})
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn every_node_routes_to_the_tasks_of_an_app() {
-    let test = "service ports";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let mut cluster = Cluster::form(1, 2);
     let labels = json!({"BRAMBLE_SERVICE": "cluster", "BRAMBLE_PROXY_PROTOCOL": "true"});
     for app in [app("/web", 80, json!({})), app("/db", 5432, labels)] {
@@ -117,12 +113,9 @@ fn every_node_routes_to_the_tasks_of_an_app() {
     assert_ne!(server_reply(&cluster, 0, &[cluster.lab.address(1), "80", "tcp"]), "");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn service_ports_come_back_when_the_rules_are_removed() {
-    let test = "removed rules";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
     cluster.write(&[0], "POST", "/v2/apps", &app("/web", 80, json!({})).to_string());
     let at = cluster.lab.address(0).to_string();
@@ -134,12 +127,9 @@ fn service_ports_come_back_when_the_rules_are_removed() {
     cluster.wait_for("the app again", || (responds("tcp") && responds("udp")).then_some(()));
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_port_that_the_firewall_opens_is_served() {
-    let test = "default-deny firewall";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
     // The proxy protocol takes this port through the gateway rather than the kernel.
     let relayed = json!({"BRAMBLE_PROXY_PROTOCOL": "true"});
@@ -164,12 +154,9 @@ fn a_port_that_the_firewall_opens_is_served() {
     assert!(!responds("10081", "tcp"), "a service port bypasses the firewall");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn restrictions_of_a_route_hold_at_its_service_port() {
-    let test = "restricted service ports";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     // The last host is a client outside the cluster.
     let mut cluster = Cluster::of(hosts(1, 3), 1);
     cluster.start_some(3);
@@ -194,21 +181,18 @@ fn restrictions_of_a_route_hold_at_its_service_port() {
     }
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn service_ports_skip_a_node_that_cannot_be_reached() {
     a_blocked_node_is_skipped("tcp, icmp");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn service_ports_skip_a_node_that_only_responds_to_pings() {
     a_blocked_node_is_skipped("tcp");
 }
 
 fn a_blocked_node_is_skipped(blocked: &str) {
-    let test = "an unreachable backend";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
     // Like NAT: the node connects out, but nothing reaches its tasks.
     let nft = |rules: &str| {

@@ -1,7 +1,7 @@
 //! Tests of the lab itself: injected faults really affect the hosts.
 
-use bramble_tests::lab::{Host, Lab, can_set_up_lab};
-use bramble_tests::{Leftovers, eventually};
+use bramble_tests::lab::{Host, Lab};
+use bramble_tests::{Leftovers, e2e, eventually};
 
 /// Returns whether `to` replies to a single ping from `from`.
 fn reaches(lab: &Lab, from: usize, to: usize) -> bool {
@@ -10,11 +10,8 @@ fn reaches(lab: &Lab, from: usize, to: usize) -> bool {
     ping.output().expect("ping runs").status.success()
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn the_lab_controls_links_addresses_and_power() {
-    if !can_set_up_lab("the lab") {
-        return;
-    }
     let mut lab = Lab::new(["a", "b", "c"].map(|name| Host::new(name, "up").nat()).to_vec());
     eventually("connectivity", || reaches(&lab, 0, 1).then_some(()));
     lab.cut(1);
@@ -46,11 +43,8 @@ fn the_lab_controls_links_addresses_and_power() {
     lab.slow(0, None);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_power_cut_leaves_no_resources_behind() {
-    if !can_set_up_lab("power") {
-        return;
-    }
     let mut lab = Lab::new(vec![Host::new("alone", "up")]);
     lab.node_mut(0).up();
     let clients = lab.clients(2);

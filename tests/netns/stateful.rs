@@ -1,8 +1,7 @@
 //! Apps with persistent volumes keep running without a master, and never start on empty data.
 
-use crate::cluster::{Cluster, hosts, sleep_app};
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{BusyboxImage, eventually, throughout};
+use crate::netns::cluster::{Cluster, hosts, sleep_app};
+use bramble_tests::{BusyboxImage, e2e, eventually, throughout};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use std::time::Duration;
@@ -29,12 +28,9 @@ fn two_nodes(marker: &str) -> Cluster {
     cluster
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_database_runs_and_boots_without_a_quorum() {
     const MARK: &str = "77101";
-    if !can_set_up_lab("a database without a quorum") {
-        return;
-    }
     let mut cluster = two_nodes(MARK);
     let before = cluster.wait_for_sleepers(MARK, 1);
     cluster.lab.power_off(0);
@@ -73,12 +69,9 @@ fn a_database_runs_and_boots_without_a_quorum() {
     assert!(!unconfirmed.status.success() && warning.contains("db#data#"), "{warning}");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_missing_volume_is_not_replaced_by_an_empty_one() {
     const MARK: &str = "77102";
-    if !can_set_up_lab("a missing volume") {
-        return;
-    }
     let mut cluster = two_nodes(MARK);
     cluster.wait_for_sleepers(MARK, 1);
     cluster.lab.power_off(1);
@@ -98,12 +91,9 @@ fn a_missing_volume_is_not_replaced_by_an_empty_one() {
     node.doctor_passes();
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_loaded_image_survives_its_node() {
     const IMAGE: &str = "shop/menu:1";
-    if !can_set_up_lab("copies of images") {
-        return;
-    }
     let mut cluster = Cluster::form(1, 2);
     let node = cluster.lab.node(0);
     let archive = BusyboxImage::new(IMAGE, &["sleep", "77103"]).save(node.root());
@@ -121,12 +111,9 @@ fn a_loaded_image_survives_its_node() {
     cluster.wait_for_sleepers("77103", 1);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn masters_that_recover_has_removed_stop_when_they_return() {
     const MARK: &str = "77104";
-    if !can_set_up_lab("returning masters") {
-        return;
-    }
     let mut cluster = Cluster::form(3, 0);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("old", MARK, 3));
     cluster.wait_for_sleepers(MARK, 3);

@@ -1,8 +1,7 @@
 //! Clients send requests to every node while the backends change.
 
-use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{bramble, has_tools};
+use crate::netns::cluster::Cluster;
+use bramble_tests::{bramble, e2e, require_programs};
 use serde_json::{Value, json};
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -116,12 +115,9 @@ impl Clients {
     }
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn no_request_is_lost_while_everything_changes() {
-    let test = "traffic";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let mut cluster = Cluster::form(3, 3);
     let all: Vec<usize> = cluster.lab.all_hosts().collect();
     let deploy = |cluster: &Cluster, instances, version: &str| {
@@ -189,12 +185,9 @@ fn no_request_is_lost_while_everything_changes() {
     assert_eq!(failed, 0);
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_gateway_skips_a_node_that_only_it_cannot_reach() {
-    let test = "an unreachable node";
-    if !can_set_up_lab(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 3);
     let constraints = json!([["hostname", "LIKE", "agent[12]"], ["hostname", "UNIQUE"]]);
     let mut app = app(2, "1");

@@ -1,9 +1,8 @@
 //! A cluster of the previous release is upgraded node by node while clients use it.
 
-use crate::cluster::{Cluster, hosts, sleep_app};
-use crate::consistency::assert_consistent;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{bramble, previous, report_skipped};
+use crate::netns::cluster::{Cluster, hosts, sleep_app};
+use crate::netns::consistency::assert_consistent;
+use bramble_tests::{Release, bramble, e2e};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -16,17 +15,9 @@ const MORE_REQUESTS: usize = 50;
 const INSTANCES: usize = 10;
 const MARK: &str = "77051";
 
-#[test]
+#[e2e(full, slots = 3)]
 fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
-    if !can_set_up_lab("an upgrade") {
-        return;
-    }
-    let Some(previous) = previous() else {
-        return report_skipped(
-            "an upgrade",
-            "git has no release to upgrade from (cross/previous.sh)",
-        );
-    };
+    let previous = Release::Previous.binary();
     let mut cluster = Cluster::of(hosts(MASTERS, AGENTS), MASTERS);
     for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).set_program(&previous);

@@ -1,9 +1,9 @@
 //! Each VIP has its own address, which only a node and its containers can use.
 
-use crate::cluster::{Cluster, hosts};
-use crate::overlay_ports::{Task, container_app, has_lab, nft, start_task};
-use crate::services::{CLIENT, app, server_reply};
-use bramble_tests::succeed;
+use crate::netns::cluster::{Cluster, hosts};
+use crate::netns::overlay_ports::{Task, container_app, nft, start_task};
+use crate::netns::services::{CLIENT, app, server_reply};
+use bramble_tests::{e2e, require_programs, succeed};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -55,11 +55,9 @@ fn wait_for_server(cluster: &Cluster, client: &Task, arguments: [&str; 3], expec
     assert_eq!(reply.split(' ').next(), Some(expected), "{arguments:?}");
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn vips_with_the_same_port_reach_their_own_apps() {
-    if !has_lab("VIP addresses") {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
     add_default_route(&cluster, 0);
     // The last one has the port of the node's API, and needs the userspace proxy.
@@ -107,11 +105,9 @@ fn vips_with_the_same_port_reach_their_own_apps() {
     check();
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn two_networks_have_the_same_vip_on_a_node_without_service_ports() {
-    if !has_lab("VIPs on networks") {
-        return;
-    }
+    require_programs(&["python3"]);
     let mut hosts = hosts(1, 1);
     hosts[0] = hosts[0].clone().arg("--service-ports=off");
     let cluster = Cluster::form_with_hosts(hosts, 1);
@@ -139,11 +135,9 @@ fn two_networks_have_the_same_vip_on_a_node_without_service_ports() {
     }
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn a_member_of_a_network_wakes_an_app_that_has_scaled_to_zero() {
-    if !has_lab("scale to zero on a network") {
-        return;
-    }
+    require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
     let client = start_task(&cluster, container_app("client", 0, Some("a"), json!([])));
     let mut app = container_app("lazy", 1, Some("a"), json!([{"containerPort": 80}]));

@@ -4,9 +4,8 @@
 //! Each task checks both databases when it starts, and then logs every commit to a file that all
 //! hosts share. `BRAMBLE_VOLUME_ROUNDS` sets the number of rounds.
 
-use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{Node, has_tools, volume_app};
+use crate::netns::cluster::{Cluster, hosts};
+use bramble_tests::{Node, e2e, require_programs, volume_app};
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -110,12 +109,10 @@ fn assert_nothing_lost(((_, before), (_, after)): (Commit, Commit)) {
     assert!(after[0] > before[0] && after[1] > before[1], "{after:?} follows {before:?}");
 }
 
-#[test]
+#[e2e(full, slots = 3)]
 fn databases_survive_moves_failovers_and_power_cuts_with_one_writer() {
     let tools = ["btrfs", "sqlite3", "pg_ctlcluster"];
-    if !can_set_up_lab("replicated databases") || !has_tools("replicated databases", &tools) {
-        return;
-    }
+    require_programs(&tools);
     let rounds = std::env::var("BRAMBLE_VOLUME_ROUNDS").map_or(5, |it| it.parse().unwrap());
     let mut database = Database::start();
     for round in 0..rounds {

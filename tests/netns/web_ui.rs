@@ -1,18 +1,15 @@
 //! A browser on another host uses the web UI while masters fail and return.
 
-use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::{Host, can_set_up_lab};
-use bramble_tests::{Client, has_tools};
+use crate::netns::cluster::{Cluster, hosts};
+use bramble_tests::lab::Host;
+use bramble_tests::{Client, e2e, require_programs};
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
-#[test]
+#[e2e(full, slots = 3)]
 fn the_web_ui_survives_master_failures() {
-    let test = "the web UI of a cluster";
-    if !can_set_up_lab(test) || !has_tools(test, &["chromium"]) {
-        return;
-    }
-    let Some(client) = Client::browser(test) else { return };
+    require_programs(&["chromium"]);
+    let client = Client::browser();
     let mut hosts = hosts(3, 0);
     hosts.push(Host::new("laptop", "agent"));
     let mut cluster = Cluster::of(hosts, 3);

@@ -1,15 +1,12 @@
 //! Access control for local clients of a node's API.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use serde_json::json;
 
 const APPS_URL: &str = "http://127.0.0.1:8080/v2/apps";
 
-#[test]
+#[e2e]
 fn tasks_and_other_local_users_are_rejected() {
-    if !can_run_containers("who may ask") {
-        return;
-    }
     let node = Node::start();
     // On the host's network, as root: only its cgroup distinguishes the task from an administrator.
     let line = format!("curl -s -w ' %{{http_code}}\\n' {APPS_URL}; exec sleep 1000");
@@ -30,11 +27,8 @@ fn tasks_and_other_local_users_are_rejected() {
     assert!(response.contains("local user 65534") && response.contains("--open-api"), "{response}");
 }
 
-#[test]
+#[e2e]
 fn why_names_the_owner_of_a_port() {
-    if !can_run_containers("held ports") {
-        return;
-    }
     let node = Node::start();
     let app = |id: &str, port: u16| {
         let app = json!({"id": id, "cmd": "sleep 1000", "cpus": 0.1, "mem": 16,

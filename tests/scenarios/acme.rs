@@ -1,6 +1,6 @@
 //! HTTPS certificates from an ACME server, and the problems that certificates can have.
 
-use bramble_tests::{Node, Server, can_run_containers, eventually, has_tools, succeed};
+use bramble_tests::{Node, Server, e2e, eventually, require_programs, succeed};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::fs;
@@ -60,13 +60,9 @@ fn certificate(node: &Node, host: &str) -> Option<Value> {
     all.find(|entry| entry["host"] == host)
 }
 
-/// Starts a node and its ACME server, or returns `None` if this host cannot run them.
-fn start(valid_s: u64) -> Option<(Node, [Server; 2])> {
-    let test = "ACME";
-    let tools = ["pebble", "pebble-challtestsrv", "openssl", "python3", "curl"];
-    if !can_run_containers(test) || !has_tools(test, &tools) {
-        return None;
-    }
+/// Starts a node and its ACME server.
+fn start(valid_s: u64) -> (Node, [Server; 2]) {
+    require_programs(&["pebble", "pebble-challtestsrv", "openssl", "python3"]);
     let mut node = Node::builder().prepare();
     let directory = node.root().to_path_buf();
     self_signed_certificate(&node, &directory);
@@ -79,7 +75,7 @@ fn start(valid_s: u64) -> Option<(Node, [Server; 2])> {
     curl.args(["-sSf", "-d", &unreachable_record.to_string(), "http://127.0.0.1:8055/add-a"]);
     succeed(curl);
     node.up();
-    Some((node, servers))
+    (node, servers)
 }
 
 /// Deploys an app that is named after the first label of its host.
@@ -132,9 +128,9 @@ fn orders(node: &Node) -> usize {
     log.matches("Added order").count()
 }
 
-#[test]
+#[e2e(full)]
 fn hosts_get_certificates_from_an_acme_server() {
-    let Some((node, _servers)) = start(SHORT_S) else { return };
+    let (node, _servers) = start(SHORT_S);
     deploy(&node, "shop.example.com", None);
     deploy(&node, "away.example.com", None);
 
@@ -153,9 +149,9 @@ fn hosts_get_certificates_from_an_acme_server() {
     });
 }
 
-#[test]
+#[e2e(full)]
 fn hosts_that_cannot_use_an_order_get_none_and_say_why() {
-    let Some((node, _servers)) = start(LONG_S) else { return };
+    let (node, _servers) = start(LONG_S);
     let read = |name: &str| fs::read(node.root().join(name)).expect("a file");
     let put = |name: &str, value: &[u8]| {
         assert!(node.bramble_with_input(&["secret", "put", name, "-"], value).status.success());
@@ -183,9 +179,9 @@ fn hosts_that_cannot_use_an_order_get_none_and_say_why() {
     assert_eq!(orders(&node), 1);
 }
 
-#[test]
+#[e2e(full)]
 fn a_restart_repeats_no_order() {
-    let Some((mut node, _servers)) = start(LONG_S) else { return };
+    let (mut node, _servers) = start(LONG_S);
     deploy(&node, "blog.example.com", None);
     deploy(&node, "away.example.com", None);
     wait_for_acme(&node, "blog.example.com");
@@ -209,9 +205,9 @@ fn a_restart_repeats_no_order() {
     eventually("another order", || (orders(&node) == 5).then_some(()));
 }
 
-#[test]
+#[e2e(full)]
 fn a_forgotten_account_and_the_certificates_of_another_server_are_replaced() {
-    let Some((mut node, first_servers)) = start(LONG_S) else { return };
+    let (mut node, first_servers) = start(LONG_S);
     deploy(&node, "blog.example.com", None);
     wait_for_acme(&node, "blog.example.com");
 
@@ -229,9 +225,9 @@ fn a_forgotten_account_and_the_certificates_of_another_server_are_replaced() {
     wait_for_https(&node, "blog.example.com", &acme_root(&node));
 }
 
-#[test]
+#[e2e(full)]
 fn a_wrong_clock_does_not_repeat_orders() {
-    let Some((mut node, _servers)) = start(LONG_S) else { return };
+    let (mut node, _servers) = start(LONG_S);
     node.stop(Signal::SIGTERM);
     node.set_env("BRAMBLE_TEST_CLOCK_OFFSET_S", &(2 * LONG_S).to_string());
     node.up();

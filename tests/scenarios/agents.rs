@@ -1,6 +1,6 @@
 //! Changing agent attributes and roles at runtime, and the task moves that follow.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -27,11 +27,8 @@ const RACKED: &str = r#"{"id":"racked","cmd":"sleep 100000","cpus":0.1,"mem":16,
 const EDGE: &str = r#"{"id":"edge","cmd":"sleep 100000","cpus":0.1,"mem":16,
     "acceptedResourceRoles":["edge"]}"#;
 
-#[test]
+#[e2e]
 fn attributes_set_while_running_place_and_move_tasks() {
-    if !can_run_containers("attributes") {
-        return;
-    }
     let mut node = Node::builder().arg("--attributes").arg("rack:r0;disk:ssd").start();
     let name = node.name.clone();
     let second =
@@ -74,11 +71,8 @@ fn attributes_set_while_running_place_and_move_tasks() {
     eventually("no task", || node.tasks("racked").is_empty().then_some(()));
 }
 
-#[test]
+#[e2e]
 fn roles_set_while_running_are_matched() {
-    if !can_run_containers("roles") {
-        return;
-    }
     let node = Node::start();
     let name = node.name.clone();
     node.api("POST", "/v2/apps", Some(EDGE)).expect(201);

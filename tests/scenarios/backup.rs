@@ -1,7 +1,7 @@
 //! A cluster restored from its backup: the same apps, secrets and agents with another master.
 
-use crate::secrets::{PASSWORD, put};
-use bramble_tests::{Node, bramble, can_run_containers, eventually, sha256};
+use crate::scenarios::secrets::{PASSWORD, put};
+use bramble_tests::{Node, bramble, e2e, eventually, sha256};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
@@ -50,11 +50,8 @@ fn wait_for_output(node: &Node, task: &str, text: &str) {
     });
 }
 
-#[test]
+#[e2e]
 fn a_cluster_is_restored_from_a_backup() {
-    if !can_run_containers("backup") {
-        return;
-    }
     let mut node = Node::start();
     let second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
     put(&node, "password", PASSWORD.as_bytes());
@@ -132,11 +129,8 @@ fn a_cluster_is_restored_from_a_backup() {
     drop(second);
 }
 
-#[test]
+#[e2e]
 fn recover_is_rejected_when_it_does_not_apply() {
-    if !can_run_containers("recover") {
-        return;
-    }
     let mut node = Node::start();
     let recover = |node: &Node, extra_args: &[&str]| {
         let mut command = node.inside(&bramble().display().to_string());
@@ -229,11 +223,8 @@ fn get_json(node: &Node, port: u16, path: &str) -> Option<Value> {
     serde_json::from_slice(&output.stdout).ok()
 }
 
-#[test]
+#[e2e]
 fn the_last_of_three_masters_recovers_the_cluster() {
-    if !can_run_containers("recover") {
-        return;
-    }
     let mut node = Node::start();
     let app = json!({"id": "kept", "cmd": "true", "cpus": 0.1, "mem": 16, "instances": 0});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);

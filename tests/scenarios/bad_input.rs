@@ -1,15 +1,12 @@
 //! Bad input and bad conditions: each gives a clear error and changes nothing.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use serde_json::json;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-#[test]
+#[e2e]
 fn bad_requests_are_explained_and_change_nothing() {
-    if !can_run_containers("bad requests") {
-        return;
-    }
     let node = Node::start();
     let long_id_app = format!(r#"{{"id":"{}","cmd":"sleep 1"}}"#, "a".repeat(10_000));
     let rows: [(&str, &str, Option<&str>, u16, &str); 12] = [
@@ -52,11 +49,8 @@ fn bad_requests_are_explained_and_change_nothing() {
     assert_eq!(node.get("/v2/deployments").as_array().map(Vec::len), Some(0));
 }
 
-#[test]
+#[e2e]
 fn a_100_megabyte_body_is_rejected() {
-    if !can_run_containers("large body") {
-        return;
-    }
     let node = Node::start();
     let peak = || -> u64 {
         let status =
@@ -95,11 +89,8 @@ fn a_100_megabyte_body_is_rejected() {
     node.get("/v2/apps");
 }
 
-#[test]
+#[e2e]
 fn an_unschedulable_app_reports_the_missing_resource() {
-    if !can_run_containers("too large") {
-        return;
-    }
     let node =
         Node::builder().arg("--resources").arg("cpus:2;mem:1024;ports:[31000-31001]").start();
     let rows = [
@@ -142,11 +133,8 @@ fn an_unschedulable_app_reports_the_missing_resource() {
     );
 }
 
-#[test]
+#[e2e]
 fn a_port_that_something_else_listens_on_is_not_offered() {
-    if !can_run_containers("squatted port") {
-        return;
-    }
     let mut node = Node::builder().prepare();
     let mut port_holder = node.inside("busybox");
     port_holder.args(["nc", "-l", "-p", "31000"]).stdin(Stdio::piped());
@@ -172,11 +160,8 @@ fn a_port_that_something_else_listens_on_is_not_offered() {
     node.running("pinned", 1);
 }
 
-#[test]
+#[e2e]
 fn a_port_or_directory_in_use_is_reported() {
-    if !can_run_containers("taken") {
-        return;
-    }
     let node = Node::start();
     // The same data dir: the error names the process that uses it.
     let second = node.up_command().output().expect("it runs");
@@ -200,7 +185,7 @@ fn a_port_or_directory_in_use_is_reported() {
     node.get("/v2/info");
 }
 
-#[test]
+#[e2e]
 fn an_invalid_flag_leaves_nothing_behind() {
     let rows = [
         ("--resources", "cpus:-1"),
@@ -221,11 +206,8 @@ fn an_invalid_flag_leaves_nothing_behind() {
     }
 }
 
-#[test]
+#[e2e]
 fn a_full_disk_refuses_writes_and_recovers() {
-    if !can_run_containers("full disk") {
-        return;
-    }
     let small_disk = tempfile::tempdir().expect("a directory");
     let mounted = Command::new("mount")
         .args(["-t", "tmpfs", "-o", "size=48m", "tmpfs"])
@@ -267,11 +249,8 @@ impl Drop for Unmount {
     }
 }
 
-#[test]
+#[e2e]
 fn a_read_only_disk_is_named_at_start() {
-    if !can_run_containers("read-only disk") {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let mounted =
         Command::new("mount").args(["-t", "tmpfs", "-o", "ro", "tmpfs"]).arg(dir.path()).status();
@@ -291,11 +270,8 @@ fn a_read_only_disk_is_named_at_start() {
     assert!(stderr.to_lowercase().contains("read-only"), "{stderr}");
 }
 
-#[test]
+#[e2e]
 fn remote_clients_are_rejected_without_open_api() {
-    if !can_run_containers("access") {
-        return;
-    }
     for (arguments, expected) in [(vec![], 401), (vec!["--open-api"], 200)] {
         let mut builder = Node::builder();
         for argument in &arguments {

@@ -1,6 +1,6 @@
 //! Unusable bootstrap files: the error explains the fix, and nothing is left behind.
 
-use bramble_tests::{Node, bramble, can_run_containers};
+use bramble_tests::{Node, bramble, e2e};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,11 +16,8 @@ fn new_cluster(directory: &Path, name: &str) -> (PathBuf, String) {
     (file, created["token"].as_str().expect("a token").into())
 }
 
-#[test]
+#[e2e]
 fn an_unusable_bootstrap_file_stops_the_node_and_the_error_gives_the_fix() {
-    if !can_run_containers("founding files of no use") {
-        return;
-    }
     let workspace = Node::builder().prepare();
     let (file, _) = new_cluster(workspace.root(), "home");
     let (_, foreign_token) = new_cluster(workspace.root(), "work");
@@ -61,11 +58,8 @@ fn an_unusable_bootstrap_file_stops_the_node_and_the_error_gives_the_fix() {
     assert_eq!(std::fs::read_to_string(&file).expect("text"), valid, "the valid file is unchanged");
 }
 
-#[test]
+#[e2e]
 fn a_cluster_member_ignores_bootstrap_files() {
-    if !can_run_containers("founding files given to a node of a cluster") {
-        return;
-    }
     let mut node = Node::start();
     let (file, foreign_token) = new_cluster(node.root(), "other");
     let cluster_of = |node: &Node| node.get("/v1/bramble/status")["cluster"].clone();

@@ -1,6 +1,6 @@
 //! Health checks over TLS, and health checks while no master is reachable.
 
-use bramble_tests::{Node, bramble, can_run_containers, eventually};
+use bramble_tests::{Node, bramble, e2e, eventually};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -102,11 +102,8 @@ fn results(node: &Node, app: &str) -> Vec<Value> {
     task["healthCheckResults"].as_array().cloned().unwrap_or_default()
 }
 
-#[test]
+#[e2e]
 fn https_checks_accept_any_certificate_and_do_not_follow_redirects() {
-    if !can_run_containers("https checks") {
-        return;
-    }
     let node = Node::start();
     let server = TlsServer::start(&node);
     let check = |protocol: &str, path: &str| {
@@ -177,11 +174,8 @@ fn wait_for_probes(file: &Path, additional: usize) {
     eventually("the check to keep running", || (count() >= initial + additional).then_some(()));
 }
 
-#[test]
+#[e2e]
 fn a_master_that_hangs_or_dies_fails_no_check() {
-    if !can_run_containers("checks without a master") {
-        return;
-    }
     let mut node = Node::start();
     let mut agent = second_agent(&node);
     // The API would show a first failure; a second one would kill the task.

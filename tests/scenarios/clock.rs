@@ -1,6 +1,6 @@
 //! The cluster keeps making progress when the wall clock is decades ahead or behind.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -53,11 +53,8 @@ fn change(node: &Node, round: u32) -> String {
     version(node, "checked")
 }
 
-#[test]
+#[e2e]
 fn a_cluster_survives_clock_jumps_of_decades() {
-    if !can_run_containers("wrong clocks") {
-        return;
-    }
     let mut node = Node::builder().prepare();
     node.set_env(OFFSET, &(73 * YEAR_S).to_string());
     node.up();

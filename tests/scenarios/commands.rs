@@ -1,6 +1,6 @@
 //! CLI commands: text output, JSON and exit codes.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually};
 use serde_json::{Value, json};
 use std::process::{Output, Stdio};
 
@@ -15,11 +15,8 @@ fn expect_success(output: Output) -> String {
 
 const WEB: &str = r#"{"id":"/shop/web","cmd":"echo to out; echo to err >&2; sleep 10000","cpus":0.1,"mem":16,"instances":1}"#;
 
-#[test]
+#[e2e]
 fn an_app_from_deploy_to_rm() {
-    if !can_run_containers("verbs") {
-        return;
-    }
     let node = Node::start();
     let file = node.root().join("web.json");
     std::fs::write(&file, WEB).expect("written");
@@ -49,11 +46,8 @@ fn an_app_from_deploy_to_rm() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn exec_passes_input_output_and_exit_code() {
-    if !can_run_containers("exec") {
-        return;
-    }
     let node = Node::start();
     node.bramble_with_input(&["deploy", "-", "--wait"], WEB.as_bytes());
     node.running("shop/web", 1);
@@ -74,11 +68,8 @@ fn exec_passes_input_output_and_exit_code() {
     assert!(stdout_text(&tty).contains("tty"), "{tty:?}");
 }
 
-#[test]
+#[e2e]
 fn exec_and_its_command_exit_together() {
-    if !can_run_containers("the end of exec") {
-        return;
-    }
     let node = Node::start();
     node.bramble_with_input(&["deploy", "-", "--wait"], WEB.as_bytes());
     // An open stdin, such as a terminal, does not delay the exit.
@@ -114,11 +105,8 @@ fn exec_and_its_command_exit_together() {
 }
 
 /// A command does what was requested or names the right command; an ambiguous name deletes nothing.
-#[test]
+#[e2e]
 fn versions_images_and_groups_are_distinguished() {
-    if !can_run_containers("versions, images, groups") {
-        return;
-    }
     let node = Node::start();
     let run = |arguments: &[&str]| {
         let output = node.bramble(arguments);
@@ -169,11 +157,8 @@ fn versions_images_and_groups_are_distinguished() {
     });
 }
 
-#[test]
+#[e2e]
 fn a_closed_pipe_is_not_an_error() {
-    if !can_run_containers("closed pipes") {
-        return;
-    }
     let node = Node::start();
     node.bramble_with_input(&["deploy", "-", "--wait"], WEB.as_bytes());
     let log: &[&str] = &["logs", "--stdout", "shop/web"];
@@ -189,11 +174,8 @@ fn a_closed_pipe_is_not_an_error() {
     }
 }
 
-#[test]
+#[e2e]
 fn a_failed_deploy_reports_the_reason() {
-    if !can_run_containers("deploy --wait") {
-        return;
-    }
     let node = Node::start();
     let unhealthy = r#"{"id":"sick","cmd":"sleep 100","cpus":0.1,"mem":16,"healthChecks":[{"protocol":"COMMAND","command":{"value":"false"},"delaySeconds":0,"gracePeriodSeconds":0,"intervalSeconds":1,"maxConsecutiveFailures":0}]}"#;
     let rows = [
@@ -214,11 +196,8 @@ fn a_failed_deploy_reports_the_reason() {
     assert_eq!(expect_success(node.bramble(&["rm", "huge", "--wait"])), "done\n");
 }
 
-#[test]
+#[e2e]
 fn logs_follow() {
-    if !can_run_containers("logs -f") {
-        return;
-    }
     let node = Node::start();
     let app = r#"{"id":"ticker","cmd":"i=0; while :; do echo tick $i; i=$((i+1)); sleep 0.2; done","cpus":0.1,"mem":16}"#;
     node.bramble_with_input(&["deploy", "-", "--wait"], app.as_bytes());
@@ -234,11 +213,8 @@ fn logs_follow() {
     eventually("logs -f exits", || child.try_wait().ok().flatten());
 }
 
-#[test]
+#[e2e]
 fn exit_codes_tell_scripts_what_happened() {
-    if !can_run_containers("exit codes") {
-        return;
-    }
     let node = Node::start();
     let rows: [(&[&str], i32); 8] = [
         (&["apps"], 0),
@@ -266,11 +242,8 @@ fn exit_codes_tell_scripts_what_happened() {
     }
 }
 
-#[test]
+#[e2e]
 fn docker_style_commands_work() {
-    if !can_run_containers("Docker habits") {
-        return;
-    }
     let node = Node::start();
     let inspect = |name| serde_json::from_str::<Value>(&node.succeeds(&["inspect", name])).unwrap();
     let pod = json!({"id": "/pod", "scaling": {"kind": "fixed", "instances": 2}, "containers": [
@@ -295,11 +268,8 @@ fn docker_style_commands_work() {
     }
 }
 
-#[test]
+#[e2e]
 fn validation_errors_are_sentences() {
-    if !can_run_containers("validation errors") {
-        return;
-    }
     let node = Node::start();
     for (definition, sentence) in [
         (r#"{"id": "My_App", "cmd": "true"}"#, "may contain only lowercase letters"),

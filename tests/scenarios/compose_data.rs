@@ -1,9 +1,7 @@
 //! The data of Compose projects: named volumes, local files, secrets and one-shot services.
 
-use crate::compose_files::{deploy, project};
-use bramble_tests::{
-    BusyboxImage, Node, bramble, can_run_containers, eventually, previous, report_skipped,
-};
+use crate::scenarios::compose_files::{deploy, project};
+use bramble_tests::{BusyboxImage, Node, Release, bramble, e2e, eventually};
 use nix::sys::signal::Signal;
 use std::os::unix::fs::PermissionsExt;
 
@@ -38,11 +36,8 @@ secrets: {key: {file: ./key.txt}}
 configs: {inline: {content: 'from the file'}}
 ";
 
-#[test]
+#[e2e]
 fn a_project_gets_its_files_and_volumes_and_waits_for_its_migration() {
-    if !can_run_containers("Compose data") {
-        return;
-    }
     let node = Node::start();
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
     for directory in ["site", "state"] {
@@ -88,7 +83,7 @@ fn a_project_gets_its_files_and_volumes_and_waits_for_its_migration() {
     assert!(node.volume("shop_data").is_null() && node.volume("shop_extra").is_null());
 }
 
-#[test]
+#[e2e]
 fn a_project_means_the_same_before_the_first_agent_registers() {
     let node = Node::builder().role("master").start();
     let file = "services: {db: {image: app, volumes: ['data:/d']}}\nvolumes: {data: {}}";
@@ -98,17 +93,9 @@ fn a_project_means_the_same_before_the_first_agent_registers() {
     node.succeeds(&["volume", "create", "db", "--size", "32M", "--copies", "2"]);
 }
 
-#[test]
+#[e2e(full)]
 fn volumes_of_the_previous_release_become_named_volumes_in_place() {
-    if !can_run_containers("a volume migration") {
-        return;
-    }
-    let Some(previous) = previous() else {
-        return report_skipped(
-            "a volume migration",
-            "git has no earlier release (cross/previous.sh)",
-        );
-    };
+    let previous = Release::BeforeNetworks.binary();
     let mut node = Node::builder().prepare();
     node.set_program(&previous);
     node.up();

@@ -1,6 +1,6 @@
 //! `deploy` with the files of a Compose project: overrides, env files, builds and dry runs.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually, has_tools, succeed};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, require_programs, succeed};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -26,11 +26,8 @@ pub fn exec(node: &Node, app: &str, command: &[&str]) -> String {
     })
 }
 
-#[test]
+#[e2e]
 fn a_container_gets_the_variables_of_all_files_and_no_others() {
-    if !can_run_containers("Compose files") {
-        return;
-    }
     let node = Node::start();
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
     let service = "services: {web: {image: app, ports: ['8030:3000'], env_file: web.env, \
@@ -59,11 +56,8 @@ fn a_container_gets_the_variables_of_all_files_and_no_others() {
     assert!(plan.contains("/shop/db") && !plan.contains("/shop/web"), "{plan}");
 }
 
-#[test]
+#[e2e]
 fn a_dry_run_reports_the_changes_and_makes_none() {
-    if !can_run_containers("dry runs") {
-        return;
-    }
     let node = Node::start();
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
     let file = |services: &str| {
@@ -115,11 +109,9 @@ fn a_dry_run_reports_the_changes_and_makes_none() {
     }
 }
 
-#[test]
+#[e2e(full)]
 fn an_image_is_built_when_it_is_missing_or_on_request() {
-    if !can_run_containers("builds") || !has_tools("builds", &["buildah"]) {
-        return;
-    }
+    require_programs(&["buildah"]);
     let node = Node::start();
     let directory = project(
         &node,

@@ -1,7 +1,7 @@
 //! Container limits, termination and isolation. `make test-vm` also runs these tests in a guest
 //! with only cgroup v2.
 
-use bramble_tests::{Node, alive, can_run_containers, cgroup_processes, eventually};
+use bramble_tests::{Node, alive, cgroup_processes, e2e, eventually};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -30,11 +30,8 @@ fn exec(node: &Node, task: &str, command: &str) -> (String, i32) {
     (text, output.status.code().unwrap_or(-1))
 }
 
-#[test]
+#[e2e]
 fn an_oom_kill_is_reported_as_the_reason() {
-    if !can_run_containers("oom") {
-        return;
-    }
     let node = Node::start();
     // The shell grows a string in its own memory.
     let memory_hog = "x=0123456789abcdef; while :; do x=$x$x; done";
@@ -45,11 +42,8 @@ fn an_oom_kill_is_reported_as_the_reason() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn processes_are_limited() {
-    if !can_run_containers("pids") {
-        return;
-    }
     let node = Node::start();
     // Each process is a forked shell that blocks on a read, because exec is slow on emulated hosts.
     let fork_script =
@@ -87,11 +81,8 @@ fn limit(node: &Node, controller: &str, v1: &str, v2: &str) -> Option<String> {
     text.map(|text| text.trim().to_string())
 }
 
-#[test]
+#[e2e]
 fn cpu_is_limited() {
-    if !can_run_containers("cpu") {
-        return;
-    }
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&app("busy", "while :; do :; done", json!({"cpus": 0.2}))))
         .expect(201);
@@ -100,11 +91,8 @@ fn cpu_is_limited() {
     assert_eq!(quota.split_whitespace().next(), Some("20000"), "per 100 ms: {quota}");
 }
 
-#[test]
+#[e2e]
 fn memory_and_processes_have_limits_in_the_kernel() {
-    if !can_run_containers("limits") {
-        return;
-    }
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&app("small", "sleep 1000; true", json!({"mem": 2}))))
         .expect(201);
@@ -123,11 +111,8 @@ fn memory_and_processes_have_limits_in_the_kernel() {
     }
 }
 
-#[test]
+#[e2e]
 fn a_task_that_handles_sigterm_exits_before_the_grace_period() {
-    if !can_run_containers("sigterm") {
-        return;
-    }
     let node = Node::start();
     let trap_script = "trap 'echo bye; exit 0' TERM; echo ready; while :; do sleep 0.1; done";
     let overrides = json!({"taskKillGracePeriodSeconds": 300});
@@ -146,11 +131,8 @@ fn a_task_that_handles_sigterm_exits_before_the_grace_period() {
     assert_eq!(std::fs::read_to_string(log).expect("its output"), "ready\nbye\n");
 }
 
-#[test]
+#[e2e]
 fn a_task_that_ignores_sigterm_is_killed_after_the_grace() {
-    if !can_run_containers("sigkill") {
-        return;
-    }
     let node = Node::start();
     let ignore = "trap 'echo no' TERM; echo ready; while :; do sleep 0.1; done";
     let overrides = json!({"taskKillGracePeriodSeconds": 2});
@@ -166,11 +148,8 @@ fn a_task_that_ignores_sigterm_is_killed_after_the_grace() {
     assert!(started.elapsed() >= Duration::from_millis(1_900), "the grace period was not honored");
 }
 
-#[test]
+#[e2e]
 fn a_command_task_sees_little_of_the_host() {
-    if !can_run_containers("view") {
-        return;
-    }
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&app("view", "sleep 1000", json!({})))).expect(201);
     let task = node.running("view", 1).remove(0)["id"].as_str().expect("id").to_string();
@@ -209,11 +188,8 @@ fn a_command_task_sees_little_of_the_host() {
     assert_eq!(values, ["NoNewPrivs:", "1", "Seccomp:", "2"]);
 }
 
-#[test]
+#[e2e]
 fn a_container_that_is_killed_is_replaced() {
-    if !can_run_containers("killed container") {
-        return;
-    }
     let node = Node::start();
     let sleeper = app("sleeper", "sleep 1000", json!({"backoffSeconds": 0}));
     node.api("POST", "/v2/apps", Some(&sleeper)).expect(201);
@@ -233,11 +209,8 @@ fn a_container_that_is_killed_is_replaced() {
     assert!(cgroup_processes(&node.cgroup_parent).into_iter().all(|pid| !alive(pid)));
 }
 
-#[test]
+#[e2e]
 fn environment_ports_and_user_are_set() {
-    if !can_run_containers("environment") {
-        return;
-    }
     let node = Node::start();
     let show = "id -u; echo $FOO; echo $PORT0 $PORTS $MARATHON_APP_ID; pwd; sleep 1000";
     let overrides = json!({"user": "nobody", "env": {"FOO": "bar"}, "portDefinitions": [{"port": 0, "name": "a"}, {"port": 0, "name": "b"}]});
@@ -255,11 +228,8 @@ fn environment_ports_and_user_are_set() {
     assert!(lines.starts_with(&expected), "{lines}");
 }
 
-#[test]
+#[e2e]
 fn logs_have_timestamps_and_exits_have_reasons() {
-    if !can_run_containers("log timestamps") {
-        return;
-    }
     let node = Node::start();
     let script = "echo first; until [ -e go ]; do sleep 0.05; done; echo second; exit 3";
     node.api("POST", "/v2/apps", Some(&app("timed", script, json!({})))).expect(201);
@@ -281,11 +251,8 @@ fn logs_have_timestamps_and_exits_have_reasons() {
     });
 }
 
-#[test]
+#[e2e]
 fn output_is_bounded() {
-    if !can_run_containers("rotation") {
-        return;
-    }
     let node = Node::start();
     let chatty = "while :; do head -c 1000000 /dev/zero | tr '\\0' 'x'; echo; done";
     node.api("POST", "/v2/apps", Some(&app("chatty", chatty, json!({"cpus": 1, "mem": 64}))))

@@ -1,7 +1,7 @@
 //! Devices and hardware readings, from directories that look like sysfs. The USB stick is
 //! /dev/kmsg: a character device that every kernel has and that containers cannot open by default.
 
-use bramble_tests::{JoinedAgent, Node, can_run_containers, eventually};
+use bramble_tests::{JoinedAgent, Node, e2e, eventually};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -76,11 +76,8 @@ fn wait_for_reason(node: &Node, app: &str, part: &str) {
     });
 }
 
-#[test]
+#[e2e]
 fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
-    if !can_run_containers("devices") {
-        return;
-    }
     let (node, second, [local_sysfs, remote_sysfs]) = two_nodes_with_sysfs();
     let zigbee = json!({"id": "zigbee", "cpus": 0.1, "mem": 16, "backoffSeconds": 0,
         "cmd": "[ $BRAMBLE_DEVICE_0 = /dev/zigbee ] && : > /dev/zigbee && exec sleep 100000",
@@ -133,11 +130,8 @@ fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn nodes_report_hardware_health() {
-    if !can_run_containers("hardware") {
-        return;
-    }
     let (node, _second, [local_sysfs, _]) = two_nodes_with_sysfs();
     let throttled = "devices/platform/soc/soc:firmware/get_throttled";
     let hardware = || node.get(&format!("/v1/bramble/agents/{}", node.name));
@@ -187,7 +181,7 @@ fn nodes_report_hardware_health() {
     });
 }
 
-#[test]
+#[e2e]
 fn a_label_that_cannot_be_read_is_refused() {
     let node = Node::start();
     let invalid_app = json!({"id": "bad", "cmd": "true", "labels": {"BRAMBLE_DEVICES": "usb:xyz"}});

@@ -2,8 +2,8 @@
 //! and stop tasks that must not run without a master.
 
 use bramble_tests::{
-    JoinedAgent, Node, alive, can_run_containers, cgroup_processes, eventually,
-    processes_with_argument, throughout,
+    JoinedAgent, Node, alive, cgroup_processes, e2e, eventually, processes_with_argument,
+    throughout,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -93,11 +93,8 @@ fn assert_tasks_survive_reconnect(
     assert!(failure.is_null(), "{failure}");
 }
 
-#[test]
+#[e2e]
 fn a_disconnected_agent_restarts_a_crashed_task_and_the_master_adopts_it() {
-    if !can_run_containers("alone") {
-        return;
-    }
     let mut first = Node::start();
     let remote = join(&first, "far");
     let task = deploy(&first, "lonely", json!({}));
@@ -114,11 +111,8 @@ fn a_disconnected_agent_restarts_a_crashed_task_and_the_master_adopts_it() {
     assert_eq!(reported["id"], running[0]["id"]);
 }
 
-#[test]
+#[e2e]
 fn after_a_power_cut_with_no_network_tasks_start_from_the_ledger() {
-    if !can_run_containers("cold boot") {
-        return;
-    }
     let mut first = Node::start();
     let mut remote = join(&first, "far");
     let task = deploy(&first, "lonely", json!({}));
@@ -154,11 +148,8 @@ fn after_a_power_cut_with_no_network_tasks_start_from_the_ledger() {
     );
 }
 
-#[test]
+#[e2e]
 fn singletons_and_apps_that_opt_in_stop_when_disconnected() {
-    if !can_run_containers("cut off") {
-        return;
-    }
     let mut first = Node::start();
     let remote = join(&first, "far");
     let retained = deploy(&first, "kept", json!({"BRAMBLE_ON_PARTITION": "keep"}));
@@ -185,11 +176,8 @@ fn singletons_and_apps_that_opt_in_stop_when_disconnected() {
     assert!(!processes(&remote, &retained).is_empty());
 }
 
-#[test]
+#[e2e]
 fn a_singleton_never_runs_twice_though_its_agent_is_frozen() {
-    if !can_run_containers("frozen") {
-        return;
-    }
     let first = Node::builder().arg("--agent-timeout").arg("1s").start();
     let agents = [join(&first, "far"), join(&first, "near")];
     let singleton = deploy(&first, "single", json!({"MARATHON_SINGLE_INSTANCE_APP": "true"}));

@@ -1,18 +1,17 @@
 //! DNS names of apps, in containers and on the host, including while bramble is down.
 
 use bramble_tests::{
-    BusyboxImage, Node, bramble, can_run_containers, eventually, has_tools,
-    processes_with_argument, succeed,
+    BusyboxImage, EVENTUALLY_TIMEOUT, Node, bramble, e2e, eventually, processes_with_argument,
+    require_programs, succeed,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
+use std::net::{Ipv4Addr, UdpSocket};
 use std::path::PathBuf;
 
 /// The node's address in its network.
 const ADDRESS: &str = "10.97.0.1";
-/// A DNS client resends its query after this long.
-const RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(4);
 
 /// Starts a node with a LAN address at which other hosts can reach its apps.
 fn node() -> Node {
@@ -47,6 +46,24 @@ fn query(node: &Node, kind: &str, name: &str, server: &str) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
+/// Sends a single query, so that a lost query or response fails the test.
+fn assert_resolves_without_retry(node: &Node, name: &str) {
+    // The header has one question, which asks for an A record.
+    let mut query = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+    for label in name.split('.') {
+        query.push(label.len() as u8);
+        query.extend(label.bytes());
+    }
+    query.extend([0, 0, 1, 0, 1]);
+    let socket = node.in_network(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
+    socket.set_read_timeout(Some(EVENTUALLY_TIMEOUT)).unwrap();
+    socket.send_to(&query, "127.0.0.1:53").unwrap();
+    let mut response = [0; 512];
+    let length = socket.recv(&mut response).expect("the query is answered");
+    let address = ADDRESS.parse::<Ipv4Addr>().unwrap().octets();
+    assert!(response[..length].windows(4).any(|it| it == address), "{:?}", &response[..length]);
+}
+
 /// Whether the output of `nslookup` resolves the name to the node's address. The server's address,
 /// which is printed first, is skipped.
 fn has_address(output: &str) -> bool {
@@ -59,12 +76,8 @@ fn gateways(node: &Node) -> Vec<i32> {
     processes_with_argument(&run_dir).into_iter().filter(|pid| all.contains(pid)).collect()
 }
 
-#[test]
+#[e2e]
 fn apps_are_found_by_their_names() {
-    let test = "names";
-    if !can_run_containers(test) || !has_tools(test, &["busybox"]) {
-        return;
-    }
     let mut node = node();
     node.load(&BusyboxImage::new("bramble-test/names:1", &["sleep", "1000"]));
     run(
@@ -124,9 +137,7 @@ fn apps_are_found_by_their_names() {
     node.set_program(&new_binary);
     node.spawn();
     eventually("another gateway", || (gateways(&node) != before).then_some(()));
-    let started = std::time::Instant::now();
-    assert!(has_address(&query(&node, "a", "web-prod.marathon.mesos", "127.0.0.1")));
-    assert!(started.elapsed() < RETRY_DELAY, "a query was lost: {:?}", started.elapsed());
+    assert_resolves_without_retry(&node, "web-prod.marathon.mesos");
     eventually("DNS in the container", || resolves_in_container(&node).then_some(()));
 
     // A killed gateway is replaced.
@@ -156,10 +167,8 @@ fn apps_are_found_by_their_names() {
 }
 
 /// Starts a node that has its own `/etc/resolv.conf`, and returns that file too.
-fn node_with_resolv_conf(test: &str) -> Option<(Node, PathBuf)> {
-    if !can_run_containers(test) || !has_tools(test, &["busybox", "dnsmasq", "getent", "nft"]) {
-        return None;
-    }
+fn node_with_resolv_conf() -> (Node, PathBuf) {
+    require_programs(&["dnsmasq", "getent"]);
     let mut node = with_lan(Node::builder().own_boot().prepare());
     let file = node.root().join("resolv.conf");
     std::fs::write(&file, format!("nameserver {ADDRESS}\nsearch lan\n")).expect("it is written");
@@ -167,7 +176,7 @@ fn node_with_resolv_conf(test: &str) -> Option<(Node, PathBuf)> {
     mount.arg("--bind").arg(&file).arg("/etc/resolv.conf");
     succeed(mount);
     node.up();
-    Some((node, file))
+    (node, file)
 }
 
 /// Returns an app that runs a command on `bridge`, on `host` or on the named network.
@@ -233,9 +242,9 @@ fn with_dns_port(mut app: Value, host_port: u16, service_port: u16) -> Value {
     app
 }
 
-#[test]
+#[e2e(full)]
 fn names_on_networks_precede_the_names_of_the_lan() {
-    let Some((node, resolv_conf)) = node_with_resolv_conf("scoped names") else { return };
+    let (node, resolv_conf) = node_with_resolv_conf();
     let router = run_router(&node);
     std::fs::write(resolv_conf, format!("nameserver {router}\nsearch lan\n")).expect("written");
     let (db_a, db_b) = (run_client(&node, "/a/db", "a"), run_client(&node, "/b/db", "b"));
@@ -263,9 +272,9 @@ fn names_on_networks_precede_the_names_of_the_lan() {
     }
 }
 
-#[test]
+#[e2e(full)]
 fn an_app_can_have_port_53_while_containers_resolve_cluster_names() {
-    let Some((mut node, _)) = node_with_resolv_conf("DNS app") else { return };
+    let (mut node, _) = node_with_resolv_conf();
     run_client(&node, "/bridged", "bridge");
     run_client(&node, "/member", "home");
     let server = |id, network, address| app(id, network, &dnsmasq("test", address, "--no-resolv"));
@@ -306,7 +315,7 @@ fn an_app_can_have_port_53_while_containers_resolve_cluster_names() {
 
 /// Runs a DNS app that forwards to the gateway, on a host whose first DNS server is that app.
 fn check_that_queries_do_not_loop(network: &str) {
-    let Some((node, resolv_conf)) = node_with_resolv_conf("DNS loop") else { return };
+    let (node, resolv_conf) = node_with_resolv_conf();
     let servers = format!("nameserver {ADDRESS}\nnameserver {}\n", run_router(&node));
     std::fs::write(resolv_conf, servers).expect("it is written");
     let filter = app("/filter", network, &dnsmasq("ads.test", "192.0.2.2", ""));
@@ -320,12 +329,12 @@ fn check_that_queries_do_not_loop(network: &str) {
     assert!(query(&node, "a", "shop.test", ADDRESS).contains("192.0.2.1"));
 }
 
-#[test]
+#[e2e(full)]
 fn the_queries_of_a_dns_app_on_a_network_do_not_loop() {
     check_that_queries_do_not_loop("home");
 }
 
-#[test]
+#[e2e(full)]
 fn the_queries_of_a_dns_app_on_the_bridge_do_not_loop() {
     check_that_queries_do_not_loop("bridge");
 }

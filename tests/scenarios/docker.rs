@@ -1,6 +1,6 @@
 //! Compose files and `docker run` command lines work unchanged.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually, succeed};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
 
 const COMPOSE: &str = "\u{feff}services:\r
   web:\r
@@ -14,11 +14,8 @@ const COMPOSE: &str = "\u{feff}services:\r
     command: sh -c 'echo from the database > /www/index.html; exec httpd -f -p 5432 -h /www'\r
 ";
 
-#[test]
+#[e2e]
 fn a_compose_file_and_a_line_of_docker_run() {
-    if !can_run_containers("compose files") {
-        return;
-    }
     let mut node = Node::builder().prepare();
     // Service ports are served on an address of the host.
     node.connect("10.97.0.1/24");

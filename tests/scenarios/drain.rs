@@ -1,6 +1,6 @@
 //! Draining, undraining and rebalancing nodes.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::process::Stdio;
@@ -23,11 +23,8 @@ const POD: &str = r#"{"id":"/pair","scaling":{"kind":"fixed","instances":2},
     "containers":[{"name":"c","resources":{"cpus":0.1,"mem":16},
         "exec":{"command":{"shell":"sleep 100000"}}}]}"#;
 
-#[test]
+#[e2e]
 fn draining_migrates_tasks_without_losing_capacity() {
-    if !can_run_containers("drain") {
-        return;
-    }
     let mut node = Node::start();
     let name = node.name.clone();
     let quic = ["--quic", "127.0.0.1:0"];
@@ -95,11 +92,8 @@ fn draining_migrates_tasks_without_losing_capacity() {
     drop(second);
 }
 
-#[test]
+#[e2e]
 fn tasks_that_cannot_migrate_are_reported_and_keep_running() {
-    if !can_run_containers("drain") {
-        return;
-    }
     let node = Node::start();
     let name = node.name.clone();
     let db = json!({
@@ -131,11 +125,8 @@ fn tasks_that_cannot_migrate_are_reported_and_keep_running() {
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("Agent 'nobody' does not exist"));
 }
 
-#[test]
+#[e2e]
 fn an_app_is_rebalanced_when_a_node_returns() {
-    if !can_run_containers("rebalance") {
-        return;
-    }
     let node = Node::builder().arg("--agent-timeout").arg("1s").start();
     let quic = ["--quic", "127.0.0.1:0"];
     let second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &quic);

@@ -1,6 +1,6 @@
 //! The event stream of the real binary, as `curl -N` shows it.
 
-use bramble_tests::{EVENTUALLY_TIMEOUT, Node, can_run_containers};
+use bramble_tests::{EVENTUALLY_TIMEOUT, Node, e2e};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
@@ -101,11 +101,8 @@ fn without_starting(events: Vec<String>) -> Vec<String> {
     events.into_iter().filter(|event| !starting.contains(&event.as_str())).collect()
 }
 
-#[test]
+#[e2e]
 fn lifecycle_events_arrive_in_order() {
-    if !can_run_containers("events") {
-        return;
-    }
     let node = Node::start();
     let listener = Listener::open(&node, "?plan-format=light&x=y");
     let app = r#"{"id":"web","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":1}"#;
@@ -178,7 +175,7 @@ fn lifecycle_events_arrive_in_order() {
     assert_eq!(summarize_all(&removed), expected);
 }
 
-#[test]
+#[e2e]
 fn subscriptions_outlive_the_master() {
     let mut node = Node::start();
     let path = "/v2/eventSubscriptions";

@@ -1,6 +1,6 @@
 //! Files that are fetched into the sandbox before a task starts.
 
-use bramble_tests::{Node, Server, can_run_containers, eventually};
+use bramble_tests::{Node, Server, e2e, eventually};
 use std::path::Path;
 use std::process::Command;
 
@@ -34,11 +34,8 @@ fn stdout(node: &Node, app: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-#[test]
+#[e2e]
 fn every_archive_format_is_extracted_into_the_sandbox() {
-    if !can_run_containers("fetch") {
-        return;
-    }
     let node = Node::start();
     let _server = serve(&node, &archives(&node));
     for (id, file) in
@@ -55,11 +52,8 @@ fn every_archive_format_is_extracted_into_the_sandbox() {
     }
 }
 
-#[test]
+#[e2e]
 fn dest_path_and_mode_apply_and_the_cache_outlives_the_server() {
-    if !can_run_containers("fetch cache") {
-        return;
-    }
     let node = Node::start();
     let server = serve(&node, &archives(&node));
     let app = r#"{"id":"tool","cmd":"tools/hi; sleep 10000","cpus":0.1,"mem":16,"fetch":[{"uri":"http://127.0.0.1:9000/bin/hello","executable":true,"cache":true,"destPath":"tools/hi"}]}"#;
@@ -74,11 +68,8 @@ fn dest_path_and_mode_apply_and_the_cache_outlives_the_server() {
     });
 }
 
-#[test]
+#[e2e]
 fn a_failed_fetch_is_reported() {
-    if !can_run_containers("failed fetch") {
-        return;
-    }
     let node = Node::start();
     let _server = serve(&node, &archives(&node));
     let deploy_with_uri = |id: &str, uri: &str| {
@@ -108,11 +99,8 @@ fn a_failed_fetch_is_reported() {
     }
 }
 
-#[test]
+#[e2e]
 fn a_job_whose_command_is_a_url_is_downloaded_and_run() {
-    if !can_run_containers("fetch") {
-        return;
-    }
     let node = Node::start();
     let _server = serve(&node, &archives(&node));
     let job = r#"{"command": "http://127.0.0.1:9000/bin/hello", "retries": 0}"#;

@@ -1,7 +1,7 @@
 //! The scheduler and executor APIs of Mesos, on one node.
 
 use bramble_tests::{
-    BusyboxImage, Node, Scheduler, can_run_containers, eventually, has_tools, shell_task, succeed,
+    BusyboxImage, Node, Scheduler, e2e, eventually, require_programs, shell_task, succeed,
 };
 use serde_json::{Value, json};
 
@@ -11,9 +11,9 @@ const EXECUTOR_CALL: &str = r#"call() { curl -sN -w '%{http_code}' $MESOS_AGENT_
     "framework_id": {"value": "'$MESOS_FRAMEWORK_ID'"}, "executor_id": {"value": "'$MESOS_EXECUTOR_ID'"},
     "type": "'$1'", "'$2'": '"$3}"; }; "#;
 
-fn start() -> Option<Node> {
-    (can_run_containers("frameworks") && has_tools("frameworks", &["curl", "python3"]))
-        .then(|| Node::builder().arg("--resources=cpus:4;mem:1024").start())
+fn start() -> Node {
+    require_programs(&["python3"]);
+    Node::builder().arg("--resources=cpus:4;mem:1024").start()
 }
 
 fn subscribe(node: &Node, name: &str) -> (Scheduler, Value) {
@@ -27,9 +27,9 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-#[test]
+#[e2e]
 fn the_example_runs_more_tasks_than_fit_at_once() {
-    let Some(node) = start() else { return };
+    let node = start();
     let mut example = node.inside(EXAMPLE);
     example.args(["echo hello", "--count", "40"]).env("no_proxy", "*");
     assert_eq!(succeed(example).matches("TASK_FINISHED").count(), 40);
@@ -44,9 +44,9 @@ fn the_example_runs_more_tasks_than_fit_at_once() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn tasks_get_images_ports_logs_and_exec_and_outlive_their_scheduler() {
-    let Some(node) = start() else { return };
+    let node = start();
     node.load(&BusyboxImage::new("web", &["sleep", "1000"]));
     let (mut scheduler, offer) = subscribe(&node, "first");
     let port =
@@ -122,9 +122,9 @@ fn tasks_get_images_ports_logs_and_exec_and_outlive_their_scheduler() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn tasks_create_their_network_and_their_volume() {
-    let Some(node) = start() else { return };
+    let node = start();
     node.load(&BusyboxImage::new("tool", &["sh"]));
     let (mut scheduler, offer) = subscribe(&node, "stateful");
     let mut task = shell_task(&offer, "task", "ip address > /data/address", 0.1);
@@ -149,9 +149,9 @@ fn tasks_create_their_network_and_their_volume() {
     assert!(node.fails(&["network", "rm", "backend"]).contains(&scheduler.id));
 }
 
-#[test]
+#[e2e]
 fn bad_calls_get_the_responses_of_mesos() {
-    let Some(node) = start() else { return };
+    let node = start();
     let mut scheduler = Scheduler::subscribe(&node, json!({"name": "bad"}));
     let offer = scheduler.offers().remove(0);
     let task = |id, cpus| shell_task(&offer, id, "exec sleep 1000", cpus);
@@ -203,9 +203,9 @@ fn bad_calls_get_the_responses_of_mesos() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn a_hoarder_delays_neither_apps_nor_frameworks_and_quotas_hold() {
-    let Some(node) = start() else { return };
+    let node = start();
     let (mut hoarder, hoarded) = subscribe(&node, "hoarder");
     node.succeeds(&["roles", "set", "small", "--cpus", "1.5"]);
     let app = json!({"id": "app", "cmd": "sleep 1000", "cpus": 1, "mem": 16, "role": "small", "instances": 2});
@@ -224,9 +224,9 @@ fn a_hoarder_delays_neither_apps_nor_frameworks_and_quotas_hold() {
     assert!(node.fails(&["roles", "set", "small", "--weight", "0"]).contains("weight must be"));
 }
 
-#[test]
+#[e2e]
 fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
-    let Some(node) = start() else { return };
+    let node = start();
     let (mut scheduler, offer) = subscribe(&node, "custom");
     let task = |id| {
         let mut task = shell_task(&offer, id, "", 1.0);
@@ -291,11 +291,8 @@ fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn only_operators_and_granted_tasks_subscribe() {
-    if !can_run_containers("frameworks") || !has_tools("frameworks", &["curl"]) {
-        return;
-    }
     let mut node = Node::builder().arg("--mesos=0.0.0.0:5050").prepare();
     node.connect("10.97.0.1/24");
     node.up();

@@ -1,6 +1,6 @@
 //! A full disk: the commands that free space on it still work.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::Signal;
 use serde_json::json;
@@ -37,11 +37,8 @@ impl Drop for Disk {
     }
 }
 
-#[test]
+#[e2e]
 fn apps_and_the_node_can_be_stopped_on_a_full_disk_and_it_starts_again() {
-    if !can_run_containers("a full disk") {
-        return;
-    }
     let disk = Disk::of_megabytes(300);
     let data: &Path = &disk.0.path().join("data");
     let mut node = Node::builder().data_dir(data).start();
@@ -62,11 +59,8 @@ fn apps_and_the_node_can_be_stopped_on_a_full_disk_and_it_starts_again() {
     eventually("the node responds", || node.try_api("GET", "/v2/apps/two", None).map(drop));
 }
 
-#[test]
+#[e2e]
 fn an_app_that_keeps_the_disk_full_can_be_removed() {
-    if !can_run_containers("a full disk") {
-        return;
-    }
     let disk = Disk::of_megabytes(150);
     let mut node = Node::builder().data_dir(&disk.0.path().join("data")).start();
     let greedy = json!({"id": "greedy", "cpus": 0.5, "mem": 256,

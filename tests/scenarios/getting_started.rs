@@ -1,15 +1,11 @@
 //! Runs the commands of the getting-started guide.
 
-use bramble_tests::{BusyboxImage, Node, bramble, can_run_containers, eventually, has_tools};
+use bramble_tests::{BusyboxImage, Node, bramble, e2e, eventually};
 
 const GUIDE: &str = include_str!("../../docs/getting-started.md");
 
-#[test]
+#[e2e]
 fn the_commands_of_the_guide_succeed_in_order() {
-    let test = "the getting-started guide";
-    if !can_run_containers(test) || !has_tools(test, &["curl"]) {
-        return;
-    }
     let node = Node::start();
     let server =
         BusyboxImage::new("nginx:alpine", &["busybox", "httpd", "-f", "-p", "80", "-h", "/www"]);

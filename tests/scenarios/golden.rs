@@ -1,6 +1,6 @@
 //! Marathon requests from 2015 and their responses, byte for byte.
 
-use bramble_tests::{Node, can_run_containers};
+use bramble_tests::{Node, e2e, repository_path};
 use std::path::Path;
 
 const HELLO: &str = r#"{ "id": "hello", "cmd": "echo hello world; sleep 30", "mem": 2, "cpus": 0.1, "instances": 1, "disk": 0.0, "ports": [0] }"#;
@@ -8,11 +8,8 @@ const HELLO_REPLY: &str = r#"{"id":"/hello","cmd":"echo hello world; sleep 30","
 const NGINX: &str = r#"{"container":{"type":"DOCKER","docker":{"image":"feuyeux/nginx","network":"BRIDGE","portMappings":[{"containerPort":80,"hostPort":0,"servicePort":80,"protocol":"tcp"}]}},"id":"nginx","instances":1,"cpus":0.25,"mem":256,"uris":[]}"#;
 const NGINX_REPLY: &str = r#"{"id":"/nginx","cmd":null,"args":null,"user":null,"env":{},"instances":1,"cpus":0.25,"mem":256.0,"disk":0.0,"executor":"","constraints":[],"uris":[],"storeUrls":[],"ports":[],"requirePorts":false,"backoffSeconds":1,"backoffFactor":1.15,"container":{"type":"DOCKER","volumes":[],"docker":{"image":"feuyeux/nginx","network":"BRIDGE","portMappings":[{"containerPort":80,"hostPort":0,"servicePort":80,"protocol":"tcp"}],"privileged":false,"parameters":{}}},"healthChecks":[],"dependencies":[],"upgradeStrategy":{"minimumHealthCapacity":1.0},"version":"VERSION"}"#;
 
-#[test]
+#[e2e]
 fn the_2015_requests_get_the_2015_responses() {
-    if !can_run_containers("golden") {
-        return;
-    }
     let node = Node::start();
     for (id, request, expected) in [("hello", HELLO, HELLO_REPLY), ("nginx", NGINX, NGINX_REPLY)] {
         let response = node.api("POST", "/v2/apps", Some(request)).expect(201);
@@ -34,13 +31,10 @@ fn the_2015_requests_get_the_2015_responses() {
 }
 
 /// The fixtures of `normalize`: requests in the 0.7 form, with the replies that its rules give.
-#[test]
+#[e2e]
 fn every_classic_request_gets_its_classic_response() {
-    if !can_run_containers("classic requests") {
-        return;
-    }
     let node = Node::start();
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let fixtures = repository_path("tests");
     let fixtures = fixtures.join("../master/src/normalize/fixtures/classic");
     let mut count = 0;
     for entry in std::fs::read_dir(fixtures).expect("the fixtures directory exists") {
@@ -69,11 +63,8 @@ fn every_classic_request_gets_its_classic_response() {
     assert!(count >= 21, "only {count} requests were sent");
 }
 
-#[test]
+#[e2e]
 fn a_newer_key_gets_the_newer_form() {
-    if !can_run_containers("golden, newer form") {
-        return;
-    }
     let node = Node::start();
     let request = r#"{"id":"labelled","cmd":"sleep 100","mem":16,"cpus":0.1,"ports":[0],"labels":{"a":"b"},"maxLaunchDelaySeconds":7}"#;
     let response = node.api("POST", "/v2/apps", Some(request)).expect(201).json();

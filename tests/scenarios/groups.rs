@@ -1,6 +1,6 @@
 //! Groups in the real binary: order, scaling, rollback, and a thousand apps at once.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -18,11 +18,8 @@ fn started(node: &Node, app: &str) -> String {
     tasks[0]["startedAt"].as_str().expect("a start").to_string()
 }
 
-#[test]
+#[e2e]
 fn a_group_deploys_in_order_and_rolls_back() {
-    if !can_run_containers("groups") {
-        return;
-    }
     let mut node = Node::start();
     let shop = json!({ "id": "shop",
         "groups": [
@@ -70,7 +67,7 @@ fn a_group_deploys_in_order_and_rolls_back() {
     assert_eq!(node.api("GET", "/v2/groups/shop", None).status, 404);
 }
 
-#[test]
+#[e2e]
 fn a_thousand_apps_are_accepted_in_one_request() {
     let node = Node::start();
     // No node is large enough for them: this test is only about the master.

@@ -1,6 +1,6 @@
 //! The hello app: a real limit of 2 MiB, its output, its exit after 30 s, and Marathon's backoff.
 
-use bramble_tests::{Node, Response, can_run_containers, eventually};
+use bramble_tests::{Node, Response, e2e, eventually, repository_path};
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
@@ -23,14 +23,10 @@ fn memory_limit(pid: i32) -> Option<u64> {
     None
 }
 
-#[test]
+#[e2e]
 fn hello_runs_under_two_mebibytes_and_is_restarted() {
-    if !can_run_containers("hello") {
-        return;
-    }
     let node = Node::start();
-    let hello =
-        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/hello.json"));
+    let hello = fs::read_to_string(repository_path("examples/hello.json"));
     node.api("POST", "/v2/apps", Some(&hello.expect("the example exists"))).expect(201);
     let first = node.running("hello", 1).remove(0);
     let started = Instant::now();
@@ -49,7 +45,7 @@ fn hello_runs_under_two_mebibytes_and_is_restarted() {
     assert!(node.get("/v2/apps/hello")["app"].get("lastTaskFailure").is_none());
 }
 
-#[test]
+#[e2e]
 fn the_banner_example_works_anywhere_and_the_token_is_not_logged() {
     let node = Node::start();
     let banner = eventually("the startup banner", || {
@@ -75,11 +71,8 @@ fn the_banner_example_works_anywhere_and_the_token_is_not_logged() {
     assert!(!(node.banner() + &node.log()).contains(&token), "the token appears in the logs");
 }
 
-#[test]
+#[e2e]
 fn failing_tasks_are_delayed_longer_and_longer() {
-    if !can_run_containers("backoff") {
-        return;
-    }
     let node = Node::start();
     let app = r#"{"id":"fails","cmd":"echo no good >&2; exit 7","mem":16,"cpus":0.1,"instances":1,"backoffSeconds":1,"backoffFactor":100,"maxLaunchDelaySeconds":3600}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);

@@ -1,6 +1,6 @@
 //! Hosts that differ from a developer's: no CA roots, no DNS at boot, a kernel that rejects rules.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually, succeed};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -19,11 +19,8 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-#[test]
+#[e2e]
 fn running_tasks_get_the_dns_servers_that_dhcp_delivers_later() {
-    if !can_run_containers("resolv.conf") {
-        return;
-    }
     let mut node = Node::builder().own_boot().prepare();
     let resolv_conf = mask_host_file(&node, "/etc/resolv.conf");
     node.up();
@@ -45,11 +42,8 @@ fn running_tasks_get_the_dns_servers_that_dhcp_delivers_later() {
     }
 }
 
-#[test]
+#[e2e]
 fn a_join_name_is_resolved_in_the_background() {
-    if !can_run_containers("join by name") {
-        return;
-    }
     let mut node = Node::builder().own_boot().prepare();
     mask_host_file(&node, "/etc/resolv.conf");
     let hosts = mask_host_file(&node, "/etc/hosts");
@@ -67,11 +61,8 @@ fn a_join_name_is_resolved_in_the_background() {
     assert!(!text(&status().stderr).contains("cannot resolve"), "{:?}", status());
 }
 
-#[test]
+#[e2e]
 fn a_rejected_ruleset_is_an_alert() {
-    if !can_run_containers("rejected ruleset") {
-        return;
-    }
     // This nft behaves like one on a kernel that lacks a module.
     let programs = tempfile::tempdir().expect("a directory can be made");
     let nft = programs.path().join("nft");
@@ -100,11 +91,8 @@ fn a_rejected_ruleset_is_an_alert() {
     assert!(text(&output.stdout).contains("FAILED  nftables rules"), "{output:?}");
 }
 
-#[test]
+#[e2e]
 fn executors_are_recognizable_in_process_lists() {
-    if !can_run_containers("process name") {
-        return;
-    }
     let node = Node::start();
     let app = json!({"id": "idle", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);

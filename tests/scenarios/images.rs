@@ -1,6 +1,6 @@
 //! Images without a registry: load, run, publish a port, and refuse broken archives.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually};
 use serde_json::json;
 
 fn fetch(node: &Node, url: &str) -> Option<String> {
@@ -13,11 +13,8 @@ fn web() -> BusyboxImage {
         .file("www/index.html", b"it answers\n")
 }
 
-#[test]
+#[e2e]
 fn a_loaded_web_server_responds_on_its_host_port() {
-    if !can_run_containers("bridge") {
-        return;
-    }
     let node = Node::start();
     node.load(&web());
     let listing = node.bramble(&["images"]);
@@ -65,11 +62,8 @@ fn a_loaded_web_server_responds_on_its_host_port() {
     assert!(!links.contains("veth") && !links.contains("@if"), "{links}");
 }
 
-#[test]
+#[e2e]
 fn published_ports_outlive_a_killed_bramble() {
-    if !can_run_containers("bridge adoption") {
-        return;
-    }
     let mut node = Node::start();
     node.load(&web());
     let app = json!({"id": "web", "cpus": 0.1, "mem": 16, "container": {
@@ -91,11 +85,8 @@ fn published_ports_outlive_a_killed_bramble() {
     assert_eq!(fetch(&node, &url), None, "the port is still published");
 }
 
-#[test]
+#[e2e]
 fn image_settings_apply_as_in_docker() {
-    if !can_run_containers("image settings") {
-        return;
-    }
     let node = Node::start();
     let mut image = BusyboxImage::new("settings:1", &["default"]);
     image.entrypoint = vec![
@@ -127,11 +118,8 @@ fn image_settings_apply_as_in_docker() {
 }
 
 /// The result of an image's health check is reported, but a failure does not stop the task.
-#[test]
+#[e2e]
 fn an_images_own_health_check_is_shown() {
-    if !can_run_containers("health checks of images") {
-        return;
-    }
     let node = Node::start();
     let mut image = BusyboxImage::new("checked:1", &["sleep", "1000"]);
     image.health = ["CMD-SHELL", "test ! -e /tmp/sick"].map(String::from).into();
@@ -152,11 +140,8 @@ fn an_images_own_health_check_is_shown() {
     assert_eq!(node.running("checked", 1)[0]["id"], task);
 }
 
-#[test]
+#[e2e]
 fn a_broken_archive_is_refused_and_leaves_nothing() {
-    if !can_run_containers("broken archives") {
-        return;
-    }
     let node = Node::start();
     let archive = web().save(node.root());
     let bytes = std::fs::read(&archive).expect("the archive was written");
@@ -197,11 +182,8 @@ fn walk(directory: &std::path::Path) -> Vec<String> {
     paths
 }
 
-#[test]
+#[e2e]
 fn an_image_that_does_not_exist_is_named_as_the_reason() {
-    if !can_run_containers("missing image") {
-        return;
-    }
     let node = Node::start();
     // An address of this host where no registry runs.
     let app = r#"{"id":"missing","cpus":0.1,"mem":16,"container":{"type":"DOCKER","docker":{"image":"localhost:1/no/such:thing"}}}"#;

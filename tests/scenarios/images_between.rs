@@ -1,6 +1,6 @@
 //! Nodes fetch images from peers that have them, without a registry.
 
-use bramble_tests::{BusyboxImage, JoinedAgent, Node, can_run_containers, eventually};
+use bramble_tests::{BusyboxImage, JoinedAgent, Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -48,11 +48,8 @@ fn holders(node: &Node, image: &str) -> Vec<String> {
     holder_names
 }
 
-#[test]
+#[e2e]
 fn an_image_loaded_on_one_node_runs_on_another() {
-    if !can_run_containers("images between nodes") {
-        return;
-    }
     let node = Node::start();
     let other = join_agent(&node, "other");
     // An address of this host where no registry runs: only the other node has the image.
@@ -84,11 +81,8 @@ fn an_image_loaded_on_one_node_runs_on_another() {
     });
 }
 
-#[test]
+#[e2e]
 fn a_fetch_fails_over_when_the_source_peer_is_killed() {
-    if !can_run_containers("a killed holder") {
-        return;
-    }
     let node = Node::start();
     let name = "localhost:1/between/large:1";
     let noise: Vec<u8> = (0..LARGE_BYTES as u64 / 8).flat_map(|n| n.to_le_bytes()).collect();

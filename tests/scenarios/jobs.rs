@@ -1,8 +1,6 @@
 //! Jobs: single runs with their output and exit code, missed starts, and runs without a master.
 
-use bramble_tests::{
-    BusyboxImage, Node, can_run_containers, cgroup_processes, eventually, succeed, throughout,
-};
+use bramble_tests::{BusyboxImage, Node, cgroup_processes, e2e, eventually, succeed, throughout};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -28,11 +26,8 @@ fn code_and_output(output: &Output) -> (Option<i32>, String, String) {
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
-#[test]
+#[e2e]
 fn a_single_run_has_its_output_and_its_exit_code() {
-    if !can_run_containers("single runs") {
-        return;
-    }
     let node = Node::start();
     node.load(&BusyboxImage::new("tool", &["echo", "the image's own"]));
     let run = |args: &[&str]| code_and_output(&node.bramble(&[&["run"], args].concat()));
@@ -63,11 +58,8 @@ fn a_single_run_has_its_output_and_its_exit_code() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn jobs_are_listed_and_run_from_the_cli() {
-    if !can_run_containers("jobs by verbs") {
-        return;
-    }
     let node = Node::start();
     let file = node.root().join("jobs.json");
     let jobs = json!([
@@ -106,11 +98,8 @@ fn jobs_are_listed_and_run_from_the_cli() {
     assert!(status.contains("broken: the last run of this job failed"), "{status}");
 }
 
-#[test]
+#[e2e]
 fn pending_runs_are_explained_and_ctrl_c_stops_only_the_callers_run() {
-    if !can_run_containers("runs that wait") {
-        return;
-    }
     let node = Node::start();
     put(&node, "huge", &json!({"command": "true", "cpus": 640}));
     succeed(node.command(&["job", "run", "-d", "huge"]));
@@ -153,11 +142,8 @@ fn pending_runs_are_explained_and_ctrl_c_stops_only_the_callers_run() {
     eventually("no more runs", || (running() == 0).then_some(()));
 }
 
-#[test]
+#[e2e]
 fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
-    if !can_run_containers("files of jobs") {
-        return;
-    }
     let node = Node::start();
     let file = node.root().join("jobs.json");
     let deploy = |jobs: &Value| {
@@ -216,11 +202,8 @@ fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
     assert_eq!(succeed(node.command(&["job", "run", "line"])), "true\n");
 }
 
-#[test]
+#[e2e]
 fn missed_runs_follow_the_jobs_policy() {
-    if !can_run_containers("missed starts") {
-        return;
-    }
     let mut node = Node::start();
     for missed in ["skip", "once", "all"] {
         let schedule = "R//PT1H";
@@ -240,11 +223,8 @@ fn missed_runs_follow_the_jobs_policy() {
     assert_eq!(job(&node, "skip")["skipped"], 1);
 }
 
-#[test]
+#[e2e]
 fn a_run_that_ended_without_a_master_is_not_started_again() {
-    if !can_run_containers("jobs without a master") {
-        return;
-    }
     let mut first = Node::start();
     let agent = first.add_joined_agent(&first, "second", "127.0.0.1:7443", &[]);
     first.until_connected(&agent.name, true);
@@ -314,11 +294,8 @@ fn last_run(node: &Node, name: &str) -> Value {
     job(node, name)["runs"][0].clone()
 }
 
-#[test]
+#[e2e]
 fn jobs_are_shown_disabled_and_named_where_apps_are_expected() {
-    if !can_run_containers("job commands") {
-        return;
-    }
     let node = Node::start();
     let past_job = json!({"name": "old", "command": "true", "schedule": "R1/2020-01-01T00:00:00Z/P1D",
         "epsilon": "PT30M", "container": {}});

@@ -1,14 +1,11 @@
 //! Another node joins as an agent, with token and address, and then gets tasks.
 
-use bramble_tests::{Node, bramble, can_run_containers, eventually};
+use bramble_tests::{Node, bramble, e2e, eventually};
 use serde_json::Value;
 use std::process::Stdio;
 
-#[test]
+#[e2e]
 fn an_agent_joins_with_the_token_and_a_wrong_one_stays_out() {
-    if !can_run_containers("joining") {
-        return;
-    }
     let node = Node::start();
     let token =
         String::from_utf8(node.bramble(&["token"]).stdout).expect("text").trim().to_string();
@@ -43,11 +40,8 @@ fn an_agent_joins_with_the_token_and_a_wrong_one_stays_out() {
     eventually("the second agent exits", || second.try_wait().ok().flatten());
 }
 
-#[test]
+#[e2e]
 fn masters_on_one_host_discover_each_other_without_multicast() {
-    if !can_run_containers("three masters on one machine") {
-        return;
-    }
     let node = Node::start();
     let token = String::from_utf8(node.bramble(&["token"]).stdout).expect("text");
     let start = |name: &str, port: u16| {
@@ -90,11 +84,8 @@ fn masters_on_one_host_discover_each_other_without_multicast() {
     }
 }
 
-#[test]
+#[e2e]
 fn a_node_that_cannot_run_is_not_admitted_first() {
-    if !can_run_containers("joining with another's run directory") {
-        return;
-    }
     let node = Node::start();
     // The run directory of a node that was killed.
     let stale_run_dir = node.root().join("lodging");
@@ -138,11 +129,8 @@ pub fn connect(a: &Node, b: &Node) {
     }
 }
 
-#[test]
+#[e2e]
 fn an_agent_finds_its_cluster_with_nothing_but_the_token() {
-    if !can_run_containers("mDNS") {
-        return;
-    }
     let mut first = Node::builder().prepare();
     let second = Node::builder().prepare();
     connect(&first, &second);
@@ -162,11 +150,8 @@ fn an_agent_finds_its_cluster_with_nothing_but_the_token() {
     eventually("the remote agent exits", || agent.try_wait().ok().flatten());
 }
 
-#[test]
+#[e2e]
 fn join_without_a_token_does_not_bootstrap_a_cluster() {
-    if !can_run_containers("--join alone") {
-        return;
-    }
     let node = Node::builder().prepare();
     for (arguments, expected) in [
         (&["--join", "127.0.0.1:7443"][..], &["--join 127.0.0.1:7443 requires --token"][..]),

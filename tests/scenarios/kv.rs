@@ -1,14 +1,10 @@
 //! The key-value endpoint of tasks, and `bramble kv`.
 
-use bramble_tests::{Node, can_run_containers, eventually, has_tools};
+use bramble_tests::{Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
-
-fn start() -> Option<Node> {
-    (can_run_containers("keys") && has_tools("keys", &["curl"])).then(Node::start)
-}
 
 fn create(node: &Node, id: &str, networks: Value, label: &str) {
     let app = json!({"id": id, "cmd": "exec sleep 1000", "cpus": 0.05, "mem": 32,
@@ -24,9 +20,9 @@ fn status(node: &Node, app: &str, request: &str) -> String {
     )
 }
 
-#[test]
+#[e2e]
 fn tasks_share_the_keys_of_their_first_network_or_top_level_group() {
-    let Some(mut node) = start() else { return };
+    let mut node = Node::start();
     let on =
         |names: &[&str]| names.iter().map(|it| json!({"mode": "container", "name": it})).collect();
     let bridge = || json!([{"mode": "container/bridge"}]);
@@ -58,9 +54,9 @@ fn tasks_share_the_keys_of_their_first_network_or_top_level_group() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn an_app_on_the_host_network_needs_the_node_setting() {
-    let Some(mut node) = start() else { return };
+    let mut node = Node::start();
     create(&node, "host", json!([{"mode": "host"}]), "true");
     eventually("the reason", || {
         String::from_utf8_lossy(&node.bramble(&["why", "host"]).stdout)
@@ -73,9 +69,9 @@ fn an_app_on_the_host_network_needs_the_node_setting() {
     assert_eq!(node.succeeds(&["kv", "get", "--host", "a"]), "b");
 }
 
-#[test]
+#[e2e]
 fn operators_read_write_and_watch_keys() {
-    let Some(mut node) = start() else { return };
+    let mut node = Node::start();
     let value = "line 1\n\u{1b}[31m & é";
     node.succeeds(&["kv", "put", "/dir/a b?", value]);
     assert_eq!(node.succeeds(&["kv", "get", "dir/a b?"]), value);

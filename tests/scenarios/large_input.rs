@@ -1,14 +1,11 @@
 //! No accepted input crashes a node or injects control characters into a terminal.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-#[test]
+#[e2e]
 fn a_node_runs_tasks_whose_definitions_exceed_a_frame() {
-    if !can_run_containers("large environments") {
-        return;
-    }
     let mut node = Node::start();
     let env: Value = (0..5).map(|n| (format!("V{n}"), "x".repeat(100_000))).collect();
     let app = json!({"id": "large", "cmd": "exec sleep 1000", "cpus": 0.02, "mem": 16, "instances": 20, "env": env});
@@ -22,11 +19,8 @@ fn a_node_runs_tasks_whose_definitions_exceed_a_frame() {
     assert!(node.log().contains("sending a large message in chunks"));
 }
 
-#[test]
+#[e2e]
 fn a_large_group_is_scaled_and_rolled_back() {
-    if !can_run_containers("a large group") {
-        return;
-    }
     let node = Node::start();
     // Together they exceed the size of one change. No node has this much memory.
     for part in 0..3 {
@@ -41,11 +35,8 @@ fn a_large_group_is_scaled_and_rolled_back() {
     }
 }
 
-#[test]
+#[e2e]
 fn a_large_definition_must_request_memory_for_its_copies() {
-    if !can_run_containers("a large definition") {
-        return;
-    }
     let node = Node::start();
     let app = |mem: u32| {
         let labels = json!({"NOTE": "x".repeat(1_000_000)});
@@ -58,11 +49,8 @@ fn a_large_definition_must_request_memory_for_its_copies() {
     node.api("PUT", "/v2/apps/big?force=true", Some(r#"{"mem": 1}"#)).expect(422);
 }
 
-#[test]
+#[e2e]
 fn control_characters_reach_neither_terminals_nor_the_log() {
-    if !can_run_containers("control characters") {
-        return;
-    }
     let node = Node::start();
     let labels =
         json!({"HAPROXY_0_VHOST": "Bücher.test", "BRAMBLE_CERTIFICATE": "x\nforged \u{1b}[2J"});

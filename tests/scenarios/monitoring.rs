@@ -1,6 +1,6 @@
 //! Monitoring commands and webhook alerts.
 
-use bramble_tests::{Node, Server, can_run_containers, eventually, has_tools, succeed};
+use bramble_tests::{Node, Server, e2e, eventually, require_programs, succeed};
 use serde_json::Value;
 use std::process::Command;
 
@@ -19,12 +19,9 @@ class Receiver(http.server.BaseHTTPRequestHandler):
 http.server.HTTPServer(('127.0.0.1', 9099), Receiver).serve_forever()
 ";
 
-#[test]
+#[e2e]
 fn alerts_are_delivered_to_the_webhook() {
-    let test = "the webhook";
-    if !can_run_containers(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let node = Node::builder().arg("--webhook").arg("http://127.0.0.1:9099/hook/KEY");
     // Plain HTTP must also work on a host without a trust store.
     let node = node.env("SSL_CERT_DIR", "/nonexistent".as_ref());
@@ -71,12 +68,9 @@ fn alerts_are_delivered_to_the_webhook() {
     assert!(status.contains("/big: waiting for a node with enough capacity"), "{status}");
 }
 
-#[test]
+#[e2e]
 fn commands_show_events_and_resource_usage() {
-    let test = "top and events";
-    if !can_run_containers(test) || !has_tools(test, &["bash", "tar"]) {
-        return;
-    }
+    require_programs(&["bash", "tar"]);
     let node = Node::start();
     let log = node.root().join("events");
     let mut events = node.command(&["events", "busy"]);

@@ -1,6 +1,6 @@
 //! The `network` and `settings` commands, and networks in the other commands, on one node.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually};
 use serde_json::{Value, json};
 
 const IMAGE: &str = "bramble-test/networks:1";
@@ -35,11 +35,8 @@ fn row(table: &str) -> Vec<&str> {
     row.expect("the app has a row").split_whitespace().collect()
 }
 
-#[test]
+#[e2e]
 fn network_commands_follow_dockers_habits() {
-    if !can_run_containers("network commands") {
-        return;
-    }
     let node = start();
     assert_eq!(succeeds(&node, "network create --internal --label tier=db back"), "back\n");
     assert_eq!(succeeds(&node, "network create --driver overlay --attachable front"), "front\n");
@@ -70,11 +67,8 @@ fn network_commands_follow_dockers_habits() {
     assert_eq!(node.get("/v1/bramble/settings")["network-transport"], "plain");
 }
 
-#[test]
+#[e2e]
 fn an_app_on_a_network_is_shown_with_its_address_and_open_ports() {
-    if !can_run_containers("network members") {
-        return;
-    }
     let node = start();
     node.load(&BusyboxImage::new(IMAGE, &["sleep", "1000"]));
     let mut app = json!({

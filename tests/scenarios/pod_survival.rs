@@ -1,6 +1,6 @@
 //! Pods when bramble, one executor or one container is killed.
 
-use bramble_tests::{Node, alive, can_run_containers, cgroup_processes, eventually};
+use bramble_tests::{Node, alive, cgroup_processes, e2e, eventually};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -63,11 +63,8 @@ fn remove(node: &Node) {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn pods_survive_a_killed_bramble_and_are_adopted() {
-    if !can_run_containers("kill bramble under a pod") {
-        return;
-    }
     let mut node = Node::start();
     let before = deploy_pod(&node);
     // Select only each container's final `sleep`, not the setup commands that run before it.
@@ -90,11 +87,8 @@ fn pods_survive_a_killed_bramble_and_are_adopted() {
     assert!(pids.iter().all(|pid| !alive(*pid)));
 }
 
-#[test]
+#[e2e]
 fn killing_an_executor_replaces_its_whole_pod() {
-    if !can_run_containers("kill an executor of a pod") {
-        return;
-    }
     let node = Node::start();
     let before = deploy_pod(&node);
     let pids = cgroup_processes(&node.cgroup_parent);
@@ -105,11 +99,8 @@ fn killing_an_executor_replaces_its_whole_pod() {
     remove(&node);
 }
 
-#[test]
+#[e2e]
 fn a_container_that_exits_while_bramble_is_down_stops_its_pod() {
-    if !can_run_containers("end a container of a pod") {
-        return;
-    }
     let mut node = Node::start();
     let before = deploy_pod(&node);
     let pids = cgroup_processes(&node.cgroup_parent);
@@ -122,11 +113,8 @@ fn a_container_that_exits_while_bramble_is_down_stops_its_pod() {
     remove(&node);
 }
 
-#[test]
+#[e2e]
 fn a_pod_whose_creation_was_interrupted_starts_completely() {
-    if !can_run_containers("kill bramble while it makes a pod") {
-        return;
-    }
     let mut node = Node::start();
     for _ in 0..4 {
         node.api("POST", "/v2/pods", Some(POD)).expect(201);

@@ -1,6 +1,6 @@
 //! Pods: containers that share a network and directories, from the API to the kernel.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -73,11 +73,8 @@ fn http_get(node: &Node, address: &str) -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).to_string())
 }
 
-#[test]
+#[e2e]
 fn containers_share_a_network_and_a_directory() {
-    if !can_run_containers("pods") {
-        return;
-    }
     let node = Node::start();
     node.load(&BusyboxImage::new("pods-side", &["/bin/sleep", "1000"]));
     let created = node.api("POST", "/v2/pods", Some(&pair("one").to_string())).expect(201);
@@ -124,11 +121,8 @@ fn containers_share_a_network_and_a_directory() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn one_failed_container_stops_the_pod() {
-    if !can_run_containers("pods-fail") {
-        return;
-    }
     let node = Node::start();
     let container = |name: &str, line: &str| {
         json!({"name": name, "exec": {"command": {"shell": line}},
@@ -158,11 +152,8 @@ fn one_failed_container_stops_the_pod() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn commands_support_pods() {
-    if !can_run_containers("pods-verbs") {
-        return;
-    }
     let node = Node::start();
     let pod = json!({
         "id": "quiet",

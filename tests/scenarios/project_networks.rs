@@ -1,8 +1,6 @@
 //! Compose projects, `docker run` commands and jobs on networks.
 
-use bramble_tests::{
-    BusyboxImage, Node, can_run_containers, eventually, previous, report_skipped, succeed,
-};
+use bramble_tests::{BusyboxImage, Node, Release, e2e, eventually, succeed};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::process::{Command, Output};
@@ -100,11 +98,8 @@ fn network_names(node: &Node) -> Vec<Value> {
     networks["networks"].as_array().expect("a list").iter().map(|it| it["name"].clone()).collect()
 }
 
-#[test]
+#[e2e]
 fn each_project_resolves_its_own_names_at_any_port() {
-    if !can_run_containers("names in Compose projects") {
-        return;
-    }
     let node = started();
     let file = |project: &str| {
         format!(
@@ -136,11 +131,8 @@ fn each_project_resolves_its_own_names_at_any_port() {
     });
 }
 
-#[test]
+#[e2e]
 fn only_published_ports_are_open_to_the_lan() {
-    if !can_run_containers("private ports in Compose projects") {
-        return;
-    }
     let node = started();
     let lan = neighbor(&node);
     let file = "services:
@@ -169,7 +161,7 @@ networks: {back: {internal: true}}";
     }
 }
 
-#[test]
+#[e2e]
 fn the_cli_and_the_web_ui_refuse_files_that_cannot_work() {
     let node = Node::start();
     wait_for_networks(&node);
@@ -192,11 +184,8 @@ fn the_cli_and_the_web_ui_refuse_files_that_cannot_work() {
     deploy(&node, "shop", external);
 }
 
-#[test]
+#[e2e]
 fn runs_and_jobs_join_networks() {
-    if !can_run_containers("jobs on networks") {
-        return;
-    }
     let node = started();
     let run = |line: &str| succeed(node.command(&line.split(' ').collect::<Vec<_>>()));
     run(
@@ -222,14 +211,9 @@ fn runs_and_jobs_join_networks() {
     }
 }
 
-#[test]
+#[e2e(full)]
 fn a_project_of_the_previous_release_moves_to_its_network() {
-    if !can_run_containers("moving a Compose project") {
-        return;
-    }
-    let Some(previous) = previous() else {
-        return report_skipped("moving a Compose project", "git has no previous release");
-    };
+    let previous = Release::BeforeNetworks.binary();
     let file = "services:
   web: {image: app, command: sh /serve web 80, ports: ['8001:80'], environment: [DB=db:5432],
     depends_on: [db], healthcheck: {test: 'wget -qO- http://db:5432/', interval: 1s}}

@@ -1,8 +1,6 @@
 //! Compose projects keep their own apps and data.
 
-use bramble_tests::{
-    BusyboxImage, Node, can_run_containers, eventually, previous, report_skipped, succeed,
-};
+use bramble_tests::{BusyboxImage, Node, Release, e2e, eventually, succeed};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -36,11 +34,8 @@ fn data(node: &Node, app: &str) -> String {
     })
 }
 
-#[test]
+#[e2e]
 fn projects_in_directories_of_one_name_stay_apart_and_keep_orphans() {
-    if !can_run_containers("Compose projects") {
-        return;
-    }
     let node = Node::start();
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
     node.succeeds(&["deploy", &compose_file(&node, "photos", &["web", "worker"]), "--wait"]);
@@ -66,11 +61,8 @@ fn projects_in_directories_of_one_name_stay_apart_and_keep_orphans() {
     assert_eq!(app_ids(&node), ["/papers/db", "/photos/db", "/photos/web", "/test/db"]);
 }
 
-#[test]
+#[e2e]
 fn an_unnamed_project_does_not_take_over_the_data_of_another() {
-    if !can_run_containers("unnamed Compose projects") {
-        return;
-    }
     let node = Node::start();
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
     let [photos, papers] = ["photos", "papers"].map(|project| {
@@ -99,14 +91,9 @@ fn an_unnamed_project_does_not_take_over_the_data_of_another() {
     assert_eq!(node.running("docker/db", 1)[0]["id"], task);
 }
 
-#[test]
+#[e2e(full)]
 fn a_project_of_the_previous_release_keeps_its_id_and_data() {
-    if !can_run_containers("an earlier Compose project") {
-        return;
-    }
-    let Some(previous) = previous() else {
-        return report_skipped("an earlier Compose project", "git has no previous release");
-    };
+    let previous = Release::BeforeNetworks.binary();
     let mut node = Node::builder().prepare();
     node.set_program(&previous);
     node.up();

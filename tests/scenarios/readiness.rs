@@ -1,7 +1,7 @@
 //! Readiness, health and generic checks: the agent runs them, the API shows them, and deployments
 //! wait for them.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use serde_json::{Value, json};
 
 /// A web server that returns 404 until `/ready` exists in its sandbox.
@@ -29,11 +29,8 @@ fn make_ready(node: &Node, task: &Value) {
     assert!(output.status.success(), "{output:?}");
 }
 
-#[test]
+#[e2e]
 fn a_deployment_waits_until_its_tasks_are_ready() {
-    if !can_run_containers("readiness") {
-        return;
-    }
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&app("web", "one").to_string())).expect(201);
     let task = node.running_during_deployment("web", 1).remove(0);
@@ -67,11 +64,8 @@ fn a_deployment_waits_until_its_tasks_are_ready() {
     node.deployed();
 }
 
-#[test]
+#[e2e]
 fn health_and_generic_check_results_are_complete() {
-    if !can_run_containers("check results") {
-        return;
-    }
     let node = Node::start();
     let app = json!({
         "id": "checked", "cmd": "touch good; sleep 10000", "cpus": 0.1, "mem": 16,

@@ -4,17 +4,13 @@ mod access;
 mod formats;
 
 use bramble_tests::{
-    BusyboxImage, Node, Protection, RunningRegistry, can_run_containers, eventually,
-    has_registry_tools, skopeo_copy, succeed,
+    BusyboxImage, Node, Protection, RunningRegistry, e2e, eventually, require_registry,
+    skopeo_copy, succeed,
 };
 use serde_json::{Value, json};
 use std::process::Output;
 
 const PLAIN: [&str; 1] = ["--dest-tls-verify=false"];
-
-fn can_run(test: &str) -> bool {
-    can_run_containers(test) && has_registry_tools(test)
-}
 
 /// An image that prints `message` and keeps running.
 fn speaker(message: &str) -> BusyboxImage {
@@ -78,11 +74,9 @@ fn listed(node: &Node) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-#[test]
+#[e2e(full)]
 fn a_cached_image_needs_no_registry() {
-    if !can_run("anonymous pull") {
-        return;
-    }
+    require_registry();
     let node = Node::start();
     let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
     let image = registry.image("speaker:1");
@@ -101,11 +95,9 @@ fn a_cached_image_needs_no_registry() {
     runs(&node, "second", &image, "pulled");
 }
 
-#[test]
+#[e2e(full)]
 fn force_pull_downloads_a_manifest_only_when_the_tag_has_moved() {
-    if !can_run("forcePullImage") {
-        return;
-    }
+    require_registry();
     let node = Node::start();
     let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
     let image = registry.image("speaker:1");
@@ -126,11 +118,9 @@ fn force_pull_downloads_a_manifest_only_when_the_tag_has_moved() {
     says(&node, "forced", "new");
 }
 
-#[test]
+#[e2e(full)]
 fn an_image_that_a_registry_lacks_is_named_with_the_reason() {
-    if !can_run("missing image") {
-        return;
-    }
+    require_registry();
     let node = Node::start();
     let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
     push(&node, &speaker("here"), &registry.image("speaker:1"), &[]);

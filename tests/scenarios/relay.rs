@@ -1,7 +1,7 @@
 //! Every node serves the API: requests go through an agent, with and without a reachable master.
 
-use crate::joining::connect;
-use bramble_tests::{BusyboxImage, JoinedAgent, Node, bramble, can_run_containers, eventually};
+use crate::scenarios::joining::connect;
+use bramble_tests::{BusyboxImage, JoinedAgent, Node, bramble, e2e, eventually};
 use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
@@ -75,11 +75,8 @@ fn wait_for_line(lines: &Receiver<String>, expected: &str) {
     }
 }
 
-#[test]
+#[e2e]
 fn an_agent_proxies_the_cluster_api() {
-    if !can_run_containers("the relay") {
-        return;
-    }
     let cluster = MasterAndAgent::start();
     let remote = &cluster.agent_node;
     assert_eq!(remote.api("GET", "/ping", None).expect(200).body, "pong");
@@ -119,11 +116,8 @@ fn an_agent_proxies_the_cluster_api() {
     eventually("no task", || remote.tasks("there").is_empty().then_some(()));
 }
 
-#[test]
+#[e2e]
 fn a_disconnected_agent_reports_its_local_tasks() {
-    if !can_run_containers("the relay alone") {
-        return;
-    }
     let mut cluster = MasterAndAgent::start();
     let app = APP.replace('\n', " ");
     cluster.agent_node.api("POST", "/v2/apps", Some(&app)).expect(201);
@@ -183,11 +177,8 @@ fn a_disconnected_agent_reports_its_local_tasks() {
     eventually("no task", || cluster.agent_node.tasks("there").is_empty().then_some(()));
 }
 
-#[test]
+#[e2e]
 fn a_follower_proxies_every_request_to_the_leader() {
-    if !can_run_containers("the relay of masters") {
-        return;
-    }
     let mut first = Node::builder().prepare();
     first.up();
     let token = String::from_utf8(first.bramble(&["token"]).stdout).expect("text");

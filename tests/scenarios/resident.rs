@@ -1,7 +1,7 @@
 //! Persistent volumes: the data survives task restarts, crashes and new versions, stays with its
 //! instance on its agent, and is removed only when a user asks for it.
 
-use bramble_tests::{BusyboxImage, Node, bramble, can_run_containers, eventually};
+use bramble_tests::{BusyboxImage, Node, bramble, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::fs;
@@ -54,11 +54,8 @@ fn wait_for_new_task(node: &Node, previous_ids: &[String]) -> String {
     task
 }
 
-#[test]
+#[e2e]
 fn data_outlives_tasks_crashes_and_versions() {
-    if !can_run_containers("resident") {
-        return;
-    }
     let mut node = Node::start();
     node.api("POST", "/v2/apps", Some(&db(1, json!({"user": "nobody"})))).expect(201);
     let first = node.running("db", 1)[0].clone();
@@ -89,11 +86,8 @@ fn data_outlives_tasks_crashes_and_versions() {
     assert!(tasks.iter().all(|task| instance(task) == instance(&tasks[0])), "{tasks:?}");
 }
 
-#[test]
+#[e2e]
 fn scaling_keeps_volumes_and_a_wipe_removes_them() {
-    if !can_run_containers("volumes and scaling") {
-        return;
-    }
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&db(2, json!({})))).expect(201);
     node.running("db", 2);
@@ -151,11 +145,8 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn a_volume_at_an_absolute_path_persists() {
-    if !can_run_containers("volumes at absolute paths") {
-        return;
-    }
     let node = Node::start();
     let line = "echo $MESOS_TASK_ID >> /var/lib/db/log; sleep 10000";
     node.load(&BusyboxImage::new("db:2", &["/bin/sh", "-c", line]));
@@ -178,11 +169,8 @@ fn a_volume_at_an_absolute_path_persists() {
     eventually("it is gone", || volumes(&node.data_dir()).is_empty().then_some(()));
 }
 
-#[test]
+#[e2e]
 fn an_image_sees_its_volume_where_a_host_volume_points() {
-    if !can_run_containers("volumes of images") {
-        return;
-    }
     let node = Node::start();
     let line = "echo $MESOS_TASK_ID >> /var/lib/db/log; cat $MESOS_SANDBOX/data/log; sleep 10000";
     let image = BusyboxImage::new("db:1", &["/bin/sh", "-c", line]);
@@ -203,11 +191,8 @@ fn an_image_sees_its_volume_where_a_host_volume_points() {
     });
 }
 
-#[test]
+#[e2e]
 fn a_resident_instance_never_moves_to_another_agent() {
-    if !can_run_containers("a resident's agent") {
-        return;
-    }
     let node = Node::start();
     let token = String::from_utf8(node.bramble(&["token"]).stdout).expect("text");
     let remote_dir = node.root().join("far");

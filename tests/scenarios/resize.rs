@@ -1,6 +1,6 @@
 //! A change to resources alone is applied to the running container, without a new task.
 
-use bramble_tests::{Node, can_run_containers, cgroup_processes, eventually};
+use bramble_tests::{Node, cgroup_processes, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::path::PathBuf;
@@ -47,11 +47,8 @@ fn allocate_memory(node: &Node, app: &str) {
     });
 }
 
-#[test]
+#[e2e]
 fn a_running_task_grows_in_place() {
-    if !can_run_containers("resize") {
-        return;
-    }
     let mut node = Node::start();
     node.api("POST", "/v2/apps", Some(&sleeper("grows", 4))).expect(201);
     let (id, version) = task(&node, "grows");
@@ -87,11 +84,8 @@ fn a_running_task_grows_in_place() {
     assert_eq!((read(&memory), task(&node, "grows").0), ((80 << 20).to_string(), id));
 }
 
-#[test]
+#[e2e]
 fn a_task_that_cannot_shrink_is_replaced() {
-    if !can_run_containers("resize down") {
-        return;
-    }
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&sleeper("shrinks", 96))).expect(201);
     let (id, _) = task(&node, "shrinks");
@@ -119,11 +113,8 @@ fn a_task_that_cannot_shrink_is_replaced() {
     assert_ne!(task(&node, "shrinks").0, labelled);
 }
 
-#[test]
+#[e2e]
 fn a_task_moves_when_its_agent_has_no_capacity() {
-    if !can_run_containers("resize without room") {
-        return;
-    }
     let node = Node::builder().arg("--resources").arg("mem:100").start();
     node.api("POST", "/v2/apps", Some(&sleeper("moves", 60))).expect(201);
     let (id, _) = task(&node, "moves");

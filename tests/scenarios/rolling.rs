@@ -1,6 +1,6 @@
 //! Changes of a running app are rolled out as its upgrade strategy says.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -13,11 +13,8 @@ fn versions(tasks: &[Value]) -> BTreeSet<String> {
     tasks.iter().filter_map(|t| t["version"].as_str()).map(str::to_string).collect()
 }
 
-#[test]
+#[e2e]
 fn capacity_stays_within_its_bounds() {
-    if !can_run_containers("rolling change") {
-        return;
-    }
     let node = Node::start();
     let app = r#"{"id":"web","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":4,"upgradeStrategy":{"minimumHealthCapacity":0.5,"maximumOverCapacity":0.25}}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
@@ -41,11 +38,8 @@ fn capacity_stays_within_its_bounds() {
     assert_eq!(listed_versions[0].as_str(), Some(version.as_str()));
 }
 
-#[test]
+#[e2e]
 fn scaling_keeps_running_tasks_and_restart_replaces_them() {
-    if !can_run_containers("scale and restart") {
-        return;
-    }
     let node = Node::start();
     let app = r#"{"id":"web","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":1}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
@@ -75,11 +69,8 @@ fn scaling_keeps_running_tasks_and_restart_replaces_them() {
     });
 }
 
-#[test]
+#[e2e]
 fn a_rollout_resumes_after_the_master_is_killed() {
-    if !can_run_containers("restart half way") {
-        return;
-    }
     let mut node = Node::start();
     let app = r#"{"id":"web","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":3,"upgradeStrategy":{"minimumHealthCapacity":1,"maximumOverCapacity":0},"healthChecks":[{"protocol":"COMMAND","command":{"value":"test -e $MESOS_SANDBOX/good"},"intervalSeconds":1,"timeoutSeconds":5,"delaySeconds":0,"gracePeriodSeconds":300}]}"#;
     node.api("POST", "/v2/apps", Some(&app.replace("sleep", "touch good; sleep"))).expect(201);
@@ -106,11 +97,8 @@ fn a_rollout_resumes_after_the_master_is_killed() {
     node.deployed();
 }
 
-#[test]
+#[e2e]
 fn a_deployment_locks_its_app() {
-    if !can_run_containers("lock") {
-        return;
-    }
     let node = Node::start();
     let stuck = r#"{"id":"stuck","cmd":"sleep 10000","cpus":1000,"mem":16}"#;
     let created = node.api("POST", "/v2/apps", Some(stuck)).expect(201);

@@ -1,13 +1,13 @@
 //! Wildcard hosts, trusted proxies, drain times, and the validation of route labels.
 
-use crate::routes::{app, curl_output};
-use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually, has_tools, throughout};
+use crate::scenarios::routes::{app, curl_output};
+use bramble_tests::{BusyboxImage, Node, e2e, eventually, require_programs, throughout};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
 use std::time::Duration;
 
-#[test]
+#[e2e]
 fn labels_that_would_have_no_effect_are_rejected() {
     let node = Node::start();
     let create = |id: &str, labels: &Value| {
@@ -34,12 +34,9 @@ fn labels_that_would_have_no_effect_are_rejected() {
     node.api("PUT", "/v2/apps/good?force=true", Some(&labels.to_string())).expect(200);
 }
 
-#[test]
+#[e2e]
 fn a_wildcard_host_is_routed_and_has_a_certificate() {
-    let test = "wildcard hosts";
-    if !can_run_containers(test) || !has_tools(test, &["python3", "curl"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let node = Node::start();
     // The first host in order is the fallback certificate, which must not be the wildcard's.
     for (id, hosts) in [("/any", "*.a.test,*.w.test"), ("/exact", "shop.w.test")] {
@@ -57,12 +54,9 @@ fn a_wildcard_host_is_routed_and_has_a_certificate() {
     }
 }
 
-#[test]
+#[e2e]
 fn forwarded_headers_count_once_their_sender_is_trusted() {
-    let test = "trusted proxies";
-    if !can_run_containers(test) || !has_tools(test, &["python3", "curl"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let node = Node::start();
     let labels = json!({"HAPROXY_0_VHOST": "safe.lan", "HAPROXY_0_REDIRECT_TO_HTTPS": "true"});
     node.api("POST", "/v2/apps", Some(&app("/safe", 1, &labels).to_string())).expect(201);
@@ -91,12 +85,9 @@ print(len(response.read()))
 /// Larger than all socket buffers between the task and the client.
 const FILE_BYTES: usize = 200 << 20;
 
-#[test]
+#[e2e]
 fn a_download_survives_a_rolling_update() {
-    let test = "drain timeout";
-    if !can_run_containers(test) || !has_tools(test, &["python3", "curl"]) {
-        return;
-    }
+    require_programs(&["python3"]);
     let serve = |port: &str| {
         format!(
             "cd /www; echo v$V > v; busybox truncate -s {FILE_BYTES} big; exec httpd -f -p {port}"

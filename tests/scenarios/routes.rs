@@ -1,6 +1,6 @@
 //! HTTP routing on port 80, configured by marathon-lb labels.
 
-use bramble_tests::{Node, can_run_containers, eventually, has_tools};
+use bramble_tests::{Node, e2e, eventually, require_programs};
 use serde_json::{Value, json};
 use std::process::Output;
 
@@ -54,15 +54,12 @@ pub fn curl_output(node: &Node, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).replace('\r', "")
 }
 
-#[test]
+#[e2e]
 fn requests_are_routed_to_their_app() {
-    let test = "routes";
-    if !can_run_containers(test) || !has_tools(test, &["python3", "curl", "openssl"]) {
-        return;
-    }
+    require_programs(&["python3", "openssl"]);
     let node = Node::start();
     let shop = json!({"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": "shop.lan,www.shop.lan",
-        "HAPROXY_0_STICKY": "true"});
+        "HAPROXY_0_STICKY": "true", "BRAMBLE_READY_AFTER": "0s"});
     let api = json!({"HAPROXY_0_VHOST": "shop.lan", "HAPROXY_0_PATH": "/api",
         "HAPROXY_0_HTTP_BACKEND_PROXYPASS_PATH": "/api", "HAPROXY_0_HTTP_BACKEND_REVPROXY_PATH": "/api"});
     // The password is "secret".
@@ -94,8 +91,7 @@ fn requests_are_routed_to_their_app() {
             get(host, path, &[]).contains(expected).then_some(())
         });
     }
-    // The backends change until the deployment ends: first all tasks serve, then the ready ones.
-    node.deployed();
+    // A running task of this app is ready at once, so a backend that has served stays in rotation.
     eventually("both tasks to serve", || {
         let responses = [(); 8].map(|()| get("shop.lan", "/", &[]));
         let cookies = responses.iter().flat_map(|response| response.lines());
@@ -221,12 +217,9 @@ with socket.create_connection(("127.0.0.1", 80), 10) as client:
     assert!(aborted.contains("502") || aborted.contains("503"), "{aborted}");
 }
 
-#[test]
+#[e2e(full)]
 fn grpc_reaches_http2_only_servers() {
-    let test = "gRPC";
-    if !can_run_containers(test) || !has_tools(test, &["nghttpd", "nghttp"]) {
-        return;
-    }
+    require_programs(&["nghttpd", "nghttp"]);
     let node = Node::start();
     let app = json!({"id": "/calls", "cpus": 0.1, "mem": 32, "portDefinitions": [{"port": 0}],
         "cmd": "echo answer > call; exec nghttpd --no-tls --trailer 'grpc-status: 0' -d . $PORT0",

@@ -1,42 +1,28 @@
 //! A master with many agents, which the load generator simulates.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_load::simulate_agents;
+use bramble_tests::{Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use std::fs::{self, File};
-use std::process::Child;
+use std::sync::{Arc, Mutex};
 
 /// More than may register, or receive a service table, at a time.
 const AGENTS: u32 = 40;
 const TASKS: u32 = 450;
 
-struct Generator(Child);
-
-impl Drop for Generator {
-    fn drop(&mut self) {
-        let _already_exited = self.0.kill();
-        let _reaped = self.0.wait();
-    }
-}
-
-#[test]
+#[e2e]
 fn many_agents_reconnect_to_a_restarted_master_and_keep_their_tasks() {
-    if !can_run_containers("simulated agents") {
-        return;
-    }
     let mut node = Node::builder().role("master").start();
-    let token = String::from_utf8(node.bramble(&["token"]).stdout).expect("text");
-    let test = std::env::current_exe().expect("a test knows its own path");
-    let program = test.ancestors().nth(2).expect("the profile's directory").join("bramble-load");
-    let output = node.root().join("counters");
-    let mut command = node.inside(&program.display().to_string());
-    command.args(["agents", "--master=127.0.0.1:7443", "--token", token.trim()]);
-    command.arg(format!("--count={AGENTS}")).stdout(File::create(&output).expect("created"));
-    let _generator = Generator(command.spawn().expect("the load generator starts"));
+    let token = node.succeeds(&["token"]).trim().parse().expect("a token");
+    let latest = Arc::new(Mutex::new(String::new()));
+    let shared = latest.clone();
+    let report = move |counters: &str| *shared.lock().unwrap() = counters.into();
+    let masters = vec![([127, 0, 0, 1], 7443).into()];
+    let agents = move || simulate_agents(masters, token, AGENTS, AGENTS, report).unwrap();
+    node.in_network(|| std::thread::spawn(agents));
     let reach = |expected: Value| {
         eventually(&format!("the counters {expected}"), || {
-            let text = fs::read_to_string(&output).ok()?;
-            let counters: Value = serde_json::from_str(text.lines().last()?).ok()?;
+            let counters: Value = serde_json::from_str(&latest.lock().unwrap()).ok()?;
             let is_reached = expected.as_object()?.iter().all(|(name, n)| counters[name] == *n);
             is_reached.then_some(())
         });

@@ -1,6 +1,6 @@
 //! Secrets in the real binary: tasks receive them, but no file, response or log contains them.
 
-use bramble_tests::{BusyboxImage, Node, can_run_containers, cgroup_processes, eventually, sha256};
+use bramble_tests::{BusyboxImage, Node, cgroup_processes, e2e, eventually, sha256};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -147,11 +147,8 @@ fn kill_tasks(node: &Node) {
     }
 }
 
-#[test]
+#[e2e]
 fn tasks_have_their_secrets_and_nothing_else_does() {
-    if !can_run_containers("secrets") {
-        return;
-    }
     let mut node = Node::start();
     let leak_detector = LeakDetector::open(&node);
     assert_eq!(
@@ -197,11 +194,8 @@ fn tasks_have_their_secrets_and_nothing_else_does() {
     assert_no_secret_on_disk(&node);
 }
 
-#[test]
+#[e2e]
 fn an_app_waits_for_a_secret_that_is_missing() {
-    if !can_run_containers("missing secrets") {
-        return;
-    }
     let node = Node::start();
     put(&node, "tls/key", KEY);
     node.api("POST", "/v2/apps", Some(&app())).expect(201);
@@ -243,11 +237,8 @@ fn an_app_waits_for_a_secret_that_is_missing() {
     assert!(absent.contains("secret 'prod/password' does not exist"), "{absent}");
 }
 
-#[test]
+#[e2e]
 fn images_get_secrets_as_their_own_user_and_text_must_be_text() {
-    if !can_run_containers("secrets of images") {
-        return;
-    }
     let node = Node::start();
     let mut image = BusyboxImage::new("bramble-test/keeper:1", &[]);
     image.user = "web".into();
@@ -288,11 +279,8 @@ fn images_get_secrets_as_their_own_user_and_text_must_be_text() {
     assert_no_secret_on_disk(&node);
 }
 
-#[test]
+#[e2e]
 fn containers_of_a_pod_have_their_own_secrets() {
-    if !can_run_containers("secrets of pods") {
-        return;
-    }
     let node = Node::start();
     put(&node, "prod/password", PASSWORD.as_bytes());
     put(&node, "tls/key", KEY);

@@ -1,6 +1,6 @@
 //! Canary and blue/green deployments, promotion, and automatic rollback.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::process::{Child, Output, Stdio};
@@ -46,11 +46,8 @@ fn phase(node: &Node) -> Option<Value> {
     Some(all[0]["apps"][0]["phase"].clone()).filter(|phase| phase.is_string())
 }
 
-#[test]
+#[e2e]
 fn a_canary_is_promoted() {
-    if !can_run_containers("canary") {
-        return;
-    }
     let (node, before) = node_running_version_one();
     let output = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "10%" })));
     assert_eq!(output.status.code(), Some(EXIT_AWAITING_PROMOTION), "{output:?}");
@@ -80,11 +77,8 @@ fn a_canary_is_promoted() {
     );
 }
 
-#[test]
+#[e2e]
 fn a_canary_is_withdrawn_and_the_old_tasks_never_notice() {
-    if !can_run_containers("withdraw") {
-        return;
-    }
     let (node, before) = node_running_version_one();
     let output = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "1" })));
     assert_eq!(output.status.code(), Some(EXIT_AWAITING_PROMOTION), "{output:?}");
@@ -96,11 +90,8 @@ fn a_canary_is_withdrawn_and_the_old_tasks_never_notice() {
     assert_eq!((&app["cmd"], &app["labels"]), (&json!(ONE), &json!({})));
 }
 
-#[test]
+#[e2e]
 fn blue_green_survives_a_master_restart_and_is_promoted() {
-    if !can_run_containers("blue-green") {
-        return;
-    }
     let (mut node, before) = node_running_version_one();
     let labels = json!({ "BRAMBLE_BLUEGREEN": "true", "BRAMBLE_ROLLBACK_AFTER": "5m" });
     let output = deploy(&node, &version(TWO, labels));
@@ -165,11 +156,8 @@ impl Drop for Events {
     }
 }
 
-#[test]
+#[e2e]
 fn an_unhealthy_version_is_rolled_back_automatically() {
-    if !can_run_containers("automatic rollback") {
-        return;
-    }
     let (node, before) = node_running_version_one();
     let events = Events::open(&node);
     let unhealthy = |labels: Value| {

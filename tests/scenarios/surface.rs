@@ -1,7 +1,7 @@
 //! Parts of Marathon's API that only the real binary has: leadership, logging, artifacts and the
 //! web UI.
 
-use bramble_tests::{Node, Response, can_run_containers, eventually};
+use bramble_tests::{Node, Response, e2e, eventually};
 use serde_json::json;
 
 fn curl(node: &Node, arguments: &[&str]) -> Response {
@@ -26,11 +26,8 @@ fn terms(node: &Node) -> Vec<u64> {
     elections.filter_map(term).collect()
 }
 
-#[test]
+#[e2e]
 fn a_leader_steps_down_and_is_reelected_without_affecting_tasks() {
-    if !can_run_containers("abdication") {
-        return;
-    }
     let node = Node::start();
     let app = r#"{"id":"web","cmd":"sleep 10000","cpus":0.1,"mem":16}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
@@ -57,7 +54,7 @@ fn a_leader_steps_down_and_is_reelected_without_affecting_tasks() {
     assert!(tasks.iter().any(|t| t["id"] == task["id"] && t["startedAt"] == task["startedAt"]));
 }
 
-#[test]
+#[e2e]
 fn log_levels_change_for_a_while() {
     let node = Node::start();
     let levels = || node.get("/logging");
@@ -79,11 +76,8 @@ fn log_levels_change_for_a_while() {
     assert_eq!(levels()["ROOT"], "off");
 }
 
-#[test]
+#[e2e]
 fn an_artifact_is_kept_over_a_restart_and_fetched_by_a_task() {
-    if !can_run_containers("artifacts") {
-        return;
-    }
     let mut node = Node::builder().arg("--artifact-store").start();
     let script = node.root().join("hello.sh");
     std::fs::write(&script, "echo hello from the store\n").expect("a file");
@@ -114,7 +108,7 @@ fn an_artifact_is_kept_over_a_restart_and_fetched_by_a_task() {
     assert!(rejected.json()["message"].as_str().is_some_and(|m| m.contains("--artifact-store")));
 }
 
-#[test]
+#[e2e]
 fn pages_settings_and_headers_of_a_node() {
     let node = Node::builder().arg("--access-control-allow-origin=http://dash:3000").start();
     let root = curl(&node, &["-L", &url("/")]);

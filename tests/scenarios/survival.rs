@@ -1,8 +1,6 @@
 //! Recovery and cleanup after `kill -9` of each kind of process.
 
-use bramble_tests::{
-    Node, alive, can_run_containers, cgroup_processes, eventually, processes_with_argument,
-};
+use bramble_tests::{Node, alive, cgroup_processes, e2e, eventually, processes_with_argument};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -48,11 +46,8 @@ fn assert_tasks_unchanged(node: &Node, app: &str, expected: &[String]) {
     }
 }
 
-#[test]
+#[e2e]
 fn containers_survive_a_killed_bramble_and_are_adopted() {
-    if !can_run_containers("kill bramble") {
-        return;
-    }
     let mut node = Node::start();
     node.api("POST", "/v2/apps", Some(SLEEPER)).expect(201);
     let before = ids(&node.running("sleeper", 2));
@@ -69,12 +64,9 @@ fn containers_survive_a_killed_bramble_and_are_adopted() {
 }
 
 /// Bramble must be able to read its files even if they were only partially written.
-#[test]
+#[e2e]
 fn bramble_recovers_from_a_kill_at_any_point_of_startup() {
     const KILLS: u32 = 100;
-    if !can_run_containers("kill a starting bramble") {
-        return;
-    }
     let mut node = Node::start();
     node.api("POST", "/v2/apps", Some(SLEEPER)).expect(201);
     let before = ids(&node.running("sleeper", 2));
@@ -93,11 +85,8 @@ fn bramble_recovers_from_a_kill_at_any_point_of_startup() {
     assert_eq!(ids(&node.running("sleeper", 2)), before);
 }
 
-#[test]
+#[e2e]
 fn tasks_that_exited_while_bramble_was_down_are_replaced() {
-    if !can_run_containers("end while away") {
-        return;
-    }
     let mut node = Node::start();
     node.api("POST", "/v2/apps", Some(SLEEPER)).expect(201);
     let before = ids(&node.running("sleeper", 2));
@@ -112,11 +101,8 @@ fn tasks_that_exited_while_bramble_was_down_are_replaced() {
     wait_for_replacements(&node, &before);
 }
 
-#[test]
+#[e2e]
 fn killing_an_executor_replaces_its_container() {
-    if !can_run_containers("kill executor") {
-        return;
-    }
     let node = Node::start();
     let single_instance = SLEEPER.replace("\"instances\":2", "\"instances\":1");
     node.api("POST", "/v2/apps", Some(&single_instance)).expect(201);
@@ -137,11 +123,8 @@ fn killing_an_executor_replaces_its_container() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn ctrl_c_leaves_apps_running_and_down_stops_them() {
-    if !can_run_containers("ctrl-c and down") {
-        return;
-    }
     let mut node = Node::start();
     node.api("POST", "/v2/apps", Some(SLEEPER)).expect(201);
     let before = ids(&node.running("sleeper", 2));
@@ -161,11 +144,8 @@ fn ctrl_c_leaves_apps_running_and_down_stops_them() {
     wait_for_replacements(&node, &before);
 }
 
-#[test]
+#[e2e]
 fn down_works_when_bramble_does_not_run() {
-    if !can_run_containers("down alone") {
-        return;
-    }
     let mut node = Node::start();
     node.api("POST", "/v2/apps", Some(SLEEPER)).expect(201);
     let before = ids(&node.running("sleeper", 2));
@@ -179,11 +159,8 @@ fn down_works_when_bramble_does_not_run() {
     wait_for_replacements(&node, &before);
 }
 
-#[test]
+#[e2e]
 fn a_power_cut_brings_apps_back() {
-    if !can_run_containers("power cut") {
-        return;
-    }
     let mut node = Node::start();
     node.api("POST", "/v2/apps", Some(SLEEPER)).expect(201);
     let before = ids(&node.running("sleeper", 2));
@@ -203,11 +180,8 @@ fn a_power_cut_brings_apps_back() {
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn no_acknowledged_deploy_is_lost() {
-    if !can_run_containers("acknowledged deploys") {
-        return;
-    }
     let mut node = Node::start();
     let mut acknowledged = Vec::new();
     for round in 0..5 {

@@ -1,8 +1,6 @@
 //! `bramble uninstall` removes nothing without confirmation, and everything with it.
 
-use bramble_tests::{
-    BusyboxImage, Node, can_run_containers, cgroup_processes, eventually, has_tools,
-};
+use bramble_tests::{BusyboxImage, Node, cgroup_processes, e2e, eventually, require_btrfs};
 use std::path::Path;
 use std::process::Output;
 
@@ -52,11 +50,8 @@ fn assert_gone(node: &Node, before: &str) {
     assert_eq!(network(node), before);
 }
 
-#[test]
+#[e2e]
 fn uninstall_asks_and_then_leaves_nothing() {
-    if !can_run_containers("uninstall") {
-        return;
-    }
     let (mut node, before) = busy_node("uninstalled:1");
     let unconfirmed = node.uninstall(&[]);
     assert!(!unconfirmed.status.success());
@@ -81,11 +76,8 @@ fn uninstall_asks_and_then_leaves_nothing() {
     assert!(repeated.status.success(), "{}", text(&repeated));
 }
 
-#[test]
+#[e2e]
 fn keep_data_preserves_the_node_identity() {
-    if !can_run_containers("uninstall --keep-data") {
-        return;
-    }
     let (mut node, before) = busy_node("kept:1");
     let id = node.get("/v1/bramble/agents")[0]["id"].clone();
     let done = node.uninstall(&["--yes", "--keep-data"]);
@@ -96,11 +88,9 @@ fn keep_data_preserves_the_node_identity() {
     node.running("plain", 1);
 }
 
-#[test]
+#[e2e]
 fn a_mounted_replicated_volume_does_not_prevent_an_uninstall() {
-    if !can_run_containers("uninstall") || !has_tools("uninstall", &["btrfs"]) {
-        return;
-    }
+    require_btrfs();
     let mut node = Node::builder().name("owner").start();
     eventually("the agent", || node.get("/v1/bramble/agents").get(0).map(drop));
     node.succeeds(&["volume", "create", "db", "--size", "32M", "--copies", "1", "--node", "owner"]);
@@ -114,7 +104,7 @@ fn a_mounted_replicated_volume_does_not_prevent_an_uninstall() {
     });
 }
 
-#[test]
+#[e2e]
 fn somebody_elses_files_are_left_alone() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (data, run) = (directory.path().join("data"), directory.path().join("run"));

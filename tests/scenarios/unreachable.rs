@@ -1,6 +1,6 @@
 //! A node becomes unreachable and reconnects.
 
-use bramble_tests::{Node, can_run_containers, cgroup_processes, eventually};
+use bramble_tests::{Node, cgroup_processes, e2e, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -46,11 +46,8 @@ fn states(node: &Node, app: &str) -> Vec<(String, String)> {
     all
 }
 
-#[test]
+#[e2e]
 fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
-    if !can_run_containers("unreachable") {
-        return;
-    }
     let mut first = Node::builder().arg("--agent-timeout").arg("1s").prepare();
     let remote_host = Node::builder().prepare();
     connect(&first, &remote_host);

@@ -1,6 +1,6 @@
 //! Users work with the cluster from another host.
 
-use bramble_tests::{Node, can_run_containers, has_tools, succeed};
+use bramble_tests::{Node, e2e, succeed};
 use std::io::Write;
 use std::process::{Output, Stdio};
 
@@ -23,12 +23,8 @@ fn combined_output(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
 }
 
-#[test]
+#[e2e]
 fn a_user_logs_in_from_another_host() {
-    let test = "users";
-    if !can_run_containers(test) || !has_tools(test, &["curl"]) {
-        return;
-    }
     let mut node = Node::builder().prepare();
     node.connect(&format!("{ADDRESS}/24"));
     node.up();

@@ -1,8 +1,8 @@
 //! Named volumes: sharing, archives, moves, replication and adoption.
 
 use bramble_tests::{
-    BusyboxImage, Node, OBSERVATION_PERIOD, can_run_containers, eventually, has_tools, succeed,
-    throughout, volume_app,
+    BusyboxImage, Node, OBSERVATION_PERIOD, e2e, eventually, require_btrfs, require_programs,
+    succeed, throughout, volume_app,
 };
 use serde_json::{Value, json};
 use std::path::Path;
@@ -59,11 +59,9 @@ fn agent_of(node: &Node, app: &str) -> Value {
     node.running(app, 1)[0]["slaveId"].clone()
 }
 
-#[test]
+#[e2e]
 fn a_plain_volume_is_shared_imported_exported_and_moved_with_its_metadata() {
-    if !can_run_containers("named volumes") || !has_tools("named volumes", &["setfattr"]) {
-        return;
-    }
+    require_programs(&["setfattr"]);
     let node = Node::builder().name("first").start();
     let (archive, listing) = sample(&node);
     node.succeeds(&["volume", "create", "shared", "--node", "first"]);
@@ -118,11 +116,10 @@ fn a_plain_volume_is_shared_imported_exported_and_moved_with_its_metadata() {
     });
 }
 
-#[test]
+#[e2e]
 fn a_replicated_volume_is_idle_when_unchanged_survives_being_full_and_fails_over() {
-    if !can_run_containers("replication") || !has_tools("replication", &["btrfs", "setfattr"]) {
-        return;
-    }
+    require_btrfs();
+    require_programs(&["setfattr"]);
     let mut node = Node::builder().name("first").start();
     let (archive, listing) = sample(&node);
     import(&node, "db", &archive).unwrap();
@@ -183,11 +180,9 @@ fn a_replicated_volume_is_idle_when_unchanged_survives_being_full_and_fails_over
     node.wait_clean();
 }
 
-#[test]
+#[e2e]
 fn persistent_volumes_keep_their_data_when_the_app_changes_and_replicate_by_label() {
-    if !can_run_containers("changed volumes") || !has_tools("changed volumes", &["btrfs"]) {
-        return;
-    }
+    require_btrfs();
     let node = Node::builder().name("first").start();
     let volume =
         |path: &str| json!({"containerPath": path, "mode": "RW", "persistent": {"size": 16}});
@@ -217,11 +212,8 @@ fn persistent_volumes_keep_their_data_when_the_app_changes_and_replicate_by_labe
     assert_eq!(node.tasks("db")[0]["localVolumes"][0]["persistenceId"], id);
 }
 
-#[test]
+#[e2e]
 fn a_restored_cluster_adopts_volumes_by_their_ids() {
-    if !can_run_containers("adoption") {
-        return;
-    }
     let mut old = Node::builder().name("old").start();
     let mut app = volume_app("db", "early", "sleep 1000");
     let persistent = json!({"containerPath": "own", "mode": "RW", "persistent": {"size": 5}});
@@ -239,7 +231,7 @@ fn a_restored_cluster_adopts_volumes_by_their_ids() {
 
     let mut new = Node::builder().name("new").prepare();
     let data_dir = new.data_dir().display().to_string();
-    let restored = crate::backup::restore(&new, &backup, &passphrase, true);
+    let restored = crate::scenarios::backup::restore(&new, &backup, &passphrase, true);
     assert!(restored.status.success(), "{restored:?}");
     new.up();
     sh(old.root(), &format!("cp -a {}/volumes {data_dir}/", old.data_dir().display()));
@@ -252,11 +244,8 @@ fn a_restored_cluster_adopts_volumes_by_their_ids() {
     assert_eq!(new.shell("later", "cat data/file"), "late\n");
 }
 
-#[test]
+#[e2e]
 fn a_task_waits_for_a_dead_file_server_without_delaying_other_tasks() {
-    if !can_run_containers("a dead server") {
-        return;
-    }
     let node = Node::start();
     let mut app = volume_app("media", "", "sleep 1000");
     app["instances"] = json!(12);

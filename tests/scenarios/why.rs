@@ -1,6 +1,6 @@
 //! "Why is it not running?", "Where would it run?", and rollback.
 
-use bramble_tests::{Node, can_run_containers, eventually};
+use bramble_tests::{Node, e2e, eventually};
 use serde_json::Value;
 use std::process::Output;
 
@@ -11,11 +11,8 @@ fn stdout_of(output: Output) -> String {
 
 const STUCK: &str = r#"{"id":"stuck","cmd":"sleep 10000","cpus":1000,"mem":16}"#;
 
-#[test]
+#[e2e]
 fn why_names_what_is_missing_and_the_smallest_change() {
-    if !can_run_containers("why") {
-        return;
-    }
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(STUCK)).expect(201);
     let output = eventually("a reason", || {
@@ -52,11 +49,8 @@ fn why_names_what_is_missing_and_the_smallest_change() {
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("does not exist"), "{unknown:?}");
 }
 
-#[test]
+#[e2e]
 fn a_dry_run_reports_placements_and_changes_nothing() {
-    if !can_run_containers("dry run") {
-        return;
-    }
     let node = Node::start();
     let small_app = r#"{"id":"small","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":2}"#;
     eventually("an offer from the agent", || {
@@ -89,11 +83,8 @@ fn a_dry_run_reports_placements_and_changes_nothing() {
     assert_eq!(node.get("/v2/apps/small/versions")["versions"].as_array().map(Vec::len), Some(1));
 }
 
-#[test]
+#[e2e]
 fn rollback_goes_to_the_version_before_or_the_one_named() {
-    if !can_run_containers("rollback") {
-        return;
-    }
     let node = Node::start();
     let app = |command: &str| {
         format!(r#"{{"id":"web","cmd":"{command}; sleep 10000","cpus":0.1,"mem":16}}"#)

@@ -2,8 +2,9 @@
 //! only once per process.
 //!
 //! ```text
-//!     simulation                         what `make test` runs: 200 seeds, replays, planted bugs
-//!     simulation --seeds N [--from S]    run more seeds
+//!     simulation --list                  list the tests: seeds, replays and planted bugs
+//!     simulation --exact TEST            run one of them, as `make test` does
+//!     simulation --seeds N [--from S]    run N seeds (default 40)
 //!     simulation --seed S [--planted NAME] [--trace]    run one seed, optionally with its trace
 //!     simulation --caught NAME           check that the bug patched into this build is caught
 //!                                        (planted.sh)
@@ -22,6 +23,8 @@ fn main() -> ExitCode {
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().unwrap_or_default();
         match argument.as_str() {
+            "--list" => return parent::list(),
+            "--exact" => return parent::run_test(&value()),
             "--seed" => seed = value().parse::<u64>().ok(),
             "--planted" => planted = Planted::named(&value()),
             "--trace" => traced = true,

@@ -10,8 +10,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// Number of seeds for `make test`.
-const SEEDS: u64 = 200;
+/// The number of seeds for `make test`, and for `make test-full`.
+const SEEDS_QUICK: u64 = 40;
+const SEEDS_FULL: u64 = 200;
 /// Seeds that run twice, to check that a replay gives the same trace.
 const REPLAYED: usize = 6;
 /// Maximum number of seeds to catch a planted bug, and the batch size in which they run.
@@ -20,7 +21,6 @@ const PLANTED_SEEDS_AT_ONCE: usize = 10;
 
 /// The seeds and checks to run.
 pub struct Plan {
-    /// The number of seeds, or 0 for the default run of `make test`.
     pub seeds: u64,
     pub from: u64,
     /// The bug that was patched into this binary. Some seed must catch it.
@@ -29,7 +29,7 @@ pub struct Plan {
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { seeds: 0, from: 1, caught: None }
+        Self { seeds: SEEDS_QUICK, from: 1, caught: None }
     }
 }
 
@@ -84,57 +84,64 @@ fn run_on_threads(
 }
 
 pub fn run(plan: &Plan) -> ExitCode {
-    if let Some(planted) = plan.caught {
-        return exit_code(u64::from(!caught(planted, None)));
+    exit_code(match plan.caught {
+        Some(planted) => caught(planted, None),
+        None => seeds_pass(plan.from..plan.from + plan.seeds),
+    })
+}
+
+/// Prints the tests in the format of Rust's test harness. The runner leaves those that start with
+/// `full::` to `make test-full`.
+pub fn list() -> ExitCode {
+    for seed in 1..=SEEDS_FULL {
+        println!("{}seed::{seed}: test", if seed > SEEDS_QUICK { "full::" } else { "" });
     }
+    println!("full::replays: test");
+    Planted::ALL.iter().for_each(|bug| println!("full::planted::{}: test", bug.name()));
+    ExitCode::SUCCESS
+}
+
+/// Runs one of the tests that [`list`] prints.
+pub fn run_test(name: &str) -> ExitCode {
+    let path: Vec<&str> = name.trim_start_matches("full::").split("::").collect();
+    let passed = match path[..] {
+        ["seed", seed] => seed.parse().ok().map(|seed| seeds_pass(seed..seed + 1)),
+        ["replays"] => Some(replays_are_identical()),
+        ["planted", bug] => Planted::named(bug).map(is_caught_and_has_a_patch),
+        _ => None,
+    };
+    exit_code(passed.unwrap_or_else(|| panic!("there is no test {name}")))
+}
+
+fn exit_code(passed: bool) -> ExitCode {
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn seeds_pass(seeds: Range<u64>) -> bool {
     let started = Instant::now();
-    let count = if plan.seeds == 0 { SEEDS } else { plan.seeds };
-    let results = run_seeds(plan.from..plan.from + count, None);
-    let mut failures = 0;
-    for (seed, verdict) in &results {
-        if verdict.starts_with("FAILED") {
-            failures += 1;
-            println!("seed {seed}: {verdict}\n  replay it with: make soak SEED={seed}");
-        }
+    let results = run_seeds(seeds, None);
+    let failed: Vec<_> = results.iter().filter(|(_, it)| it.starts_with("FAILED")).collect();
+    for (seed, verdict) in &failed {
+        println!("seed {seed}: {verdict}\n  replay it with: make soak SEED={seed}");
     }
-    println!("{} of {count} seeds passed in {:.1?}", count - failures, started.elapsed());
-    if plan.seeds == 0 {
-        failures += replays(&results) + planted();
-    }
-    exit_code(failures)
+    let count = results.len();
+    println!("{} of {count} seeds passed in {:.1?}", count - failed.len(), started.elapsed());
+    failed.is_empty() && count > 0
 }
 
-fn exit_code(failures: u64) -> ExitCode {
-    if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+/// Runs some seeds twice, which must produce identical traces. The second time they all run
+/// concurrently, to show that other processes do not affect the result.
+fn replays_are_identical() -> bool {
+    let [first, second] = [1, REPLAYED].map(|n| run_on_threads(n, 1..1 + REPLAYED as u64, None));
+    println!("first run: {first:#?}\nreplay: {second:#?}");
+    first == second
 }
 
-/// Replays some seeds, which must produce identical traces. They all run concurrently, to show that
-/// other processes do not affect the result.
-fn replays(results: &BTreeMap<u64, String>) -> u64 {
-    let replayed = run_on_threads(REPLAYED, 1..1 + REPLAYED as u64, None);
-    let mut failures = 0;
-    for (seed, verdict) in &replayed {
-        if results.get(seed) != Some(verdict) {
-            failures += 1;
-            println!("seed {seed} is not deterministic:\n  {:?}\n  {verdict}", results.get(seed));
-        }
-    }
-    println!("{} of {REPLAYED} replays give the same trace", REPLAYED as u64 - failures);
-    failures
-}
-
-/// Checks that every planted bug is caught and also exists as a patch of the real code
-/// (planted.sh). Returns the number of failures.
-fn planted() -> u64 {
-    let missed = Planted::ALL.into_iter().filter(|planted| {
-        let patch = format!("{}/planted/{}.patch", env!("CARGO_MANIFEST_DIR"), planted.name());
-        let exists = Path::new(&patch).exists();
-        if !exists {
-            println!("{patch} is missing");
-        }
-        !exists || !caught(*planted, Some(*planted))
-    });
-    missed.count() as u64
+/// Checks that a planted bug is caught and also exists as a patch of the real code (planted.sh).
+fn is_caught_and_has_a_patch(bug: Planted) -> bool {
+    let patch = format!("{}/planted/{}.patch", env!("CARGO_MANIFEST_DIR"), bug.name());
+    assert!(Path::new(&patch).exists(), "{patch} is missing");
+    caught(bug, Some(bug))
 }
 
 /// Returns whether some seed catches `bug`, which is either enabled at run time or patched into

@@ -1,23 +1,53 @@
-//! Finds the binary under test.
+//! Finds the binary under test, the binaries of earlier releases, and the files of the tests.
 
-use std::path::PathBuf;
+use bramble_skip::skip;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
-/// `BRAMBLE_BIN`, or the debug binary beside this test's own.
-pub fn bramble() -> PathBuf {
-    if let Ok(configured) = std::env::var("BRAMBLE_BIN") {
-        return PathBuf::from(configured);
-    }
-    let test_exe = std::env::current_exe().expect("a test knows its own path");
-    let profile = test_exe.ancestors().nth(2).expect("test binaries are in target/<profile>/deps");
-    let path = profile.join("bramble");
-    assert!(path.exists(), "{} is missing: `make test` builds it first", path.display());
-    path
+static BUILT: OnceLock<PathBuf> = OnceLock::new();
+
+/// Records the binary that cargo built together with the tests.
+pub(crate) fn set_built(path: &Path) {
+    BUILT.get_or_init(|| path.into());
 }
 
-/// The previous release (`BRAMBLE_PREVIOUS`, which `make test` sets if git has it).
-pub fn previous() -> Option<PathBuf> {
-    let configured = std::env::var_os("BRAMBLE_PREVIOUS").filter(|path| !path.is_empty())?;
-    let path = PathBuf::from(configured);
-    assert!(path.exists(), "BRAMBLE_PREVIOUS is {}, which is missing", path.display());
-    Some(path)
+/// Returns `BRAMBLE_BIN`, or the binary that cargo built together with the tests.
+pub fn bramble() -> PathBuf {
+    let built = || BUILT.get().expect("the runner knows the binary").clone();
+    std::env::var_os("BRAMBLE_BIN").map_or_else(built, PathBuf::from)
+}
+
+/// Returns cargo's target directory.
+pub(crate) fn target_dir() -> &'static Path {
+    let built = BUILT.get().expect("the runner knows the binary");
+    built.ancestors().nth(2).expect("binaries are in target/<profile>")
+}
+
+/// Returns the absolute path of a file or directory in the repository.
+pub fn repository_path(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(path)
+}
+
+/// An earlier release that tests upgrade from.
+#[derive(Clone, Copy, Debug)]
+pub enum Release {
+    /// The latest release before this one.
+    Previous,
+    /// The last release without networks and named volumes (format 2).
+    BeforeNetworks,
+}
+
+impl Release {
+    /// Returns the binary that `cross/previous.sh` built, or skips the test if there is none.
+    pub fn binary(self) -> PathBuf {
+        let name = match self {
+            Self::Previous => "previous",
+            Self::BeforeNetworks => "before-networks",
+        };
+        let path = target_dir().join("releases").join(name);
+        if !path.exists() {
+            skip(format_args!("needs the release that `cross/previous.sh {name}` builds"));
+        }
+        path
+    }
 }

@@ -42,6 +42,7 @@ impl BusyboxImage {
     }
 
     fn layer(&self) -> Vec<u8> {
+        crate::require_programs(&["busybox"]);
         let mut layer = tar::Builder::new(Vec::new());
         let busybox = std::fs::read("/bin/busybox").expect("busybox-static is installed");
         for directory in ["bin/", "etc/", "tmp/", "www/"] {

@@ -2,8 +2,9 @@
 //!
 //! The clients and their scripts check the responses; this module does not.
 
-use crate::{Node, Server, has_tools, report_skipped, succeed};
-use std::path::{Path, PathBuf};
+use crate::binary::target_dir;
+use crate::{Node, Server, repository_path, require_programs, skip, succeed};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// Longest run of one script, in seconds; the scripts' own time limits are far shorter.
@@ -15,42 +16,35 @@ pub struct Client {
     directory: PathBuf,
 }
 
-/// The directory of this test's sources.
+/// The directory with the clients' scripts.
 fn sources() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance")
-}
-
-/// A directory below the target directory that cargo uses.
-fn install_dir() -> PathBuf {
-    let test_exe = std::env::current_exe().expect("a test knows its own path");
-    let target = test_exe.ancestors().nth(3).expect("test binaries are in target/<profile>/deps");
-    target.join("conformance")
+    repository_path("tests/conformance")
 }
 
 impl Client {
     /// The PyPI client, for the host's own Python.
-    pub fn python(test: &str) -> Option<Self> {
-        Self::install(test, "python", &["python3"])
+    pub fn python() -> Self {
+        Self::install("python", &["python3"])
     }
 
     /// DC/OS' command line, for the host's own Python.
-    pub fn dcos(test: &str) -> Option<Self> {
-        Self::install(test, "dcos", &["python3"])
+    pub fn dcos() -> Self {
+        Self::install("dcos", &["python3"])
     }
 
     /// The tool that deploys blue-green, for the host's own Python.
-    pub fn shpkpr(test: &str) -> Option<Self> {
-        Self::install(test, "shpkpr", &["python3"])
+    pub fn shpkpr() -> Self {
+        Self::install("shpkpr", &["python3"])
     }
 
     /// Docker Compose from conda-forge.
-    pub fn docker_compose(test: &str) -> Option<Self> {
-        Self::install(test, "compose", &[])
+    pub fn docker_compose() -> Self {
+        Self::install("compose", &[])
     }
 
     /// Mesos frameworks from PyPI, with their own Python.
-    pub fn mesos(test: &str) -> Option<Self> {
-        Self::install(test, "mesos", &[])
+    pub fn mesos() -> Self {
+        Self::install("mesos", &[])
     }
 
     /// Returns the path of a file of the installation.
@@ -59,44 +53,36 @@ impl Client {
     }
 
     /// Chronos' client from PyPI, for the host's own Python.
-    pub fn chronos(test: &str) -> Option<Self> {
-        Self::install(test, "chronos", &["python3"])
+    pub fn chronos() -> Self {
+        Self::install("chronos", &["python3"])
     }
 
     /// python-etcd from PyPI, for the host's own Python.
-    pub fn etcd(test: &str) -> Option<Self> {
-        Self::install(test, "etcd", &["python3"])
+    pub fn etcd() -> Self {
+        Self::install("etcd", &["python3"])
     }
 
     /// A scripted browser for the web UI.
-    pub fn browser(test: &str) -> Option<Self> {
-        Self::install(test, "page", &["python3", "chromium"])
+    pub fn browser() -> Self {
+        Self::install("page", &["python3", "chromium"])
     }
 
     /// The npm client, for the host's own Node.js.
-    pub fn npm(test: &str) -> Option<Self> {
-        Self::install(test, "npm", &["node", "npm"])
+    pub fn npm() -> Self {
+        Self::install("npm", &["node", "npm"])
     }
 
-    /// Install the client, unless it is there. If this host cannot, print that the test is
-    /// skipped, and return `None`.
-    fn install(test: &str, name: &'static str, tools: &[&str]) -> Option<Self> {
-        if !has_tools(test, tools) {
-            return None;
-        }
-        let dir = install_dir();
+    /// Installs the client unless it is there, or skips the test if this host cannot.
+    fn install(name: &'static str, programs: &[&str]) -> Self {
+        require_programs(programs);
+        let dir = target_dir().join("conformance");
         let mut command = Command::new(sources().join("install.sh"));
         let output = command.arg(name).arg(&dir).output().expect("bash runs");
-        if output.status.success() {
-            return Some(Self { name, directory: dir.join(name) });
+        if !output.status.success() {
+            let stderr = String::from_utf8_lossy(&output.stderr).replace('\n', " ");
+            skip(format_args!("cannot install the client {name}: {stderr}"));
         }
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            std::env::var("CI").as_deref() != Ok("true"),
-            "{test} could not install its client, and CI skips nothing: {stderr}"
-        );
-        report_skipped(test, &format!("its client cannot be installed here: {stderr}"));
-        None
+        Self { name, directory: dir.join(name) }
     }
 
     /// A command that runs a script of this client inside a node's network; arguments can be added.

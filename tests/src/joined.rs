@@ -50,6 +50,7 @@ impl Node {
                 command.args([flag, any_port]);
             }
         }
+        command.env("BRAMBLE_RESOURCES", crate::node::RESOURCES);
         directories(&mut command);
         command.args(extra).stdin(Stdio::null()).stdout(Stdio::null());
         let log = std::fs::OpenOptions::new().create(true).append(true).open(root.join("log"));

@@ -16,25 +16,26 @@ mod node;
 mod process;
 mod registry;
 mod response;
+pub mod runner;
 mod scheduler;
 mod volumes;
 mod wire;
 
-pub use binary::{bramble, previous};
+pub use binary::{Release, bramble, repository_path};
+pub use bramble_skip::{require_programs, require_root, skip};
+pub use bramble_test_macros::e2e;
 pub use image::{BusyboxImage, host_architecture, sha256};
 pub use installed::Client;
 pub use joined::{JoinedAgent, is_connected};
 pub use leftovers::Leftovers;
 pub use node::{Node, NodeBuilder};
 pub use process::{alive, cgroup_processes, is_zombie, processes_with_argument};
-pub use registry::{Protection, RunningRegistry, Server, has_registry_tools, skopeo_copy, succeed};
+pub use registry::{Protection, RunningRegistry, Server, require_registry, skopeo_copy, succeed};
 pub use response::Response;
 pub use scheduler::{Scheduler, shell_task};
-pub use volumes::volume_app;
+pub use volumes::{require_btrfs, volume_app};
 pub use wire::{RequestError, request};
 
-use std::io::Write;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Timeout for anything that tests expect. It is generous because the host may be slow, shared or
@@ -81,40 +82,4 @@ pub fn throughout(time: Duration, description: &str, mut condition: impl FnMut()
         assert!(condition(), "violated after {:?}: {description}", start.elapsed());
         pause(poll_start);
     }
-}
-
-/// Print that a test is skipped, even where the test harness hides the output of tests that pass.
-pub fn report_skipped(test: &str, why: &str) {
-    // Standard error may be closed.
-    let _ = writeln!(std::io::stderr(), "SKIPPED {test}: {why}");
-}
-
-/// Whether tests can run containers here. With `CI=true` it must be possible.
-pub fn can_run_containers(test: &str) -> bool {
-    if nix::unistd::geteuid().is_root() {
-        return true;
-    }
-    assert!(
-        std::env::var("CI").as_deref() != Ok("true"),
-        "{test} needs root, and CI skips nothing"
-    );
-    report_skipped(test, "it runs real containers and needs root (use `make test`)");
-    false
-}
-
-/// Whether the programs that a test needs are on this host. With `CI=true` they must be.
-pub fn has_tools(test: &str, tools: &[&str]) -> bool {
-    let path = std::env::var("PATH").unwrap_or_default();
-    let is_installed = |tool: &str| path.split(':').any(|dir| Path::new(dir).join(tool).exists());
-    let missing: Vec<&str> = tools.iter().copied().filter(|tool| !is_installed(tool)).collect();
-    if missing.is_empty() {
-        return true;
-    }
-    let missing = missing.join(", ");
-    assert!(
-        std::env::var("CI").as_deref() != Ok("true"),
-        "{test} needs {missing}, and CI skips nothing"
-    );
-    report_skipped(test, &format!("this machine has no {missing} (`make test` installs them)"));
-    false
 }

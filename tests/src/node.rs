@@ -1,9 +1,13 @@
 //! One node: a `bramble up` in a network namespace of its own.
 
 use crate::leftovers::{Leftovers, kill_processes_under, sweep};
-use crate::namespace::anchor;
+use crate::namespace::{anchor, within_network};
 use crate::process::cgroup_directories;
-use crate::{BusyboxImage, EVENTUALLY_TIMEOUT, Response, bramble, eventually, within};
+use crate::runner::test_id;
+use crate::{
+    BusyboxImage, EVENTUALLY_TIMEOUT, Response, bramble, eventually, is_connected, within,
+};
+use bramble_skip::{require_programs, require_root};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -16,6 +20,8 @@ use tempfile::TempDir;
 
 /// Timeout for an API response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The resources that nodes offer unless a test sets others, so that placement is the same on all hosts.
+pub(crate) const RESOURCES: &str = "cpus:2;mem:16384;disk:20000";
 /// Distinguishes the nodes of one test process.
 static NUMBER: AtomicU32 = AtomicU32::new(1);
 
@@ -50,7 +56,7 @@ pub struct Node {
 }
 
 impl NodeBuilder {
-    /// Set the name; by default it is one that no other node of this host has.
+    /// Set the name; by default it is one that no other node of the test has.
     pub fn name(mut self, name: &str) -> Self {
         self.name = Some(name.into());
         self
@@ -86,23 +92,24 @@ impl NodeBuilder {
         self
     }
 
-    /// Starts the node and waits until its API reports a leader.
+    /// Starts the node and waits until it is [up](Node::up).
     pub fn start(self) -> Node {
         let mut node = self.prepare();
         node.up();
         node
     }
 
-    /// Create the directories and the namespace, but start nothing yet.
+    /// Creates the directories and the namespace, but starts nothing yet. Skips the test on a host
+    /// that cannot run nodes.
     pub fn prepare(self) -> Node {
+        require_root();
+        require_programs(&["ip", "nft", "nsenter", "curl", "busybox"]);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let unique = format!("t{}-{number}", std::process::id());
-        let root = tempfile::Builder::new().prefix("bramble-test-").tempdir();
-        let root = root.expect("a temporary directory can be made");
+        let root = tempfile::tempdir().expect("a temporary directory can be made");
         let anchor = anchor(self.own_boot.then(|| root.path()));
         Node {
-            cgroup_parent: format!("/bramble-test-{unique}"),
-            name: self.name.unwrap_or(unique),
+            cgroup_parent: format!("/{}-{number}", test_id()),
+            name: self.name.unwrap_or_else(|| format!("node-{number}")),
             role: self.role.unwrap_or_else(|| "up".into()),
             program: bramble(),
             own_boot: self.own_boot,
@@ -174,6 +181,11 @@ impl Node {
         }
     }
 
+    /// Runs `body` in the node's network. The sockets and threads that it creates stay there.
+    pub fn in_network<T>(&self, body: impl FnOnce() -> T) -> T {
+        within_network(self.network_pid(), body).expect("the network exists")
+    }
+
     /// A process whose network namespace is the node's.
     pub fn network_pid(&self) -> u32 {
         self.anchor.id()
@@ -186,21 +198,26 @@ impl Node {
         command.arg("--data-dir").arg(self.data_dir()).arg("--run-dir").arg(self.run_dir());
         command.arg("--cgroup-parent").arg(&self.cgroup_parent);
         command.args(&self.arguments).stdin(Stdio::null());
+        command.env("BRAMBLE_RESOURCES", RESOURCES);
         command.envs(self.environment.iter().map(|(name, path)| (name, path)));
         command
     }
 
-    /// Starts bramble and waits until its API reports a leader.
+    /// Starts bramble, and waits until there is a leader and the node's agent can run tasks.
     pub fn up(&mut self) {
         self.spawn();
-        eventually(&format!("a leader\n{}", self.root.path().join("log").display()), || {
+        eventually(&format!("a leader and the agent of {}", self.name), || {
             if let Some(process) = &mut self.process
                 && let Ok(Some(status)) = process.try_wait()
             {
                 panic!("bramble up ended with {status}:\n{}", self.log());
             }
-            let response = self.try_api("GET", "/v2/leader", None)?;
-            (response.status == 200).then_some(())
+            let get = |path| self.try_api("GET", path, None).filter(|it| it.status == 200);
+            get("/v2/leader")?;
+            let is_ready = |agent: &Value| agent["name"] == *self.name && is_connected(agent);
+            let is_master_only = self.role == "master";
+            (is_master_only || get("/v1/bramble/agents")?.json().as_array()?.iter().any(is_ready))
+                .then_some(())
         });
     }
 

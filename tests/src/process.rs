@@ -1,7 +1,8 @@
 //! Finds and checks processes through /proc, by pid.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Whether a process exists and is no zombie.
 pub fn alive(pid: i32) -> bool {
@@ -21,26 +22,41 @@ pub fn cgroup_processes(parent: &str) -> Vec<i32> {
         let text = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
         pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
     }
+    // cgroup v2 lists a process of another PID namespace as 0.
+    pids.retain(|pid| *pid != 0);
     pids.sort_unstable();
     pids.dedup();
     pids
 }
 
-/// Every directory below `parent` in every mounted cgroup hierarchy, deepest first.
-pub(crate) fn cgroup_directories(parent: &str) -> Vec<std::path::PathBuf> {
+/// The mount points of all cgroup hierarchies.
+fn cgroup_roots() -> Vec<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let mut directories = Vec::new();
-    for line in mounts.lines() {
+    let root = |line: &str| {
         let mut fields = line.split(' ').skip(1);
-        let (Some(point), Some(kind)) = (fields.next(), fields.next()) else { continue };
-        if kind.starts_with("cgroup") {
-            collect(&Path::new(point).join(parent.trim_start_matches('/')), &mut directories);
-        }
+        let (point, kind) = (fields.next()?, fields.next()?);
+        kind.starts_with("cgroup").then(|| point.into())
+    };
+    mounts.lines().filter_map(root).collect()
+}
+
+/// The names of the top-level cgroups, in any hierarchy, that start with `prefix`.
+pub(crate) fn cgroup_names_with_prefix(prefix: &str) -> BTreeSet<String> {
+    let entries = cgroup_roots().into_iter().flat_map(fs::read_dir).flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter(|name| name.starts_with(prefix)).collect()
+}
+
+/// Every directory below `parent` in every mounted cgroup hierarchy, deepest first.
+pub(crate) fn cgroup_directories(parent: &str) -> Vec<PathBuf> {
+    let mut directories = Vec::new();
+    for root in cgroup_roots() {
+        collect(&root.join(parent.trim_start_matches('/')), &mut directories);
     }
     directories
 }
 
-fn collect(directory: &Path, directories: &mut Vec<std::path::PathBuf>) {
+fn collect(directory: &Path, directories: &mut Vec<PathBuf>) {
     let Ok(entries) = fs::read_dir(directory) else { return };
     for entry in entries.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {

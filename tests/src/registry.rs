@@ -3,7 +3,7 @@
 //! Both run inside a node's network namespace, so they use no host port. The registry's data is in
 //! the node's directory. This module makes no assertions about bramble.
 
-use crate::{Node, eventually, has_tools};
+use crate::{Node, eventually, require_programs};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -32,9 +32,9 @@ pub struct RunningRegistry {
     _server: Server,
 }
 
-/// Whether these programs are installed. With `CI=true` they must be.
-pub fn has_registry_tools(test: &str) -> bool {
-    has_tools(test, &TOOLS)
+/// Skips the test unless the registry and its tools are installed.
+pub fn require_registry() {
+    require_programs(&TOOLS);
 }
 
 impl RunningRegistry {

@@ -1,7 +1,21 @@
 //! Helpers for tests of volumes.
 
-use crate::{Node, eventually};
+use crate::{Node, eventually, require_programs, require_root, skip};
 use serde_json::{Value, json};
+
+/// Skips the test unless this host can store replicated volumes.
+pub fn require_btrfs() {
+    require_root();
+    require_programs(&["btrfs", "mkfs.btrfs"]);
+    let is_loaded = || std::path::Path::new("/sys/fs/btrfs").exists();
+    if !is_loaded() {
+        // The check below reports a failure.
+        let _ = std::process::Command::new("modprobe").arg("btrfs").output();
+    }
+    if !is_loaded() || !std::path::Path::new("/dev/loop-control").exists() {
+        skip("needs a kernel with btrfs and loop devices");
+    }
+}
 
 /// Returns an app that runs `cmd` with the named volume `volume` at `data`.
 pub fn volume_app(id: &str, volume: &str, cmd: &str) -> Value {

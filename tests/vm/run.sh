@@ -3,7 +3,7 @@
 # tests in it: the scenarios and the agent's suite, as built for this host, against the real binary. Needs
 # no root, guest network or disk image. The guest powers itself off.
 #
-#   tests/vm/run.sh [FILTER]     with a filter: only the scenarios whose names contain it
+#   tests/vm/run.sh [FILTER]     with a filter: only the end-to-end tests whose names contain it
 #
 # Uses the debug binary unless BRAMBLE_X86 is set. A static binary, as in images, starts five times faster,
 # and each container starts it several times.
@@ -97,19 +97,11 @@ module() {
     done
 }
 
-# Print the path of a test executable from cargo's JSON output.
-executable() {
-    sed -n "s/.*\"kind\":\[\"test\"\].*\"name\":\"$1\".*\"executable\":\"\([^\"]*\)\".*/\1/p" \
-        <<< "$listing"
-}
-
 build() {
-    listing=$(tests/build.sh --message-format json-render-diagnostics)
-    local name
-    for name in scenarios containers; do
-        [[ -x $(executable "$name") ]] || fail "cargo built no test $name"
-        strip -o "$work/$name" "$(executable "$name")"
-    done
+    local e2e
+    e2e=$(tests/build.sh --test e2e --message-format json-render-diagnostics |
+        sed -n 's|.*"executable":"\([^"]*/e2e-[^"]*\)".*|\1|p')
+    strip -o "$work/e2e" "$e2e"
     strip -o "$work/bramble" "${BRAMBLE_X86:-$target/debug/bramble}"
 }
 
@@ -121,10 +113,10 @@ tree() {
     for applet in $(/bin/busybox --list); do
         [[ -e $root/bin/$applet ]] || ln -s busybox "$root/bin/$applet"
     done
-    for name in bramble scenarios containers; do
+    for name in bramble e2e; do
         program "$work/$name" "/opt/$name"
     done
-    for tool in curl nft ip nsenter sha256sum; do
+    for tool in curl nft ip nsenter setpriv sha256sum unshare; do
         rm -f "$root/bin/$tool"
         program "$(command -v "$tool" || echo "/usr/sbin/$tool")" "/usr/bin/$tool"
     done
@@ -177,13 +169,8 @@ judge() {
     result=$(sed -n 's/^GUEST-RESULT: //p' <<< "$console" | tail -n 1)
     [[ -n $result ]] || fail "the guest exited before its tests finished; see $log"
     [[ $result == 0 ]] || fail "tests failed in the guest; see $log"
-    grep -Eq '^test result: ok\. [1-9][0-9]* passed' <<< "$console" ||
-        fail "no scenario ran in the guest${filter:+ (filter $filter)}"
-    ran=$(grep -Ec '^test .* \.\.\. ok' <<< "$console")
-    if [[ -z $filter ]]; then
-        grep -Eq '^test [a-z_]+ \.\.\. ok \(' <<< "$console" ||
-            fail "the agent's container tests did not run in the guest"
-    fi
+    ran=$(sed -n 's/^\([1-9][0-9]*\) passed, 0 failed, 0 skipped$/\1/p' <<< "$console")
+    [[ -n $ran ]] || fail "no test ran in the guest${filter:+ (filter $filter)}"
     echo "cgroup v2: $ran tests passed in the guest"
 }
 

@@ -37,8 +37,9 @@ mkdir -p "$archives"
 cp "$(pkg-config --variable=libdir libseccomp)/libseccomp.a" "$archives"
 # Reuse the existing build directory without overwriting the debug binaries, which may be in use. (Cargo
 # before 1.91 has no build directory setting and recompiles everything.)
-BRAMBLE_ARCHIVES=$archives RUSTC_WORKSPACE_WRAPPER=$PWD/tests/vm/static.sh CARGO_PROFILE_DEV_DEBUG=0 \
-    CARGO_BUILD_BUILD_DIR=$target CARGO_TARGET_DIR=$directory/build tests/build.sh programs --quiet
+BRAMBLE_ARCHIVES=$archives RUSTC_WORKSPACE_WRAPPER=$PWD/tests/vm/static.sh \
+    CARGO_BUILD_BUILD_DIR=$target CARGO_TARGET_DIR=$directory/build \
+    tests/build.sh --quiet --bin bramble --bin bramble-init --test tidy
 for program in bramble bramble-init; do
     cp "$directory/build/debug/$program" "$directory/$program"
 done

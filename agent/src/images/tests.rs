@@ -1,4 +1,5 @@
 use super::*;
+use bramble_skip::require_root;
 use sha2::Digest as _;
 use std::io;
 use std::pin::Pin;
@@ -6,17 +7,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::io::ReadBuf;
-
-/// Returns whether the test can run: unpacking sets file owners, which needs root. Otherwise prints
-/// the name of the skipped test.
-pub(crate) fn is_root(test: &str) -> bool {
-    if nix::unistd::geteuid().is_root() {
-        return true;
-    }
-    assert!(std::env::var_os("CI").is_none(), "{test} needs root, and CI must not skip it");
-    eprintln!("SKIPPED {test}: unpacking layers needs root");
-    false
-}
 
 fn tar(members: &[(&str, &[u8])]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
@@ -53,10 +43,9 @@ fn open() -> (tempfile::TempDir, Images) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_loaded_image_needs_no_registry() {
-    if !is_root("a_loaded_image_needs_no_registry") {
-        return;
-    }
+    require_root();
     let (_dir, images) = open();
     let lines = Mutex::new(Vec::new());
     let progress = |line: String| lines.lock().unwrap().push(line);
@@ -79,10 +68,9 @@ async fn a_loaded_image_needs_no_registry() {
 pub(crate) const NOBODY: &str = "127.0.0.1:1";
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_failed_forced_pull_falls_back_to_the_local_image() {
-    if !is_root("a_failed_forced_pull_falls_back_to_the_local_image") {
-        return;
-    }
+    require_root();
     let (_dir, images) = open();
     let name = format!("{NOBODY}/app:1");
     let error = images.ensure(&name, &[], false, None, &|_| {}).await.unwrap_err();
@@ -96,10 +84,9 @@ async fn a_failed_forced_pull_falls_back_to_the_local_image() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn loading_an_image_ends_the_wait_for_an_unresponsive_registry() {
-    if !is_root("loading_an_image_ends_the_wait_for_an_unresponsive_registry") {
-        return;
-    }
+    require_root();
     let (_dir, images) = open();
     let silent_registry = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let name = format!("{}/app:1", silent_registry.local_addr().unwrap());

@@ -1,9 +1,10 @@
 use super::*;
-use crate::images::tests::{NOBODY, archive, is_root};
+use crate::images::tests::{NOBODY, archive};
 use crate::images::{ImageError, ImageOnDisk, ImagesConfig, Naming};
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::{Alpn, ClusterCa, Directory, Endpoint, Identity, Links, NodeKey, read_frame};
 use bramble_protocol::message::NodeObservation;
+use bramble_skip::require_root;
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -190,10 +191,9 @@ fn file_of(image: &ImageOnDisk) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_image_fetched_from_a_peer_is_served_to_other_peers() {
-    if !is_root("an_image_fetched_from_a_peer_is_served_to_other_peers") {
-        return;
-    }
+    require_root();
     let ca = ClusterCa::generate("c").unwrap();
     let [first, second, third] =
         ["first", "second", "third"].map(|n| node(&ca, n, ServeMode::Agent));
@@ -217,10 +217,9 @@ async fn an_image_fetched_from_a_peer_is_served_to_other_peers() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_leader_provides_holders_and_their_addresses() {
-    if !is_root("the_leader_provides_holders_and_their_addresses") {
-        return;
-    }
+    require_root();
     let ca = ClusterCa::generate("c").unwrap();
     let [holder, other] = ["holder", "other"].map(|n| node(&ca, n, ServeMode::Correct));
     let name = format!("{NOBODY}/app:1");
@@ -245,10 +244,9 @@ async fn the_leader_provides_holders_and_their_addresses() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_interrupted_fetch_resumes_after_a_restart() {
-    if !is_root("an_interrupted_fetch_resumes_after_a_restart") {
-        return;
-    }
+    require_root();
     let ca = ClusterCa::generate("c").unwrap();
     let truncating = node(&ca, "cut", ServeMode::Truncated(700_000));
     let healthy = node(&ca, "well", ServeMode::Correct);
@@ -281,10 +279,9 @@ async fn an_interrupted_fetch_resumes_after_a_restart() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_fetch_resumes_from_another_peer_after_a_disconnect() {
-    if !is_root("a_fetch_resumes_from_another_peer_after_a_disconnect") {
-        return;
-    }
+    require_root();
     let ca = ClusterCa::generate("c").unwrap();
     let client = node(&ca, "asking", ServeMode::Correct);
     let partials = client.dir.path().join("partial");
@@ -313,10 +310,9 @@ async fn a_fetch_resumes_from_another_peer_after_a_disconnect() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_peer_that_sends_corrupt_data_is_banned() {
-    if !is_root("a_peer_that_sends_corrupt_data_is_banned") {
-        return;
-    }
+    require_root();
     let ca = ClusterCa::generate("c").unwrap();
     let corrupt = node(&ca, "corrupt", ServeMode::Corrupt);
     let client = node(&ca, "asking", ServeMode::Correct);
@@ -337,10 +333,9 @@ async fn a_peer_that_sends_corrupt_data_is_banned() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn concurrent_requests_share_one_fetch_and_retry_a_busy_peer() {
-    if !is_root("concurrent_requests_share_one_fetch_and_retry_a_busy_peer") {
-        return;
-    }
+    require_root();
     let ca = ClusterCa::generate("c").unwrap();
     let holder = node(&ca, "holder", ServeMode::BusyOnce);
     let client = node(&ca, "asking", ServeMode::Correct);
@@ -375,10 +370,9 @@ async fn a_missing_image_reports_every_source_that_was_tried() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_forced_pull_uses_peers_only_if_the_registry_fails() {
-    if !is_root("a_forced_pull_uses_peers_only_if_the_registry_fails") {
-        return;
-    }
+    require_root();
     let ca = ClusterCa::generate("c").unwrap();
     let [holder, client] = ["holder", "asking"].map(|n| node(&ca, n, ServeMode::Correct));
     let name = format!("{NOBODY}/app:1");

@@ -201,12 +201,11 @@ mod tests {
     use std::process::Command;
 
     #[test]
+    #[ignore = "needs root and cgroup v2"]
     fn only_the_allowed_access_to_the_allowed_devices_succeeds() {
+        bramble_skip::require_root();
         let unified = Hierarchies::detect().ok().and_then(|hierarchies| hierarchies.unified);
-        let Some(unified) = unified.filter(|_| nix::unistd::geteuid().is_root()) else {
-            assert!(std::env::var("CI").is_err(), "needs root and cgroup v2");
-            return eprintln!("SKIPPED: the device filter needs root and cgroup v2");
-        };
+        let unified = unified.unwrap_or_else(|| bramble_skip::skip("needs cgroup v2"));
         let cgroup = tempfile::Builder::new().prefix("bramble-test-").tempdir_in(unified).unwrap();
         // /dev/kmsg is harmless to open and is not a default device.
         let kmsg = json!([{"allow": false, "access": "rwm"},

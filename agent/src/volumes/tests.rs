@@ -58,11 +58,11 @@ async fn receive(
 }
 
 #[tokio::test]
+#[ignore = "needs root and btrfs"]
 async fn a_damaged_stream_or_a_full_disk_leaves_the_previous_copy() {
-    let missing = btrfs::missing_support();
-    if let Some(reason) = missing.or((!nix::unistd::geteuid().is_root()).then(|| "not root".into()))
-    {
-        return eprintln!("SKIPPED: damaged streams: {reason}");
+    bramble_skip::require_root();
+    if let Some(reason) = btrfs::missing_support() {
+        bramble_skip::skip(reason);
     }
     let directory = tempfile::tempdir().unwrap();
     let (owner, replica) =

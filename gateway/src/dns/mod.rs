@@ -314,7 +314,7 @@ async fn serve_connection(
 }
 
 /// Handles arbitrary bytes as a query, for fuzzing.
-#[cfg(fuzzing)]
+#[cfg(feature = "fuzzing")]
 pub fn handle_fuzz_query(bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     let ip = IpAddr::from([127, 0, 0, 1]);

@@ -96,10 +96,8 @@ fn key(number: u8) -> PublicKey {
 
 /// Runs a test with two hosts. The first knows the endpoint of the second, but not the reverse.
 fn with_hosts(test: impl AsyncFn(Host, Host)) {
-    if !nix::unistd::geteuid().is_root() {
-        assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "CI must run as root");
-        return eprintln!("SKIPPED: network namespaces need root");
-    }
+    bramble_skip::require_root();
+    bramble_skip::require_programs(&["ip"]);
     let original = File::open("/proc/thread-self/ns/net").expect("the namespace's file");
     let has_wireguard = Host::new(9).try_ip("link add wg0 type wireguard");
     let pairs = [[false, false], [true, false], [false, true], [true, true]];
@@ -184,6 +182,7 @@ fn initiation() -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_first_packet_waits_for_the_handshake_and_streams_arrive_intact() {
     with_hosts(async |first, mut second| {
         exchange(&first, &second);
@@ -194,6 +193,7 @@ fn the_first_packet_waits_for_the_handshake_and_streams_arrive_intact() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_peer_roams_between_ipv4_and_ipv6() {
     with_hosts(async |mut first, mut second| {
         exchange(&first, &second);
@@ -205,6 +205,7 @@ fn a_peer_roams_between_ipv4_and_ipv6() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_link_with_a_small_mtu_fragments_datagrams() {
     with_hosts(async |mut first, second| {
         first.ip("link set eth0 mtu 1280");
@@ -216,6 +217,7 @@ fn a_link_with_a_small_mtu_fragments_datagrams() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn packets_from_outside_the_ranges_of_a_peer_are_dropped() {
     with_hosts(async |first, mut second| {
         exchange(&first, &second);
@@ -236,6 +238,7 @@ fn packets_from_outside_the_ranges_of_a_peer_are_dropped() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn responses_leave_from_the_contacted_address_while_the_host_has_it() {
     with_hosts(async |mut first, second| {
         second.ip("address add 192.0.2.22/24 dev eth0");
@@ -249,6 +252,7 @@ fn responses_leave_from_the_contacted_address_while_the_host_has_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_lost_handshake_is_repeated() {
     with_hosts(async |mut first, second| {
         let silent = second.udp(Ipv4Addr::new(192, 0, 2, 2));
@@ -262,6 +266,7 @@ fn a_lost_handshake_is_repeated() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_successor_adopts_the_interface_with_its_routes() {
     with_hosts(async |mut first, second| {
         exchange(&first, &second);
@@ -274,6 +279,7 @@ fn a_successor_adopts_the_interface_with_its_routes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_old_handshake_is_accepted_only_after_the_peer_was_removed() {
     with_hosts(async |first, mut second| {
         let socket = first.udp(Ipv4Addr::new(192, 0, 2, 1));
@@ -295,6 +301,7 @@ fn an_old_handshake_is_accepted_only_after_the_peer_was_removed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn malformed_datagrams_and_packets_do_not_stop_the_device() {
     with_hosts(async |first, mut second| {
         let socket = first.udp(Ipv4Addr::new(192, 0, 2, 1));
@@ -327,6 +334,7 @@ fn malformed_datagrams_and_packets_do_not_stop_the_device() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_device_holds_a_thousand_peers() {
     with_hosts(async |mut first, second| {
         let mut expected = first.device().peers().await.expect("lists");
@@ -348,6 +356,7 @@ fn a_device_holds_a_thousand_peers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn conflicts_and_a_deleted_interface_are_reported() {
     with_hosts(async |mut first, _| {
         first.enter();

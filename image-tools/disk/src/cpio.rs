@@ -66,7 +66,9 @@ mod tests {
     use std::process::{Command, Stdio};
 
     #[test]
+    #[ignore = "needs busybox"]
     fn cpio_reads_what_was_written() {
+        bramble_skip::require_programs(&["busybox"]);
         let mut archive = Archive::default();
         archive.directory("etc");
         archive.file("etc/name", 0o640, b"bramble");
@@ -74,7 +76,6 @@ mod tests {
         archive.device("console", 0o600, (5, 1));
         let bytes = archive.finish();
         assert_eq!(bytes.len() % ALIGN, 0);
-        // busybox exists wherever the tests run; cpio itself may be missing.
         let mut reader = Command::new("busybox")
             .args(["cpio", "-itv"])
             .stdin(Stdio::piped())

@@ -317,7 +317,9 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs busybox"]
     fn applets_are_read_from_the_program() {
+        bramble_skip::require_programs(&["busybox"]);
         let text = b"x\0usage: [x\0[\0[[\0acpid\0ash\0sh\0zcat\0\0\0more";
         assert_eq!(applets(text), ["[", "[[", "acpid", "ash", "sh", "zcat"]);
         assert!(applets(b"nothing").is_empty());

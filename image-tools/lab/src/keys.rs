@@ -88,7 +88,9 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
+    #[ignore = "needs ssh-keygen"]
     fn keys_are_created_once_and_atomically() {
+        bramble_skip::require_programs(&["ssh-keygen"]);
         let dir = tempfile::tempdir().unwrap();
         let (keys, binary) = (dir.path().join("keys"), dir.path().join("bramble"));
         let message = Keys::load_or_create(&keys, Some(&binary), false).err().unwrap().to_string();

@@ -7,17 +7,6 @@ use std::io::Write;
 use std::path::Path;
 use tar::{Builder, EntryType, Header};
 
-/// Whether the test runs as root, which unpacking needs to set owners and create device nodes.
-/// Otherwise prints a skip notice.
-pub(crate) fn is_root(test: &str) -> bool {
-    if nix::unistd::geteuid().is_root() {
-        return true;
-    }
-    assert!(std::env::var_os("CI").is_none(), "{test} needs root, and CI must not skip it");
-    eprintln!("SKIPPED {test}: unpacking layers needs root");
-    false
-}
-
 /// A tar archive, written header by header, so that it can contain invalid entries.
 pub(crate) struct Tar(Builder<Vec<u8>>);
 

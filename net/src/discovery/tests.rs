@@ -1,7 +1,7 @@
 use super::*;
+use bramble_skip::{require_programs, require_root, skip};
 use mdns_sd::HostnameResolutionEvent;
 use nix::sched::{CloneFlags, unshare};
-use nix::unistd::geteuid;
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::process::Command;
@@ -13,11 +13,6 @@ const IPV4: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7443
 
 /// Timeout that makes a hanging test fail. It is longer than probing and announcing take.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
-
-fn skip(why: &str) {
-    eprintln!("SKIPPED: {why}");
-    assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "skipped in CI: {why}");
-}
 
 /// Commands that create a network interface with an IPv4 and an IPv6 address.
 const LAN: &[&str] = &[
@@ -34,18 +29,15 @@ fn in_network_namespace<F: Future<Output = ()>>(
     commands: &'static [&'static str],
     work: impl FnOnce() -> F + Send + 'static,
 ) {
-    if !geteuid().is_root() {
-        return skip("network namespaces need root");
-    }
+    require_root();
+    require_programs(&["ip"]);
     let host = std::thread::spawn(move || {
         if let Err(e) = unshare(CloneFlags::CLONE_NEWNET) {
-            return skip(&format!("cannot create a network namespace: {e}"));
+            skip(format!("cannot create a network namespace: {e}"));
         }
         for command in commands {
-            match Command::new("ip").args(command.split(' ')).status() {
-                Ok(status) => assert!(status.success(), "ip {command}"),
-                Err(e) => return skip(&format!("ip (iproute2) is missing: {e}")),
-            }
+            let status = Command::new("ip").args(command.split(' ')).status();
+            assert!(status.expect("ip runs").success(), "ip {command}");
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(work());
@@ -66,6 +58,7 @@ fn announcement(name: &str) -> Announcement {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
     let commands = &[
         "link set lo up",
@@ -104,6 +97,7 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_ipv4_only_node_announces_and_discovers_only_ipv4() {
     in_network_namespace(LAN, || async {
         for (announcer_addr, browser_addr) in [(IPV4, DUAL_STACK), (DUAL_STACK, IPV4)] {
@@ -123,6 +117,7 @@ fn an_ipv4_only_node_announces_and_discovers_only_ipv4() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn bootstrap_candidates_are_discovered_separately_from_nodes() {
     in_network_namespace(LAN, || async {
         let (first, second) = (
@@ -175,6 +170,7 @@ fn bootstrap_candidates_are_discovered_separately_from_nodes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_node_with_a_web_ui_responds_to_its_mdns_name() {
     in_network_namespace(LAN, || async {
         let discovery = Discovery::start(IPV4, |_| false).await.expect("starts");
@@ -199,6 +195,7 @@ fn a_node_with_a_web_ui_responds_to_its_mdns_name() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_host_without_network_does_not_fail() {
     in_network_namespace(&[], || async {
         let discovery = Discovery::start(DUAL_STACK, |_| false).await.expect("starts");

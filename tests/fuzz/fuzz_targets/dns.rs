@@ -1,4 +1,4 @@
 //! Arbitrary bytes as a DNS query.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| bramble_gateway::handle_fuzz_query(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| bramble_fuzz::dns(data));

@@ -1,8 +1,8 @@
 //! Applies commands in arbitrary order. Nothing may panic, a rejected command must change nothing,
 //! and a snapshot must restore the same state.
 
-use crate::harness::{TestCluster, agent, health_check};
 use crate::choices::Choices;
+use crate::harness::{TestCluster, agent, health_check};
 use crate::normalize::{normalize, resolve_id};
 use bramble_core::command::{AppChange, Command, GroupChange, InstancePlacement};
 use bramble_core::model::*;

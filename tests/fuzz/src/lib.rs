@@ -17,4 +17,5 @@ mod labels;
 
 pub use app_json::app_json;
 pub use apply::apply;
+pub use bramble_gateway::handle_fuzz_query as dns;
 pub use labels::labels;

@@ -4,9 +4,10 @@ use super::{
     SECRET, configure_host, curl, deploy, on_host, responder, server, tasks, wait_connected,
     wait_tunnels,
 };
-use crate::cluster::Cluster;
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{OBSERVATION_PERIOD, bramble, has_tools, processes_with_argument, throughout};
+use crate::netns::cluster::Cluster;
+use bramble_tests::{
+    OBSERVATION_PERIOD, bramble, e2e, processes_with_argument, require_programs, throughout,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -21,12 +22,9 @@ fn gateway_pids(cluster: &Cluster, host: usize) -> Vec<i32> {
     processes_with_argument(&run_dir).into_iter().filter(is_gateway).collect()
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn traffic_continues_without_a_master_across_restarts_renumbering_and_a_wrong_clock() {
-    let test = "tunnel faults";
-    if !can_set_up_lab(test) || !has_tools(test, &["faketime"]) {
-        return;
-    }
+    require_programs(&["faketime"]);
     let mut cluster = Cluster::form(1, 2);
     let db = deploy(&cluster, &server(&cluster, "/db", &["back"], &[1, 2]));
     let pair = [&db[&1], &db[&2]];
@@ -77,11 +75,8 @@ fn traffic_continues_without_a_master_across_restarts_renumbering_and_a_wrong_cl
     gateway.wait().unwrap();
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn doctor_explains_a_broken_underlay_and_nothing_else_breaks() {
-    if !can_set_up_lab("broken underlays") {
-        return;
-    }
     let cluster = Cluster::form(1, 1);
     let master = cluster.lab.node(0);
     let drop_from_all =

@@ -4,8 +4,8 @@ use super::{
     PORT, SECRET, configure_host, curl, deploy, on_host, overlay_objects, responder, server,
     wait_connected, wait_tunnels,
 };
-use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up_lab;
+use crate::netns::cluster::{Cluster, hosts};
+use bramble_tests::e2e;
 use serde_json::{Value, json};
 
 /// The host that runs no bramble.
@@ -19,11 +19,8 @@ fn stray_datagrams(task: &super::Task) -> u64 {
     counters.split(' ').nth(2).and_then(|count| count.parse().ok()).expect("a number")
 }
 
-#[test]
+#[e2e(slots = 3)]
 fn only_members_and_published_ports_reach_a_task() {
-    if !can_set_up_lab("isolation") {
-        return;
-    }
     let mut cluster = Cluster::of(hosts(1, 3), 1);
     cluster.start_some(3);
     let with_port = |mut app: Value, mapping: Value| {

@@ -1,17 +1,13 @@
 //! Networks during a rolling upgrade, and their removal from the hosts.
 
 use super::{deploy, marker, overlay_objects, server, tasks, wait_connected};
-use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{bramble, previous, report_skipped};
+use crate::netns::cluster::{Cluster, hosts};
+use bramble_tests::{Release, bramble, e2e};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-#[test]
+#[e2e(slots = 3)]
 fn nothing_is_left_after_200_tasks() {
-    if !can_set_up_lab("200 tasks") {
-        return;
-    }
     let cluster = Cluster::form(1, 1);
     let app = json!({"id": "/many", "cmd": "exec sleep 77380", "cpus": 0.001, "mem": 8,
         "instances": 200, "networks": [{"mode": "container", "name": "crowd"}]});
@@ -27,15 +23,9 @@ fn nothing_is_left_after_200_tasks() {
     cluster.lab.node(0).succeeds(&["network", "rm", "crowd"]);
 }
 
-#[test]
+#[e2e(full, slots = 3)]
 fn apps_of_the_previous_release_stay_on_the_bridge_until_they_are_redeployed() {
-    let test = "an upgrade to networks";
-    if !can_set_up_lab(test) {
-        return;
-    }
-    let Some(previous) = previous() else {
-        return report_skipped(test, "git has no release to upgrade from (cross/previous.sh)");
-    };
+    let previous = Release::BeforeNetworks.binary();
     let mut cluster = Cluster::of(hosts(1, 1), 1);
     for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).set_program(&previous);

@@ -5,7 +5,7 @@ mod isolation;
 mod lifecycle;
 mod six_nodes;
 
-use crate::cluster::Cluster;
+use crate::netns::cluster::Cluster;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Command, Output};

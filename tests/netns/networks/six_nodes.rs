@@ -1,18 +1,14 @@
 //! Two networks on six nodes, two of which are behind NAT routers.
 
 use super::{SECRET, deploy, overlay_objects, server, wait_connected, wait_tunnels};
-use crate::cluster::{Cluster, hosts};
-use bramble_tests::lab::can_set_up_lab;
-use bramble_tests::{OBSERVATION_PERIOD, throughout};
+use crate::netns::cluster::{Cluster, hosts};
+use bramble_tests::{OBSERVATION_PERIOD, e2e, throughout};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-#[test]
+#[e2e(slots = 3)]
 fn networks_span_nat_are_isolated_and_encrypted_and_survive_partitions() {
-    if !can_set_up_lab("six nodes") {
-        return;
-    }
     let mut plans = hosts(1, 5);
     for host in [4, 5] {
         plans[host] = plans[host].clone().behind_router();

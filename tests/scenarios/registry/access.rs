@@ -1,8 +1,11 @@
 //! Registry authentication and transport: passwords, tokens, certificates and plain HTTP.
 
-use super::{can_run, fails, push, runs, says, speaker};
-use crate::secrets::{PASSWORD, assert_no_secret_on_disk, put};
-use bramble_tests::{Node, NodeBuilder, Protection, RunningRegistry, Server, eventually, succeed};
+use super::{fails, push, runs, says, speaker};
+use crate::scenarios::secrets::{PASSWORD, assert_no_secret_on_disk, put};
+use bramble_tests::{
+    Node, NodeBuilder, Protection, RunningRegistry, Server, e2e, eventually, require_registry,
+    succeed,
+};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -35,11 +38,9 @@ fn is_denied(node: &Node, image: &str) {
     assert!(error.contains("401") && error.contains("credentials"), "{error}");
 }
 
-#[test]
+#[e2e(full)]
 fn a_registry_with_users_asks_for_the_right_password() {
-    if !can_run("basic auth") {
-        return;
-    }
+    require_registry();
     let directory = tempfile::tempdir().expect("a directory can be made");
     let logins = directory.path().join("config.json");
     let users = directory.path().join("htpasswd");
@@ -69,11 +70,9 @@ fn a_registry_with_users_asks_for_the_right_password() {
     runs(&node, "allowed", &image, "secret");
 }
 
-#[test]
+#[e2e(full)]
 fn a_secret_of_the_app_is_its_login() {
-    if !can_run("pullConfig") {
-        return;
-    }
+    require_registry();
     let directory = tempfile::tempdir().expect("a directory can be made");
     let users = directory.path().join("htpasswd");
     let mut htpasswd = std::process::Command::new("htpasswd");
@@ -104,11 +103,9 @@ fn a_secret_of_the_app_is_its_login() {
     assert_no_secret_on_disk(&node);
 }
 
-#[test]
+#[e2e(full)]
 fn bearer_tokens_work_with_and_without_credentials() {
-    if !can_run("bearer tokens") {
-        return;
-    }
+    require_registry();
     let directory = tempfile::tempdir().expect("a directory can be made");
     let subject = "-days 2 -subj /CN=tokens";
     openssl(
@@ -173,11 +170,9 @@ fn create_ca(directory: &Path, name: &str, host: &str) -> (PathBuf, PathBuf) {
     (directory.join(format!("{name}.pem")), directory.join(format!("{name}.key")))
 }
 
-#[test]
+#[e2e(full)]
 fn https_trusts_the_cas_of_ssl_cert_file_and_no_other() {
-    if !can_run("https") {
-        return;
-    }
+    require_registry();
     let directory = tempfile::tempdir().expect("a directory can be made");
     let certificate = |name: &str, host: &str| Protection {
         certificate: Some(create_ca(directory.path(), name, host)),
@@ -214,11 +209,9 @@ fn https_trusts_the_cas_of_ssl_cert_file_and_no_other() {
     assert!(error.contains("HTTPS server"), "{error}");
 }
 
-#[test]
+#[e2e(full)]
 fn an_insecure_registry_uses_plain_http() {
-    if !can_run("insecure registries") {
-        return;
-    }
+    require_registry();
     let address = format!("{ADDRESS}:5000");
     // Plain HTTP must also work on a host without a trust store.
     let empty_dir = tempfile::tempdir().expect("a directory can be made");

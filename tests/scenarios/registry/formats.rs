@@ -1,8 +1,9 @@
 //! Formats that skopeo writes: indexes for several platforms, and layouts with every compression.
 
-use super::{PLAIN, can_run, listed, runs, speaker};
+use super::{PLAIN, listed, runs, speaker};
 use bramble_tests::{
-    Node, Protection, RunningRegistry, host_architecture, sha256, skopeo_copy, succeed,
+    Node, Protection, RunningRegistry, e2e, host_architecture, require_registry, sha256,
+    skopeo_copy, succeed,
 };
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -45,11 +46,9 @@ fn two_platforms(node: &Node, name: &str) -> PathBuf {
     layout
 }
 
-#[test]
+#[e2e(full)]
 fn the_right_platform_of_an_index_runs() {
-    if !can_run("multi-platform index") {
-        return;
-    }
+    require_registry();
     let node = Node::start();
     let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
     let layout = two_platforms(&node, "both:1");
@@ -96,11 +95,9 @@ fn compressed(archive: &Path, program: &str, extension: &str) -> PathBuf {
     target
 }
 
-#[test]
+#[e2e(full)]
 fn layouts_load_with_any_compression() {
-    if !can_run("layout archives") {
-        return;
-    }
+    require_registry();
     let node = Node::start();
     for (message, layers, pack) in [
         ("plain", "gzip", None),
@@ -127,11 +124,9 @@ fn layouts_load_with_any_compression() {
     }
 }
 
-#[test]
+#[e2e(full)]
 fn a_multi_platform_layout_loads_the_host_platform() {
-    if !can_run("multi-platform layout") {
-        return;
-    }
+    require_registry();
     let node = Node::start();
     let image = "registry.example/both:1";
     let layout = two_platforms(&node, image);

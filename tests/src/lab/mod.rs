@@ -5,15 +5,13 @@
 mod capture;
 mod register;
 mod router;
-mod slots;
 mod switch;
 
-use crate::{Node, NodeBuilder, has_tools};
+use crate::{Node, NodeBuilder, require_programs};
 pub use capture::Capture;
 use nix::sys::signal::Signal;
 pub use register::{Clients, INITIAL, Register};
 use router::Router;
-use slots::HostSlots;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use switch::Switch;
@@ -32,7 +30,7 @@ pub struct Host {
 
 /// Hosts and the switch that connects them. Everything is removed when it is dropped.
 pub struct Lab {
-    // Dropped in this order: nodes, switch, slots.
+    // Dropped in this order: nodes, switch.
     hosts: Vec<Node>,
     plans: Vec<Host>,
     /// Processes that hold the hosts' networks; a host has a new one after a reboot, and clients
@@ -41,7 +39,6 @@ pub struct Lab {
     addresses: Vec<String>,
     routers: Vec<Option<Router>>,
     switch: Switch,
-    _slots: HostSlots,
 }
 
 impl Host {
@@ -77,22 +74,17 @@ impl Host {
     }
 }
 
-/// Whether labs can be set up here. With `CI=true` it must be possible.
-pub fn can_set_up_lab(test: &str) -> bool {
-    crate::can_run_containers(test) && has_tools(test, &TOOLS)
-}
-
 impl Lab {
     /// Set the hosts up, with cables and with addresses of one network. Does not start bramble.
     pub fn new(plans: Vec<Host>) -> Self {
-        let slots = HostSlots::take(plans.len());
+        require_programs(&TOOLS);
         let hosts: Vec<Node> = plans.iter().map(|plan| plan.builder.clone().prepare()).collect();
         let networks = hosts.iter().map(|host| AtomicU32::new(host.network_pid())).collect();
         let addresses = (0..hosts.len()).map(|host| address(0, host)).collect();
         let switch = Switch::new();
         let networks = Arc::new(networks);
         let routers = plans.iter().map(|plan| plan.has_router.then(Router::new)).collect();
-        let lab = Self { hosts, plans, networks, addresses, routers, switch, _slots: slots };
+        let lab = Self { hosts, plans, networks, addresses, routers, switch };
         lab.all_hosts().for_each(|host| lab.plug(host));
         lab.assign_addresses(&(0..lab.hosts.len()).collect::<Vec<_>>());
         lab

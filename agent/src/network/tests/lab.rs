@@ -5,8 +5,8 @@
 use crate::network::link::{create_veth, finish_veth};
 use crate::network::namespace::Namespace;
 use bramble_net::Netlink;
+use bramble_skip::{require_root, skip};
 use nix::sched::{CloneFlags, setns, unshare};
-use nix::unistd::geteuid;
 use std::fs::File;
 use std::future::Future;
 use std::io::{self, Read, Write};
@@ -25,20 +25,12 @@ const LAN: &str = "lan0";
 /// I/O timeout. Longer than any step takes, so that a hung test fails.
 const IO_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Prints why a test is skipped. In CI, a skip is a failure.
-pub fn skip(why: &str) {
-    eprintln!("SKIPPED: {why}");
-    assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "skipped in CI: {why}");
-}
-
 /// Runs `work` as the host of a new network.
 pub fn on_a_host<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 'static) {
-    if !geteuid().is_root() {
-        return skip("network namespaces need root");
-    }
+    require_root();
     let host = std::thread::spawn(move || {
         if let Err(e) = unshare(CloneFlags::CLONE_NEWNET) {
-            return skip(&format!("cannot create a network namespace: {e}"));
+            skip(format!("cannot create a network namespace: {e}"));
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(async {

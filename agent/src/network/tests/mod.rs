@@ -10,8 +10,9 @@ use super::{
 };
 use bramble_core::model::{HostAlertKind, PublishedPort, SubnetAssignment, TaskId};
 use bramble_net::Netlink;
+use bramble_skip::require_programs;
 use futures_util::future::join_all;
-use lab::{HOST_IP, NetnsProcess, OUTSIDE_IP, http, interfaces, on_a_host, on_host, skip, udp};
+use lab::{HOST_IP, NetnsProcess, OUTSIDE_IP, http, interfaces, on_a_host, on_host, udp};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 use std::process::Command;
 use tempfile::TempDir;
@@ -41,14 +42,6 @@ fn directory() -> TempDir {
     tempfile::tempdir().expect("a directory")
 }
 
-fn has_nft() -> bool {
-    let found = Command::new("nft").arg("--version").output().is_ok_and(|o| o.status.success());
-    if !found {
-        skip("nft is not installed");
-    }
-    found
-}
-
 fn tables() -> String {
     let output = Command::new("nft").args(["list", "tables"]).output();
     output.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default()
@@ -73,6 +66,7 @@ fn name_of(reply: std::io::Result<String>) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nftables_publish_ports_every_way() {
     if has_nft() {
         on_a_host(|| async {
@@ -85,10 +79,9 @@ fn nftables_publish_ports_every_way() {
 /// With br_netfilter, which Docker and Kubernetes load, packets on the bridge pass through more of
 /// the kernel's rules: publishing must work with it and without it.
 #[test]
+#[ignore = "needs root"]
 fn nftables_publish_ports_with_and_without_bridge_filtering() {
-    if !has_nft() {
-        return;
-    }
+    require_programs(&["nft"]);
     for value in ["0", "1"] {
         on_a_host(move || async move {
             match std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", value) {
@@ -101,12 +94,14 @@ fn nftables_publish_ports_with_and_without_bridge_filtering() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_proxy_publishes_ports_every_way() {
     on_a_host(|| lifecycle(PublishMode::Proxy));
 }
 
 /// A process that has just started a child may hold closed sockets a moment longer.
 #[test]
+#[ignore = "needs root"]
 fn the_proxy_waits_for_a_port_that_becomes_free() {
     on_a_host(|| async {
         let (any, to) = (Ipv4Addr::UNSPECIFIED, SocketAddrV4::new(OUTSIDE_IP, 80));
@@ -249,6 +244,7 @@ async fn restart(
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
     on_a_host(|| async {
         let directory = directory();
@@ -283,10 +279,9 @@ fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
 
 /// A connection to another node's container is rejected and never reaches a local container.
 #[test]
+#[ignore = "needs root"]
 fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
-    if !has_nft() {
-        return;
-    }
+    require_programs(&["nft"]);
     on_a_host(|| async {
         let directory = directory();
         let network = network(&directory, PublishMode::Auto);
@@ -325,6 +320,7 @@ fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn many_tasks_attach_and_detach_concurrently() {
     const TASKS: u16 = 24;
     on_a_host(|| async {
@@ -356,10 +352,9 @@ fn shell(command: &str) {
 
 /// The firewall starts after the container, as it may at boot.
 #[test]
+#[ignore = "needs root"]
 fn a_firewall_that_drops_forwarding_is_reported_with_a_command_that_works() {
-    if !has_nft() {
-        return;
-    }
+    require_programs(&["nft"]);
     on_a_host(|| async {
         let network = network(&directory(), PublishMode::Auto);
         let (mut container, mut outside) = (NetnsProcess::start(), NetnsProcess::outside().await);
@@ -386,10 +381,9 @@ fn a_firewall_that_drops_forwarding_is_reported_with_a_command_that_works() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_reach_other_hosts_beside_docker() {
-    if Command::new("iptables").arg("--version").output().is_err() {
-        return skip("iptables is not installed");
-    }
+    require_programs(&["iptables"]);
     on_a_host(|| async {
         shell(
             "iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER; \
@@ -410,6 +404,7 @@ fn containers_reach_other_hosts_beside_docker() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_proxy_holds_a_connection_until_a_new_container_listens() {
     on_a_host(|| async {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -258,14 +258,15 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn host_with_only_loopback_is_not_connected() {
         use nix::sched::{CloneFlags, unshare};
+        bramble_skip::require_root();
         let thread = std::thread::spawn(|| {
-            // The test is skipped without permission to create namespaces.
-            unshare(CloneFlags::CLONE_NEWNET).ok().map(|()| Network::now())
+            unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace");
+            Network::now()
         });
-        if let Some(network) = thread.join().expect("no panic") {
-            assert!(!network.connected && !network.multicast, "{network:?}");
-        }
+        let network = thread.join().expect("no panic");
+        assert!(!network.connected && !network.multicast, "{network:?}");
     }
 }

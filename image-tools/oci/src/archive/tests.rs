@@ -4,6 +4,7 @@
 
 use super::*;
 use crate::testing::*;
+use bramble_skip::require_root;
 use serde_json::json;
 use std::io::Cursor;
 use std::path::Path;
@@ -45,10 +46,9 @@ fn check_sample(store: &Store, image: &Image) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn loads_every_format_and_compression() {
-    if !is_root("loads_every_format_and_compression") {
-        return;
-    }
+    require_root();
     let image = TestImage::sample();
     let name = "example:1";
     let forms = [
@@ -83,10 +83,9 @@ fn loads_every_format_and_compression() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn names_are_read_from_tags_and_annotations() {
-    if !is_root("names_are_read_from_tags_and_annotations") {
-        return;
-    }
+    require_root();
     let image = TestImage::sample();
     let references = |archive: Vec<u8>| -> Vec<String> {
         let (_dir, store) = open();
@@ -107,10 +106,9 @@ fn names_are_read_from_tags_and_annotations() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn chooses_the_platform_in_nested_indexes() {
-    if !is_root("chooses_the_platform_in_nested_indexes") {
-        return;
-    }
+    require_root();
     let host = Platform::host();
     let image_of =
         |text: &str| TestImage::new(&host.architecture, vec![Tar::new().file("f", text).done()]);
@@ -163,10 +161,9 @@ fn chooses_the_platform_in_nested_indexes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_single_image_for_another_platform_loads_with_a_warning() {
-    if !is_root("a_single_image_for_another_platform_loads_with_a_warning") {
-        return;
-    }
+    require_root();
     let image = TestImage { ..TestImage::new("s390x", TestImage::sample().layers) };
     let (_dir, store) = open();
     let mut lines = Vec::new();
@@ -178,10 +175,9 @@ fn a_single_image_for_another_platform_loads_with_a_warning() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn layers_are_shared_and_stacked_once() {
-    if !is_root("layers_are_shared_and_stacked_once") {
-        return;
-    }
+    require_root();
     let sample = TestImage::sample();
     let architecture = Platform::host().architecture;
     let [lower, upper] = [sample.layers[0].clone(), sample.layers[1].clone()];
@@ -207,10 +203,9 @@ fn layers_are_shared_and_stacked_once() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hard_links_resolve_against_the_merged_lower_layers() {
-    if !is_root("hard_links_resolve_against_the_merged_lower_layers") {
-        return;
-    }
+    require_root();
     let architecture = Platform::host().architecture;
     let image = |bottom: &str, top: Tar| {
         let bottom = Tar::new().file("bin/tool", bottom).file("bin/gone", "x").file("old/f", "x");
@@ -236,10 +231,9 @@ fn hard_links_resolve_against_the_merged_lower_layers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn every_truncation_is_refused_and_leaves_nothing() {
-    if !is_root("every_truncation_is_refused_and_leaves_nothing") {
-        return;
-    }
+    require_root();
     let image = TestImage::sample();
     let (_dir, store) = open();
     load(&store, pack(&docker_save_old(&TestImage::sample(), &["present"]))).unwrap();
@@ -305,10 +299,9 @@ fn check_rejected(cases: Vec<InvalidArchive>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_docker_save_archives_are_rejected() {
-    if !is_root("invalid_docker_save_archives_are_rejected") {
-        return;
-    }
+    require_root();
     let image = TestImage::sample();
     let name = |data: &[u8]| Digest::of(data).hex().to_owned();
     let old = docker_save_old(&image, &["x:1"]);
@@ -349,10 +342,9 @@ fn invalid_docker_save_archives_are_rejected() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_oci_layouts_are_rejected() {
-    if !is_root("invalid_oci_layouts_are_rejected") {
-        return;
-    }
+    require_root();
     let image = TestImage::sample();
     let oci = layout(&[("x:1", &image)], gzip);
     let layer = blob_path(&Digest::of(&gzip(&image.layers[0])));
@@ -376,10 +368,9 @@ fn invalid_oci_layouts_are_rejected() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn malicious_and_mismatched_layers_are_rejected() {
-    if !is_root("malicious_and_mismatched_layers_are_rejected") {
-        return;
-    }
+    require_root();
     let architecture = Platform::host().architecture;
     let evil = Tar::new().symlink("l", "/").file("../escape", "evil").done();
     let image = TestImage::new(&architecture, vec![Tar::new().dir("fine").done(), evil]);
@@ -400,10 +391,9 @@ fn malicious_and_mismatched_layers_are_rejected() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn decompression_bombs_are_rejected_before_the_disk_is_full() {
-    if !is_root("decompression_bombs_are_rejected_before_the_disk_is_full") {
-        return;
-    }
+    require_root();
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open_limited(dir.path(), Some(4 << 20)).unwrap();
     let architecture = Platform::host().architecture;

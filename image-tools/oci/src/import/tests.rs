@@ -1,6 +1,7 @@
 use super::*;
 use crate::archive::{Naming, load_archive};
 use crate::testing::*;
+use bramble_skip::require_root;
 use std::io::{Cursor, Read, Seek, SeekFrom};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -88,10 +89,9 @@ fn large() -> TestImage {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn images_of_every_format_are_imported_and_can_be_served() {
-    if !is_root("images_of_every_format_are_imported_and_can_be_served") {
-        return;
-    }
+    require_root();
     let cases = [
         ("docker save", docker_save_old(&large(), &["x:1"])),
         ("layout", layout(&[("x:1", &large())], gzip)),
@@ -120,10 +120,9 @@ fn children(node: &Node, dir: &str) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_interrupted_transfer_resumes_from_another_node() {
-    if !is_root("an_interrupted_transfer_resumes_from_another_node") {
-        return;
-    }
+    require_root();
     let (from, other, to) = (node(), node(), node());
     for peer in [&from, &other] {
         peer.load(&docker_save_old(&large(), &["x"]));
@@ -145,10 +144,9 @@ async fn an_interrupted_transfer_resumes_from_another_node() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn complete_blobs_are_not_fetched_again() {
-    if !is_root("complete_blobs_are_not_fetched_again") {
-        return;
-    }
+    require_root();
     let (from, to) = (node(), node());
     from.load(&docker_save_old(&large(), &["x"]));
     // Only the lower layer is longer than this.
@@ -162,10 +160,9 @@ async fn complete_blobs_are_not_fetched_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn corrupt_data_from_a_peer_is_detected_and_discarded() {
-    if !is_root("corrupt_data_from_a_peer_is_detected_and_discarded") {
-        return;
-    }
+    require_root();
     let (corrupt, healthy, to) = (node(), node(), node());
     let image = TestImage::new("", vec![large().layers.remove(0)]);
     for peer in [&corrupt, &healthy] {
@@ -184,10 +181,9 @@ async fn corrupt_data_from_a_peer_is_detected_and_discarded() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn parts_that_do_not_match_their_digests_are_rejected() {
-    if !is_root("parts_that_do_not_match_their_digests_are_rejected") {
-        return;
-    }
+    require_root();
     let (from, to) = (node(), node());
     from.load(&layout(&[("x:1", &large()), ("y:1", &TestImage::sample())], gzip));
     let (x, y) = (from.parts("x:1"), from.parts("y:1"));
@@ -219,10 +215,9 @@ async fn parts_that_do_not_match_their_digests_are_rejected() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_image_for_another_platform_is_rejected_unless_mislabelled() {
-    if !is_root("an_image_for_another_platform_is_rejected_unless_mislabelled") {
-        return;
-    }
+    require_root();
     let (from, to) = (node(), node());
     let foreign = TestImage::new("s390x", large().layers);
     from.load(&docker_save_old(&foreign, &["x"]));

@@ -5,6 +5,7 @@
 use super::*;
 use crate::model::OCI_INDEX;
 use crate::testing::*;
+use bramble_skip::require_root;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
@@ -274,10 +275,9 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn pulls_with_every_auth_scheme_and_compression() {
-    if !is_root("pulls_with_every_auth_scheme_and_compression") {
-        return;
-    }
+    require_root();
     let cases = [
         (Access::Anonymous, false, gzip as fn(&[u8]) -> Vec<u8>),
         (Access::Anonymous, true, zstd),
@@ -356,10 +356,9 @@ async fn an_unreachable_registry_is_reported() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_right_platform_is_chosen() {
-    if !is_root("the_right_platform_is_chosen") {
-        return;
-    }
+    require_root();
     let host = Platform::host();
     let mut members = Members::new();
     let mut entry = |content: &str, platform: &Platform| {
@@ -396,10 +395,9 @@ async fn the_right_platform_is_chosen() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn corrupt_content_is_refused() {
-    if !is_root("corrupt_content_is_refused") {
-        return;
-    }
+    require_root();
     let (members, digest, layer) = sample(gzip);
     let config = format!("library/app/blobs/{}", Digest::of(&TestImage::sample().config));
     let by_digest = format!("@{digest}");
@@ -431,10 +429,9 @@ async fn corrupt_content_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn broken_transfers_are_resumed_and_bounded() {
-    if !is_root("broken_transfers_are_resumed_and_bounded") {
-        return;
-    }
+    require_root();
     use Failure::{Half, Unavailable};
     let (members, _, layer) = sample(plain);
     let manifest = "library/app/manifests/latest";
@@ -454,10 +451,9 @@ async fn broken_transfers_are_resumed_and_bounded() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn rate_limits_and_token_errors_are_retried_by_status_and_header() {
-    if !is_root("rate_limits_and_token_errors_are_retried_by_status_and_header") {
-        return;
-    }
+    require_root();
     let (members, _, _) = sample(gzip);
     let manifest = "library/app/manifests/latest";
     let failures = [(manifest, &[Failure::Limited("1")][..]), ("token", &[Failure::Unavailable])];
@@ -479,10 +475,9 @@ async fn rate_limits_and_token_errors_are_retried_by_status_and_header() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_dropped_pull_leaves_nothing() {
-    if !is_root("a_dropped_pull_leaves_nothing") {
-        return;
-    }
+    require_root();
     let (members, _, layer) = sample(gzip);
     let fake =
         FakeRegistry::start(Access::Anonymous, &members, &[(&layer, &[Failure::Stall])]).await;

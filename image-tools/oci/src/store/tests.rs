@@ -1,6 +1,7 @@
 use super::*;
 use crate::archive::{Naming, load_archive};
 use crate::testing::*;
+use bramble_skip::require_root;
 use std::io::Cursor;
 
 fn sample(name: &str) -> Cursor<Vec<u8>> {
@@ -43,10 +44,9 @@ fn the_index_format_is_stable() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn opening_cleans_up_after_a_crash() {
-    if !is_root("opening_cleans_up_after_a_crash") {
-        return;
-    }
+    require_root();
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     let image =
@@ -77,10 +77,9 @@ fn opening_cleans_up_after_a_crash() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_image_with_a_missing_layer_is_not_found() {
-    if !is_root("an_image_with_a_missing_layer_is_not_found") {
-        return;
-    }
+    require_root();
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     let image =
@@ -93,10 +92,9 @@ fn an_image_with_a_missing_layer_is_not_found() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_replaced_name_keeps_the_old_layers() {
-    if !is_root("a_replaced_name_keeps_the_old_layers") {
-        return;
-    }
+    require_root();
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     let old = load_archive(&store, sample("x"), &Naming::default(), &mut |_| {}).unwrap().remove(0);
@@ -112,10 +110,9 @@ fn a_replaced_name_keeps_the_old_layers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn concurrent_loads_share_layers_and_failures_take_none_away() {
-    if !is_root("concurrent_loads_share_layers_and_failures_take_none_away") {
-        return;
-    }
+    require_root();
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     // Eight images with the same layers; in every second one the upper layer is broken.

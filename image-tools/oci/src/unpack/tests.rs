@@ -3,7 +3,8 @@
 //! Checks that nothing is written outside the root. The layers are not wrapped in an image archive.
 
 use super::*;
-use crate::testing::{Tar, is_root};
+use crate::testing::Tar;
+use bramble_skip::require_root;
 use nix::mount::{MsFlags, mount, umount};
 use nix::sched::{CloneFlags, unshare};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -26,10 +27,9 @@ fn opaque(path: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn keeps_owners_modes_times_links_and_attributes() {
-    if !is_root("keeps_owners_modes_times_links_and_attributes") {
-        return;
-    }
+    require_root();
     // A valid capability set of version 2: cap_net_bind_service, effective.
     let capability = [1, 0, 0, 2, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let dir = unpacked(
@@ -70,10 +70,9 @@ fn keeps_owners_modes_times_links_and_attributes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn later_entries_replace_earlier_ones() {
-    if !is_root("later_entries_replace_earlier_ones") {
-        return;
-    }
+    require_root();
     let dir = unpacked(
         Tar::new()
             .file("a", "1")
@@ -93,10 +92,9 @@ fn later_entries_replace_earlier_ones() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn entries_cannot_escape_the_root() {
-    if !is_root("entries_cannot_escape_the_root") {
-        return;
-    }
+    require_root();
     let long_up = "../".repeat(30);
     let outside_path = |path: &str| format!("{long_up}{path}");
     // Each entry is either rejected or written below the root.
@@ -156,10 +154,9 @@ fn entries_cannot_escape_the_root() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unresolved_hard_links_are_reported_and_cannot_escape() {
-    if !is_root("unresolved_hard_links_are_reported_and_cannot_escape") {
-        return;
-    }
+    require_root();
     let dir = tempfile::tempdir().unwrap();
     let archive = Tar::new()
         .hardlink("absolute", "/etc/passwd")
@@ -179,10 +176,9 @@ fn unresolved_hard_links_are_reported_and_cannot_escape() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn devices_are_skipped_and_counted() {
-    if !is_root("devices_are_skipped_and_counted") {
-        return;
-    }
+    require_root();
     let dir = tempfile::tempdir().unwrap();
     let archive = Tar::new()
         .add(EntryType::Char, "dev/null", "", 0o666, b"")
@@ -195,10 +191,9 @@ fn devices_are_skipped_and_counted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn whiteouts_apply_only_to_lower_layers() {
-    if !is_root("whiteouts_apply_only_to_lower_layers") {
-        return;
-    }
+    require_root();
     let dir = unpacked(
         Tar::new()
             .file(".wh.gone", "")
@@ -226,10 +221,9 @@ fn whiteouts_apply_only_to_lower_layers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn overlayfs_merges_the_unpacked_layers() {
-    if !is_root("overlayfs_merges_the_unpacked_layers") {
-        return;
-    }
+    require_root();
     let lower = unpacked(
         Tar::new()
             .file("kept", "lower")
@@ -284,10 +278,9 @@ fn overlayfs_merges_the_unpacked_layers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn bombs_and_full_disks_are_named() {
-    if !is_root("bombs_and_full_disks_are_named") {
-        return;
-    }
+    require_root();
     let dir = tempfile::tempdir().unwrap();
     let archive = Tar::new().file("zeros", vec![0; 100_000]).done();
     let budget = Budget::new(50_000, Path::new("/"));

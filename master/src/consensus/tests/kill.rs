@@ -7,11 +7,9 @@ use std::process::{Command as Process, Stdio};
 const DIR_VARIABLE: &str = "BRAMBLE_TEST_KILLED_IN";
 const ACKNOWLEDGED: &str = "acknowledged ";
 
-/// The child process of the test below. Does nothing when it is run directly.
-#[tokio::test]
-async fn the_one_that_is_killed() {
-    let Some(dir) = std::env::var_os(DIR_VARIABLE) else { return };
-    let mut config = config(Path::new(&dir), 1);
+/// The work of the child process, which the test kills.
+async fn write_forever(dir: &Path) {
+    let mut config = config(dir, 1);
     config.snapshot_every = 40;
     let (voter, store) = single(config).await;
     let from = names(&store).len();
@@ -23,11 +21,15 @@ async fn the_one_that_is_killed() {
 
 #[tokio::test]
 async fn a_killed_process_loses_nothing_acknowledged() {
+    if let Some(dir) = std::env::var_os(DIR_VARIABLE) {
+        return write_forever(Path::new(&dir)).await;
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let mut last = 0;
     for lines in [1, 37, 120] {
         let mut child = Process::new(std::env::current_exe().expect("this test"))
-            .args(["consensus::tests::kill::the_one_that_is_killed", "--exact", "--nocapture"])
+            .arg("consensus::tests::kill::a_killed_process_loses_nothing_acknowledged")
+            .args(["--exact", "--nocapture"])
             .env(DIR_VARIABLE, dir.path())
             .stdout(Stdio::piped())
             .spawn()

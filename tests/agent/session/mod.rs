@@ -1,88 +1,21 @@
 //! A complete agent with a scripted leader, over real QUIC and with real containers.
-//!
-//! This binary doubles as the executor, as in the container tests. It first moves into its own
-//! network namespace, so that its bridge and ports cannot conflict with other processes.
 
 mod fixture;
 mod leader;
 mod pods;
 
+use super::{Outcome, command_task, expect, text};
 use bramble_agent::Agent;
 use bramble_core::model::{TaskState, TaskStatus};
 use bramble_net::{Directory, Endpoint, Links, read_frame};
 use bramble_protocol::message::{ExecOutput, LoadProgress, StreamRequest};
-use fixture::{Fixture, Outcome, bridge_task, command_task, text};
+use bramble_tests::e2e;
+use fixture::{Fixture, bridge_task};
 use leader::{Leader, LeaderSession};
 use std::net::SocketAddr;
-use std::path::Path;
-use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio_util::sync::CancellationToken;
-
-const NAMES: [&str; 2] = ["an_agent_serves_survives_and_goes_down", pods::NAME];
-/// Longest wait before a test fails.
-const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-
-fn main() -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    // Dispatch to the executor before any other thread can start.
-    match (args.first().map(String::as_str), args.get(1)) {
-        (Some("executor"), Some(dir)) => exit_with(bramble_agent::executor::main(Path::new(dir))),
-        (Some("exec-in"), Some(dir)) => {
-            exit_with(bramble_agent::executor::exec_main(Path::new(dir)))
-        }
-        (Some("bind-dev"), Some(dir)) => {
-            exit_with(bramble_agent::executor::devices_main(Path::new(dir)))
-        }
-        _ => {}
-    }
-    if args.iter().any(|a| a == "--list") {
-        if !args.iter().any(|a| a == "--ignored") {
-            NAMES.iter().for_each(|name| println!("{name}: test"));
-        }
-        return ExitCode::SUCCESS;
-    }
-    let filters: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
-    let selected =
-        |name: &&str| filters.is_empty() || filters.iter().any(|w| name.contains(w.as_str()));
-    let selected: Vec<&str> = NAMES.into_iter().filter(selected).collect();
-    if selected.is_empty() {
-        return ExitCode::SUCCESS;
-    }
-    if let Err(why) = fixture::own_network() {
-        eprintln!("*** SKIPPED: a whole agent cannot run here: {why} ***");
-        let ci = std::env::var("CI").as_deref() == Ok("true");
-        return if ci { ExitCode::FAILURE } else { ExitCode::SUCCESS };
-    }
-    let passed: Vec<bool> = selected.into_iter().map(passes).collect();
-    if passed.contains(&false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
-}
-
-fn passes(name: &str) -> bool {
-    let outcome = Fixture::new().and_then(|fixture| {
-        let tokio = tokio::runtime::Runtime::new().map_err(text)?;
-        let run = async {
-            match name == pods::NAME {
-                true => pods::scenario(&fixture).await,
-                false => scenario(&fixture).await,
-            }
-        };
-        let with_timeout = async { tokio::time::timeout(TEST_TIMEOUT, run).await };
-        let outcome = tokio.block_on(with_timeout).unwrap_or_else(|_| Err("timed out".into()));
-        outcome.and(fixture.assert_no_leaks())
-    });
-    match &outcome {
-        Ok(()) => println!("test {name} ... ok"),
-        Err(reason) => eprintln!("test {name} ... FAILED: {reason}"),
-    }
-    outcome.is_ok()
-}
-
-fn exit_with(code: i32) -> ! {
-    std::process::exit(code)
-}
 
 /// A running agent and its shutdown token.
 struct RunningAgent {
@@ -112,7 +45,8 @@ impl RunningAgent {
     }
 }
 
-async fn scenario(fixture: &Fixture) -> Outcome {
+#[e2e(with = Fixture::run_test)]
+async fn an_agent_serves_survives_and_goes_down(fixture: &Fixture) -> Outcome {
     let leader = Leader::new(fixture)?;
     let running_agent = RunningAgent::begin(fixture, leader.at()?).await?;
     let mut session = leader.welcome().await?;
@@ -195,8 +129,4 @@ async fn load_image(fixture: &Fixture, session: &LeaderSession) -> Outcome {
             other => return Err(format!("load: {other:?}")),
         }
     }
-}
-
-fn expect(condition: bool, message: impl Into<String>) -> Outcome {
-    if condition { Ok(()) } else { Err(message.into()) }
 }

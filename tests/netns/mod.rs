@@ -1,6 +1,6 @@
 //! Cluster tests: real nodes on a virtual switch form a cluster and then suffer injected faults.
 //!
-//! Each test has its own hosts in network namespaces, and the harness limits how many run at once.
+//! Each test has its own hosts in network namespaces.
 //! Durations are measured and printed; the asserted limits are generous.
 
 mod blackout;

@@ -1,8 +1,9 @@
 //! End-to-end pod tests: several containers with a shared network and shared directories.
 
-use crate::fixture::{self, Fixture, IMAGE, Outcome, command_task, text};
-use crate::leader::{Leader, LeaderSession};
-use crate::{RunningAgent, expect, load_image};
+use super::fixture::{self, Fixture, IMAGE};
+use super::leader::{Leader, LeaderSession};
+use super::{RunningAgent, load_image};
+use crate::agent::{Outcome, command_task, expect, text};
 use bramble_agent::runtime::process;
 use bramble_core::model::{
     Assignment, ContainerStatus, HealthCheck, HealthCheckKind, PodTask, PublishedPort, SharedMount,
@@ -12,9 +13,8 @@ use bramble_net::read_frame;
 use bramble_protocol::codec;
 use bramble_protocol::executor::ProcessKey;
 use bramble_protocol::message::{ExecOutput, StreamRequest};
+use bramble_tests::e2e;
 use std::time::Duration;
-
-pub const NAME: &str = "pods_share_live_and_end_as_one";
 
 /// Delay between polls. The overall test timeout bounds each polling loop.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -84,7 +84,8 @@ fn website(port: u16) -> Assignment {
     pod
 }
 
-pub async fn scenario(fixture: &Fixture) -> Outcome {
+#[e2e(with = Fixture::run_test)]
+async fn pods_share_live_and_end_as_one(fixture: &Fixture) -> Outcome {
     let leader = Leader::new(fixture)?;
     let running_agent = RunningAgent::begin(fixture, leader.at()?).await?;
     let mut session = leader.welcome().await?;
@@ -172,17 +173,17 @@ async fn run(session: &LeaderSession, task_id: &TaskId, command: &[&str]) -> Out
 }
 
 fn executor_of(fixture: &Fixture, task_id: &TaskId) -> Outcome<ProcessKey> {
-    let path = fixture.dir.path().join("run/tasks").join(task_id.as_str()).join("pid");
+    let path = fixture.dir.join("run/tasks").join(task_id.as_str()).join("pid");
     codec::from_bytes(&std::fs::read(path).map_err(text)?).map_err(text)
 }
 
 /// Waits for cleanup, which happens after the exit is reported. Only the overall test timeout
 /// applies.
 async fn wait_for_cleanup(fixture: &Fixture) -> Outcome {
-    while !fixture.leftovers()?.is_empty() {
+    while !fixture.leftovers().is_empty() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let work_dir = fixture.dir.path().join("data/work");
+    let work_dir = fixture.dir.join("data/work");
     let leftovers = std::fs::read_dir(work_dir).map_err(text)?.count();
     expect(leftovers == 0, format!("{leftovers} work directories are left"))
 }
@@ -242,7 +243,7 @@ async fn partially_exited_pod(
     drop(session);
     let executor = executor_of(fixture, id_of(&pod, 0))?;
     running_agent.leave().await?;
-    let sandbox = fixture.dir.path().join("data/sandboxes").join(id_of(&pod, 0).as_str());
+    let sandbox = fixture.dir.join("data/sandboxes").join(id_of(&pod, 0).as_str());
     std::fs::write(sandbox.join("go"), "").map_err(text)?;
     while process::is_alive(executor) {
         tokio::time::sleep(POLL_INTERVAL).await;

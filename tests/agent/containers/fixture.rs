@@ -1,24 +1,17 @@
-//! The per-test fixture: private directories, a cgroup parent, a runtime and a busybox image, plus
-//! a leak check after the test.
+//! The per-test fixture: a runtime and a busybox image.
 
+use crate::agent::{Outcome, Workspace, command_task, expect, text};
 use bramble_agent::runtime::{
     Launch, LaunchImage, PodContext, Runtime, RuntimeConfig, TaskHandle, process,
 };
-use bramble_core::model::{
-    AppId, Assignment, InstanceId, Resources, TaskCommand, TaskId, TaskImage, TaskNetwork,
-    TaskSpec, Time,
-};
+use bramble_core::model::{Assignment, TaskCommand, TaskImage};
 use bramble_protocol::executor::ExecutorSecrets;
 use bramble_protocol::executor::ExitRecord;
-use std::env;
 use std::fs;
 use std::future::Future;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-
-/// A test result. The error is the failure message.
-pub type Outcome<T = ()> = Result<T, String>;
 
 /// Longest wait before a test fails. Forty containers take half a minute on an emulated host with
 /// busy cores.
@@ -26,39 +19,20 @@ pub const TEST_TIMEOUT: Duration = Duration::from_secs(180);
 pub const BUSYBOX: &str = "/bin/busybox";
 pub const MIB: u64 = 1024 * 1024;
 
-pub fn is_usable() -> bool {
-    nix::unistd::geteuid().is_root()
-        && Path::new("/sys/fs/cgroup").is_dir()
-        && Path::new(BUSYBOX).is_file()
-}
-
 pub struct Fixture {
-    pub dir: tempfile::TempDir,
+    pub dir: PathBuf,
     pub runtime: Runtime,
     pub parent: String,
     tokio: tokio::runtime::Runtime,
 }
 
-/// Fails the test with `message` unless the condition holds.
-pub fn expect(condition: bool, message: impl Into<String>) -> Outcome {
-    if condition { Ok(()) } else { Err(message.into()) }
-}
-
-pub fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}
-
 impl Fixture {
-    pub fn new(name: &str) -> Outcome<Self> {
-        let dir = tempfile::tempdir().map_err(text)?;
-        let parent = format!("/bramble-test-{}-{name}", std::process::id());
-        let tokio = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()
-            .map_err(text)?;
-        let runtime = open(dir.path(), &parent)?;
-        Ok(Self { dir, runtime, parent, tokio })
+    pub fn run_test(test: fn(Self) -> Outcome) {
+        Workspace::run(|Workspace { dir, cgroup_parent: parent }| {
+            let mut tokio = tokio::runtime::Builder::new_multi_thread();
+            let tokio = tokio.worker_threads(1).enable_all().build().map_err(text)?;
+            test(Self { runtime: open(&dir, &parent)?, dir, parent, tokio })
+        });
     }
 
     pub fn block<T>(&self, future: impl Future<Output = T>) -> Outcome<T> {
@@ -68,12 +42,12 @@ impl Fixture {
 
     /// Opens a second runtime on the same run directory, as after an agent restart.
     pub fn restart(&self) -> Outcome<Runtime> {
-        open(self.dir.path(), &self.parent)
+        open(&self.dir, &self.parent)
     }
 
     /// Opens a runtime on the same run directory with a different cgroup parent.
     pub fn runtime_below(&self, parent: &str) -> Outcome<Runtime> {
-        open(self.dir.path(), parent)
+        open(&self.dir, parent)
     }
 
     pub fn command(&self, id: &str, line: &str) -> Launch {
@@ -82,7 +56,7 @@ impl Fixture {
 
     /// A task with a busybox image of one read-only layer.
     pub fn image(&self, id: &str, command: TaskCommand) -> Outcome<Launch> {
-        let layer = self.dir.path().join("layer");
+        let layer = self.dir.join("layer");
         if !layer.exists() {
             make_busybox(&layer).map_err(text)?;
         }
@@ -91,8 +65,8 @@ impl Fixture {
     }
 
     fn launch(&self, id: &str, command: TaskCommand, image: Option<LaunchImage>) -> Launch {
-        let sandbox = self.dir.path().join("sandboxes").join(id);
-        let work_dir = self.dir.path().join("work").join(id);
+        let sandbox = self.dir.join("sandboxes").join(id);
+        let work_dir = self.dir.join("work").join(id);
         fs::create_dir_all(&sandbox).expect("the temporary directory is writable");
         fs::create_dir_all(&work_dir).expect("the temporary directory is writable");
         let task_image = image.as_ref().map(|_| TaskImage {
@@ -119,7 +93,7 @@ impl Fixture {
     }
 
     pub fn log(&self, id: &str, name: &str) -> String {
-        let path = self.dir.path().join("sandboxes").join(id).join(name);
+        let path = self.dir.join("sandboxes").join(id).join(name);
         fs::read(path).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default()
     }
 
@@ -154,13 +128,9 @@ impl Fixture {
     }
 
     pub fn executor_of(&self, id: &str) -> Outcome<bramble_protocol::executor::ProcessKey> {
-        let path = self.dir.path().join("run/tasks").join(id).join("pid");
+        let path = self.dir.join("run/tasks").join(id).join("pid");
         let bytes = fs::read(path).map_err(text)?;
         bramble_protocol::codec::from_bytes(&bytes).map_err(text)
-    }
-
-    pub fn watch(&self) -> LeakCheck {
-        LeakCheck { parent: self.parent.clone(), dir: self.dir.path().to_path_buf() }
     }
 }
 
@@ -183,16 +153,10 @@ pub fn wait_dead(key: bramble_protocol::executor::ProcessKey) -> Outcome {
     )
 }
 
-/// Returns `BRAMBLE_BIN`, or else this test binary (see `main`).
-fn executor() -> Outcome<PathBuf> {
-    env::var_os("BRAMBLE_BIN")
-        .map_or_else(|| env::current_exe().map_err(text), |bin| Ok(bin.into()))
-}
-
 fn open(dir: &Path, parent: &str) -> Outcome<Runtime> {
     Runtime::open(RuntimeConfig {
         run_dir: dir.join("run"),
-        executable: executor()?,
+        executable: bramble_tests::bramble(),
         cgroup_parent: parent.to_string(),
         allow_host_volumes: true,
         allow_privileged: false,
@@ -202,45 +166,12 @@ fn open(dir: &Path, parent: &str) -> Outcome<Runtime> {
 }
 
 fn assignment(id: &str, command: TaskCommand, image: Option<TaskImage>) -> Assignment {
-    Assignment {
-        task_id: TaskId::new(id),
-        instance_id: InstanceId::new(id),
-        app_id: AppId::new("/test"),
-        app_version: Time(1),
-        spec: TaskSpec {
-            named_volumes: <_>::default(),
-            command,
-            image,
-            user: None,
-            env: vec![("GREETING".into(), "hello".into())],
-            resources: Resources { cpus_milli: 100, mem_bytes: 0, disk_bytes: 0, gpus: 0 },
-            cpu_limit_milli: None,
-            mem_limit_bytes: Some(64 * MIB),
-            network: TaskNetwork::Host,
-            volumes: Vec::new(),
-            kill_grace_ms: 3000,
-            privileged: false,
-            health_checks: Vec::new(),
-            host_ports: Vec::new(),
-            tty: false,
-            fetch: vec![],
-            readiness: vec![],
-            check: None,
-            local_volumes: Vec::new(),
-            pod: Vec::new(),
-            secrets: Vec::new(),
-            disconnect: <_>::default(),
-            devices: vec![],
-            check_ports: vec![],
-            probe_early: false,
-            subnet: None,
-            drain_ms: None,
-            key_space: None,
-            omit_stop_signal: false,
-            overlay: None,
-        },
-        run: true,
-    }
+    let mut task = command_task(id, "");
+    task.spec.command = command;
+    task.spec.image = image;
+    task.spec.env = vec![("GREETING".into(), "hello".into())];
+    task.spec.mem_limit_bytes = Some(64 * MIB);
+    task
 }
 
 fn make_busybox(layer: &Path) -> std::io::Result<()> {
@@ -256,32 +187,4 @@ fn make_busybox(layer: &Path) -> std::io::Result<()> {
     }
     fs::write(layer.join("etc/passwd"), "root:x:0:0::/root:/bin/sh\nweb:x:33:34::/srv:/bin/sh\n")?;
     fs::write(layer.join("etc/group"), "root:x:0:\nweb:x:34:\naudio:x:29:web\n")
-}
-
-/// Checks that a test leaves no cgroups or mounts behind.
-pub struct LeakCheck {
-    parent: String,
-    dir: PathBuf,
-}
-
-impl LeakCheck {
-    pub fn assert_no_leaks(&self) -> Outcome {
-        let hierarchies = bramble_agent::runtime::cgroup::Hierarchies::detect().map_err(text)?;
-        let mounts = hierarchies.v1.iter().map(|m| &m.mount).chain(&hierarchies.unified);
-        let mut leaks = Vec::new();
-        for mount in mounts {
-            let parent = mount.join(self.parent.trim_start_matches('/'));
-            for entry in fs::read_dir(&parent).into_iter().flatten().flatten() {
-                if entry.path().is_dir() {
-                    leaks.push(entry.path());
-                }
-            }
-        }
-        let group = hierarchies.task(&self.parent);
-        group.kill_all().and_then(|()| group.remove()).map_err(text)?;
-        let mountinfo = fs::read_to_string("/proc/self/mountinfo").map_err(text)?;
-        expect(leaks.is_empty(), format!("cgroups are left: {leaks:?}"))?;
-        let dir = self.dir.display().to_string();
-        expect(!mountinfo.contains(&dir), "mounts are left")
-    }
 }

@@ -1,22 +1,16 @@
 //! Containers that share a network namespace: how they are created, and what happens when one
 //! exits.
 
-use crate::Case;
-use crate::fixture::{Fixture, Outcome, expect, text, wait_dead};
+use super::fixture::{Fixture, wait_dead};
+use crate::agent::{Outcome, expect, text};
 use bramble_agent::runtime::{
     Adopted, ExecRequest, ExecStreams, Launch, Phase, RuntimeError, SharedDirectory, TaskHandle,
     exec::read_all, process,
 };
 use bramble_core::model::{TaskCommand, TaskNetwork, VolumeMode};
 use bramble_protocol::executor::ProcessKey;
+use bramble_tests::e2e;
 use std::fs;
-
-pub const CASES: &[Case] = &[
-    Case { name: "a_network_is_shared_and_outlives_its_creator", run: a_network_is_shared },
-    Case { name: "a_network_that_is_gone_is_not_joined", run: a_network_that_is_gone },
-    Case { name: "waiting_containers_are_adopted_in_their_network", run: waiting_containers },
-    Case { name: "directories_are_shared_by_users_and_modes", run: directories_are_shared },
-];
 
 fn bridge_launch(
     fixture: &Fixture,
@@ -56,7 +50,8 @@ fn stop_and_clean(fixture: &Fixture, id: &str, handle: &mut TaskHandle) -> Outco
     fixture.clean(id)
 }
 
-fn a_network_is_shared(fixture: Fixture) -> Outcome {
+#[e2e(with = Fixture::run_test)]
+fn a_network_is_shared_and_outlives_its_creator(fixture: Fixture) -> Outcome {
     let wait = "echo up; while [ ! -f /mnt/mesos/sandbox/go ]; do sleep 0.05; done";
     let mut first = fixture.start(bridge_launch(&fixture, "first", wait, None)?)?;
     let network_owner = Some(first.init());
@@ -70,7 +65,7 @@ fn a_network_is_shared(fixture: Fixture) -> Outcome {
     expect(pids(first.init().pid)? != pids(second.init().pid)?, "separate PID namespaces")?;
 
     fixture.wait_log("first", "up")?;
-    fs::write(fixture.dir.path().join("sandboxes/first/go"), "").map_err(text)?;
+    fs::write(fixture.dir.join("sandboxes/first/go"), "").map_err(text)?;
     let record = fixture.exited(&mut first)?;
     expect(record.code == 0, format!("{record:?}"))?;
     fixture.clean("first")?;
@@ -88,7 +83,8 @@ fn a_network_is_shared(fixture: Fixture) -> Outcome {
     stop_and_clean(&fixture, "third", &mut third)
 }
 
-fn a_network_that_is_gone(fixture: Fixture) -> Outcome {
+#[e2e(with = Fixture::run_test)]
+fn a_network_that_is_gone_is_not_joined(fixture: Fixture) -> Outcome {
     let mut first = fixture.start(bridge_launch(&fixture, "first", "sleep 1000; true", None)?)?;
     let key = first.init();
     let other = ProcessKey { start_ticks: key.start_ticks + 1, ..key };
@@ -108,7 +104,8 @@ fn a_network_that_is_gone(fixture: Fixture) -> Outcome {
     expect(fixture.runtime.list().map_err(text)?.is_empty(), "nothing is left")
 }
 
-fn waiting_containers(fixture: Fixture) -> Outcome {
+#[e2e(with = Fixture::run_test)]
+fn waiting_containers_are_adopted_in_their_network(fixture: Fixture) -> Outcome {
     let line = "echo ran; sleep 1000; true";
     let create = |launch| fixture.block(fixture.runtime.create(launch))?.map_err(text);
     let first = create(bridge_launch(&fixture, "first", line, None)?)?;
@@ -138,8 +135,9 @@ fn waiting_containers(fixture: Fixture) -> Outcome {
     stop_and_clean(&fixture, "second", &mut adopted[1])
 }
 
-fn directories_are_shared(fixture: Fixture) -> Outcome {
-    let host_path = fixture.dir.path().join("shared");
+#[e2e(with = Fixture::run_test)]
+fn directories_are_shared_by_users_and_modes(fixture: Fixture) -> Outcome {
+    let host_path = fixture.dir.join("shared");
     fs::create_dir(&host_path).map_err(text)?;
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o777);
     fs::set_permissions(&host_path, mode).map_err(text)?;

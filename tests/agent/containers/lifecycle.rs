@@ -1,28 +1,13 @@
 //! Task start and exit, and what happens to a task when its executor or agent dies.
 
-use crate::Case;
-use crate::fixture::{Fixture, Outcome, expect, text, until, wait_dead};
+use super::fixture::{Fixture, until, wait_dead};
+use crate::agent::{Outcome, expect, text};
 use bramble_agent::runtime::{Adopted, Phase, RuntimeError, process};
 use bramble_core::model::TaskCommand;
+use bramble_tests::e2e;
 use std::time::Duration;
 
-pub const CASES: &[Case] = &[
-    Case { name: "exit_codes_and_output", run: exit_codes_and_output },
-    Case { name: "creation_fails_cleanly", run: creation_fails_cleanly },
-    Case {
-        name: "stop_kills_an_init_that_ignores_sigterm",
-        run: stop_kills_an_init_that_ignores_sigterm,
-    },
-    Case { name: "stop_lets_a_handler_finish", run: stop_lets_a_handler_finish },
-    Case { name: "stop_can_shorten_the_grace_period", run: stop_can_shorten_the_grace_period },
-    Case { name: "stop_reaches_every_process", run: stop_reaches_every_process },
-    Case { name: "stop_before_start", run: stop_before_start },
-    Case { name: "executor_death_kills_the_container", run: executor_death_kills_the_container },
-    Case { name: "container_death_is_an_exit", run: container_death_is_an_exit },
-    Case { name: "a_restarted_agent_adopts_tasks", run: a_restarted_agent_adopts_tasks },
-    Case { name: "long_task_ids", run: long_task_ids },
-];
-
+#[e2e(with = Fixture::run_test)]
 fn exit_codes_and_output(fixture: Fixture) -> Outcome {
     let line = "echo $GREETING from $PWD; echo oops >&2; exit 7";
     let record = fixture.run(fixture.command("t", line))?;
@@ -38,6 +23,7 @@ fn exit_codes_and_output(fixture: Fixture) -> Outcome {
     expect(fixture.runtime.list().map_err(text)?.is_empty(), "nothing is listed")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn creation_fails_cleanly(fixture: Fixture) -> Outcome {
     let args = TaskCommand::Args(vec!["no-such-program".into()]);
     let launch = fixture.image("t", args)?;
@@ -52,6 +38,7 @@ fn creation_fails_cleanly(fixture: Fixture) -> Outcome {
     expect(fixture.runtime.list().map_err(text)?.is_empty(), "run directories are gone")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn stop_kills_an_init_that_ignores_sigterm(fixture: Fixture) -> Outcome {
     let mut handle = fixture.start(fixture.command("t", "sleep 1000; true"))?;
     let before = std::time::Instant::now();
@@ -62,6 +49,7 @@ fn stop_kills_an_init_that_ignores_sigterm(fixture: Fixture) -> Outcome {
     fixture.clean("t")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn stop_lets_a_handler_finish(fixture: Fixture) -> Outcome {
     let line = "trap 'echo bye; exit 3' TERM; echo ready; while :; do sleep 0.05; done";
     for (id, launch) in [
@@ -79,6 +67,7 @@ fn stop_lets_a_handler_finish(fixture: Fixture) -> Outcome {
     Ok(())
 }
 
+#[e2e(with = Fixture::run_test)]
 fn stop_can_shorten_the_grace_period(fixture: Fixture) -> Outcome {
     let line = "trap 'echo no' TERM; echo ready; while :; do sleep 0.05; done";
     let mut handle = fixture.start(fixture.command("t", line))?;
@@ -93,6 +82,7 @@ fn stop_can_shorten_the_grace_period(fixture: Fixture) -> Outcome {
     fixture.clean("t")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn stop_reaches_every_process(fixture: Fixture) -> Outcome {
     // Init does not handle SIGTERM. Its child does, and gets the grace period.
     let child = "trap \"echo child ends; exit 0\" TERM; echo ready; while :; do sleep 0.05; done";
@@ -106,6 +96,7 @@ fn stop_reaches_every_process(fixture: Fixture) -> Outcome {
     fixture.clean("t")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn stop_before_start(fixture: Fixture) -> Outcome {
     let launch = fixture.command("t", "echo ran");
     let mut handle = fixture.block(fixture.runtime.create(launch))?.map_err(text)?;
@@ -116,6 +107,7 @@ fn stop_before_start(fixture: Fixture) -> Outcome {
     fixture.clean("t")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn executor_death_kills_the_container(fixture: Fixture) -> Outcome {
     let image = fixture.image("u", TaskCommand::Shell("echo up; sleep 1000 & wait".into()))?;
     for (id, launch) in [("t", fixture.command("t", "echo up; sleep 1000; true")), ("u", image)] {
@@ -131,11 +123,12 @@ fn executor_death_kills_the_container(fixture: Fixture) -> Outcome {
         fixture.clean(id)?;
     }
     expect(fixture.runtime.list().map_err(text)?.is_empty(), "run directories are gone")?;
-    let work_dir = fixture.dir.path().join("work");
+    let work_dir = fixture.dir.join("work");
     let leftovers = std::fs::read_dir(work_dir).map_err(text)?.count();
     expect(leftovers == 0, format!("{leftovers} overlay directories are left"))
 }
 
+#[e2e(with = Fixture::run_test)]
 fn container_death_is_an_exit(fixture: Fixture) -> Outcome {
     let mut handle = fixture.start(fixture.command("t", "sleep 1000; true"))?;
     process::kill(handle.init()).map_err(text)?;
@@ -144,6 +137,7 @@ fn container_death_is_an_exit(fixture: Fixture) -> Outcome {
     fixture.clean("t")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn a_restarted_agent_adopts_tasks(fixture: Fixture) -> Outcome {
     let line = "trap 'exit 5' TERM; echo up; while :; do sleep 0.05; done";
     let first = fixture.start(fixture.command("t", line))?;
@@ -171,6 +165,7 @@ fn a_restarted_agent_adopts_tasks(fixture: Fixture) -> Outcome {
     expect(matches!(unknown, Adopted::Dead), format!("{unknown:?}"))
 }
 
+#[e2e(with = Fixture::run_test)]
 fn long_task_ids(fixture: Fixture) -> Outcome {
     let id = format!("{}.instance-1._app.1", "long_name_".repeat(40));
     let mut launch = fixture.command("t", "echo ok");

@@ -2,8 +2,7 @@
 //!
 //! They use clients from package registries, HAProxy and Prometheus from Debian, and app
 //! definitions and plain curl commands from 2015. Each test has its own node, and everything is
-//! installed below the target directory. A test is skipped if the host lacks a dependency, or fails
-//! if `CI=true`.
+//! installed below the target directory.
 
 mod clients;
 mod compose;

@@ -1,6 +1,7 @@
 //! A scripted leader that accepts sessions, sends assignments, reads statuses and opens streams.
 
-use super::fixture::{Fixture, Outcome, text};
+use super::fixture::Fixture;
+use crate::agent::{Outcome, text};
 use bramble_core::model::{Assignment, TaskId, TaskState, TaskStatus};
 use bramble_net::{Endpoint, Link, read_frame, write_frame};
 use bramble_protocol::message::{

@@ -1,26 +1,10 @@
 //! Whether limits are enforced: memory, processes, CPU, log size.
 
-use crate::Case;
-use crate::fixture::{Fixture, MIB, Outcome, expect, text, until};
+use super::fixture::{Fixture, MIB, until};
+use crate::agent::{Outcome, expect, text};
 use bramble_core::model::TaskCommand;
+use bramble_tests::e2e;
 use std::fs;
-
-pub const CASES: &[Case] = &[
-    Case { name: "two_mib_are_enough_for_hello", run: two_mib_are_enough_for_hello },
-    Case { name: "oom_kill_is_reported", run: oom_kill_is_reported },
-    Case { name: "processes_are_limited", run: processes_are_limited },
-    Case { name: "cpu_is_limited_after_the_start", run: cpu_is_limited_after_the_start },
-    Case { name: "limits_change_in_a_running_container", run: limits_change },
-    Case { name: "a_limit_below_current_usage_is_rejected", run: memory_in_use },
-    Case { name: "swap_cannot_bypass_the_memory_limit", run: swap_cannot_bypass_the_memory_limit },
-    Case {
-        name: "a_removed_parent_cgroup_is_recreated",
-        run: a_removed_parent_cgroup_is_recreated,
-    },
-    Case { name: "tasks_run_without_delegated_controllers", run: undelegated_controllers },
-    Case { name: "logs_are_rotated", run: logs_are_rotated },
-    Case { name: "an_executor_stays_small", run: an_executor_stays_small },
-];
 
 fn cgroup_file(
     fixture: &Fixture,
@@ -41,6 +25,7 @@ fn cgroup_file(
         .map_err(|e| format!("{}: {e}", file.display()))
 }
 
+#[e2e(with = Fixture::run_test)]
 fn two_mib_are_enough_for_hello(fixture: Fixture) -> Outcome {
     if !fixture.runtime.limits_memory() {
         return Err("this host has no memory cgroup, so limits cannot be tested".into());
@@ -64,6 +49,7 @@ fn two_mib_are_enough_for_hello(fixture: Fixture) -> Outcome {
     Ok(())
 }
 
+#[e2e(with = Fixture::run_test)]
 fn oom_kill_is_reported(fixture: Fixture) -> Outcome {
     let line = "x=$(head -c 100000000 /dev/zero | tr '\\0' x); echo survived";
     let mut launch = fixture.command("t", line);
@@ -73,6 +59,7 @@ fn oom_kill_is_reported(fixture: Fixture) -> Outcome {
     expect(!record.stopped && record.failure.is_none(), format!("{record:?}"))
 }
 
+#[e2e(with = Fixture::run_test)]
 fn processes_are_limited(fixture: Fixture) -> Outcome {
     let mut launch = fixture.image(
         "t",
@@ -91,6 +78,7 @@ fn processes_are_limited(fixture: Fixture) -> Outcome {
     fixture.clean("u")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn cpu_is_limited_after_the_start(fixture: Fixture) -> Outcome {
     let mut launch = fixture.command("t", "sleep 1000; true");
     launch.assignment.spec.cpu_limit_milli = Some(500);
@@ -114,7 +102,8 @@ fn cpu_is_limited_after_the_start(fixture: Fixture) -> Outcome {
 }
 
 /// All limits of a running container can be raised, lowered and removed; its processes continue.
-fn limits_change(fixture: Fixture) -> Outcome {
+#[e2e(with = Fixture::run_test)]
+fn limits_change_in_a_running_container(fixture: Fixture) -> Outcome {
     let launch = fixture.command("t", "sleep 1000; true");
     let mut spec = launch.assignment.spec.clone();
     let mut handle = fixture.start(launch)?;
@@ -168,7 +157,8 @@ fn limits_change(fixture: Fixture) -> Outcome {
 }
 
 /// A limit below the current usage is rejected, and the process keeps running with the old limit.
-fn memory_in_use(fixture: Fixture) -> Outcome {
+#[e2e(with = Fixture::run_test)]
+fn a_limit_below_current_usage_is_rejected(fixture: Fixture) -> Outcome {
     let line = "x=$(head -c 16000000 /dev/zero | tr '\\0' x); echo full; sleep 1000; echo ${#x}";
     let launch = fixture.command("t", line);
     let mut spec = launch.assignment.spec.clone();
@@ -194,6 +184,7 @@ fn memory_in_use(fixture: Fixture) -> Outcome {
     fixture.clean("t")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn swap_cannot_bypass_the_memory_limit(fixture: Fixture) -> Outcome {
     let hierarchies = fixture.runtime.hierarchies();
     let v1_accounts_swap = hierarchies
@@ -220,6 +211,7 @@ fn swap_cannot_bypass_the_memory_limit(fixture: Fixture) -> Outcome {
 }
 
 /// Limits are enforced again after the parent cgroup was removed while the agent ran.
+#[e2e(with = Fixture::run_test)]
 fn a_removed_parent_cgroup_is_recreated(fixture: Fixture) -> Outcome {
     for id in ["t", "u"] {
         let parent = fixture.runtime.hierarchies().task(&fixture.parent);
@@ -237,7 +229,8 @@ fn a_removed_parent_cgroup_is_recreated(fixture: Fixture) -> Outcome {
 
 /// On cgroup v2, a cgroup that contains processes cannot enable controllers for its children, so
 /// tasks run without limits.
-fn undelegated_controllers(fixture: Fixture) -> Outcome {
+#[e2e(with = Fixture::run_test)]
+fn tasks_run_without_delegated_controllers(fixture: Fixture) -> Outcome {
     let Some(mount) = fixture.runtime.hierarchies().unified.clone() else { return Ok(()) };
     let is_unified = fixture.runtime.hierarchies().is_unified();
     let outer = format!("{}/occupied", fixture.parent);
@@ -270,6 +263,7 @@ fn run_below_populated_cgroup(fixture: &Fixture, outer: &str, is_unified: bool) 
     expect(record.code == 5 && out == "ran\n", format!("{record:?} {out}"))
 }
 
+#[e2e(with = Fixture::run_test)]
 fn logs_are_rotated(fixture: Fixture) -> Outcome {
     let line = "i=0; while [ $i -lt 4000 ]; do i=$((i+1)); echo line $i of a long log; done";
     let record = fixture.run(fixture.command("t", &format!("{line}; echo the end")))?;
@@ -282,17 +276,18 @@ fn logs_are_rotated(fixture: Fixture) -> Outcome {
         !rotated.is_empty() && rotated + &current == all + "the end\n",
         "one rotation loses nothing",
     )?;
-    let files = fs::read_dir(fixture.dir.path().join("sandboxes/t")).map_err(text)?.count();
+    let files = fs::read_dir(fixture.dir.join("sandboxes/t")).map_err(text)?.count();
     expect(files == 6, format!("{files} files in the sandbox; expected 3 logs and 3 indexes"))?;
 
     // A log that cannot be written does not block the container.
     let launch = fixture.command("u", "head -c 300000 /dev/zero; exit 4");
-    let target = fixture.dir.path().join("sandboxes/u/stdout");
+    let target = fixture.dir.join("sandboxes/u/stdout");
     std::os::unix::fs::symlink("/dev/full", target).map_err(text)?;
     let record = fixture.run(launch)?;
     expect(record.code == 4, format!("{record:?}"))
 }
 
+#[e2e(with = Fixture::run_test)]
 fn an_executor_stays_small(fixture: Fixture) -> Outcome {
     let mut handle = fixture.start(fixture.command("t", "echo up; sleep 1000; true"))?;
     fixture.wait_log("t", "up")?;

@@ -1,34 +1,18 @@
 //! What a container can see and do.
 
-use crate::Case;
-use crate::fixture::{Fixture, Outcome, expect, text};
+use super::fixture::Fixture;
+use crate::agent::{Outcome, expect, text};
 use bramble_agent::runtime::{ExecRequest, ExecStreams, exec::read_all};
 use bramble_core::model::{TaskCommand, TaskNetwork, Volume, VolumeMode};
+use bramble_tests::e2e;
 use std::fs;
 use tokio::io::AsyncWriteExt;
-
-pub const CASES: &[Case] = &[
-    Case { name: "an_image_runs_as_docker_would", run: an_image_runs_as_docker_would },
-    Case { name: "users_are_resolved_in_the_image", run: users_are_resolved_in_the_image },
-    Case { name: "command_tasks_cannot_see_host_files", run: command_tasks_cannot_see_host_files },
-    Case { name: "command_tasks_run_as_host_users", run: command_tasks_run_as_host_users },
-    Case {
-        name: "a_missing_volume_is_named_in_the_error",
-        run: a_missing_volume_is_named_in_the_error,
-    },
-    Case { name: "host_devices_are_inaccessible", run: host_devices_are_inaccessible },
-    Case { name: "seccomp_blocks_system_calls", run: seccomp_blocks_system_calls },
-    Case { name: "bridge_tasks_have_their_own_network", run: own_network },
-    Case { name: "host_volumes_follow_their_mode", run: host_volumes_follow_their_mode },
-    Case { name: "exec_runs_inside_the_container", run: exec_runs_inside_the_container },
-    Case { name: "exec_on_a_terminal", run: exec_on_a_terminal },
-    Case { name: "a_task_with_a_terminal", run: a_task_with_a_terminal },
-];
 
 fn shell(line: &str) -> TaskCommand {
     TaskCommand::Shell(line.to_string())
 }
 
+#[e2e(with = Fixture::run_test)]
 fn an_image_runs_as_docker_would(fixture: Fixture) -> Outcome {
     let mut launch = fixture.image("t", TaskCommand::Args(vec!["b".into(), "c".into()]))?;
     let image = launch.image.as_mut().ok_or("an image task")?;
@@ -52,10 +36,11 @@ fn an_image_runs_as_docker_would(fixture: Fixture) -> Outcome {
     let host: String = host.lines().map(|line| format!("{line}\n")).collect();
     let want = format!("box\n{host}box\nhello /root\nwritable\nsh\ncgroup\n");
     expect(out == want, format!("{out}{}", fixture.log("u", "stderr")))?;
-    expect(fixture.dir.path().join("sandboxes/u/file").exists(), "the sandbox is mounted")?;
-    expect(!fixture.dir.path().join("layer/written").exists(), "the layer is unchanged")
+    expect(fixture.dir.join("sandboxes/u/file").exists(), "the sandbox is mounted")?;
+    expect(!fixture.dir.join("layer/written").exists(), "the layer is unchanged")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn users_are_resolved_in_the_image(fixture: Fixture) -> Outcome {
     let line = "id; touch /mnt/mesos/sandbox/mine && echo mine; echo $HOME; \
                 cat /proc/self/status | grep -E 'CapEff|NoNewPrivs'; echo again > /dev/stdout";
@@ -78,8 +63,9 @@ fn users_are_resolved_in_the_image(fixture: Fixture) -> Outcome {
     expect(out == "0\nCapEff:\t00000000a00425fb\n", out)
 }
 
+#[e2e(with = Fixture::run_test)]
 fn command_tasks_cannot_see_host_files(fixture: Fixture) -> Outcome {
-    let secret = fixture.dir.path().join("secret");
+    let secret = fixture.dir.join("secret");
     fs::write(&secret, "key").map_err(text)?;
     let line = format!(
         "ls -A / | sort | tr '\\n' ' '; echo; \
@@ -91,7 +77,7 @@ fn command_tasks_cannot_see_host_files(fixture: Fixture) -> Outcome {
          find / -xdev -type s 2>/dev/null; grep -c . /etc/passwd > /dev/null && echo etc; \
          ls /proc | grep -c '^[0-9]' | grep -q '^[1-9]$' && echo own processes",
         secret.display(),
-        fixture.dir.path().display(),
+        fixture.dir.display(),
     );
     let record = fixture.run(fixture.command("t", &line))?;
     let out = fixture.log("t", "stdout");
@@ -109,6 +95,7 @@ fn command_tasks_cannot_see_host_files(fixture: Fixture) -> Outcome {
     expect(result.is_err(), "a data directory that tasks can read is refused")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn a_missing_volume_is_named_in_the_error(fixture: Fixture) -> Outcome {
     let mut launch = fixture.command("t", "true");
     launch.assignment.spec.volumes = vec![Volume::Host {
@@ -122,6 +109,7 @@ fn a_missing_volume_is_named_in_the_error(fixture: Fixture) -> Outcome {
     }
 }
 
+#[e2e(with = Fixture::run_test)]
 fn command_tasks_run_as_host_users(fixture: Fixture) -> Outcome {
     let mut launch = fixture.command("t", "id -un; pwd; touch mine && echo mine");
     launch.assignment.spec.user = Some("nobody".into());
@@ -133,6 +121,7 @@ fn command_tasks_run_as_host_users(fixture: Fixture) -> Outcome {
     )
 }
 
+#[e2e(with = Fixture::run_test)]
 fn host_devices_are_inaccessible(fixture: Fixture) -> Outcome {
     // 254:0 and 8:0 are disks, 4:0 a console, 1:1 memory; 1:3 is /dev/null, for which mknod is also
     // denied.
@@ -164,6 +153,7 @@ fn host_devices_are_inaccessible(fixture: Fixture) -> Outcome {
     expect(fixture.log("v", "stdout") == "done\n", fixture.log("v", "stdout"))
 }
 
+#[e2e(with = Fixture::run_test)]
 fn seccomp_blocks_system_calls(fixture: Fixture) -> Outcome {
     // perl, which every Debian has, makes system calls by number; busybox covers mount.
     let line = "mount -t tmpfs none /tmp 2>/dev/null && echo MOUNTED; \
@@ -188,7 +178,8 @@ fn seccomp_blocks_system_calls(fixture: Fixture) -> Outcome {
     expect(out == want, format!("{out}{}", fixture.log("u", "stderr")))
 }
 
-fn own_network(fixture: Fixture) -> Outcome {
+#[e2e(with = Fixture::run_test)]
+fn bridge_tasks_have_their_own_network(fixture: Fixture) -> Outcome {
     let line = "ls /sys/class/net; cat /proc/net/dev | grep -c :";
     let mut launch = fixture.image("t", shell(line))?;
     launch.assignment.spec.network = TaskNetwork::Bridge(Vec::new());
@@ -197,8 +188,9 @@ fn own_network(fixture: Fixture) -> Outcome {
     expect(out.starts_with("lo\n"), format!("{out}{}", fixture.log("t", "stderr")))
 }
 
+#[e2e(with = Fixture::run_test)]
 fn host_volumes_follow_their_mode(fixture: Fixture) -> Outcome {
-    let shared = fixture.dir.path().join("shared");
+    let shared = fixture.dir.join("shared");
     fs::create_dir(&shared).map_err(text)?;
     fs::write(shared.join("file"), "from the host\n").map_err(text)?;
     let volume = |container_path: &str, mode| Volume::Host {
@@ -225,6 +217,7 @@ fn request(command: &[&str], tty: bool) -> ExecRequest {
     ExecRequest { command, tty, rows: 33, columns: 77 }
 }
 
+#[e2e(with = Fixture::run_test)]
 fn exec_runs_inside_the_container(fixture: Fixture) -> Outcome {
     let mut launch = fixture.image("t", shell("echo up; sleep 1000; true"))?;
     launch.assignment.spec.user = Some("web".into());
@@ -270,6 +263,7 @@ fn exec_runs_inside_the_container(fixture: Fixture) -> Outcome {
     fixture.clean("t")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn exec_on_a_terminal(fixture: Fixture) -> Outcome {
     let mut handle = fixture.start(fixture.image("t", shell("echo up; sleep 1000; true"))?)?;
     fixture.wait_log("t", "up")?;
@@ -294,6 +288,7 @@ fn exec_on_a_terminal(fixture: Fixture) -> Outcome {
     fixture.clean("t")
 }
 
+#[e2e(with = Fixture::run_test)]
 fn a_task_with_a_terminal(fixture: Fixture) -> Outcome {
     let mut launch = fixture.image("t", shell("tty; echo out; echo err >&2; exit 6"))?;
     launch.assignment.spec.tty = true;

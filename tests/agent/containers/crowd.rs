@@ -1,17 +1,17 @@
 //! Starts and stops many containers concurrently. Timings are printed but not asserted.
 
-use crate::Case;
-use crate::fixture::{Fixture, Outcome, expect, text};
+use super::fixture::Fixture;
+use crate::agent::{Outcome, expect, text};
+use bramble_tests::e2e;
 use std::time::Instant;
-
-pub const CASES: &[Case] = &[Case { name: "many_containers_start_and_stop", run: crowd }];
 
 /// Number of containers, unless [`COUNT_VARIABLE`] overrides it. An emulated host needs minutes to
 /// start this many containers.
 const CONTAINERS: usize = 40;
 const COUNT_VARIABLE: &str = "BRAMBLE_TEST_CROWD";
 
-fn crowd(fixture: Fixture) -> Outcome {
+#[e2e(with = Fixture::run_test)]
+fn many_containers_start_and_stop(fixture: Fixture) -> Outcome {
     let crowd = match std::env::var(COUNT_VARIABLE) {
         Ok(count) => {
             count.parse().map_err(|_| format!("{COUNT_VARIABLE} is not a number: {count:?}"))?

@@ -1,0 +1,100 @@
+//! Starts the longest tests first, and as many at once as the slots allow.
+
+use super::job::{Job, Kind};
+use super::options::{Options, cpus};
+use super::sandbox::{Outcome, Sandbox, is_interrupted};
+use anyhow::Result;
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Tests that share a number of slots.
+struct Queue<'a> {
+    waiting: VecDeque<&'a Job>,
+    slots: usize,
+    free: usize,
+}
+
+impl<'a> Queue<'a> {
+    fn new(mut jobs: Vec<&'a Job>, slots: usize) -> Self {
+        jobs.sort_by_key(|job| Reverse((job.seconds, job.slots)));
+        Self { waiting: jobs.into(), slots, free: slots }
+    }
+
+    /// A test that asks for more slots than there are runs alone.
+    fn cost(&self, job: &Job) -> usize {
+        job.slots.min(self.slots)
+    }
+
+    /// Takes the next test if it fits. Cheaper tests do not overtake it, so it cannot starve.
+    fn take(&mut self) -> Option<&'a Job> {
+        self.free = self.free.checked_sub(self.cost(self.waiting.front()?))?;
+        self.waiting.pop_front()
+    }
+
+    fn release(&mut self, job: &Job) {
+        self.free += self.cost(job);
+    }
+}
+
+/// Runs the tests, and passes each outcome to `record`. After an interrupt, it starts no more.
+pub fn run(
+    jobs: Vec<&Job>,
+    options: &Options,
+    mut record: impl FnMut(&Job, Outcome),
+) -> Result<()> {
+    let (simulations, others): (Vec<&Job>, _) =
+        jobs.into_iter().partition(|job| job.kind == Kind::Simulation);
+    let one_per_cpu = simulations.first().map_or(0, |job| job.slots) * cpus();
+    let mut queues = [Queue::new(others, options.slots()), Queue::new(simulations, one_per_cpu)];
+    let mut running: Vec<(usize, &Job, Sandbox)> = Vec::new();
+    loop {
+        for (index, queue) in queues.iter_mut().enumerate().filter(|_| !is_interrupted()) {
+            while let Some(job) = queue.take() {
+                running.push((index, job, Sandbox::start(job)?));
+            }
+        }
+        if running.is_empty() {
+            return Ok(());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+        for at in (0..running.len()).rev() {
+            if let Some(outcome) = running[at].2.poll(Duration::from_secs(options.timeout))? {
+                let (index, job, _) = running.swap_remove(at);
+                queues[index].release(job);
+                record(job, outcome);
+            }
+        }
+    }
+}
+
+/// Starts a busy loop for each CPU, which runs until the process exits.
+pub fn occupy_all_cpus() {
+    for _ in 0..cpus() {
+        std::thread::spawn(|| {
+            loop {
+                std::hint::spin_loop();
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_tests_start_first_and_an_oversized_test_runs_alone() {
+        let job = |name, slots, seconds| Job { slots, seconds, ..Job::shell(name, "") };
+        let jobs = [job("short", 1, 1), job("oversized", 99, 30), job("long", 3, 60)];
+        let mut queue = Queue::new(jobs.iter().collect(), 4);
+        for expected in ["long", "oversized", "short"] {
+            let started = queue.take().unwrap();
+            assert_eq!(started.name, expected);
+            assert!(queue.take().is_none(), "a test started beside {expected}");
+            queue.release(started);
+        }
+    }
+}
