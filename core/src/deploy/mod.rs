@@ -10,6 +10,7 @@ mod global;
 mod instance_sets;
 mod layers;
 mod migration;
+mod overlap;
 mod plan;
 mod progress;
 mod rebalance;

@@ -41,6 +41,11 @@ pub(super) fn moves(record: &AppRecord, rollout: &Rollout, sets: &InstanceSets<'
     Moves { add, add_stable, stop, ..Moves::default() }
 }
 
+/// Returns whether a rollout may run more instances than either version has on its own.
+pub(super) fn allows_surge(app: &App, rollout: &Rollout) -> bool {
+    bounds(app, rollout).max_capacity > app.instances.max(rollout.stable_instances)
+}
+
 /// Returns the bounds for the larger of the old and new instance counts, because a change that also
 /// scales the app down does so only after promotion.
 fn bounds(app: &App, rollout: &Rollout) -> Bounds {

@@ -289,6 +289,10 @@ impl State {
         });
         let apps: BTreeSet<&AppId> = waiting.iter().map(|(i, _)| &i.app_id).collect();
         let placements = self.places_of(&apps);
+        let across_versions: BTreeMap<&AppId, Vec<TaskPlacement>> = apps
+            .iter()
+            .filter_map(|id| Some((*id, self.places_across_versions(id, self.instances_of(id))?)))
+            .collect();
         let ineligible: BTreeMap<&AppId, BTreeMap<AgentId, Ineligibility>> =
             apps.iter().map(|id| (*id, self.ineligible_agents(id))).collect();
         let avoided: BTreeMap<&AppId, BTreeMap<AgentId, u32>> =
@@ -321,6 +325,7 @@ impl State {
                     .filter(|(version, _)| same_config(&instance.app_id, *version, app.version))
                     .map(|(_, placement)| placement.clone())
                     .collect(),
+                placed_across_versions: across_versions.get(&instance.app_id).cloned(),
             })
             .collect()
     }
@@ -331,6 +336,7 @@ impl State {
     /// Callers exclude tasks of other configurations, as Marathon does; otherwise an app that is
     /// `UNIQUE` per host could never be updated on a single-node cluster. Migrating tasks are
     /// excluded for the same reason: their replacements may need their slot in a constraint group.
+    /// [`State::places_across_versions`] covers updates that need no extra slot.
     fn places_of<'a>(
         &'a self,
         apps: &BTreeSet<&'a AppId>,

@@ -183,6 +183,7 @@ fn extra_demand<'a>(state: &'a State, app: &'a App, excluded: Option<&InstanceId
         app,
         reservation: None,
         placed: tasks.into_iter().map(|task| state.place_of(task)).collect(),
+        placed_across_versions: None,
         missing_secrets: state.missing_secrets(app),
         ineligible,
         avoided: BTreeMap::new(),

@@ -61,11 +61,12 @@ fn simulate(
     let without_offer = without_offer.cloned().collect();
     let mut forecast = Forecast { without_offer, desired, ..Forecast::default() };
     return_resources(&mut offers, &replaced);
-    // Like the scheduler, consider only tasks of this configuration for constraints.
+    // Constraints count the same tasks as in the scheduler.
     let is_misplaced = |i: &Instance| i.task.as_ref().is_some_and(|task| task.misplaced.is_some());
     let current = retained.iter().copied().filter(|i| state.is_current(i) && !is_misplaced(i));
     let current: Vec<&Instance> = current.collect();
     let placed = task_placements(state, &current);
+    let across_versions = state.places_across_versions(&app.id, retained.iter().copied());
     let mut reservations = unused_reservations(state, app, &retained);
     let (missing, ineligible) = (state.missing_secrets(app), state.ineligible_agents(&app.id));
     let mut demands: Vec<Demand<'_>> = (0..forecast.desired.min(INSTANCES_CONSIDERED_MAX))
@@ -74,6 +75,7 @@ fn simulate(
             app,
             reservation: reservations.next(),
             placed: placed.clone(),
+            placed_across_versions: across_versions.clone(),
             missing_secrets: missing.clone(),
             ineligible: ineligible.clone(),
             avoided: BTreeMap::new(),

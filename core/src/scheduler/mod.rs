@@ -85,7 +85,8 @@ impl OpenOffer<'_> {
 /// Chooses an agent for each demand. It prefers agents on which the app has not failed, then those
 /// with the fewest tasks of the app, then those with the most free resources.
 ///
-/// All demands for the same configuration of an app are assumed to have the same `placed`.
+/// All demands for the same configuration of an app are assumed to have the same `placed`, and all
+/// demands of an app that have `placed_across_versions` the same value there.
 pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Placement {
     place_batch(offers, demands, policy, usize::MAX)
 }
@@ -120,6 +121,7 @@ pub fn place_batch(
         })
         .collect();
     let mut tallies: BTreeMap<(&AppId, Time), Tally> = BTreeMap::new();
+    let mut across_versions: BTreeMap<&AppId, Tally> = BTreeMap::new();
     let mut rules = Rules::default();
     let mut placement = Placement::default();
     for demand in demands {
@@ -129,11 +131,20 @@ pub fn place_batch(
         let tally = tallies
             .entry((&demand.app.id, demand.app.last_config_change))
             .or_insert_with(|| Tally::of(demand.placed.iter()));
-        match choose(&open_offers, demand, tally, &mut rules) {
+        let limited = match &demand.placed_across_versions {
+            Some(placed) => {
+                &*across_versions.entry(&demand.app.id).or_insert_with(|| Tally::of(placed.iter()))
+            }
+            None => &*tally,
+        };
+        match choose(&open_offers, demand, Tallies { same_config: tally, limited }, &mut rules) {
             Ok(index) => {
                 let chosen = &mut open_offers[index];
                 chosen.free = chosen.free.minus(&demand.need());
                 tally.add(&chosen.offer.hostname, &chosen.offer.attributes);
+                if let Some(tally) = across_versions.get_mut(&demand.app.id) {
+                    tally.add(&chosen.offer.hostname, &chosen.offer.attributes);
+                }
                 placement.decisions.push(InstancePlacement {
                     instance_id: demand.instance_id.clone(),
                     agent_id: chosen.offer.agent_id.clone(),
@@ -160,12 +171,20 @@ pub fn of_reachable_agents(state: &State, mut offers: Vec<Offer>) -> Vec<Offer> 
     offers
 }
 
+/// The tasks that a demand's constraints are evaluated against.
+#[derive(Clone, Copy)]
+struct Tallies<'a> {
+    same_config: &'a Tally,
+    /// The tasks that count for `UNIQUE` and `MAX_PER`.
+    limited: &'a Tally,
+}
+
 type OfferRejections = Vec<(AgentId, Vec<Reason>)>;
 
 fn choose(
     open_offers: &[OpenOffer<'_>],
     demand: &Demand<'_>,
-    tally: &Tally,
+    tallies: Tallies<'_>,
     rules: &mut Rules,
 ) -> Result<usize, OfferRejections> {
     let max_free = open_offers.iter().fold(Resources::default(), |max_free, o| Resources {
@@ -183,11 +202,12 @@ fn choose(
         if !is_better((None, 0, score, id)) {
             continue;
         }
-        let key = (demand.avoided.get(id), tally.tasks_on(&offer.hostname), score, id);
+        let key =
+            (demand.avoided.get(id), tallies.same_config.tasks_on(&offer.hostname), score, id);
         if !is_better(key) {
             continue;
         }
-        match rejection_reasons(candidate, demand, tally, rules) {
+        match rejection_reasons(candidate, demand, tallies, rules) {
             reasons if reasons.is_empty() => best = Some((key, index)),
             reasons if best.is_none() => rejections.push((id.clone(), reasons)),
             _ => {}
@@ -231,7 +251,7 @@ fn free_score(free: &Resources, max_free: &Resources) -> u128 {
 fn rejection_reasons(
     candidate: &OpenOffer<'_>,
     demand: &Demand<'_>,
-    tally: &Tally,
+    tallies: Tallies<'_>,
     rules: &mut Rules,
 ) -> Vec<Reason> {
     let app = demand.app;
@@ -244,6 +264,8 @@ fn rejection_reasons(
     }
     let host = Host { name: &candidate.offer.hostname, attributes: &candidate.offer.attributes };
     for constraint in &app.constraints {
+        let is_limit = constraint.operator.limits_task_count();
+        let tally = if is_limit { tallies.limited } else { tallies.same_config };
         if !rules.is_satisfied(constraint, host, tally) {
             reasons.push(Reason::UnfulfilledConstraint { rule: constraint::text(constraint) });
         }

@@ -246,6 +246,7 @@ fn demands(apps: &[&'static App]) -> Vec<Demand<'static>> {
         app,
         reservation: None,
         placed: vec![],
+        placed_across_versions: None,
         missing_secrets: vec![],
         ineligible: <_>::default(),
         avoided: <_>::default(),

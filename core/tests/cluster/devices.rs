@@ -183,6 +183,7 @@ proptest! {
             app,
             reservation: None,
             placed: vec![],
+            placed_across_versions: None,
             missing_secrets: vec![],
             ineligible: <_>::default(),
             avoided: <_>::default(),

@@ -13,6 +13,7 @@ mod history;
 mod instances;
 mod jobs;
 mod networks;
+mod overlap;
 mod pods;
 mod rebalance;
 mod resident;

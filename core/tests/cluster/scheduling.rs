@@ -163,6 +163,7 @@ proptest! {
                 app: &apps[*app],
                 reservation: None,
                 placed: if *app == 0 { existing.clone() } else { vec![] },
+                placed_across_versions: None,
                 missing_secrets: vec![],
                 ineligible: <_>::default(),
                 avoided: <_>::default(),
@@ -216,7 +217,7 @@ proptest! {
     }
 }
 
-/// Marathon compares only with tasks of the same configuration; without that a rolling change would
+/// An update with extra instances counts only tasks of the same configuration; otherwise it would
 /// wait forever on a cluster with only one host.
 #[test]
 fn an_app_with_a_unique_constraint_can_be_updated_on_one_host() {

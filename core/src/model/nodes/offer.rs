@@ -81,6 +81,9 @@ pub struct Demand<'a> {
     pub reservation: Option<&'a Reservation>,
     /// The agents of the app's well-placed tasks with the same configuration, in placement order.
     pub placed: Vec<TaskPlacement>,
+    /// The agents of the app's tasks of all configurations. If set, `UNIQUE` and `MAX_PER` count
+    /// these instead of `placed`.
+    pub placed_across_versions: Option<Vec<TaskPlacement>>,
     /// The names of secrets that the app needs but that do not exist.
     pub missing_secrets: Vec<String>,
     /// Agents that are ineligible for this app even if they have free capacity.

@@ -109,6 +109,13 @@ pub enum Operator {
     Is,
 }
 
+impl Operator {
+    /// Returns whether the operator caps the number of tasks per attribute value.
+    pub(crate) fn limits_task_count(self) -> bool {
+        matches!(self, Operator::Unique | Operator::MaxPer)
+    }
+}
+
 /// A file to fetch into the sandbox before the task starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {

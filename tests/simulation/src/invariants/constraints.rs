@@ -18,8 +18,7 @@ impl Invariant for Constraints {
     }
 }
 
-/// Only tasks with the same configuration of an app are compared, as in Marathon: a task and its
-/// replacement may run on the same agent.
+/// The simulated apps allow no extra instances during an update, so `UNIQUE` holds across versions.
 fn check_constraints(state: &State) -> Result<(), String> {
     let mut occupied = BTreeSet::new();
     for instance in state.instances.values() {
@@ -28,8 +27,7 @@ fn check_constraints(state: &State) -> Result<(), String> {
         };
         match Kind::of(instance.app_id.as_str()) {
             Some(Kind::Spread) => {
-                let app = state.assigned_app(instance).map(|app| app.last_config_change);
-                if !occupied.insert((&instance.app_id, app, &task.agent_id)) {
+                if !occupied.insert((&instance.app_id, &task.agent_id)) {
                     return Err(format!("{} is twice on {}", instance.app_id, task.agent_id));
                 }
             }
