@@ -8,7 +8,10 @@ use super::local_access::LocalClient;
 use http::header::{HOST, ORIGIN, UPGRADE};
 use http::{HeaderMap, Method};
 use nix::ifaddrs::getifaddrs;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+/// The headers that HTTP proxies add, besides `X-Forwarded-*`.
+const PROXY_HEADERS: [&str; 3] = ["Forwarded", "Via", "X-Real-IP"];
 
 /// Where a request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,16 +23,49 @@ pub(crate) enum Peer {
     External(SocketAddr),
     /// A local client that is not an administrator of this host.
     UntrustedLocal(SocketAddr, LocalClient),
+    /// An unknown client whose request a local process has passed on.
+    Proxied(SocketAddr, ProxyEvidence),
+}
+
+/// The reason to assume that a local process did not make a request on its own behalf.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProxyEvidence {
+    /// The request has this header, which proxies add.
+    Header(&'static str),
+    /// The client did not address the loopback interface. This also covers a web page whose DNS
+    /// name has been pointed at 127.0.0.1 (DNS rebinding).
+    Host,
 }
 
 impl Peer {
+    /// Returns the peer of one request on a connection from `self`. The owner of a local connection
+    /// says nothing about the clients for which it proxies, so their requests do not inherit its
+    /// identity.
+    pub(crate) fn for_request(self, headers: &HeaderMap) -> Peer {
+        let header = || proxy_header(headers).map(ProxyEvidence::Header);
+        let (address, evidence) = match self {
+            // The socket has no host name, so its clients send an arbitrary one.
+            Peer::Unix => ((Ipv4Addr::LOCALHOST, 0).into(), header()),
+            Peer::Tcp(address) | Peer::UntrustedLocal(address, _)
+                if address.ip().to_canonical().is_loopback() =>
+            {
+                let mut hosts = headers.get_all(HOST).iter();
+                let is_direct = hosts.all(|host| host.to_str().is_ok_and(is_loopback_host));
+                (address, header().or((!is_direct).then_some(ProxyEvidence::Host)))
+            }
+            _ => return self,
+        };
+        evidence.map_or(self, |evidence| Peer::Proxied(address, evidence))
+    }
+
     /// Returns the client's address, or `None` for the local socket.
     pub(crate) fn address(self) -> Option<IpAddr> {
         match self {
             Peer::Unix => None,
-            Peer::Tcp(address) | Peer::External(address) | Peer::UntrustedLocal(address, _) => {
-                Some(address.ip().to_canonical())
-            }
+            Peer::Tcp(address)
+            | Peer::External(address)
+            | Peer::UntrustedLocal(address, _)
+            | Peer::Proxied(address, _) => Some(address.ip().to_canonical()),
         }
     }
 
@@ -37,7 +73,7 @@ impl Peer {
     pub(crate) fn is_local(self) -> bool {
         match self {
             Peer::Unix => true,
-            Peer::External(_) | Peer::UntrustedLocal(..) => false,
+            Peer::External(_) | Peer::UntrustedLocal(..) | Peer::Proxied(..) => false,
             // Another node may forward the address as ::ffff:127.0.0.1.
             Peer::Tcp(address) => address.ip().to_canonical().is_loopback(),
         }
@@ -67,8 +103,8 @@ pub(crate) fn own_addresses() -> Vec<Ipv6Addr> {
 /// which the caller verifies afterwards.
 ///
 /// # Errors
-/// 401 for other hosts without credentials, unless `open_api` is set; 403 for cross-site browser
-/// requests.
+/// 401 for untrusted clients without credentials, unless `open_api` is set; 403 for cross-site
+/// browser requests.
 pub(crate) fn check(
     peer: Peer,
     method: &Method,
@@ -85,7 +121,11 @@ pub(crate) fn check(
         Peer::UntrustedLocal(_, client) if !allows_remote => {
             return Err(ApiError::UntrustedLocal { who: client });
         }
-        Peer::Tcp(address) | Peer::External(address) | Peer::UntrustedLocal(address, _) => address,
+        Peer::Proxied(_, evidence) if !allows_remote => return Err(ApiError::Proxied { evidence }),
+        Peer::Tcp(address)
+        | Peer::External(address)
+        | Peer::UntrustedLocal(address, _)
+        | Peer::Proxied(address, _) => address,
     };
     if !allows_remote && !peer.is_local() {
         return Err(ApiError::AccessDenied { peer: address.ip() });
@@ -96,9 +136,6 @@ pub(crate) fn check(
         if host.is_none_or(|host| !same_host(origin, host)) {
             return Err(ApiError::ForeignOrigin { origin: origin.to_string() });
         }
-    }
-    if let Some(host) = host.filter(|host| !allows_remote && could_be_rebound(host)) {
-        return Err(ApiError::ForeignHost { host: host.to_string() });
     }
     Ok(())
 }
@@ -118,20 +155,27 @@ fn same_host(origin: &str, host: &str) -> bool {
         .is_some_and(|authority| authority.eq_ignore_ascii_case(host))
 }
 
-/// Returns whether `host` is a public DNS name that an attacker could own and point at 127.0.0.1
-/// (DNS rebinding). IP addresses, single-label names, and local and cluster domains are safe.
-fn could_be_rebound(host: &str) -> bool {
-    if host.starts_with('[') {
-        return false;
+/// Returns the name of a header that shows that a request has passed through an HTTP proxy.
+fn proxy_header(headers: &HeaderMap) -> Option<&'static str> {
+    headers.keys().find_map(|name| match name.as_str() {
+        name if name.starts_with("x-forwarded-") => Some("X-Forwarded-*"),
+        name => PROXY_HEADERS.into_iter().find(|known| known.eq_ignore_ascii_case(name)),
+    })
+}
+
+/// Returns whether the value of a `Host` header means the client's own host, whatever DNS says.
+fn is_loopback_host(host: &str) -> bool {
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    let name = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
+    if let Ok(ip) = name.parse::<IpAddr>() {
+        // Linux routes a connection to the unspecified address over the loopback interface.
+        return ip.to_canonical().is_loopback() || ip.is_unspecified();
     }
-    let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-    let name = name.trim_end_matches('.').to_ascii_lowercase();
-    if name.parse::<IpAddr>().is_ok() || !name.contains('.') {
-        return false;
-    }
-    ![".localhost", ".local", ".mesos", ".internal", ".lan", ".home.arpa"]
-        .iter()
-        .any(|suffix| name.ends_with(suffix))
+    let top_level = name.trim_end_matches('.').rsplit('.').next();
+    top_level.is_some_and(|label| label.eq_ignore_ascii_case("localhost"))
 }
 
 #[cfg(test)]
@@ -159,10 +203,10 @@ mod tests {
                 headers.insert(name, HeaderValue::from_str(value).unwrap());
             }
         }
-        match check(peer, method, &headers, open_api, false) {
+        match check(peer.for_request(&headers), method, &headers, open_api, false) {
             Ok(()) => "ok",
-            Err(ApiError::AccessDenied { .. }) => "401",
-            Err(ApiError::ForeignOrigin { .. } | ApiError::ForeignHost { .. }) => "403",
+            Err(ApiError::AccessDenied { .. } | ApiError::Proxied { .. }) => "401",
+            Err(ApiError::ForeignOrigin { .. }) => "403",
             Err(other) => panic!("{other}"),
         }
     }
@@ -189,8 +233,8 @@ mod tests {
             // Reads need no Origin check: the browser hides the response from the page.
             (LOCAL_PEER, Method::GET, "http://evil.example", "localhost:8080", false, "ok"),
             // A DNS name that an attacker has pointed at this host.
-            (LOCAL_PEER, Method::GET, "", "evil.example:8080", false, "403"),
-            (LOCAL_PEER, Method::POST, "http://evil.example", "evil.example", false, "403"),
+            (LOCAL_PEER, Method::GET, "", "evil.example:8080", false, "401"),
+            (LOCAL_PEER, Method::POST, "http://evil.example", "evil.example", false, "401"),
             (LOCAL_PEER, Method::GET, "", "evil.example:8080", true, "ok"),
         ];
         for (peer, method, origin, host, open_api, expected) in rows {
@@ -232,13 +276,32 @@ mod tests {
     }
 
     #[test]
-    fn only_public_names_could_be_rebound() {
-        for host in ["HOST:8080", "10.0.0.1", "[::1]:8080", "pi.local", "leader.mesos:80", "a.lan"]
-        {
-            assert!(!could_be_rebound(host), "{host}");
+    fn only_names_that_need_no_dns_are_loopback_hosts() {
+        let names = ["localhost", "LocalHost.:8080", "ui.localhost:80"];
+        let addresses = ["127.0.0.1:8080", "127.0.1.1", "[::1]", "[::1]:8080", "0.0.0.0:8080"];
+        for host in names.into_iter().chain(addresses) {
+            assert!(is_loopback_host(host), "{host}");
         }
-        for host in ["evil.example", "evil.example.:80", "localhost.evil.example"] {
-            assert!(could_be_rebound(host), "{host}");
+        let names = ["", "pi-1:8080", "pi.local", "bramble.lan:9080", "leader.mesos"];
+        let lookalikes = ["localhost.example", "notlocalhost", "127.0.0.1.example:80"];
+        for host in names.into_iter().chain(lookalikes).chain(["10.0.0.1", "[fd00::1]:8080"]) {
+            assert!(!is_loopback_host(host), "{host}");
         }
+    }
+
+    #[test]
+    fn a_task_does_not_lend_its_identity_to_the_clients_that_it_proxies() {
+        let address = LOCAL_PEER.parse().unwrap();
+        let task = Peer::UntrustedLocal(address, LocalClient::Task);
+        let mut headers = HeaderMap::new();
+        assert_eq!(task.for_request(&headers), task);
+        headers.insert("via", HeaderValue::from_static("1.1 Caddy"));
+        assert_eq!(
+            task.for_request(&headers),
+            Peer::Proxied(address, ProxyEvidence::Header("Via"))
+        );
+        // A remote client keeps its own address for rate limits and events.
+        let remote = Peer::Tcp(REMOTE_PEER.parse().unwrap());
+        assert_eq!(remote.for_request(&headers), remote);
     }
 }

@@ -121,11 +121,11 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
             guest(&shared, peer, (method, headers), &connection).await?
         }
         None => match login::authenticate(&shared, peer, method, headers).await {
-            Err(ApiError::AccessDenied { .. } | ApiError::UntrustedLocal { .. })
-                if admits_guests =>
-            {
-                guest(&shared, peer, (method, headers), &connection).await?
-            }
+            Err(
+                ApiError::AccessDenied { .. }
+                | ApiError::UntrustedLocal { .. }
+                | ApiError::Proxied { .. },
+            ) if admits_guests => guest(&shared, peer, (method, headers), &connection).await?,
             Err(error) if error.status() == StatusCode::UNAUTHORIZED && from_web_ui => {
                 let mut response = error.reply();
                 // The browser would show its own login dialog and cache those credentials

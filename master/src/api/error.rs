@@ -3,6 +3,7 @@
 //!
 //! Messages that start with an upper-case letter are Marathon's own, or follow its style.
 
+use super::access::ProxyEvidence;
 use super::local_access::LocalClient;
 use super::relay::NOT_LEADER_HEADER;
 use super::transport::reply::{self, Reply};
@@ -141,6 +142,13 @@ pub(crate) enum ApiError {
     )]
     UntrustedLocal { who: LocalClient },
     #[error(
+        "this request must authenticate because {}, so it may come from another host through a \
+         proxy. Send a user's password or token (create a user with `bramble user add`), or \
+         connect to localhost on the node without a proxy",
+        describe_proxy_evidence(*evidence)
+    )]
+    Proxied { evidence: ProxyEvidence },
+    #[error(
         "requests from {peer} are not allowed: over IPv6, open-api only admits this host's \
          own networks unless http is also set ([::]:8080 admits everyone)"
     )]
@@ -181,12 +189,6 @@ pub(crate) enum ApiError {
     NodeOnly,
     #[error("cross-origin changes from {origin} are not allowed")]
     ForeignOrigin { origin: String },
-    #[error(
-        "the host name {host} is not allowed on 127.0.0.1: use localhost or the local \
-         socket, or {}",
-        turn_on("open-api")
-    )]
-    ForeignHost { host: String },
     #[error("too many concurrent requests. Try again")]
     TooManyRequests,
     #[error("too many open log, exec and image streams. Try again after one closes")]
@@ -274,6 +276,7 @@ impl ApiError {
             E::UpgradeNeeded(_) => StatusCode::UPGRADE_REQUIRED,
             E::AccessDenied { .. }
             | E::UntrustedLocal { .. }
+            | E::Proxied { .. }
             | E::FrameworkUnauthenticated
             | E::ExternalNetwork { .. }
             | E::InvalidCredentials => StatusCode::UNAUTHORIZED,
@@ -284,8 +287,7 @@ impl ApiError {
             | E::Forbidden(_)
             | E::NodeOnly
             | E::SocketOnly
-            | E::ForeignOrigin { .. }
-            | E::ForeignHost { .. } => StatusCode::FORBIDDEN,
+            | E::ForeignOrigin { .. } => StatusCode::FORBIDDEN,
             E::UsersUnsupported
             | E::UpgradeFirst(_)
             | E::HasUsers
@@ -360,6 +362,7 @@ impl ApiError {
             }
             ApiError::AccessDenied { .. }
             | ApiError::UntrustedLocal { .. }
+            | ApiError::Proxied { .. }
             | ApiError::FrameworkUnauthenticated
             | ApiError::InvalidCredentials => {
                 let challenge =
@@ -500,6 +503,13 @@ fn describe_local_client(client: LocalClient) -> String {
         LocalClient::Task => "a task".into(),
         LocalClient::User(uid) => format!("local user {uid}"),
         LocalClient::Trusted | LocalClient::Unknown => "a process that has exited".into(),
+    }
+}
+
+fn describe_proxy_evidence(evidence: ProxyEvidence) -> String {
+    match evidence {
+        ProxyEvidence::Header(name) => format!("it has the header {name}"),
+        ProxyEvidence::Host => "its Host header is not localhost or a loopback address".into(),
     }
 }
 

@@ -68,6 +68,7 @@ async fn read(call: &RequestContext, body: Body) -> Result<Value, ApiError> {
 pub(super) fn denied(call: &RequestContext) -> ApiError {
     match call.peer {
         Peer::UntrustedLocal(_, who) => ApiError::UntrustedLocal { who },
+        Peer::Proxied(_, evidence) => ApiError::Proxied { evidence },
         peer => {
             ApiError::AccessDenied { peer: peer.address().unwrap_or(Ipv4Addr::LOCALHOST.into()) }
         }

@@ -93,7 +93,7 @@ pub(crate) fn request(
         Peer::Unix => "unix".to_string(),
         Peer::Tcp(address) | Peer::External(address) => address.to_string(),
         // Send an unspecified address, because a loopback address would be trusted.
-        Peer::UntrustedLocal(address, _) => {
+        Peer::UntrustedLocal(address, _) | Peer::Proxied(address, _) => {
             SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port()).to_string()
         }
     };

@@ -24,7 +24,7 @@ use crate::store::Store;
 use crate::vault::Vault;
 use bramble_core::command::{Command, Entry, Requester};
 use bramble_core::model::{AppId, NodeId, State};
-use bramble_net::{CloseReason, NodeKey};
+use bramble_net::{CloseReason, HttpsCa, NodeKey, web_server_with};
 use client::{Client, TestResponse};
 use fake_masters::FakeMasters;
 use members::MembershipFixture;
@@ -127,6 +127,9 @@ pub(crate) struct Setup {
     pub(crate) allow_origins: Vec<String>,
     pub(crate) artifact_store: bool,
     pub(crate) follows: bool,
+    /// The node has a certificate for HTTPS.
+    pub(crate) https: bool,
+    pub(crate) open_api: bool,
     /// Overrides the default node name.
     pub(crate) name: Option<&'static str>,
     /// The tasks as the node's agent reports them.
@@ -173,7 +176,7 @@ impl Node {
             additional_http: Vec::new(),
             http: "127.0.0.1:0".parse().unwrap(),
             socket: directory.path().join("bramble.sock"),
-            open_api: false,
+            open_api: setup.open_api,
             open_to_external: false,
             local_access: super::LocalAccess { owner: None, tasks: "/none".into() },
             hostname: setup.name.unwrap_or("node1").into(),
@@ -211,6 +214,11 @@ impl Node {
         let vault = Arc::new(Vault::new(&key, store.clone(), memory.clone()));
         let members = MembershipFixture::new(&key, &store, memory.clone(), &vault, !setup.follows);
         let dismissal = watch::Sender::new(None);
+        let tls = setup.https.then(|| {
+            let issued = HttpsCa::open(&HttpsCa::generate("test").unwrap())
+                .and_then(|ca| ca.issue_for_api(&["node1".to_string()], 0));
+            web_server_with(issued.unwrap().expose()).unwrap()
+        });
         let api = Api {
             node_id: NodeId::new("0a".repeat(32)),
             store: store.clone(),
@@ -222,7 +230,7 @@ impl Node {
             events: hub.clone(),
             vault,
             certificates: None,
-            tls: Arc::new(|| None),
+            tls: Arc::new(move || tls.clone()),
             token: Arc::new(|| Some("BRAMBLE-1-aa-bb".into())),
             masters: masters.clone(),
             gate: masters.clone(),

@@ -17,7 +17,7 @@ const NGINX_REPLY: &str = r#"{"id":"/nginx","cmd":null,"args":null,"user":null,"
 async fn raw(node: &Node, body: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(node.http).await.unwrap();
     let request = format!(
-        "POST /v2/apps HTTP/1.1\r\nHost: HOST:8080\r\nContent-Type: application/json\r\n\
+        "POST /v2/apps HTTP/1.1\r\nHost: localhost:8080\r\nContent-Type: application/json\r\n\
          Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
         body.len()
     );
@@ -43,7 +43,7 @@ async fn the_golden_requests_get_the_golden_replies() {
         let lines: Vec<&str> = head.split("\r\n").collect();
         assert_eq!(lines[0], "HTTP/1.1 201 Created");
         for line in [
-            format!("Location: http://HOST:8080/v2/apps/{path}"),
+            format!("Location: http://localhost:8080/v2/apps/{path}"),
             "Content-Type: application/json".to_string(),
             format!("Content-Length: {}", body.len()),
         ] {

@@ -117,7 +117,7 @@ async fn a_body_of_100_mb_gets_a_413_response() {
     }
     let mut stream = tokio::net::TcpStream::connect(node.http).await.unwrap();
     let head = format!(
-        "POST /v2/apps HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\
+        "POST /v2/apps HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\
          Expect: 100-continue\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).await.unwrap();
@@ -153,7 +153,8 @@ async fn too_many_concurrent_requests_are_rejected() {
 async fn a_truncated_body_changes_nothing() {
     let node = Node::start().await;
     let mut stream = tokio::net::TcpStream::connect(node.http).await.unwrap();
-    let head = "POST /v2/apps HTTP/1.1\r\nHost: x\r\nContent-Length: 50\r\n\r\n{\"id\":\"a\",";
+    let head =
+        "POST /v2/apps HTTP/1.1\r\nHost: localhost\r\nContent-Length: 50\r\n\r\n{\"id\":\"a\",";
     stream.write_all(head.as_bytes()).await.unwrap();
     stream.shutdown().await.unwrap();
     let mut rest = Vec::new();

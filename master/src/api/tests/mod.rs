@@ -12,6 +12,7 @@ mod network_permissions;
 mod network_settings;
 mod networks;
 mod pods;
+mod proxies;
 mod relay;
 mod resident;
 mod revocation;

@@ -259,7 +259,8 @@ async fn a_bad_archive_is_rejected_during_the_upload() {
 async fn a_truncated_archive_is_detected() {
     let node = node().await;
     let mut client = tokio::net::TcpStream::connect(node.http).await.unwrap();
-    let begin = "POST /v1/bramble/images HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\ntar";
+    let begin =
+        "POST /v1/bramble/images HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\ntar";
     client.write_all(begin.as_bytes()).await.unwrap();
     assert_eq!(node.agents.upload().await, Upload::Begun);
     drop(client);

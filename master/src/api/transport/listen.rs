@@ -216,7 +216,12 @@ impl Source {
             Source::Client(peer) | Source::Secure(peer) => {
                 relay::strip_internal_headers(headers);
                 let secure = matches!(self, Source::Secure(_));
-                Some(Origin { peer, user: None, forward_target: None, secure })
+                Some(Origin {
+                    peer: peer.for_request(headers),
+                    user: None,
+                    forward_target: None,
+                    secure,
+                })
             }
             Source::Node => relay::origin(headers),
         }

@@ -1,6 +1,7 @@
 //! Web UI login: the form, the first user of a new cluster, and the session cookie.
 
 use super::{language, page};
+use crate::api::access::{Peer, ProxyEvidence};
 use crate::api::call::{RequestContext, Shared};
 use crate::api::change;
 use crate::api::error::ApiError;
@@ -53,6 +54,12 @@ pub(crate) fn redirect_to_https(
     let is_remote_plaintext =
         !origin.secure && origin.forward_target.is_none() && !origin.peer.is_local();
     if !is_remote_plaintext || shared.open_api || !is_page_request(request) {
+        return None;
+    }
+    // An HTTP proxy terminates TLS itself, so a redirect would loop or name a port without TLS.
+    if matches!(origin.peer, Peer::Proxied(_, ProxyEvidence::Header(_)))
+        || request.headers().get("x-forwarded-proto").is_some_and(|scheme| scheme == "https")
+    {
         return None;
     }
     let has_users = || shared.api.store.read(|state| !state.users.is_empty());

@@ -13,10 +13,14 @@ use std::sync::atomic::Ordering;
 #[tokio::test]
 async fn a_follower_forwards_requests_to_the_leader() {
     let Pair { leader, follower } = Pair::start().await;
-    let headers = [JSON, ("Host", "pi-2:8080")];
+    let headers = [JSON, ("Host", "127.0.0.2:8080")];
     let created = follower.tcp().await.request("POST", "/v2/apps", &headers, APP).await;
     assert_eq!(created.status, 201, "{}", created.text);
-    assert_eq!(created.header("location"), "http://pi-2:8080/v2/apps/a", "uses the client's Host");
+    assert_eq!(
+        created.header("location"),
+        "http://127.0.0.2:8080/v2/apps/a",
+        "uses the client's Host"
+    );
     let leader_url = format!("http://leader:{}", leader.http.port());
     assert_eq!(created.header("x-marathon-leader"), leader_url);
     assert_eq!(created.header("x-marathon-via"), format!("1.1 follower:{}", follower.http.port()));

@@ -36,7 +36,8 @@ async fn an_archive_arrives_complete_or_is_detected_as_truncated() {
     assert_eq!(leader.agents.upload().await, Upload::Whole(32 << 20));
 
     let mut client = tokio::net::TcpStream::connect(follower.http).await.unwrap();
-    let begin = "POST /v1/bramble/images HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\ntar";
+    let begin =
+        "POST /v1/bramble/images HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\ntar";
     client.write_all(begin.as_bytes()).await.unwrap();
     assert_eq!(leader.agents.upload().await, Upload::Begun);
     drop(client);
