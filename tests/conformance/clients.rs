@@ -74,3 +74,16 @@ fn a_remote_client_uses_basic_auth() {
     assert!(added.status.success(), "{added:?}");
     client.run_at(&node, "apps.py", "http://joe:joe-password@10.97.0.1:8080");
 }
+
+#[test]
+fn a_remote_browser_creates_the_first_user_and_logs_in() {
+    let test = "the first user in a remote browser";
+    if !can_run_containers(test) {
+        return;
+    }
+    let Some(client) = Client::browser(test) else { return };
+    let mut node = Node::builder().prepare();
+    node.connect("10.97.0.1/24");
+    node.up();
+    client.run_at(&node, "first_user.py", "http://10.97.0.1:8080");
+}

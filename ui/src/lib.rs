@@ -22,7 +22,7 @@ mod views;
 
 pub use context::{ClusterSnapshot, Query, Request, Usage, Used};
 pub use format::instance as instance_name;
-pub use login::{LoginError, LoginForm, login};
+pub use login::{LoginError, LoginForm, LoginStage, continue_to_https, login};
 pub use texts::Language;
 pub use transitions::Transition;
 

@@ -1,9 +1,9 @@
-//! The login page, and the form for the first user of a cluster.
+//! The login page, the form for the first user of a cluster, and the page that leads to HTTPS.
 
-use crate::components::{Input, document_head, field_error, languages, logo, sprite};
+use crate::components::{Input, document_head, field_error, icon, languages, logo, sprite};
 use crate::format;
 use crate::texts::Language;
-use maud::{DOCTYPE, html};
+use maud::{DOCTYPE, Markup, html};
 
 #[derive(Clone, Copy)]
 pub struct LoginForm<'a> {
@@ -11,8 +11,19 @@ pub struct LoginForm<'a> {
     pub next: &'a str,
     /// The error of the previous attempt, and the username that was entered.
     pub error: Option<(LoginError<'a>, &'a str)>,
-    /// Whether the cluster has no users yet, so the form creates the first one.
-    pub first: bool,
+    pub stage: LoginStage,
+}
+
+/// How far the cluster is with setting up its users.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LoginStage {
+    /// The cluster has neither users nor a setup code.
+    NoUsers,
+    /// The cluster has a setup code, so the form creates the first user.
+    FirstUser,
+    /// The visitor has just created the first user.
+    UserCreated,
+    HasUsers,
 }
 
 #[derive(Clone, Copy)]
@@ -24,9 +35,12 @@ pub enum LoginError<'a> {
     },
     /// The first user's name or password is invalid.
     Invalid(&'a str),
+    /// The form for the first user was submitted after that user had been created.
+    HasUsers,
 }
 
-pub fn login(t: Language, LoginForm { next, error, first }: LoginForm<'_>) -> String {
+pub fn login(t: Language, LoginForm { next, error, stage }: LoginForm<'_>) -> String {
+    let first = stage == LoginStage::FirstUser;
     let username = error.map_or("", |(_, username)| username);
     let is_about_code = first && !matches!(error, Some((LoginError::Invalid(_), _)));
     let message = error.map(|(error, _)| match error {
@@ -34,12 +48,65 @@ pub fn login(t: Language, LoginForm { next, error, first }: LoginForm<'_>) -> St
         LoginError::Credentials => t.wrong_login().into(),
         LoginError::RateLimited { seconds } => t.too_many_attempts(t.duration(seconds * 1000)),
         LoginError::Invalid(message) => message.to_string(),
+        LoginError::HasUsers => t.first_user_exists().into(),
     });
     let title = if first { t.first_user() } else { t.log_in() };
     let required =
         |label, name, autocomplete| Input { autocomplete, ..Input::required(label, name) };
     let password =
         required(t.password(), "password", if first { "new-password" } else { "current-password" });
+    let content = html! {
+        form.card.stack method="post" action=(if first { "/ui/first-user" } else { "/ui/login" }) {
+            h1 { (title) }
+            @if stage == LoginStage::UserCreated { (user_created(t)) }
+            input type="hidden" name="next" value=(next);
+            @if first {
+                (Input {
+                    autofocus: true,
+                    hint: t.code_hint(),
+                    ..required(t.code_label(), "code", "one-time-code")
+                })
+                @if is_about_code { (field_error(message.as_deref())) }
+            }
+            (Input {
+                value: username,
+                autofocus: !first && username.is_empty(),
+                ..required(t.username(), "user", "username")
+            })
+            (Input {
+                kind: "password",
+                autofocus: !first && !username.is_empty(),
+                ..password
+            })
+            @if !is_about_code { (field_error(message.as_deref())) }
+            button.button.primary { @if first { (t.create_user()) } @else { (t.log_in()) } }
+        }
+        @if stage == LoginStage::NoUsers {
+            small { (t.no_user_yet()) br; code { "bramble user add NAME admin" } }
+        }
+    };
+    document(t, title, &content)
+}
+
+/// Renders a page that links to `url`, and explains the certificate warning that follows.
+pub fn continue_to_https(t: Language, url: &str, is_user_created: bool) -> String {
+    let content = html! {
+        section.card.stack {
+            h1 { (t.https_title()) }
+            @if is_user_created { (user_created(t)) }
+            p { (t.https_certificate_hint()) }
+            small { (t.https_trust_hint()) " " code { "bramble ca" } }
+            a.button.primary href=(url) { (t.https_continue()) }
+        }
+    };
+    document(t, t.https_title(), &content)
+}
+
+fn user_created(t: Language) -> Markup {
+    html! { p.row.ok.tone role="status" { (icon("ok")) span { (t.user_created()) } } }
+}
+
+fn document(t: Language, title: &str, content: &Markup) -> String {
     format::document(html! {
         (DOCTYPE)
         html lang=(t.code()) {
@@ -47,33 +114,7 @@ pub fn login(t: Language, LoginForm { next, error, first }: LoginForm<'_>) -> St
             body {
                 main.login {
                     p.brand.row { (logo()) }
-                    form.card.stack method="post" action=(if first { "/ui/first-user" } else { "/ui/login" }) {
-                        h1 { (title) }
-                        input type="hidden" name="next" value=(next);
-                        @if first {
-                            (Input {
-                                autofocus: true,
-                                hint: t.code_hint(),
-                                ..required(t.code_label(), "code", "one-time-code")
-                            })
-                            @if is_about_code { (field_error(message.as_deref())) }
-                        }
-                        (Input {
-                            value: username,
-                            autofocus: !first && username.is_empty(),
-                            ..required(t.username(), "user", "username")
-                        })
-                        (Input {
-                            kind: "password",
-                            autofocus: !first && !username.is_empty(),
-                            ..password
-                        })
-                        @if !is_about_code { (field_error(message.as_deref())) }
-                        button.button.primary { @if first { (t.create_user()) } @else { (t.log_in()) } }
-                    }
-                    @if !first {
-                        small { (t.no_user_yet()) br; code { "bramble user add NAME admin" } }
-                    }
+                    (content)
                     (languages(t))
                 }
                 (sprite())

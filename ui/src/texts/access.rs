@@ -18,7 +18,12 @@ texts! {
     download_backup: "Download backup", "백업 내려받기", "下载备份", "バックアップをダウンロード";
     expires: "Expires", "만료", "过期时间", "有効期限";
     first_user: "Create the first user", "첫 사용자 추가", "添加第一个用户", "最初のユーザーを追加";
+    first_user_exists: "The first user has already been created. Log in instead.", "첫 사용자는 이미 만들어졌습니다. 로그인하세요.", "第一个用户已创建，请直接登录。", "最初のユーザーはすでに作成されています。ログインしてください。";
     group: "Group", "그룹", "组", "グループ";
+    https_certificate_hint: "This cluster uses HTTPS to protect your password. It issues its own certificate, so your browser may warn that the connection is not private. On a network that you trust, choose Advanced and proceed.", "이 클러스터는 비밀번호를 보호하기 위해 HTTPS를 사용합니다. 인증서를 자체 발급하므로 브라우저가 연결이 비공개가 아니라고 경고할 수 있습니다. 신뢰하는 네트워크라면 '고급'을 선택하고 계속 진행하세요.", "此集群使用 HTTPS 保护您的密码。证书由集群自行签发，因此浏览器可能会警告连接不是私密连接。如果您信任当前网络，请选择“高级”并继续访问。", "このクラスターはパスワードを保護するために HTTPS を使用します。証明書を自身で発行するため、接続が保護されていないとブラウザーが警告することがあります。信頼できるネットワークでは、「詳細設定」を選んで続行してください。";
+    https_continue: "Continue", "계속", "继续", "続行";
+    https_title: "Continue over HTTPS", "HTTPS로 계속", "通过 HTTPS 继续", "HTTPS で続行";
+    https_trust_hint: "To avoid the warning, import the cluster's CA certificate into your browser. This command prints it:", "경고를 없애려면 클러스터의 CA 인증서를 브라우저로 가져오세요. 다음 명령으로 인증서를 출력합니다:", "要避免此警告，请将集群的 CA 证书导入浏览器。以下命令会输出该证书：", "警告を表示しないようにするには、クラスターの CA 証明書をブラウザーにインポートします。証明書は次のコマンドで出力できます:";
     log_in: "Log in", "로그인", "登录", "ログイン";
     masters: "Masters", "마스터", "主节点", "マスター";
     new_password: "New password", "새 비밀번호", "新密码", "新しいパスワード";
@@ -38,6 +43,7 @@ texts! {
     token_hint: "If you omit your password, the token expires with this session.", "비밀번호를 입력하지 않으면 토큰은 이 로그인과 함께 만료됩니다.", "如果不输入密码，令牌将随本次登录一起过期。", "パスワードを入力しない場合、トークンはこのログインと同時に期限切れになります。";
     tokens: "Tokens", "토큰", "令牌", "トークン";
     too_many_attempts(time): "Too many failed attempts. Try again in {time}.", "실패 횟수가 너무 많습니다. {time} 후에 다시 시도하세요.", "失败次数过多，请在 {time}后重试。", "失敗が多すぎます。{time}後に再試行してください。";
+    user_created: "The user was created.", "사용자를 만들었습니다.", "用户已创建。", "ユーザーを作成しました。";
     username: "Username", "사용자 이름", "用户名", "ユーザー名";
     users: "Users", "사용자", "用户", "ユーザー";
     wrong_code: "Incorrect setup code.", "코드가 틀렸습니다.", "验证码错误。", "コードが違います。";

@@ -4,7 +4,7 @@ mod cluster;
 
 use bramble_core::event::Event;
 use bramble_core::model::*;
-use bramble_ui::{Language, LoginError, LoginForm, Transition};
+use bramble_ui::{Language, LoginError, LoginForm, LoginStage, Transition};
 use cluster::{NOW, Sample};
 
 /// A text that would inject HTML, or reorder the page, if it were not escaped.
@@ -53,12 +53,13 @@ fn user_text_is_escaped_in_every_view_and_language() {
             assert!(!page.html.contains(" style="), "{url} violates the content security policy");
             assert_eq!(page.needs_inline_styles, url.starts_with("terminal"), "{url}");
         }
-        for first in [false, true] {
+        for (stage, first) in [(LoginStage::HasUsers, false), (LoginStage::FirstUser, true)] {
             let error = Some((LoginError::Invalid(HOSTILE), HOSTILE));
-            let html = bramble_ui::login(language, LoginForm { next: HOSTILE, error, first });
+            let html = bramble_ui::login(language, LoginForm { next: HOSTILE, error, stage });
             assert!(!html.contains("<script>"));
             assert_eq!(html.contains("name=\"code\""), first);
         }
+        assert!(!bramble_ui::continue_to_https(language, HOSTILE, true).contains("<script>"));
     }
 }
 

@@ -1,8 +1,8 @@
 //! Tests of users, passwords, tokens and permissions.
 
-use crate::api::testing::Node;
 use crate::api::testing::client::{Client, TestResponse};
 use crate::api::testing::state::{add_app, running};
+use crate::api::testing::{Node, Setup};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bramble_core::level;
@@ -278,6 +278,49 @@ async fn the_setup_code_creates_exactly_one_user() {
     assert_eq!(code().await.status, 409);
     let login_page = client.request("GET", "/ui/login", &[], "").await;
     assert!(login_page.text.contains("action=\"/ui/login\""), "{login_page:?}");
+}
+
+/// The headers of a browser that reaches the node over HTTP by its name.
+const BROWSER: [(&str, &str); 2] = [("Host", "pi-1.local:8080"), ("Accept", "text/html")];
+
+#[tokio::test]
+async fn creating_the_first_user_over_http_ends_with_a_confirmation_and_a_link_to_https() {
+    let node = Node::set_up(Setup { https: true, ..Setup::default() }).await;
+    node.edit(|state| state.level = level::USERS);
+    let code = root(&node, "POST", "/v1/bramble/first-user", &json!({})).await.json();
+    let form = format!("code={}&user=ann&password=ann-password", code["code"].as_str().unwrap());
+    let mut client = node.tcp().await;
+    let created = client.request("POST", "/ui/first-user", &BROWSER, form.clone()).await;
+    assert_eq!(created.status, 303, "{created:?}");
+    let page = client.request("GET", created.header("location"), &BROWSER, "").await;
+    assert_eq!(page.status, 200, "the security policy blocks a form's redirect to HTTPS: {page:?}");
+    for text in ["The user was created", "certificate", "href=\"https://pi-1.local:8080/ui/login"] {
+        assert!(page.text.contains(text), "{text}: {page:?}");
+    }
+    assert!(!page.text.contains("name=\"password\""), "{page:?}");
+    let repeated = client.request("POST", "/ui/first-user", &BROWSER, form).await;
+    assert!(repeated.text.contains("has already been created"), "{repeated:?}");
+    assert!(!repeated.text.contains("No users yet"), "{repeated:?}");
+}
+
+#[tokio::test]
+async fn forms_on_http_pages_lead_to_a_link_instead_of_a_redirect_to_https() {
+    let node = Node::set_up(Setup { https: true, ..Setup::default() }).await;
+    node.edit(|state| state.level = level::USERS);
+    let user = json!({"password": "ann-password", "rights": {"/": "view"}});
+    assert_eq!(root(&node, "PUT", "/v1/bramble/users/ann", &user).await.status, 201);
+    let mut client = node.tcp().await;
+    // The login, logout and search forms end at these pages.
+    for path in ["/ui/", "/ui/login", "/ui/apps?q=web"] {
+        let url = format!("https://pi-1.local:8080{path}");
+        let from = |referer| [&BROWSER[..], &[("Referer", referer)]].concat();
+        let page = client.request("GET", path, &from("http://pi-1.local:8080/ui/"), "").await;
+        assert!(page.status == 200 && page.text.contains(&format!("href=\"{url}\"")), "{page:?}");
+        for headers in [BROWSER.to_vec(), from("http://wiki.lan/")] {
+            let response = client.request("GET", path, &headers, "").await;
+            assert_eq!((response.status, response.header("location")), (303, url.as_str()));
+        }
+    }
 }
 
 #[tokio::test]

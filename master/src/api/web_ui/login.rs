@@ -16,13 +16,15 @@ use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::model::{Time, UserToken};
 use bramble_protocol::secret::Secret;
-use bramble_ui::{LoginError, LoginForm};
-use http::header::{HOST, LOCATION, ORIGIN, SET_COOKIE};
+use bramble_ui::{LoginError, LoginForm, LoginStage};
+use http::header::{HOST, LOCATION, ORIGIN, REFERER, SET_COOKIE};
 use http::{HeaderValue, Method, Request, StatusCode};
 
 /// Lifetime of a web UI session in days.
 const LOGIN_DAYS: u64 = 30;
 const DAY_MS: u64 = 24 * 3600 * 1000;
+/// The query parameter that makes the login page confirm that the first user was created.
+const CREATED: &str = "created";
 
 fn redirect(path: &str) -> Option<Reply> {
     let mut response = reply::empty(StatusCode::SEE_OTHER);
@@ -46,6 +48,9 @@ pub(crate) fn redirect_to_login(request: &Request<Body>) -> Option<Reply> {
 }
 
 /// Redirects a remote browser to HTTPS, so that it does not send passwords in clear text.
+///
+/// A browser that comes from one of this node's HTTP pages gets a link instead. It may be following
+/// the redirect of a form, and `form-action 'self'` would silently block a change of the scheme.
 pub(crate) fn redirect_to_https(
     shared: &Shared,
     origin: &Origin,
@@ -62,15 +67,26 @@ pub(crate) fn redirect_to_https(
     {
         return None;
     }
-    let has_users = || shared.api.store.read(|state| !state.users.is_empty());
     // A node without the cluster state cannot check for users, but it only has a certificate if
     // users exist.
-    if shared.api.has_state && !has_users() {
+    if shared.api.has_state && !has_users(shared) {
         return None;
     }
     (shared.api.tls)()?;
     let host = request.headers().get(HOST)?.to_str().ok()?;
-    redirect(&format!("https://{host}{}", request.uri().path_and_query()?))
+    let url = format!("https://{host}{}", request.uri().path_and_query()?);
+    let is_user_created = Query::of(request.uri()).flag(CREATED, false);
+    let referer = request.headers().get(REFERER).and_then(|referer| referer.to_str().ok());
+    if is_user_created || referer.is_some_and(|it| it.starts_with(&format!("http://{host}/"))) {
+        let html =
+            bramble_ui::continue_to_https(language(request.headers()), &url, is_user_created);
+        return Some(page(StatusCode::OK, html));
+    }
+    redirect(&url)
+}
+
+fn has_users(shared: &Shared) -> bool {
+    shared.api.store.read(|state| !state.users.is_empty())
 }
 
 fn render_form(
@@ -78,8 +94,13 @@ fn render_form(
     next: &str,
     error: Option<(LoginError<'_>, &str)>,
 ) -> Result<String, ApiError> {
-    let first = setup_code::stored_code(&call.shared)?.is_some();
-    Ok(bramble_ui::login(language(&call.headers), LoginForm { next, error, first }))
+    let stage = match has_users(&call.shared) {
+        true if call.query.flag(CREATED, false) => LoginStage::UserCreated,
+        true => LoginStage::HasUsers,
+        false if setup_code::stored_code(&call.shared)?.is_some() => LoginStage::FirstUser,
+        false => LoginStage::NoUsers,
+    };
+    Ok(bramble_ui::login(language(&call.headers), LoginForm { next, error, stage }))
 }
 
 /// Shows the form again with an error that the user can correct. Other errors are returned.
@@ -91,6 +112,7 @@ fn reject(
 ) -> Result<Reply, ApiError> {
     let (status, shown) = match &error {
         ApiError::InvalidCredentials => (StatusCode::FORBIDDEN, LoginError::Credentials),
+        ApiError::HasUsers => (StatusCode::FORBIDDEN, LoginError::HasUsers),
         ApiError::Argument(message) => (StatusCode::FORBIDDEN, LoginError::Invalid(message)),
         ApiError::TooManyLogins { seconds } => {
             (error.status(), LoginError::RateLimited { seconds: *seconds })
@@ -140,10 +162,13 @@ pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, A
 }
 
 /// `POST /ui/first-user`: creates an administrator from the setup code, then redirects to the login
-/// form.
+/// page, which confirms it.
 pub(crate) async fn first_user(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let form = fields(call, body).await?;
     let field = |name| form.get(name).unwrap_or_default();
+    if has_users(&call.shared) {
+        return reject(call, "/ui/", field("user"), ApiError::HasUsers);
+    }
     let created = match setup_code::check(&call.shared, call.peer, field("code")) {
         Ok(()) => native::put_administrator(call, field("user"), field("password")).await,
         Err(error) => Err(error),
@@ -151,7 +176,7 @@ pub(crate) async fn first_user(call: &RequestContext, body: Body) -> Result<Repl
     match created {
         Ok(()) => {
             setup_code::delete_code(call).await?;
-            redirect("/ui/login").ok_or(ApiError::NoRoute)
+            redirect(&format!("/ui/login?{CREATED}=true")).ok_or(ApiError::NoRoute)
         }
         Err(error) => reject(call, "/ui/", field("user"), error),
     }
