@@ -75,13 +75,9 @@ fn a_remote_client_uses_basic_auth() {
     client.run_at(&node, "apps.py", "http://joe:joe-password@10.97.0.1:8080");
 }
 
-#[test]
+#[e2e(full)]
 fn a_remote_browser_creates_the_first_user_and_logs_in() {
-    let test = "the first user in a remote browser";
-    if !can_run_containers(test) {
-        return;
-    }
-    let Some(client) = Client::browser(test) else { return };
+    let client = Client::browser();
     let mut node = Node::builder().prepare();
     node.connect("10.97.0.1/24");
     node.up();
