@@ -1,6 +1,8 @@
 //! Deployments: changes that are applied in steps. The actions of a step run concurrently.
 
-use super::{App, AppId, DeploymentId, GroupId, GroupRecord, RollbackOf, Rollout, Time};
+use super::{
+    App, AppId, DeploymentId, GroupId, GroupRecord, RollbackOf, Rollout, RolloutPhase, Time,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,6 +93,17 @@ impl Deployment {
         ids.sort();
         ids.dedup();
         ids
+    }
+
+    /// Returns the apps whose rollouts are in this phase.
+    pub fn apps_in_phase(&self, phase: RolloutPhase) -> impl Iterator<Item = &AppId> {
+        self.rollouts.iter().filter(move |(_, rollout)| rollout.phase == phase).map(|(id, _)| id)
+    }
+
+    /// Returns whether the deployment has canaries or green sets, and all of them are ready.
+    pub fn can_be_promoted(&self) -> bool {
+        let has = |phase| self.apps_in_phase(phase).next().is_some();
+        has(RolloutPhase::Waiting) && !has(RolloutPhase::Trying)
     }
 
     /// Whether an app of the deployment is a pod.

@@ -106,15 +106,12 @@ pub(super) fn record(state: &mut State, id: &DeploymentId) -> Result<Vec<Event>,
 
 pub(super) fn promote(state: &mut State, id: &DeploymentId) -> Result<Vec<Event>, Rejection> {
     let deployment = known(state, id)?;
-    let in_phase = |phase| {
-        let rollouts = deployment.rollouts.iter().filter(move |(_, r)| r.phase == phase);
-        rollouts.map(|(app_id, _)| app_id.clone()).collect::<Vec<AppId>>()
-    };
-    let (still, waiting) = (in_phase(RolloutPhase::Trying), in_phase(RolloutPhase::Waiting));
-    if !still.is_empty() || waiting.is_empty() {
+    let in_phase = |phase| deployment.apps_in_phase(phase).cloned();
+    if !deployment.can_be_promoted() {
+        let still = in_phase(RolloutPhase::Trying).collect();
         return Err(Rejection::NotWaiting { id: id.clone(), still });
     }
-    let promoted = waiting.into_iter().map(|app_id| (app_id, RolloutPhase::Rolling)).collect();
+    let promoted = in_phase(RolloutPhase::Waiting).map(|id| (id, RolloutPhase::Rolling)).collect();
     Ok(enter(state, id, promoted))
 }
 

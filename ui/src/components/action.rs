@@ -14,6 +14,7 @@ pub struct Action<'a> {
     /// The subject and the text of the confirmation.
     confirmation: Option<(String, String)>,
     is_destructive: bool,
+    is_disabled: bool,
     next_page: Option<&'static str>,
 }
 
@@ -26,6 +27,7 @@ impl<'a> Action<'a> {
             body: None,
             confirmation: None,
             is_destructive: false,
+            is_disabled: false,
             next_page: None,
         }
     }
@@ -45,6 +47,10 @@ impl<'a> Action<'a> {
 
     pub fn destructive(self) -> Self {
         Self { is_destructive: true, ..self }
+    }
+
+    pub fn enabled_if(self, is_enabled: bool) -> Self {
+        Self { is_disabled: !is_enabled, ..self }
     }
 
     /// Opens another page after the request has succeeded.
@@ -70,7 +76,7 @@ impl<'a> Action<'a> {
         html! {
             button type="button" class=(class) data-method=(self.method) data-path=(self.path) data-body=[&self.body]
                 data-subject=[confirmation.map(|it| &it.0)] data-confirm=[confirmation.map(|it| &it.1)]
-                data-destructive[self.is_destructive] data-then=[self.next_page] {
+                data-destructive[self.is_destructive] data-then=[self.next_page] disabled[self.is_disabled] {
                 (self.label) @if confirmation.is_some() { "…" }
             }
         }

@@ -87,14 +87,13 @@ pub(super) fn progress(
     let (ready, waiting): (Vec<_>, Vec<_>) = phases.partition(|(_, phase)| {
         matches!(phase, Phase::Healthy | Phase::Running | Phase::Completed)
     });
-    let is_staged = cluster.staged_rollout(&app.id).is_some();
     let ready = ready.len().min(app.instances as usize);
     let previous = deployment.original.apps.get(&app.id).and_then(|it| format::image(it));
     html! { section.card.pad.alert.busy data-key=(deployment.id) {
         (icon("busy"))
         div {
             div.row.spread {
-                h2 { @if is_staged { (t.awaiting_promotion()) } @else { (t.deployment_in_progress()) } }
+                h2 { @if deployment.can_be_promoted() { (t.awaiting_promotion()) } @else { (t.deployment_in_progress()) } }
                 small { (t.count_updated(ready, app.instances)) }
             }
             progress value=(ready) max=(app.instances.max(1)) aria-label=(t.progress()) {}
@@ -122,7 +121,7 @@ fn actions(context: &Context<'_>, deployment: &Deployment) -> Markup {
     };
     html! { div.row { @if affected.iter().all(|app| context.request.may(Role::Operate, app.as_str())) {
         @if is_staged {
-            (decide(t.promote(), "promote").button())
+            (decide(t.promote(), "promote").enabled_if(deployment.can_be_promoted()).button())
             (decide(t.withdraw(), "withdraw").confirm("", t.confirm_withdraw()).button())
         } @else {
             (Action::delete(t.roll_back(), format!("/v2/deployments/{id}"), "", t.confirm_roll_back())

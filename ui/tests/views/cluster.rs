@@ -125,6 +125,34 @@ impl Sample {
         self.state.apps.entry(id).or_insert(AppRecord::new(app))
     }
 
+    /// Adds a deployment of an app whose canary is in this phase.
+    pub fn add_canary(&mut self, id: &str, phase: RolloutPhase) {
+        let (app_id, app) = (AppId::new(id), self.record(id).app.clone());
+        let rollout = Rollout {
+            kind: RolloutKind::Canary { count: 1 },
+            phase,
+            stable: EARLIER,
+            stable_instances: app.instances,
+            rollback_after_ms: None,
+            deadline: None,
+            stable_delay: LaunchDelay::default(),
+        };
+        let restart =
+            DeploymentAction { kind: ActionKind::Restart, app_id: app_id.clone(), pod: false };
+        let group = Group { apps: [(app_id.clone(), app)].into(), ..Group::default() };
+        let deployment = Deployment {
+            id: DeploymentId::new("canary"),
+            version: NOW,
+            plan: Plan { steps: vec![Step { actions: vec![restart] }] },
+            current_step: 0,
+            original: group.clone(),
+            target: group,
+            rollouts: [(app_id, rollout)].into(),
+            rollback_of: None,
+        };
+        self.state.deployments.insert(deployment.id.clone(), deployment.into());
+    }
+
     pub fn record(&mut self, id: &str) -> &mut AppRecord {
         self.state.apps.get_mut(&AppId::new(id)).expect("the app")
     }

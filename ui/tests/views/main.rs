@@ -195,3 +195,14 @@ fn a_large_cluster_is_grouped_sorted_and_paginated() {
         }
     }
 }
+
+#[test]
+fn a_canary_can_be_promoted_only_once_it_is_ready() {
+    for (phase, is_ready) in [(RolloutPhase::Trying, false), (RolloutPhase::Waiting, true)] {
+        let mut sample = Sample::small("rack");
+        sample.add_canary("/shop/web", phase);
+        let html = sample.html("apps/shop/web");
+        assert_shows(&html, &[">Promote<"]);
+        assert_eq!(html.contains(" disabled>Promote<"), !is_ready, "{html}");
+    }
+}
