@@ -4,9 +4,11 @@ use bramble_tests::{
     BusyboxImage, Node, OBSERVATION_PERIOD, e2e, eventually, require_btrfs, require_programs,
     succeed, throughout, volume_app,
 };
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use std::path::Path;
-use std::process::Command;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 /// Creates files with every kind of metadata that an archive must preserve.
@@ -258,4 +260,143 @@ fn a_task_waits_for_a_dead_file_server_without_delaying_other_tasks() {
     });
     create(&node, &volume_app("other", "local", "sleep 1000"));
     node.succeeds(&["rm", "media", "--wait"]);
+}
+
+/// Starts an app on the volume `db` that does not stop until `data/stop` exists, so
+/// that a test decides how long an operation waits for it. Returns the live data on the host.
+fn create_slow_to_stop(node: &Node) -> PathBuf {
+    let cmd = "trap 'touch data/stopping' TERM; touch data/started; \
+        until [ -e data/stop ]; do sleep 0.05; done";
+    let mut app = volume_app("app", "db", cmd);
+    app["taskKillGracePeriodSeconds"] = json!(60);
+    create(node, &app);
+    node.shell("app", "test -e data/started");
+    live_data(node)
+}
+
+/// Returns the live data of the only replicated volume on a node.
+fn live_data(node: &Node) -> PathBuf {
+    PathBuf::from(sh(&node.run_dir(), "echo $PWD/volumes/*/live").trim())
+}
+
+/// Allocates a file that leaves a share of the file system free. The kernel cannot delete snapshots
+/// from a file system that is completely full.
+fn fill(live: &Path, name: &str, free_percent: u32) {
+    let bytes = format!("$(($(stat -f -c '(%a - %b * {free_percent} / 100) * %S' .)))");
+    sh(live, &format!("sync -f . && fallocate -l {bytes} {name} && sync -f ."));
+}
+
+fn scheduled_snapshots(node: &Node) -> Vec<String> {
+    let snapshots = node.volume("db")["snapshots"].take();
+    let scheduled =
+        snapshots.as_array().into_iter().flatten().filter(|it| it["kind"] == "scheduled");
+    scheduled.filter_map(|it| it["id"].as_str().map(Into::into)).collect()
+}
+
+/// Runs a replication round by changing the interval, and returns its snapshot.
+fn round(node: &Node, interval: &str) -> String {
+    let before = scheduled_snapshots(node);
+    node.succeeds(&["volume", "update", "db", "--interval", interval]);
+    eventually("a round", || scheduled_snapshots(node).pop().filter(|it| !before.contains(it)))
+}
+
+fn begin_rollback(node: &Node, live: &Path, snapshot: &str) {
+    let request = json!({ "snapshot": snapshot }).to_string();
+    node.api("POST", "/v1/bramble/volumes/db/rollback", Some(&request)).expect(202);
+    eventually("the app is told to stop", || {
+        assert_eq!(node.volume("db")["lastFailure"], Value::Null);
+        live.join("stopping").exists().then_some(())
+    });
+}
+
+fn finish_rollback(node: &Node, live: &Path) {
+    sh(live, "touch stop");
+    let volume = eventually("the rollback ends", || {
+        Some(node.volume("db")).filter(|it| it.is_object() && it["operation"].is_null())
+    });
+    assert_eq!(volume["lastFailure"], Value::Null);
+}
+
+#[test]
+fn the_target_of_a_rollback_does_not_expire_even_across_a_restart() {
+    if !can_run_containers("rollback") || !has_tools("rollback", &["btrfs"]) {
+        return;
+    }
+    let mut node = Node::start();
+    node.succeeds(&["volume", "create", "db", "--size", "32M", "--copies", "1"]);
+    let live = create_slow_to_stop(&node);
+    let write = |node: &Node, version: u32| {
+        sh(&live, &format!("echo {version} > file"));
+        round(node, &format!("{version}h"))
+    };
+    // The first snapshot of each hour is retained anyway.
+    let snapshots = [1, 2, 3, 4].map(|version| write(&node, version));
+    begin_rollback(&node, &live, &snapshots[1]);
+    write(&node, 5);
+    node.stop(Signal::SIGKILL);
+    node.up();
+    eventually("the agent reports", || scheduled_snapshots(&node).pop());
+    for version in [6, 7] {
+        write(&node, version);
+    }
+    eventually("a newer snapshot expires", || {
+        (!scheduled_snapshots(&node).contains(&snapshots[3])).then_some(())
+    });
+    finish_rollback(&node, &live);
+    assert_eq!(sh(&live, "cat file"), "2\n");
+    sh(&live, "touch stop");
+}
+
+#[test]
+fn a_full_volume_keeps_a_snapshot_that_is_being_exported() {
+    if !can_run_containers("export") || !has_tools("export", &["btrfs"]) {
+        return;
+    }
+    let node = Node::start();
+    node.succeeds(&["volume", "create", "db", "--size", "128M", "--copies", "1"]);
+    create(&node, &volume_app("app", "db", "sleep 1000"));
+    let live = live_data(&node);
+    sh(&live, "for name in a b c; do head -c 8M /dev/urandom > $name; done");
+    let (exported, checksums) = (round(&node, "1h"), sh(&live, "cksum a b c"));
+    sh(&live, "touch later");
+    let later = round(&node, "2h");
+
+    // The export stalls, because nothing reads its output.
+    let mut export = node.command(&["volume", "export", "db", "--snapshot", &exported]);
+    let mut export = export.stdout(Stdio::piped()).spawn().unwrap();
+    let mut archive = vec![0];
+    export.stdout.as_mut().unwrap().read_exact(&mut archive).unwrap();
+    fill(&live, "filler", 4);
+    let exists = |id: &str| sh(&live, "ls ..").contains(&format!("{id}-"));
+    eventually("space is freed", || (!exists(&later)).then_some(()));
+    assert!(exists(&exported));
+    archive.extend(export.wait_with_output().unwrap().stdout);
+    std::fs::write(node.root().join("exported.tar"), archive).unwrap();
+    assert_eq!(
+        sh(node.root(), "mkdir out; cd out; tar -xf ../exported.tar; cksum a b c"),
+        checksums
+    );
+}
+
+#[test]
+fn a_full_volume_keeps_the_target_of_a_rollback() {
+    if !can_run_containers("rollback") || !has_tools("rollback", &["btrfs"]) {
+        return;
+    }
+    let node = Node::start();
+    node.succeeds(&["volume", "create", "db", "--size", "128M", "--copies", "1"]);
+    let live = create_slow_to_stop(&node);
+    sh(&live, "echo good > file");
+    let good = round(&node, "1h");
+    sh(&live, "echo bad > file");
+    // From here on, only the newest snapshot is retained.
+    fill(&live, "ballast", 40);
+    begin_rollback(&node, &live, &good);
+    assert_eq!(scheduled_snapshots(&node).last(), Some(&good), "the rollback started a round");
+    let bad = round(&node, "2h");
+    fill(&live, "filler", 4);
+    eventually("space is freed", || (!scheduled_snapshots(&node).contains(&bad)).then_some(()));
+    finish_rollback(&node, &live);
+    assert_eq!(sh(&live, "cat file"), "good\n");
+    sh(&live, "touch stop");
 }

@@ -32,6 +32,8 @@ pub enum VolumeError {
     SnapshotUnknown(SnapshotId),
     #[error("replication depends on snapshot {0}; it expires automatically")]
     SnapshotNeeded(SnapshotId),
+    #[error("snapshot {0} is in use by an export or a rollback. Try again when that has finished")]
+    SnapshotInUse(SnapshotId),
     #[error("only replicated volumes have snapshots. Enable them with `bramble volume update`")]
     NoSnapshots,
     #[error("the volume holds {mib} MiB, which is more than its size")]

@@ -4,7 +4,7 @@ use super::layout::{self, MODE_PRIVATE};
 use super::programs::{blocking, copy_tree, sync};
 use super::store::{Store, rename};
 use super::transfer::Sender;
-use super::volume::Volume;
+use super::volume::{LastRound, Volume};
 use super::{VolumeError, btrfs};
 use bramble_core::model::{
     AgentId, AssignedOperation, OperationKind, OperationReport, OperationStage, Primary,
@@ -13,6 +13,7 @@ use bramble_core::model::{
 };
 use futures_util::future::join_all;
 use std::path::PathBuf;
+use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -22,7 +23,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 const SPACE_POLL: Duration = Duration::from_millis(500);
 /// Below this share of free space, a round starts early so that the previous snapshot can go.
 const EARLY_ROUND_FREE_PERCENT: u64 = 20;
-/// Below this share, all scheduled snapshots are deleted, at the cost of a full transfer later.
+/// Below this share, all scheduled snapshots that no operation needs are deleted, at the cost of a
+/// full transfer later.
 const EMERGENCY_FREE_PERCENT: u64 = 5;
 /// The minimum time between rounds that start early.
 const EARLY_ROUND_PAUSE: Duration = Duration::from_secs(5);
@@ -66,7 +68,7 @@ pub(super) async fn serve(volume: &Volume, assignment: &VolumeAssignment, primar
             follow(Sender::new(volume, assignment.epoch, replica), interval, rounds.subscribe())
         });
         tokio::join!(
-            take_snapshots(volume, assignment.epoch, interval, &rounds, &early),
+            take_snapshots(volume, assignment.epoch, primary, interval, &rounds, &early),
             watch_space(volume, &early),
             join_all(followers),
         );
@@ -74,17 +76,37 @@ pub(super) async fn serve(volume: &Volume, assignment: &VolumeAssignment, primar
     tokio::join!(operation, replication, std::future::pending::<()>());
 }
 
+/// Returns the last round, if nothing but the operation has changed since. An extra round at each
+/// step of a rollback would make its target expire as soon as the rollback fails or is cancelled.
+fn resumed_round(volume: &Volume, epoch: u64, settings: &Primary) -> Round {
+    let newest = volume.store.newest().filter(|newest| newest.id.epoch == epoch)?;
+    let last = volume.last_round.lock().unwrap_or_else(PoisonError::into_inner);
+    let last = last.as_ref().filter(|it| it.snapshot == newest && it.settings == *settings)?;
+    Some((last.snapshot, last.started))
+}
+
 async fn take_snapshots(
     volume: &Volume,
     epoch: u64,
+    primary: &Primary,
     interval: Duration,
     rounds: &watch::Sender<Round>,
     early: &Notify,
 ) {
+    let settings = Primary { operation: None, ..primary.clone() };
+    let mut resumed =
+        resumed_round(volume, epoch, &settings).filter(|(_, at)| at.elapsed() < interval);
     loop {
-        let started = Instant::now();
-        match volume.snapshot_if_changed(epoch).await {
-            Ok(snapshot) => drop(rounds.send_replace(Some((snapshot, started)))),
+        let (started, taken) = match resumed.take() {
+            Some((snapshot, started)) => (started, Ok(snapshot)),
+            None => (Instant::now(), volume.snapshot_if_changed(epoch).await),
+        };
+        match taken {
+            Ok(snapshot) => {
+                let round = LastRound { settings: settings.clone(), snapshot, started };
+                *volume.last_round.lock().unwrap_or_else(PoisonError::into_inner) = Some(round);
+                rounds.send_replace(Some((snapshot, started)));
+            }
             Err(error) => {
                 tracing::warn!(volume_id = %volume.id, error = error.describe(), "failed to take a snapshot");
             }
@@ -108,9 +130,8 @@ async fn watch_space(volume: &Volume, early: &Notify) {
             previous_bytes = space.free_bytes;
             if space.free_percent() < EMERGENCY_FREE_PERCENT && is_shrinking {
                 for snapshot in store.snapshots().into_iter().filter(Snapshot::is_scheduled) {
-                    store.delete(&store.path_of(&snapshot)).await?;
+                    volume.delete_unless_input(snapshot).await?;
                 }
-                volume.report_data();
             } else if space.free_percent() < EARLY_ROUND_FREE_PERCENT && is_shrinking {
                 early.notify_one();
             }
@@ -273,8 +294,8 @@ async fn prepare(
             }
             for _ in 0..PREPARATION_ROUNDS_MAX {
                 let started = Instant::now();
-                let snapshot = volume.snapshot_if_changed(assignment.epoch).await?;
-                sender.send_snapshot(snapshot, |bytes| progress.add(bytes)).await?;
+                let input = volume.pin_current(assignment.epoch).await?;
+                sender.send_snapshot(input.1, |bytes| progress.add(bytes)).await?;
                 if started.elapsed() < SHORT_ROUND {
                     break;
                 }
@@ -284,7 +305,9 @@ async fn prepare(
             super::programs::find("tar")?;
             Sender::new(volume, assignment.epoch, to).probe().await?;
         }
-        OperationKind::Rollback { snapshot } => drop(store.snapshot(*snapshot)?),
+        OperationKind::Rollback { snapshot } => {
+            consumed_by_rollback(volume, store.snapshot(*snapshot)?)?;
+        }
         OperationKind::Convert => {
             let used_bytes = progress.measure(store.live()).await?;
             if used_bytes > assignment.size_bytes {
@@ -319,28 +342,43 @@ async fn convert(
     Ok(())
 }
 
+/// Returns the snapshots that cease to exist in a rollback to `target`, and fails if one of them is
+/// being exported.
+fn consumed_by_rollback(volume: &Volume, target: Snapshot) -> Result<Vec<Snapshot>, VolumeError> {
+    let mut consumed = Vec::new();
+    if target.kind == SnapshotKind::Imported {
+        // Imported data is unrelated to earlier snapshots, so none can be a transfer's parent.
+        consumed.extend(volume.store.snapshots().into_iter().filter(Snapshot::is_scheduled));
+    }
+    if target.kind == SnapshotKind::Imported || !volume.store.is_btrfs() {
+        consumed.push(target);
+    }
+    consumed.iter().try_for_each(|snapshot| volume.check_unread(*snapshot))?;
+    Ok(consumed)
+}
+
 async fn roll_back(
     volume: &Volume,
     epoch: u64,
     id: SnapshotId,
     operation: u64,
 ) -> Result<(), VolumeError> {
-    let (store, _exclusive) = (&volume.store, volume.snapshot_lock.lock().await);
-    let snapshot = store.snapshot(id)?;
-    let path = store.path_of(&snapshot);
-    if !store.is_btrfs() {
-        rename(&path, &store.next()).await?;
-    } else {
-        btrfs::writable_snapshot(&path, &store.next()).await?;
-        if snapshot.kind == SnapshotKind::Imported {
-            // Imported data is unrelated to earlier snapshots, so none can be a transfer's parent.
-            let unrelated = store.snapshots().into_iter().filter(Snapshot::is_scheduled);
-            for snapshot in unrelated.chain([snapshot]) {
-                store.delete(&store.path_of(&snapshot)).await?;
-            }
-        }
+    let _exclusive = (volume.deletion_lock.lock().await, volume.snapshot_lock.lock().await);
+    let (store, target) = (&volume.store, volume.store.snapshot(id)?);
+    let (path, consumed) = (store.path_of(&target), consumed_by_rollback(volume, target)?);
+    *volume.last_round.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    match store.is_btrfs() {
+        true => btrfs::writable_snapshot(&path, &store.next()).await?,
+        false => rename(&path, &store.next()).await?,
+    }
+    for snapshot in consumed.iter().filter(|it| **it != target) {
+        store.delete(&store.path_of(snapshot)).await?;
     }
     store.update_meta(|meta| meta.completed = Some(operation))?;
+    // Until the rollback is recorded, an interrupted attempt starts again from the target.
+    if store.is_btrfs() && consumed.contains(&target) {
+        store.delete(&path).await?;
+    }
     activate_next(volume, epoch).await?;
     volume.report_data();
     Ok(())

@@ -58,7 +58,10 @@ async fn export(
     temporary: &mut Option<PathBuf>,
 ) -> Result<(), VolumeError> {
     let store = &volume.store;
-    let pin = snapshot.map(|id| store.snapshot(id)).transpose()?.map(|it| volume.pin(it));
+    let pin = match snapshot {
+        Some(id) => Some(volume.pin_input(id).await?),
+        None => None,
+    };
     let directory = match &pin {
         Some(pin) => store.path_of(&pin.1),
         None if volume.owned_epoch().map(|_| store.is_btrfs())? => {
@@ -104,7 +107,9 @@ async fn remove_snapshot(volume: &Volume, id: SnapshotId) -> Result<(), VolumeEr
     if snapshot.is_scheduled() {
         return Err(VolumeError::SnapshotNeeded(id));
     }
-    volume.store.delete(&volume.store.path_of(&snapshot)).await?;
+    if !volume.delete_unless_input(snapshot).await? {
+        return Err(VolumeError::SnapshotInUse(id));
+    }
     let role = volume.applied.borrow().as_ref().map(|applied| applied.role.clone());
     match role {
         Some(VolumeRole::Former { discard: true }) => roles::discard_copy(volume).await,

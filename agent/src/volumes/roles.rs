@@ -7,8 +7,8 @@ use super::store::rename;
 use super::volume::Volume;
 use super::{VolumeError, btrfs, owner};
 use bramble_core::model::{
-    FILES_IMAGE_ENTRY, Primary, Snapshot, SnapshotKind, VolumeAssignment, VolumeFormat,
-    VolumeReport, VolumeRole, loop_file_bytes,
+    FILES_IMAGE_ENTRY, OperationKind, Primary, Snapshot, SnapshotKind, VolumeAssignment,
+    VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes,
 };
 use std::path::Path;
 use std::sync::Arc;
@@ -161,6 +161,14 @@ async fn promote(
             }
             rename(&new, &store.next()).await?;
         }
+    }
+    // The rollback of a directory renames its target, so an interrupted one cannot start again.
+    if let Some(operation) = primary.operation.as_ref().filter(|it| it.exclusive)
+        && matches!(operation.kind, OperationKind::Rollback { .. })
+        && !store.is_btrfs()
+        && store.next().exists()
+    {
+        store.update_meta(|meta| meta.completed = Some(operation.id))?;
     }
     owner::activate_next(volume, assignment.epoch).await?;
     volume.node.layout.mark(&volume.id)?;

@@ -3,10 +3,12 @@
 use super::store::Store;
 use super::{Node, VolumeError};
 use bramble_core::model::{
-    Snapshot, SnapshotKind, VolumeAssignment, VolumeId, VolumeReport, VolumeRole, expired_snapshots,
+    OperationKind, Primary, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment, VolumeId,
+    VolumeReport, VolumeRole, expired_snapshots,
 };
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{RwLock, watch};
+use tokio::time::Instant;
 
 /// Older scheduled snapshots are deleted while less than this share of the file system is free, so
 /// that tasks can always rewrite data of the volume's size.
@@ -24,17 +26,37 @@ pub(super) struct Volume {
     pub role_lock: RwLock<()>,
     /// Held while a snapshot is named and created, or received.
     pub snapshot_lock: tokio::sync::Mutex<()>,
-    /// The snapshots that transfers and exports need.
-    pins: Mutex<Vec<Snapshot>>,
+    /// Held from the check that a snapshot is unused until it is deleted, and while an input is
+    /// pinned. It is taken before `snapshot_lock`, except by a replica that receives a snapshot.
+    pub deletion_lock: tokio::sync::Mutex<()>,
+    pub last_round: Mutex<Option<LastRound>>,
+    pins: Mutex<Vec<(Snapshot, Purpose)>>,
+}
+
+/// The owner's last replication round.
+pub(super) struct LastRound {
+    /// The role in which the round was taken, without its operation.
+    pub settings: Primary,
+    pub snapshot: Snapshot,
+    pub started: Instant,
+}
+
+/// Why a snapshot is pinned.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// Replication can do without the snapshot, at the cost of a full transfer.
+    Replication,
+    /// An export or a move reads the snapshot, so nothing may delete it.
+    Input,
 }
 
 /// Keeps a snapshot from expiring until dropped.
-pub(super) struct Pin<'a>(&'a Volume, pub Snapshot);
+pub(super) struct Pin<'a>(&'a Volume, pub Snapshot, Purpose);
 
 impl Drop for Pin<'_> {
     fn drop(&mut self) {
         let mut pins = self.0.pins.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(at) = pins.iter().position(|pinned| *pinned == self.1) {
+        if let Some(at) = pins.iter().position(|pinned| *pinned == (self.1, self.2)) {
             pins.swap_remove(at);
         }
     }
@@ -50,13 +72,66 @@ impl Volume {
             applied: watch::Sender::default(),
             role_lock: RwLock::default(),
             snapshot_lock: <_>::default(),
+            deletion_lock: <_>::default(),
+            last_round: Mutex::default(),
             pins: Mutex::default(),
         }
     }
 
+    fn pin_for(&self, snapshot: Snapshot, purpose: Purpose) -> Pin<'_> {
+        self.pins.lock().unwrap_or_else(PoisonError::into_inner).push((snapshot, purpose));
+        Pin(self, snapshot, purpose)
+    }
+
+    fn is_pinned(&self, snapshot: Snapshot, purpose: Purpose) -> bool {
+        self.pins.lock().unwrap_or_else(PoisonError::into_inner).contains(&(snapshot, purpose))
+    }
+
+    /// Pins a snapshot for replication. It is still deleted if the file system is about to fill up.
     pub fn pin(&self, snapshot: Snapshot) -> Pin<'_> {
-        self.pins.lock().unwrap_or_else(PoisonError::into_inner).push(snapshot);
-        Pin(self, snapshot)
+        self.pin_for(snapshot, Purpose::Replication)
+    }
+
+    /// Pins a snapshot that is about to be read.
+    pub async fn pin_input(&self, id: SnapshotId) -> Result<Pin<'_>, VolumeError> {
+        let _no_deletion = self.deletion_lock.lock().await;
+        Ok(self.pin_for(self.store.snapshot(id)?, Purpose::Input))
+    }
+
+    /// Like [`Self::pin_input`], for a snapshot of the live data.
+    pub async fn pin_current(&self, epoch: u64) -> Result<Pin<'_>, VolumeError> {
+        let _no_deletion = self.deletion_lock.lock().await;
+        Ok(self.pin_for(self.snapshot_if_changed(epoch).await?, Purpose::Input))
+    }
+
+    /// Fails while an export or a move reads the snapshot.
+    pub fn check_unread(&self, snapshot: Snapshot) -> Result<(), VolumeError> {
+        match self.is_pinned(snapshot, Purpose::Input) {
+            true => Err(VolumeError::SnapshotInUse(snapshot.id)),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether an operation depends on a snapshot. The target of a rollback is pinned by the
+    /// assignment itself, which covers all steps of the rollback and a restart of the agent.
+    fn is_input(&self, snapshot: Snapshot) -> bool {
+        let rollback = OperationKind::Rollback { snapshot: snapshot.id };
+        let is_target = match self.assignment.borrow().as_ref().map(|it| &it.role) {
+            Some(VolumeRole::Primary(Primary { operation: Some(it), .. })) => it.kind == rollback,
+            _ => false,
+        };
+        is_target || self.is_pinned(snapshot, Purpose::Input)
+    }
+
+    /// Deletes a snapshot, unless an operation depends on it. Returns whether it is gone.
+    pub async fn delete_unless_input(&self, snapshot: Snapshot) -> Result<bool, VolumeError> {
+        let _exclusive = self.deletion_lock.lock().await;
+        if self.is_input(snapshot) {
+            return Ok(false);
+        }
+        self.store.delete(&self.store.path_of(&snapshot)).await?;
+        self.report_data();
+        Ok(true)
     }
 
     /// Changes the report for the leader.
@@ -116,9 +191,8 @@ impl Volume {
             _ => expired_snapshots(&snapshots),
         };
         for snapshot in doomed {
-            if !self.pins.lock().unwrap_or_else(PoisonError::into_inner).contains(&snapshot) {
-                self.store.delete(&self.store.path_of(&snapshot)).await?;
-                self.report_data();
+            if !self.is_pinned(snapshot, Purpose::Replication) {
+                self.delete_unless_input(snapshot).await?;
             }
         }
         Ok(())
