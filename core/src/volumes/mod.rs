@@ -112,8 +112,11 @@ fn advance(
     let is_member = |it: &VolumeRecord| it.operation.as_ref().is_some_and(|it| it.id == operation);
     let members: Vec<_> = state.volumes.iter().filter(|(_, volume)| is_member(volume)).collect();
     let stage = |(id, volume): &(&VolumeId, &VolumeRecord)| {
-        let report = volume.owner_report(reports, id)?.operation.as_ref()?;
-        (report.id == operation).then_some(&report.stage)
+        let report = reports.get(volume.node.as_ref()?)?.get(*id)?;
+        let stage = &report.operation.as_ref().filter(|it| it.id == operation)?.stage;
+        // An owner that cannot set the volume up has applied no epoch, but its failure counts.
+        let has_failed = matches!(stage, OperationStage::Failed(_));
+        (has_failed || report.applied_epoch == volume.epoch).then_some(stage)
     };
     let stages: Vec<Option<&OperationStage>> = members.iter().map(stage).collect();
     let end = |error: Option<String>| Some(VolumeChange::End { operation, error });

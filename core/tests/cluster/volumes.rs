@@ -213,3 +213,26 @@ fn a_volume_that_is_added_on_a_node_without_btrfs_stays_plain() {
     assert_eq!(cluster.state.volumes.len(), 2);
     assert!(cluster.state.volumes.values().all(|it| !it.needs_btrfs() && it.failure.is_some()));
 }
+
+#[test]
+fn a_move_fails_if_the_owner_cannot_set_the_volume_up() {
+    let mut cluster = replicated(None);
+    set_reachable(&mut cluster, true);
+    let (id, kind) = (id(&cluster), OperationKind::Move { to: AgentId::new("n2") });
+    cluster.must(Command::ChangeVolume(VolumeChange::Begin { id: id.clone(), kind }));
+    let operation = cluster.state.volumes[&id].operation.as_ref().unwrap().id;
+    let decide = |stage| {
+        let progress = OperationReport { id: operation, stage, copied_bytes: 0, total_bytes: 0 };
+        let report = VolumeReport { applied_epoch: 0, operation: Some(progress), ..<_>::default() };
+        let seen = Observations {
+            reports: &[(AgentId::new("n1"), [(id.clone(), report)].into())].into(),
+            voters: 3,
+            now: Time(cluster.clock),
+            unreachable_ms: &BTreeMap::new(),
+        };
+        reconcile(&cluster.state, &seen)
+    };
+    assert_eq!(decide(OperationStage::Prepared), []);
+    let end = VolumeChange::End { operation, error: Some("no space".into()) };
+    assert_eq!(decide(OperationStage::Failed("no space".into())), [Command::ChangeVolume(end)]);
+}
