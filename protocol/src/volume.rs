@@ -35,9 +35,15 @@ pub enum VolumeRequest {
     /// After the reply, the master sends a tar archive. The agent stores it as a snapshot and sends
     /// a [`VolumeOutcome`] frame.
     Import,
-    /// The reply is followed by a [`VolumeOutcome`] frame, as for the next request.
+    /// The reply is followed by a [`VolumeOutcome`] frame, as for the next requests.
     TakeSnapshot,
     RemoveSnapshot(SnapshotId),
+    /// Grows the node's copy for a volume of this size, or only checks that the disk has room. Sent
+    /// only to agents that report [`VolumeReport::grows_on_request`].
+    Grow {
+        size_bytes: u64,
+        dry_run: bool,
+    },
 }
 
 /// The snapshot that a request has created, if any, or the reason why it failed.

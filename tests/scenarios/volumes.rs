@@ -400,3 +400,85 @@ fn a_full_volume_keeps_the_target_of_a_rollback() {
     assert_eq!(sh(&live, "cat file"), "good\n");
     sh(&live, "touch stop");
 }
+
+/// A file system in memory that is unmounted when dropped.
+struct SmallDisk(PathBuf);
+
+impl SmallDisk {
+    fn mount(directory: PathBuf, size: &str) -> Self {
+        std::fs::create_dir_all(&directory).expect("the test setup is valid");
+        sh(&directory, &format!("mount -t tmpfs -o size={size} tmpfs $PWD"));
+        Self(directory)
+    }
+
+    fn resize(&self, size: &str) {
+        sh(&self.0, &format!("mount -o remount,size={size} $PWD"));
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
+    }
+}
+
+/// Returns the size of the file system of the only volume that a node has mounted.
+fn file_system_mib(run_dir: &Path) -> u64 {
+    let size = sh(run_dir, "df -m --output=size volumes/* | tail -1");
+    size.trim().parse().expect("df prints a number")
+}
+
+#[test]
+fn a_volume_grows_to_a_small_size_and_keeps_its_size_if_a_disk_is_too_full() {
+    if !can_run_containers("growth") || !has_tools("growth", &["btrfs"]) {
+        return;
+    }
+    let node = Node::builder().name("first").start();
+    let _disk = SmallDisk::mount(node.root().join("second/data/volumes"), "300M");
+    let second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
+    node.succeeds(&["volume", "create", "db", "--size", "50M", "--copies", "2", "--node", "first"]);
+    node.replicated("db");
+    let sizes = || [file_system_mib(&node.run_dir()), file_system_mib(&second.run_dir)];
+
+    node.succeeds(&["volume", "update", "db", "--size", "100M"]);
+    assert_eq!(sizes(), [256, 256]);
+    let error = node.fails(&["volume", "update", "db", "--size", "350M"]);
+    assert!(error.contains("on second: it needs 444 MiB more disk space"), "{error}");
+    assert_eq!(sizes(), [256, 256]);
+    assert_eq!(node.volume("db")["reservedBytes"], 100 << 20);
+    node.succeeds(&["volume", "move", "db", "second"]);
+}
+
+#[test]
+fn a_volume_that_cannot_grow_to_its_recorded_size_works_until_it_can() {
+    if !can_run_containers("growth") || !has_tools("growth", &["btrfs"]) {
+        return;
+    }
+    let mut node = Node::builder().name("first").start();
+    let disk = SmallDisk::mount(node.data_dir().join("volumes"), "100M");
+    let mut app = volume_app("app", "db", "sleep 1000");
+    app["labels"]["BRAMBLE_REPLICATION"] = json!("copies=1,interval=1s");
+    app["container"]["volumes"][0]["external"]["size"] = json!(32);
+    create(&node, &app);
+    node.shell("app", "echo kept > data/file");
+
+    // A size in a definition is recorded without a check of the disk.
+    app["container"]["volumes"][0]["external"]["size"] = json!(100);
+    node.api("PUT", "/v2/apps/app", Some(&app.to_string())).expect(200);
+    let has_problem =
+        |node: &Node| node.volume("db")["problems"].to_string().contains("cannot grow");
+    eventually("the problem is reported", || has_problem(&node).then_some(()));
+    node.deployed();
+    node.stop(Signal::SIGKILL);
+    node.up();
+    eventually("the problem is reported again", || has_problem(&node).then_some(()));
+    let before = scheduled_snapshots(&node).pop();
+    assert_eq!(node.shell("app", "cat data/file && date +%N > data/new"), "kept\n");
+    eventually("a round", || (scheduled_snapshots(&node).pop() != before).then_some(()));
+    node.succeeds(&["volume", "snapshot", "db"]);
+    assert!(has_problem(&node));
+
+    disk.resize("300M");
+    eventually("the problem is gone", || (!has_problem(&node)).then_some(()));
+    assert_eq!(file_system_mib(&node.run_dir()), 256);
+}

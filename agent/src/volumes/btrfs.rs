@@ -2,6 +2,7 @@
 
 use super::programs::{self, Program, blocking};
 use super::{VolumeError, loop_device};
+use bramble_core::model::{BYTES_PER_MIB, GROWN_FILE_BYTES_MIN};
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
@@ -85,6 +86,9 @@ pub(super) async fn allocate(file: &Path, bytes: u64) -> Result<(), VolumeError>
         let mut options = File::options();
         let opened = options.write(true).create(true).truncate(false).mode(0o600).open(&path);
         let file = opened.map_err(VolumeError::io("create", &path))?;
+        // This thread outlives a cancelled caller, and must not truncate what a later one has added.
+        let locked = rustix::fs::flock(&file, rustix::fs::FlockOperation::LockExclusive);
+        locked.map_err(VolumeError::io("lock", &path))?;
         let length = file.metadata().map_err(VolumeError::io("inspect", &path))?.len();
         let allocated = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes);
         if allocated.is_err() {
@@ -122,13 +126,32 @@ pub(super) async fn unmount(directory: &Path) {
     let _ = tokio::task::spawn_blocking(move || loop_device::unmount(&directory)).await;
 }
 
-/// Grows a mounted file system to `bytes`, if it is smaller.
-pub(super) async fn grow(file: &Path, directory: &Path, bytes: u64) -> Result<(), VolumeError> {
+/// Returns the size that the loop file needs for a mounted file system of at least `bytes`, or
+/// `None` if the file system is large enough. Fails if the host's disk lacks the space, because an
+/// allocation that fails fills the disk for a moment.
+pub(super) fn plan_growth(
+    file: &Path,
+    directory: &Path,
+    bytes: u64,
+) -> Result<Option<u64>, VolumeError> {
     /// The file system's size is a multiple of its sector size.
     const ROUNDING_BYTES: u64 = 4096;
     if space(directory)?.total_bytes + ROUNDING_BYTES > bytes {
-        return Ok(());
+        return Ok(None);
     }
+    let bytes = bytes.max(GROWN_FILE_BYTES_MIN);
+    let length = fs::metadata(file).map_err(VolumeError::io("inspect", file))?.len();
+    let (needed_bytes, free_bytes) = (bytes.saturating_sub(length), space(file)?.free_bytes);
+    if needed_bytes > free_bytes {
+        let needed_mib = needed_bytes.div_ceil(BYTES_PER_MIB);
+        return Err(VolumeError::DiskFull { needed_mib, free_mib: free_bytes / BYTES_PER_MIB });
+    }
+    Ok(Some(bytes))
+}
+
+/// Grows a mounted file system to at least `bytes`. After a failure, it works at its previous size.
+pub(super) async fn grow(file: &Path, directory: &Path, bytes: u64) -> Result<(), VolumeError> {
+    let Some(bytes) = plan_growth(file, directory, bytes)? else { return Ok(()) };
     allocate(file, bytes).await?;
     loop_device::update_capacity(file)?;
     Program::new("btrfs", &["filesystem", "resize", "max"])?.path(directory).run().await

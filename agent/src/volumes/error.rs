@@ -38,6 +38,11 @@ pub enum VolumeError {
     NoSnapshots,
     #[error("the volume holds {mib} MiB, which is more than its size")]
     TooLarge { mib: u64 },
+    #[error(
+        "it needs {needed_mib} MiB more disk space, but only {free_mib} MiB are free. Free up space \
+         on the node"
+    )]
+    DiskFull { needed_mib: u64, free_mib: u64 },
     #[error("remove snapshot {0} first, with `bramble volume rm NAME --snapshot {0}`")]
     HasSnapshot(SnapshotId),
     #[error("the tar archive is incomplete")]

@@ -139,11 +139,15 @@ async fn watch_space(volume: &Volume, early: &Notify) {
         };
         match check.await {
             Ok(free_percent) => volume.report(|report| {
-                report.error = (free_percent < EARLY_ROUND_FREE_PERCENT).then(|| {
+                let almost_full = (free_percent < EARLY_ROUND_FREE_PERCENT).then(|| {
                     "it is almost full; enlarge it with `bramble volume update --size`, or remove \
                      snapshots"
                         .to_string()
                 });
+                report.error = match volume.is_undersized.load(Ordering::Relaxed) {
+                    true => report.error.take(),
+                    false => almost_full,
+                };
             }),
             // A snapshot cannot be deleted while it is being sent.
             Err(error) => tracing::debug!(error = error.describe(), "failed to delete a snapshot"),

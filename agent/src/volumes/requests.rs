@@ -1,4 +1,4 @@
-//! Serves users' requests for a volume: exports, imports and snapshots.
+//! Serves users' requests for a volume: exports, imports, snapshots and growth.
 
 use super::programs::{Program, sync, unless_stalled};
 use super::store::rename;
@@ -30,6 +30,9 @@ pub(super) async fn serve(
             VolumeRequest::Import => import(volume, receive, &mut temporary).await.map(Some),
             VolumeRequest::TakeSnapshot => take_snapshot(volume).await.map(Some),
             VolumeRequest::RemoveSnapshot(id) => remove_snapshot(volume, *id).await.map(|()| None),
+            VolumeRequest::Grow { size_bytes, dry_run } => {
+                volume.grow(*size_bytes, *dry_run).await.map(|()| None)
+            }
         }
     };
     let result = tokio::select! {

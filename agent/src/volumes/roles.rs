@@ -7,15 +7,18 @@ use super::store::rename;
 use super::volume::Volume;
 use super::{VolumeError, btrfs, owner};
 use bramble_core::model::{
-    FILES_IMAGE_ENTRY, OperationKind, Primary, Snapshot, SnapshotKind, VolumeAssignment,
-    VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes,
+    FILES_IMAGE_ENTRY, GROWN_FILE_BYTES_MIN, OperationKind, Primary, Snapshot, SnapshotKind,
+    VolumeAssignment, VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes,
 };
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The delay before a role that could not be applied is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The delay before a file system that could not grow is tried again.
+const GROWTH_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs until the volume is no longer assigned to this node.
 pub(super) async fn run(volume: Arc<Volume>) {
@@ -23,7 +26,11 @@ pub(super) async fn run(volume: Arc<Volume>) {
     loop {
         let Some(assignment) = assignments.borrow_and_update().clone() else { break };
         let applied = Box::pin(apply(&volume, &assignment)).await;
-        let error = applied.as_ref().err().map(VolumeError::describe);
+        let error = match &applied {
+            Ok(()) => grow(&volume, &assignment).await,
+            Err(error) => Some(error.describe()),
+        };
+        let must_grow = applied.is_ok() && error.is_some();
         let (data, snapshots) = (volume.store.stored(), volume.store.snapshots());
         // A wrong report of missing data could make the leader discard a good copy.
         let is_reliable = matches!(applied, Ok(()) | Err(VolumeError::Missing(_)));
@@ -33,8 +40,15 @@ pub(super) async fn run(volume: Arc<Volume>) {
             }
             let applied_epoch = if is_reliable { assignment.epoch } else { 0 };
             let replicas = std::mem::take(&mut report.replicas);
-            *report =
-                VolumeReport { applied_epoch, data, snapshots, replicas, operation: None, error };
+            *report = VolumeReport {
+                applied_epoch,
+                data,
+                snapshots,
+                replicas,
+                operation: None,
+                error,
+                grows_on_request: true,
+            };
             if !matches!(assignment.role, VolumeRole::Primary(_)) {
                 report.replicas.clear();
             }
@@ -56,9 +70,46 @@ pub(super) async fn run(volume: Arc<Volume>) {
         };
         tokio::select! {
             () = duties => {}
+            () = retry_growth(&volume, &assignment), if must_grow => {}
             _ = assignments.changed() => {}
         }
     }
+}
+
+/// Grows the file system to the assigned size, and returns why that failed. The volume is usable
+/// either way, so a failure must not keep the node from its role.
+async fn grow(volume: &Volume, assignment: &VolumeAssignment) -> Option<String> {
+    let (store, bytes) = (&volume.store, loop_file_bytes(assignment.size_bytes));
+    let grown = async {
+        if matches!(assignment.role, VolumeRole::Former { .. }) {
+            return Ok(());
+        }
+        volume.grow(assignment.size_bytes, false).await?;
+        if store.file_bytes() == GROWN_FILE_BYTES_MIN {
+            store.update_meta(|it| it.unpadded_bytes = Some(bytes.min(GROWN_FILE_BYTES_MIN)))?;
+        }
+        Ok::<_, VolumeError>(())
+    };
+    let describe = |error: VolumeError| {
+        format!("it keeps its previous size, because it cannot grow: {}", error.describe())
+    };
+    let error = grown.await.err().map(describe);
+    volume.is_undersized.store(error.is_some(), Ordering::Relaxed);
+    error
+}
+
+/// Grows the file system as soon as that is possible, without interrupting the role's duties. Runs
+/// until it is dropped.
+async fn retry_growth(volume: &Volume, assignment: &VolumeAssignment) {
+    loop {
+        tokio::time::sleep(GROWTH_RETRY_DELAY).await;
+        if grow(volume, assignment).await.is_none() {
+            break;
+        }
+    }
+    volume.report(|report| report.error = None);
+    volume.report_data();
+    std::future::pending().await
 }
 
 async fn apply(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), VolumeError> {
@@ -81,21 +132,16 @@ async fn apply(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vol
         store.delete_incomplete().await?;
     }
     match &assignment.role {
-        VolumeRole::Primary(primary) => promote(volume, assignment, primary).await?,
+        VolumeRole::Primary(primary) => promote(volume, assignment, primary).await,
         VolumeRole::Replica { .. } => {
             demote(volume, assignment).await?;
-            create_file_system(volume, assignment).await?;
+            create_file_system(volume, assignment).await
         }
         VolumeRole::Former { discard } => {
             demote(volume, assignment).await?;
-            return if *discard { discard_copy(volume).await } else { Ok(()) };
+            if *discard { discard_copy(volume).await } else { Ok(()) }
         }
     }
-    if store.is_btrfs() {
-        btrfs::grow(&store.data, &store.mount_point, loop_file_bytes(assignment.size_bytes))
-            .await?;
-    }
-    Ok(())
 }
 
 /// Replaces a directory with its converted copy once the leader has committed the conversion, and

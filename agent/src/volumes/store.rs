@@ -8,7 +8,8 @@ use super::layout::{self, MODE_PRIVATE, MODE_VOLUME, remove_path};
 use super::programs::{blocking, sync};
 use super::{VolumeError, loop_device};
 use bramble_core::model::{
-    Snapshot, SnapshotId, SnapshotKind, StoredVolume, Time, VolumeFormat, newest_scheduled,
+    GROWN_FILE_BYTES_MIN, Snapshot, SnapshotId, SnapshotKind, StoredVolume, Time, VolumeFormat,
+    newest_scheduled,
 };
 use bramble_protocol::codec;
 use serde::{Deserialize, Serialize};
@@ -35,11 +36,15 @@ pub(super) struct Meta {
     pub handed_over: Option<u64>,
     /// The last rollback or conversion that is complete.
     pub completed: Option<u64>,
+    /// The size that the loop file would have without the padding to [`GROWN_FILE_BYTES_MIN`]. A
+    /// cluster that adopts the data derives the volume's size from it.
+    #[serde(default)]
+    pub unpadded_bytes: Option<u64>,
 }
 
 impl Default for Meta {
     fn default() -> Self {
-        Self { epoch: 1, primary: true, handed_over: None, completed: None }
+        Self { epoch: 1, primary: true, handed_over: None, completed: None, unpadded_bytes: None }
     }
 }
 
@@ -111,14 +116,21 @@ impl Store {
     pub fn stored(&self) -> Option<StoredVolume> {
         let format = self.format();
         let has_remains = || !self.snapshots().is_empty() || self.next().exists();
-        let file_bytes = fs::metadata(&self.data).ok().filter(fs::Metadata::is_file);
-        let Meta { epoch, primary, .. } = self.meta();
+        let Meta { epoch, primary, unpadded_bytes, .. } = self.meta();
         (format.is_some() || has_remains()).then(|| StoredVolume {
             format: format.unwrap_or_default(),
             epoch,
             primary: primary && format.is_some(),
-            file_bytes: file_bytes.map_or(0, |metadata| metadata.len()),
+            file_bytes: match self.file_bytes() {
+                GROWN_FILE_BYTES_MIN => unpadded_bytes.unwrap_or(GROWN_FILE_BYTES_MIN),
+                bytes => bytes,
+            },
         })
+    }
+
+    /// Returns the size of the loop file; 0 for a directory.
+    pub fn file_bytes(&self) -> u64 {
+        fs::metadata(&self.data).ok().filter(fs::Metadata::is_file).map_or(0, |it| it.len())
     }
 
     fn names(&self) -> impl Iterator<Item = String> + use<> {

@@ -4,8 +4,9 @@ use super::store::Store;
 use super::{Node, VolumeError};
 use bramble_core::model::{
     OperationKind, Primary, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment, VolumeId,
-    VolumeReport, VolumeRole, expired_snapshots,
+    VolumeReport, VolumeRole, expired_snapshots, loop_file_bytes,
 };
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{RwLock, watch};
 use tokio::time::Instant;
@@ -29,6 +30,10 @@ pub(super) struct Volume {
     /// Held from the check that a snapshot is unused until it is deleted, and while an input is
     /// pinned. It is taken before `snapshot_lock`, except by a replica that receives a snapshot.
     pub deletion_lock: tokio::sync::Mutex<()>,
+    /// Held while the file system grows, which the kernel does only for one caller at a time.
+    growth_lock: tokio::sync::Mutex<()>,
+    /// Whether the file system has failed to grow to the assigned size. The report has the reason.
+    pub is_undersized: AtomicBool,
     pub last_round: Mutex<Option<LastRound>>,
     pins: Mutex<Vec<(Snapshot, Purpose)>>,
 }
@@ -73,6 +78,8 @@ impl Volume {
             role_lock: RwLock::default(),
             snapshot_lock: <_>::default(),
             deletion_lock: <_>::default(),
+            growth_lock: <_>::default(),
+            is_undersized: AtomicBool::default(),
             last_round: Mutex::default(),
             pins: Mutex::default(),
         }
@@ -148,6 +155,20 @@ impl Volume {
     pub fn report_data(&self) {
         let (data, snapshots) = (self.store.stored(), self.store.snapshots());
         self.report(|report| (report.data, report.snapshots) = (data, snapshots));
+    }
+
+    /// Makes the file system large enough for a volume of `size_bytes`, or with `dry_run` only
+    /// checks that the disk has room. A directory needs no change.
+    pub async fn grow(&self, size_bytes: u64, dry_run: bool) -> Result<(), VolumeError> {
+        let (store, bytes) = (&self.store, loop_file_bytes(size_bytes));
+        let _exclusive = self.growth_lock.lock().await;
+        match (store.is_btrfs(), dry_run) {
+            (false, _) => Ok(()),
+            (_, true) => {
+                super::btrfs::plan_growth(&store.data, &store.mount_point, bytes).map(drop)
+            }
+            (_, false) => super::btrfs::grow(&store.data, &store.mount_point, bytes).await,
+        }
     }
 
     /// Returns the current epoch if this node is the owner.

@@ -42,6 +42,7 @@ pub use callbacks::CALLBACKS_MAX;
 pub use deployments::DEPLOYMENTS_MAX;
 pub use secrets::{SECRETS_BYTES_MAX, SECRETS_MAX};
 pub use service_ports::{SERVICE_PORT_BEGIN, SERVICE_PORT_END};
+pub use volumes::check_volume_change;
 
 use crate::command::{AppChange, Command, Entry, Rejection};
 use crate::event::Event;

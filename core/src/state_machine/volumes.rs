@@ -51,6 +51,14 @@ pub(super) fn change(state: &mut State, change: &VolumeChange) -> Outcome {
     Ok(Vec::new())
 }
 
+/// Checks a change without applying it.
+///
+/// # Errors
+/// The change would be rejected.
+pub fn check_volume_change(state: &State, proposed: &VolumeChange) -> Result<(), VolumeRejection> {
+    change(&mut state.clone(), proposed).map(drop)
+}
+
 fn create(state: &mut State, new: &NewVolume) -> Result<(), VolumeRejection> {
     if state.volume_named(&new.name).is_some() {
         return Err(VolumeRejection::Exists(new.name.clone()));

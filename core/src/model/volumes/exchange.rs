@@ -62,6 +62,9 @@ pub struct VolumeReport {
     pub operation: Option<OperationReport>,
     /// Why the node cannot fulfil its role.
     pub error: Option<String>,
+    /// Whether the agent accepts requests to grow its copy. Earlier versions do not.
+    #[serde(default)]
+    pub grows_on_request: bool,
 }
 
 /// A volume's data on a node's disk.
@@ -72,7 +75,8 @@ pub struct StoredVolume {
     pub epoch: u64,
     /// Whether the data was the primary copy in that epoch.
     pub primary: bool,
-    /// The size of the loop file; 0 for a directory.
+    /// The size of the loop file, without the padding to [`crate::model::GROWN_FILE_BYTES_MIN`]; 0
+    /// for a directory.
     pub file_bytes: u64,
 }
 

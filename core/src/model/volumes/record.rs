@@ -15,6 +15,9 @@ pub const VOLUME_NAME_BYTES_MAX: usize = 200;
 pub const COPIES_MAX: u32 = 5;
 /// Minimum size of a replicated volume in bytes.
 pub const REPLICATED_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// The kernel cannot resize a btrfs file system to fewer bytes than this, so a loop file that grows
+/// gets at least this size.
+pub const GROWN_FILE_BYTES_MIN: u64 = 256 * 1024 * 1024;
 /// The default time between replication rounds, in milliseconds.
 pub const REPLICATION_INTERVAL_DEFAULT_MS: u64 = 5 * 60_000;
 /// The default and the minimum delay of an automatic failover, in milliseconds.

@@ -28,7 +28,7 @@ struct Target<'a> {
     volume: VolumeRecord,
 }
 
-fn rejected(rejection: VolumeRejection) -> ApiError {
+pub(super) fn rejected(rejection: VolumeRejection) -> ApiError {
     crate::propose::ProposeError::Rejected(Rejection::Volume(rejection)).into()
 }
 
@@ -37,7 +37,7 @@ fn snapshot_id(text: &str) -> Result<SnapshotId, ApiError> {
     SnapshotId::parse(text).ok_or_else(|| invalid("snapshot", message))
 }
 
-async fn outcome(receive: &mut quinn::RecvStream) -> Result<Option<Snapshot>, ApiError> {
+pub(super) async fn outcome(receive: &mut quinn::RecvStream) -> Result<Option<Snapshot>, ApiError> {
     let outcome: Option<VolumeOutcome> = read_frame(receive).await.ok().flatten();
     let lost = || Err("the connection to the volume's node was lost".into());
     outcome.unwrap_or_else(lost).map_err(ApiError::Volume)

@@ -1,6 +1,7 @@
 //! The volume endpoints.
 
 mod data;
+mod growth;
 mod ownership;
 mod settings;
 mod views;

@@ -1,5 +1,6 @@
 //! Creates, changes and removes volumes.
 
+use super::growth::commit_with_size;
 use super::{commit, find, find_to_change, invalid, measured, parse, require_level, respond};
 use crate::api::call::RequestContext;
 use crate::api::change;
@@ -120,7 +121,12 @@ pub(in crate::api) async fn create(call: &RequestContext, body: Body) -> Result<
             from: source.map(|(id, found, _)| (id, found)),
         })
     })?;
-    commit(call, VolumeChange::Create(Box::new(new))).await?;
+    let (source, size_bytes) = (new.from.as_ref().map(|(id, _)| id.clone()), new.size_bytes);
+    let change = VolumeChange::Create(Box::new(new));
+    match source {
+        Some(id) => commit_with_size(call, &id, size_bytes, change).await?,
+        None => commit(call, change).await?,
+    }
     respond(call, StatusCode::CREATED, &find(call, &name)?.0)
 }
 
@@ -147,7 +153,8 @@ pub(in crate::api) async fn update(
     let (size_bytes, replication) = merged(&settings, (volume.size_bytes, volume.replication))?;
     if (size_bytes, replication) != (volume.size_bytes, volume.replication) {
         replication.map(|_| call.api().store.read(check_btrfs)).transpose()?;
-        commit(call, VolumeChange::Update { id: id.clone(), size_bytes, replication }).await?;
+        let change = VolumeChange::Update { id: id.clone(), size_bytes, replication };
+        commit_with_size(call, &id, size_bytes, change).await?;
     }
     respond(call, StatusCode::OK, &id)
 }

@@ -1,0 +1,90 @@
+//! Grows the copies of a replicated volume before its new size is committed. A recorded size cannot
+//! shrink, so a size that does not fit must be rejected first.
+
+use super::commit;
+use super::data::{outcome, rejected};
+use crate::api::authorization::permit;
+use crate::api::call::RequestContext;
+use crate::api::error::ApiError;
+use crate::api::native::open;
+use bramble_core::command::{Command, VolumeChange};
+use bramble_core::model::{
+    AgentId, BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, State, VolumeFormat, VolumeId, VolumeRecord,
+    VolumeReports, loop_file_bytes,
+};
+use bramble_core::state_machine::check_volume_change;
+use bramble_protocol::message::StreamRequest;
+use bramble_protocol::volume::VolumeRequest;
+
+/// A node, and the reason why its copy cannot grow.
+type Obstacle = (AgentId, String);
+
+/// Returns the nodes that grow their copies now. The others follow their assignments later.
+///
+/// The owner comes last, so that its tasks never get more space than the replicas have.
+fn nodes_to_grow(
+    state: &State,
+    reports: &VolumeReports,
+    (id, volume): (&VolumeId, &VolumeRecord),
+    size_bytes: u64,
+) -> Result<Vec<AgentId>, Obstacle> {
+    if let Some(owner) = volume.silent_owner(state, reports, id).filter(|it| state.is_reachable(it))
+    {
+        return Err((owner.clone(), "the node is not connected. Try again later".into()));
+    }
+    let mut nodes = Vec::new();
+    for node in volume.active_replicas().map(|(node, _)| node).chain(&volume.node) {
+        let report = volume.report_from(reports, node, id).filter(|it| it.data.is_some());
+        match report.map(|report| report.grows_on_request) {
+            Some(true) => nodes.push(node.clone()),
+            // An earlier version stops serving the volume when the kernel rejects the size.
+            Some(false) if loop_file_bytes(size_bytes) < GROWN_FILE_BYTES_MIN => {
+                let mib = GROWN_FILE_BYTES_MIN / 2 / BYTES_PER_MIB;
+                let advice = format!("update bramble there first, or choose at least {mib}M");
+                return Err((node.clone(), advice));
+            }
+            _ => {}
+        }
+    }
+    Ok(nodes)
+}
+
+/// Commits a change that gives the volume `id` a size, once its copies have grown to that size.
+pub(super) async fn commit_with_size(
+    call: &RequestContext,
+    id: &VolumeId,
+    size_bytes: u64,
+    change: VolumeChange,
+) -> Result<(), ApiError> {
+    let api = call.api();
+    let grows = |volume: &&VolumeRecord| {
+        volume.format == VolumeFormat::Btrfs
+            && loop_file_bytes(size_bytes) > loop_file_bytes(volume.size_bytes)
+    };
+    let Some(volume) = api.store.read(|state| state.volumes.get(id).filter(grows).cloned()) else {
+        return commit(call, change).await;
+    };
+    permit(call, &Command::ChangeVolume(change.clone()))?;
+    api.store.read(|state| check_volume_change(state, &change)).map_err(rejected)?;
+    let failed = |(node, reason): Obstacle| {
+        let (name, node) = (&volume.name, api.store.read(|state| state.agent_name(&node)));
+        ApiError::Volume(format!("cannot grow volume '{name}' on {node}: {reason}"))
+    };
+    let nodes = api.store.read(|state| {
+        api.offers.volumes.read(|reports| nodes_to_grow(state, reports, (id, &volume), size_bytes))
+    });
+    let nodes = nodes.map_err(failed)?;
+    // A copy cannot shrink either, so none grows unless all have room.
+    for dry_run in [true, false] {
+        for node in &nodes {
+            let request = VolumeRequest::Grow { size_bytes, dry_run };
+            let grown = async {
+                let mut stream =
+                    open(api, node, StreamRequest::Volume { id: id.clone(), request }).await?;
+                outcome(&mut stream.receive).await
+            };
+            grown.await.map_err(|error| failed((node.clone(), error.message())))?;
+        }
+    }
+    commit(call, change).await
+}
