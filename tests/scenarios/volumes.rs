@@ -317,11 +317,9 @@ fn finish_rollback(node: &Node, live: &Path) {
     assert_eq!(volume["lastFailure"], Value::Null);
 }
 
-#[test]
+#[e2e]
 fn the_target_of_a_rollback_does_not_expire_even_across_a_restart() {
-    if !can_run_containers("rollback") || !has_tools("rollback", &["btrfs"]) {
-        return;
-    }
+    require_btrfs();
     let mut node = Node::start();
     node.succeeds(&["volume", "create", "db", "--size", "32M", "--copies", "1"]);
     let live = create_slow_to_stop(&node);
@@ -347,11 +345,9 @@ fn the_target_of_a_rollback_does_not_expire_even_across_a_restart() {
     sh(&live, "touch stop");
 }
 
-#[test]
+#[e2e]
 fn a_full_volume_keeps_a_snapshot_that_is_being_exported() {
-    if !can_run_containers("export") || !has_tools("export", &["btrfs"]) {
-        return;
-    }
+    require_btrfs();
     let node = Node::start();
     node.succeeds(&["volume", "create", "db", "--size", "128M", "--copies", "1"]);
     create(&node, &volume_app("app", "db", "sleep 1000"));
@@ -378,11 +374,9 @@ fn a_full_volume_keeps_a_snapshot_that_is_being_exported() {
     );
 }
 
-#[test]
+#[e2e]
 fn a_full_volume_keeps_the_target_of_a_rollback() {
-    if !can_run_containers("rollback") || !has_tools("rollback", &["btrfs"]) {
-        return;
-    }
+    require_btrfs();
     let node = Node::start();
     node.succeeds(&["volume", "create", "db", "--size", "128M", "--copies", "1"]);
     let live = create_slow_to_stop(&node);
@@ -428,11 +422,9 @@ fn file_system_mib(run_dir: &Path) -> u64 {
     size.trim().parse().expect("df prints a number")
 }
 
-#[test]
+#[e2e]
 fn a_volume_grows_to_a_small_size_and_keeps_its_size_if_a_disk_is_too_full() {
-    if !can_run_containers("growth") || !has_tools("growth", &["btrfs"]) {
-        return;
-    }
+    require_btrfs();
     let node = Node::builder().name("first").start();
     let _disk = SmallDisk::mount(node.root().join("second/data/volumes"), "300M");
     let second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
@@ -449,11 +441,9 @@ fn a_volume_grows_to_a_small_size_and_keeps_its_size_if_a_disk_is_too_full() {
     node.succeeds(&["volume", "move", "db", "second"]);
 }
 
-#[test]
+#[e2e]
 fn a_volume_that_cannot_grow_to_its_recorded_size_works_until_it_can() {
-    if !can_run_containers("growth") || !has_tools("growth", &["btrfs"]) {
-        return;
-    }
+    require_btrfs();
     let mut node = Node::builder().name("first").start();
     let disk = SmallDisk::mount(node.data_dir().join("volumes"), "100M");
     let mut app = volume_app("app", "db", "sleep 1000");
