@@ -68,12 +68,11 @@ fn name_of(reply: std::io::Result<String>) -> String {
 #[test]
 #[ignore = "needs root"]
 fn nftables_publish_ports_every_way() {
-    if has_nft() {
-        on_a_host(|| async {
-            lifecycle(PublishMode::Auto).await;
-            assert!(!tables().contains("bramble"), "{}", tables());
-        });
-    }
+    require_programs(&["nft"]);
+    on_a_host(|| async {
+        lifecycle(PublishMode::Auto).await;
+        assert!(!tables().contains("bramble"), "{}", tables());
+    });
 }
 
 /// With br_netfilter, which Docker and Kubernetes load, packets on the bridge pass through more of

@@ -26,10 +26,8 @@ fn check_constraints(state: &State) -> Result<(), String> {
             continue;
         };
         match Kind::of(instance.app_id.as_str()) {
-            Some(Kind::Spread) => {
-                if !occupied.insert((&instance.app_id, &task.agent_id)) {
-                    return Err(format!("{} is twice on {}", instance.app_id, task.agent_id));
-                }
+            Some(Kind::Spread) if !occupied.insert((&instance.app_id, &task.agent_id)) => {
+                return Err(format!("{} is twice on {}", instance.app_id, task.agent_id));
             }
             Some(Kind::Racked) => {
                 let attributes = state.attributes_of(&task.agent_id);
