@@ -1,5 +1,5 @@
 //! Local resources of a node: durable files, encryption at rest, the safeguards around sled stores,
-//! and heap trimming.
+//! heap trimming, and timers that tests can shorten.
 
 mod durable;
 mod memory;
@@ -9,6 +9,7 @@ mod seal;
 mod shadow_dir;
 mod spare_copy;
 mod store_panic;
+mod timer;
 mod watermark;
 
 pub use durable::{DurableError, write_private};
@@ -18,4 +19,5 @@ pub use reserve::Reserve;
 pub use seal::{SealError, SealingKey};
 pub use spare_copy::BackupCopy;
 pub use store_panic::{OpeningStore, restart_on_unreadable_store};
+pub use timer::Timer;
 pub use watermark::{WatermarkFile, record_checksum};

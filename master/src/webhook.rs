@@ -4,6 +4,7 @@
 use crate::offers::OfferBook;
 use crate::store::Store;
 use bramble_core::alerts::{Alert, AlertKind, active_alerts};
+use bramble_host::Timer;
 use bramble_net::{Trust, http_client};
 use bramble_protocol::native::AlertView;
 use reqwest::{Client, StatusCode};
@@ -16,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a problem must persist before it is reported, so that a reboot does not trigger an
 /// alert.
-const ALERT_DELAY: Duration = Duration::from_secs(20);
+const ALERT_DELAY: Timer = Timer::new("webhook-delay", Duration::from_secs(20));
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for a single request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -89,12 +90,9 @@ impl Webhook {
         for alert in active {
             tracked.entry(alert).or_insert((Instant::now(), false));
         }
-        // A failed job does not resolve itself, so it is reported immediately.
-        let is_due = |alert: &Alert, since: &Instant| {
-            alert.kind == AlertKind::JobFailed || since.elapsed() >= ALERT_DELAY
-        };
-        let due =
-            tracked.iter().filter(|(alert, (since, delivered))| !delivered && is_due(alert, since));
+        let due = tracked.iter().filter(|(alert, (since, delivered))| {
+            !delivered && is_due(alert.kind, since.elapsed())
+        });
         due.map(|(alert, _)| alert.clone()).collect()
     }
 
@@ -117,6 +115,11 @@ impl Webhook {
             }
         }
     }
+}
+
+/// A failed job does not resolve itself, so it is reported immediately.
+fn is_due(kind: AlertKind, active_for: Duration) -> bool {
+    kind == AlertKind::JobFailed || active_for >= ALERT_DELAY.duration()
 }
 
 fn is_retryable(status: StatusCode) -> bool {
@@ -154,6 +157,13 @@ mod tests {
         assert_eq!((text.len(), count), (1999, 20));
         let (text, count) = join_lines(["🍇".repeat(1500), "next".into()].into_iter());
         assert_eq!((text.encode_utf16().count(), count), (TEXT_UNITS_MAX, 1));
+    }
+
+    #[test]
+    fn an_alert_is_due_after_twenty_seconds_and_a_failed_job_at_once() {
+        let due = |kind| [0, 19, 20].map(|seconds| is_due(kind, Duration::from_secs(seconds)));
+        assert_eq!(due(AlertKind::DiskFull), [false, false, true]);
+        assert_eq!(due(AlertKind::JobFailed), [true; 3]);
     }
 
     #[test]

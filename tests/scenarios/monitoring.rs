@@ -19,13 +19,15 @@ class Receiver(http.server.BaseHTTPRequestHandler):
 http.server.HTTPServer(('127.0.0.1', 9099), Receiver).serve_forever()
 ";
 
-#[e2e]
+#[e2e(seconds = 40)]
 fn alerts_are_delivered_to_the_webhook() {
     require_programs(&["python3"]);
     let node = Node::builder().arg("--webhook").arg("http://127.0.0.1:9099/hook/KEY");
     // Plain HTTP must also work on a host without a trust store.
     let node = node.env("SSL_CERT_DIR", "/nonexistent".as_ref());
-    let node = node.env("SSL_CERT_FILE", "/dev/null".as_ref()).start();
+    let mut node = node.env("SSL_CERT_FILE", "/dev/null".as_ref()).prepare();
+    node.set_timer("webhook-delay", std::time::Duration::from_secs(1));
+    node.up();
     let received = node.root().join("told");
     let mut receiver = Server::command(&node, "python3");
     receiver.args(["-c", RECEIVER]).arg(&received);

@@ -225,7 +225,7 @@ pub fn reexec(peer_cache: &Path) -> anyhow::Error {
 pub fn withdraw_candidacy_later(candidacy: Option<AnnouncementGuard>) {
     let Some(candidacy) = candidacy else { return };
     tokio::spawn(async move {
-        tokio::time::sleep(quiet_period::QUIET_PERIOD).await;
+        tokio::time::sleep(quiet_period::QUIET_PERIOD.duration()).await;
         drop(candidacy);
     });
 }

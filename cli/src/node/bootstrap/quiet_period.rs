@@ -2,6 +2,7 @@
 
 use crate::node::agent::is_container_link;
 use crate::node::peer_finder::PeerFinder;
+use bramble_host::Timer;
 use bramble_net::{AnnouncementGuard, BootstrapCandidate, BootstrapCandidates};
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 /// Time that must pass without discovering another node before this node bootstraps. A
 /// bootstrapping node is discovered within two or three seconds, and mDNS sends four queries in
 /// this period.
-pub const QUIET_PERIOD: Duration = Duration::from_secs(10);
+pub const QUIET_PERIOD: Timer = Timer::new("bootstrap-quiet", Duration::from_secs(10));
 /// Interval between checks.
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between checks that a higher-priority candidate still exists.
@@ -51,7 +52,7 @@ impl QuietPeriod {
             return false;
         }
         let (since, start_round) = *self.since.get_or_insert((now, rounds));
-        now.duration_since(since) >= QUIET_PERIOD && rounds >= start_round + ROUNDS
+        now.duration_since(since) >= QUIET_PERIOD.duration() && rounds >= start_round + ROUNDS
     }
 }
 
@@ -208,12 +209,12 @@ impl WaitLogger {
             Observation::Cluster => tracing::info!("cluster already exists, joining"),
             Observation::Nobody if finder.has_mdns() => {
                 tracing::info!(
-                    seconds = QUIET_PERIOD.as_secs(),
+                    seconds = QUIET_PERIOD.duration().as_secs(),
                     "checking for an existing cluster"
                 );
             }
             Observation::Nobody => tracing::warn!(
-                seconds = QUIET_PERIOD.as_secs(),
+                seconds = QUIET_PERIOD.duration().as_secs(),
                 "mDNS is unavailable; checking only --join addresses for an existing cluster"
             ),
         }
