@@ -50,6 +50,10 @@ if [[ $tier == full || $tier == extra ]]; then
     stage "build of earlier releases" cross/previous.sh
 fi
 
+# A version manager's shim takes longer than the interpreter that it starts, and tests start thousands.
+python=$(python3 -c 'import sys; print(sys.executable)')
+[[ $python == "$(command -v python3)" ]] || PATH=$(dirname "$python"):$PATH
+
 as_root=()
 if [[ $(id -u) -ne 0 ]]; then
     if command -v sudo >/dev/null; then

@@ -10,17 +10,17 @@ fn run_client(client: fn() -> Client, script: &str) {
     node.wait_clean();
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn the_pypi_client_manages_apps() {
     run_client(Client::python, "apps.py");
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn the_pypi_client_manages_tasks_deployments_and_the_queue() {
     run_client(Client::python, "tasks.py");
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn the_chronos_client_manages_jobs() {
     let client = Client::chronos();
     let node = Node::builder().arg("--chronos").arg("127.0.0.1:4400").start();
@@ -29,32 +29,32 @@ fn the_chronos_client_manages_jobs() {
     node.wait_clean();
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn the_npm_client_manages_apps_and_receives_events() {
     run_client(Client::npm, "client.js");
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn the_pypi_client_manages_groups() {
     run_client(Client::python, "groups.py");
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn the_pypi_client_makes_the_leader_step_down() {
     run_client(Client::python, "leader.py");
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn the_pypi_client_receives_every_event() {
     run_client(Client::python, "events.py");
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn the_dcos_cli_lists_nodes_tasks_and_apps() {
     run_client(Client::dcos, "verbs.py");
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 8, seconds = 120)]
 fn the_web_ui_works_in_a_browser() {
     let client = Client::browser();
     let node = Node::start();
@@ -64,7 +64,7 @@ fn the_web_ui_works_in_a_browser() {
     println!("{}", succeed(command));
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn a_remote_client_uses_basic_auth() {
     let client = Client::python();
     let mut node = Node::builder().prepare();
@@ -75,7 +75,7 @@ fn a_remote_client_uses_basic_auth() {
     client.run_at(&node, "apps.py", "http://joe:joe-password@10.97.0.1:8080");
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 4)]
 fn a_remote_browser_creates_the_first_user_and_logs_in() {
     let client = Client::browser();
     let mut node = Node::builder().prepare();

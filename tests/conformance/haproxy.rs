@@ -110,7 +110,7 @@ fn scale(node: &Node, app: &str, instances: usize) -> Vec<Value> {
     node.running(app, instances)
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn requests_reach_every_instance_and_follow_scaling() {
     require_programs(&["haproxy"]);
     let node = start_networked_node();
@@ -149,7 +149,7 @@ fn requests_reach_every_instance_and_follow_scaling() {
     eventually("no backend for the port", || page(&node, 9080).is_none().then_some(()));
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn requests_reach_bridged_containers() {
     require_programs(&["haproxy"]);
     let node = start_networked_node();
@@ -166,7 +166,7 @@ fn requests_reach_bridged_containers() {
     assert_served_by(&node, 9081, &expected);
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn the_haproxy_command_keeps_haproxy_up_to_date() {
     require_programs(&["haproxy"]);
     let node = start_networked_node();

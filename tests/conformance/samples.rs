@@ -114,7 +114,7 @@ fn assert_preserved(name: &str, request: &Value, app: &Value) {
     }
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn every_app_round_trips_in_canonical_form() {
     let node = Node::start();
     for (name, text) in apps() {
@@ -225,7 +225,7 @@ fn with_substitute_command(text: &str) -> Value {
     app
 }
 
-#[e2e]
+#[e2e(slots = 2, seconds = 30)]
 fn every_app_runs_with_a_substitute_command() {
     let node = Node::start();
     let image = BusyboxImage::new("bramble-test/sleeper:1", &["sleep", "1000"]);

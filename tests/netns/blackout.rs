@@ -5,7 +5,7 @@ use crate::netns::consistency::assert_consistent;
 use bramble_tests::{OBSERVATION_PERIOD, e2e, throughout};
 use std::time::Instant;
 
-#[e2e(slots = 3)]
+#[e2e(slots = 5)]
 fn every_task_runs_exactly_once_after_a_blackout() {
     let mut cluster = Cluster::form(3, 3);
     let clients = cluster.lab.clients(2);

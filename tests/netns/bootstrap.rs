@@ -44,6 +44,14 @@ impl BootstrapLab {
         Self { cluster, id, token, file, start: Instant::now() }
     }
 
+    /// For tests in which no other cluster exists that a node would have to discover in time.
+    fn with_short_quiet_period(mut self) -> Self {
+        for host in self.cluster.lab.all_hosts() {
+            self.cluster.lab.node_mut(host).set_timer("bootstrap-quiet", Duration::from_secs(2));
+        }
+        self
+    }
+
     /// Copies the bootstrap file to a host.
     fn copy(&self, host: usize) -> PathBuf {
         let path = self.cluster.lab.node(host).root().join("boot/any.name");
@@ -117,9 +125,9 @@ impl BootstrapLab {
     }
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_first() {
-    let mut eight = BootstrapLab::new(8);
+    let mut eight = BootstrapLab::new(8).with_short_quiet_period();
     let file = eight.start_with_file(0);
     for host in 1..8 {
         eight.start_with_token(host);
@@ -129,9 +137,9 @@ fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_first() {
     assert!(!file.exists(), "a used bootstrap file is removed");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_last() {
-    let mut eight = BootstrapLab::new(8);
+    let mut eight = BootstrapLab::new(8).with_short_quiet_period();
     for host in (0..7).rev() {
         eight.start_with_token(host);
     }
@@ -157,7 +165,7 @@ fn eight_nodes_form_a_cluster_when_the_bootstrap_node_starts_last() {
     assert_eq!(eight.bootstrap_count(), 1);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 30)]
 fn eight_nodes_survive_a_crash_right_after_bootstrap() {
     let mut eight = BootstrapLab::new(8);
     // Start the nodes, including the bootstrap node, in a random order with pauses.
@@ -195,7 +203,7 @@ fn eight_nodes_survive_a_crash_right_after_bootstrap() {
     assert!(others.clone().all(|host| !eight.has_logged(host, BOOTSTRAP_MESSAGE)));
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn only_one_node_with_the_same_file_bootstraps() {
     let mut lab = BootstrapLab::new(4);
     lab.start_with_token(3);
@@ -220,7 +228,7 @@ fn only_one_node_with_the_same_file_bootstraps() {
     assert!(files.iter().all(|file| !file.exists()), "nodes that joined also remove the file");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_reflashed_bootstrap_node_rejoins_its_cluster() {
     let mut lab = BootstrapLab::new(3);
     lab.start_with_file(0);
@@ -244,9 +252,9 @@ fn a_reflashed_bootstrap_node_rejoins_its_cluster() {
     assert_eq!(lab.bootstrap_count(), 1);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn partitioned_bootstrap_nodes_merge_when_the_partition_heals() {
-    let mut lab = BootstrapLab::new(2);
+    let mut lab = BootstrapLab::new(2).with_short_quiet_period();
     lab.cluster.lab.split(&[&[0], &[1]]);
     (0..2).for_each(|host| drop(lab.start_with_file(host)));
     for host in 0..2 {
@@ -258,7 +266,7 @@ fn partitioned_bootstrap_nodes_merge_when_the_partition_heals() {
     assert!((0..2).any(|host| lab.has_logged(host, "abandoning this node's bootstrap")));
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_waiting_node_bootstraps_when_the_preferred_node_disappears() {
     let mut lab = BootstrapLab::new(2);
     (0..2).for_each(|host| drop(lab.start_with_file(host)));

@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const OFFSET: &str = "BRAMBLE_TEST_CLOCK_OFFSET_S";
 const SEVENTY_YEARS_S: u64 = 70 * 365 * 24 * 3600;
 
-#[e2e(slots = 3)]
+#[e2e(slots = 4)]
 fn clocks_decades_apart_form_elect_and_run() {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
     let mut all = hosts(3, 1);

@@ -189,7 +189,7 @@ fn the_address_survives_power_losses_with_and_without_a_master() {
     lose_power(&mut cluster, holder, &[last]);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_partition_has_two_holders_until_it_heals() {
     let cluster = form();
     set(&cluster, ADDRESS);
@@ -210,7 +210,7 @@ fn a_partition_has_two_holders_until_it_heals() {
     assert_stays(&cluster, &NODES, third);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 30)]
 fn the_address_stays_during_an_upgrade_and_leaves_a_stopped_node() {
     let mut cluster = form();
     deploy(&cluster);
@@ -257,7 +257,7 @@ fn the_address_stays_during_an_upgrade_and_leaves_a_stopped_node() {
     println!("reachable {:?} after a clean stop", start.elapsed());
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 30)]
 fn an_address_of_another_host_is_reported_and_not_taken() {
     let cluster = form();
     let master = cluster.lab.node(0);
@@ -278,7 +278,7 @@ fn an_address_of_another_host_is_reported_and_not_taken() {
     assert_eq!(holders(&cluster, &NODES, ADDRESS), [0; 0]);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn the_address_serves_https_and_is_never_a_node_address() {
     let cluster = form();
     deploy(&cluster);

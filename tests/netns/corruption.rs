@@ -193,7 +193,7 @@ fn sweep(masters: usize, marker: &str, default_cases: usize) -> BTreeMap<Outcome
     outcomes
 }
 
-#[e2e(full, slots = 3)]
+#[e2e(full, slots = 3, seconds = 40)]
 fn a_single_master_reports_damage_and_is_restored() {
     assert!(sweep(1, "77111", 24).contains_key(&Outcome::ReportedAndRestored));
 }
@@ -203,7 +203,7 @@ fn one_of_three_masters_is_repaired_by_the_others() {
     assert!(sweep(3, "77112", 12).contains_key(&Outcome::RepairedFromPeers));
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_store_on_which_sled_panics_is_set_aside() {
     // A log of 2 MiB with one zeroed block: "tried to serialize Uninitialized".
     const STORE: &str =
@@ -226,7 +226,7 @@ fn a_store_on_which_sled_panics_is_set_aside() {
     assert_eq!(cluster.lab.node(0).log().matches("sled cannot read a store").count(), 2);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_damaged_master_does_not_make_a_quorum() {
     let mut cluster = Cluster::form(3, 0);
     // Only masters 0 and 1 acknowledge the write. Then 0 is powered off and 1 loses its log.
@@ -245,7 +245,7 @@ fn a_damaged_master_does_not_make_a_quorum() {
     assert!(has_replicated(cluster.lab.node(1), "acknowledged"));
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn after_a_power_cut_a_damaged_ledger_is_rebuilt_and_volumes_stay() {
     const MARK: &str = "77114";
     let mut cluster = Cluster::form_with_hosts(hosts(1, 1), 1);

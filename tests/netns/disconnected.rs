@@ -4,7 +4,7 @@ use crate::netns::cluster::Cluster;
 use bramble_tests::e2e;
 use serde_json::json;
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 50)]
 fn a_disconnected_node_serves_its_task_states_and_logs() {
     let cluster = Cluster::form(3, 1);
     let app = |id: &str, labels: serde_json::Value| {

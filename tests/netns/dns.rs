@@ -19,7 +19,7 @@ fn resolve(cluster: &Cluster, client_host: usize, server: usize, name: &str) -> 
     addresses
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn every_node_resolves_app_names() {
     let mut cluster = Cluster::form(1, 2);
     let pin_to = |cluster: &Cluster, name: &str| {

@@ -26,7 +26,7 @@ fn survives_a_dropout(cluster: &Cluster, host: usize, marker: &str) {
     assert_eq!(cluster.sleepers(marker), before);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
     const MARK: &str = "77121";
     let cluster = Cluster::form(1, 2);
@@ -42,7 +42,7 @@ fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
     node.doctor_reports("agent2");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_node_that_dropped_out_gets_more_time_but_not_one_that_rebooted() {
     const MARK: &str = "77122";
     const RECORDED: &str = "returned from a network dropout";
@@ -62,7 +62,7 @@ fn a_node_that_dropped_out_gets_more_time_but_not_one_that_rebooted() {
     survives_a_dropout(&cluster, 2, MARK);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 30)]
 fn a_run_without_a_master_ends_before_the_next_one_starts() {
     const MARK: &str = "77123";
     let mut cluster = Cluster::form(1, 2);

@@ -209,14 +209,14 @@ fn start_on(files: &Path) -> Cluster {
     cluster
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn data_directories_of_format_1_open() {
     let cluster = start_on(unpack(1).path());
     check_definitions(&cluster);
     check_tasks(&cluster, 1);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn data_directories_of_format_2_open() {
     let files = unpack(2);
     let cluster = start_on(files.path());
@@ -225,7 +225,7 @@ fn data_directories_of_format_2_open() {
     check_tasks(&cluster, 1);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn data_directories_of_format_3_open() {
     require_btrfs();
     if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
@@ -240,12 +240,12 @@ fn data_directories_of_format_3_open() {
     third::check_tasks(&cluster, files.path());
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_backup_of_format_2_is_restored() {
     restore_and_check(2);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_backup_of_format_3_is_restored() {
     third::check_definitions(&restore_and_check(3));
 }

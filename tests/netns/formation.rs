@@ -3,7 +3,7 @@
 use crate::netns::cluster::{Cluster, hosts, sleep_app};
 use bramble_tests::e2e;
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn three_nodes_with_one_token_form_a_cluster_of_three_voters() {
     // As in virtual machines, the first network interface of each host has the same address and
     // cannot reach the others.

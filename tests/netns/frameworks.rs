@@ -4,7 +4,7 @@ use crate::netns::cluster::Cluster;
 use bramble_tests::{Scheduler, e2e, shell_task};
 use serde_json::json;
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_framework_and_its_tasks_survive_a_leader_change() {
     let (mut cluster, agent) = (Cluster::form(3, 1), 3);
     let mut info = json!({"name": "survivor", "id": {"value": "survivor"}, "capabilities": {"type": "PARTITION_AWARE"}});

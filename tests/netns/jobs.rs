@@ -27,7 +27,7 @@ impl ObservedRuns {
     }
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 3, seconds = 60)]
 fn each_due_time_starts_one_run_despite_leader_failovers() {
     let mut cluster = Cluster::form(3, 1);
     let all: Vec<usize> = cluster.lab.all_hosts().collect();
@@ -61,7 +61,7 @@ fn each_due_time_starts_one_run_despite_leader_failovers() {
     assert!(duplicates.is_empty(), "started more than once: {duplicates:?}");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn job_run_survives_a_master_restart_and_a_power_cut_leaves_an_unknown_outcome() {
     let mut cluster = Cluster::form(1, 1);
     let job = json!({"command": "exec sleep 77091", "retries": 0, "mem": 8, "disk": 1,

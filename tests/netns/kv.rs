@@ -51,7 +51,7 @@ fn writes_and_quorum_reads_are_linearizable_through_leader_losses() {
     );
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 30)]
 fn without_a_quorum_reads_work_writes_fail_and_no_key_expires() {
     const TTL: Duration = Duration::from_secs(10);
     let mut cluster = form();

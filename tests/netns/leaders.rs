@@ -21,7 +21,7 @@ fn others(cluster: &Cluster, excluded: usize) -> Vec<usize> {
     (0..cluster.masters).filter(|host| *host != excluded).collect()
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 4)]
 fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
     let mut cluster = Cluster::form(3, 0);
     let clients = cluster.lab.clients(CLIENTS);
@@ -47,7 +47,7 @@ fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
     assert_consistent(&cluster, clients);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_leader_without_a_quorum_reports_no_leader() {
     let mut cluster = Cluster::form(3, 0);
     let leader = cluster.leader();
@@ -123,7 +123,7 @@ fn a_leader_behind_a_one_way_partition_is_replaced() {
     assert_consistent(&cluster, clients);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 4, seconds = 20)]
 fn slow_links_do_not_cause_repeated_elections() {
     let cluster = Cluster::form(3, 0);
     let clients = cluster.lab.clients(1);

@@ -8,7 +8,7 @@ use std::fs;
 use std::io::Write;
 use std::process::{Output, Stdio};
 
-#[e2e(slots = 3)]
+#[e2e(slots = 4)]
 fn a_new_token_works_at_once_and_its_streams_end_with_it() {
     const MARK: &str = "77131";
     let cluster = Cluster::form(3, 1);
@@ -59,7 +59,7 @@ fn remotely(cluster: &Cluster, arguments: &[&str], input: &str) -> Output {
     child.wait_with_output().expect("the process exits")
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 4)]
 fn a_login_covers_all_nodes_of_its_cluster() {
     const PASSWORD: &str = "joe-password";
     let mut plans = hosts(1, 3);

@@ -44,7 +44,7 @@ impl Cluster {
     }
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     let mut cluster = Cluster::form(1, 2);
     let removed = cluster.lab.named("agent1");
@@ -92,7 +92,7 @@ fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     cluster.wait_for("the node reconnects", || (cluster.connected(0)? == 3).then_some(()));
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn removing_a_master_rotates_the_keys() {
     let mut cluster = Cluster::form(3, 2);
     let (offline_agent, online_agent) = (cluster.lab.named("agent1"), cluster.lab.named("agent2"));
@@ -182,7 +182,7 @@ fn removing_a_master_rotates_the_keys() {
     assert_eq!(cluster.run_ok(other_masters[0], &["token"]).trim(), token);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn removing_the_only_voter_hands_over_to_the_learner() {
     // The number of voters is kept odd, so the second master is a learner.
     let cluster = Cluster::form_with_hosts(hosts(2, 0), 1);
@@ -204,7 +204,7 @@ fn removing_the_only_voter_hands_over_to_the_learner() {
     assert!(!output.status.success() && stderr.contains("last master"), "{stderr}");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 7)]
 fn a_new_master_catches_up_on_a_long_log() {
     let mut cluster = Cluster::of(hosts(3, 0), 1);
     cluster.lab.start([0]);
@@ -242,7 +242,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.expect("cp runs").success());
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn cloned_disks_and_duplicate_names_are_detected() {
     let mut plans = hosts(1, 1);
     plans.push(Host::new("copy", "agent"));

@@ -5,7 +5,7 @@ use crate::netns::consistency::assert_consistent;
 use bramble_tests::{OBSERVATION_PERIOD, e2e, throughout};
 use std::time::Instant;
 
-#[e2e(slots = 3)]
+#[e2e(slots = 5)]
 fn tasks_of_an_agent_without_power_run_elsewhere() {
     let mut cluster = Cluster::form(3, 3);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("moves", "77011", 12));
@@ -25,7 +25,7 @@ fn tasks_of_an_agent_without_power_run_elsewhere() {
     cluster.wait_for_sleepers("77011", 12);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 4)]
 fn no_task_runs_twice_after_a_partitioned_agent_returns() {
     let cluster = Cluster::form(3, 3);
     cluster.write(&[0], "POST", "/v2/apps", &sleep_app("once", "77012", 8));
@@ -44,7 +44,7 @@ fn no_task_runs_twice_after_a_partitioned_agent_returns() {
     });
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 4)]
 fn tasks_survive_the_loss_and_return_of_all_masters() {
     let mut cluster = Cluster::form(3, 2);
     let clients = cluster.lab.clients(2);

@@ -109,7 +109,7 @@ fn mapping(port: u16, labels: Value) -> Value {
         "labels": labels})
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 5)]
 fn a_service_port_uses_the_overlay_and_falls_back_to_the_host_port() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
@@ -143,7 +143,7 @@ fn a_service_port_uses_the_overlay_and_falls_back_to_the_host_port() {
     wait_for_path(false);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 20)]
 fn a_restricted_port_of_an_app_on_a_network_admits_no_container_and_no_other_node() {
     require_programs(&["python3"]);
     // The last host is a client outside the cluster.

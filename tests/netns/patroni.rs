@@ -35,7 +35,7 @@ fn key(cluster: &Cluster, host: usize, name: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-#[e2e(full, slots = 3)]
+#[e2e(full, slots = 4, seconds = 70)]
 fn a_replica_takes_over_when_the_node_of_the_primary_loses_power() {
     require_programs(&["patroni", "pg_ctlcluster"]);
     let hosts = hosts(3, 0).into_iter().map(|host| host.arg("--allow-host-volumes"));

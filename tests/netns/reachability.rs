@@ -23,7 +23,7 @@ fn running(cluster: &Cluster, app: &str, count: usize) -> Vec<Value> {
     })
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn tasks_are_reachable_at_their_host_address_without_dns() {
     let cluster = Cluster::form(1, 2);
     let app = json!({"id": "web", "instances": 3, "cpus": 0.05, "mem": 16,
@@ -74,7 +74,7 @@ fn tasks_are_reachable_at_their_host_address_without_dns() {
 }
 
 /// In VirtualBox, the default route of every node has the same NAT address.
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn the_first_node_advertises_the_shared_network_once_another_has_joined() {
     let hosts = crate::netns::cluster::hosts(1, 1).into_iter().map(|host| host.nat()).collect();
     let cluster = Cluster::form_with_hosts(hosts, 1);
@@ -87,7 +87,7 @@ fn the_first_node_advertises_the_shared_network_once_another_has_joined() {
     assert!(leader.starts_with(&format!("\"{shared}:")), "{leader}");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn container_addresses_do_not_collide_across_nodes() {
     let cluster = Cluster::form(1, 1);
     let image = BusyboxImage::new("bramble-test/web:1", &["httpd", "-f", "-p", "80", "-h", "/www"]);
@@ -121,7 +121,7 @@ fn container_addresses_do_not_collide_across_nodes() {
 }
 
 /// A node that was off while an image tag was reloaded runs the new image.
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_tag_resolves_to_the_latest_load_on_every_node() {
     let mut cluster = Cluster::form(1, 2);
     let load = |cluster: &Cluster, content: &str| {
@@ -153,7 +153,7 @@ fn a_tag_resolves_to_the_latest_load_on_every_node() {
 }
 
 /// Raft restarts when the second master joins, which clients of the first master must not notice.
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn streams_and_image_loads_survive_a_joining_master() {
     let mut cluster = Cluster::of(crate::netns::cluster::hosts(3, 0), 3);
     cluster.lab.start([0]);

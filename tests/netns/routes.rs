@@ -14,7 +14,7 @@ fn post(cluster: &Cluster) -> Command {
     curl
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_post_waits_for_a_proxied_task_that_starts_from_zero() {
     let cluster = Cluster::form(1, 1);
     // As on a Docker host, forwarded packets are dropped, so the agent proxies its host ports.
@@ -61,7 +61,7 @@ class Web(http.server.BaseHTTPRequestHandler):
 http.server.ThreadingHTTPServer(("", int(sys.argv[1])), Web).serve_forever()
 "#;
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_post_outlasts_a_short_silence_of_its_node() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::process::Stdio;
 use std::time::Duration;
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 70)]
 fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 3);
@@ -85,7 +85,7 @@ for thread in threads: thread.join()
 print(f"{len(failed)} failed of {count}, the longest took {longest:.3f} s, the first {awake:.3f} s", failed[:5])
 "#;
 
-#[e2e(slots = 3)]
+#[e2e(slots = 3, seconds = 50)]
 fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
@@ -153,7 +153,7 @@ fn wait_for_instances(cluster: &Cluster, id: &str, desired: u32) {
     });
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn the_first_request_waits_until_the_app_is_ready() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
@@ -177,7 +177,7 @@ fn the_first_request_waits_until_the_app_is_ready() {
     assert_eq!(history.matches("a request arrived").count(), 2, "{history}");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn an_idle_app_is_stopped_by_scaling_but_not_by_redeploying() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
@@ -207,7 +207,7 @@ fn an_idle_app_is_stopped_by_scaling_but_not_by_redeploying() {
     }
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 30)]
 fn apps_follow_their_metric_their_cpu_and_requests_that_hang() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);

@@ -47,7 +47,7 @@ fn python(cluster: &Cluster, host: usize, script: &str, arguments: &[&str]) -> P
     Process::spawn(command)
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_udp_client_with_one_socket_is_served_again_when_a_task_returns() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
@@ -64,7 +64,7 @@ fn a_udp_client_with_one_socket_is_served_again_when_a_task_returns() {
     }
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 5)]
 fn a_connection_survives_a_short_outage_of_its_backend() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 3);
@@ -109,7 +109,7 @@ fn a_connection_survives_a_short_outage_of_its_backend() {
     }
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_task_sees_the_address_of_a_client_that_connects_to_its_node() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
@@ -126,7 +126,7 @@ fn a_task_sees_the_address_of_a_client_that_connects_to_its_node() {
     }
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_node_that_starts_to_drop_pings_keeps_its_clients() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
@@ -148,7 +148,7 @@ fn a_node_that_starts_to_drop_pings_keeps_its_clients() {
     throughout(OBSERVATION_PERIOD, "both backends stay", has_both);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 4)]
 fn a_program_on_loopback_keeps_only_that_address() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
@@ -185,7 +185,7 @@ fn a_program_on_loopback_keeps_only_that_address() {
     check();
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn an_app_gets_service_port_53_while_containers_resolve_cluster_names() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);

@@ -52,7 +52,7 @@ pub fn app(id: &str, port: u16, mut labels: Value) -> Value {
         "portDefinitions": [{"port": port, "protocol": "udp,tcp"}], "labels": labels})
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 3, seconds = 20)]
 fn every_node_routes_to_the_tasks_of_an_app() {
     require_programs(&["python3"]);
     let mut cluster = Cluster::form(1, 2);
@@ -113,7 +113,7 @@ fn every_node_routes_to_the_tasks_of_an_app() {
     assert_ne!(server_reply(&cluster, 0, &[cluster.lab.address(1), "80", "tcp"]), "");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn service_ports_come_back_when_the_rules_are_removed() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
@@ -127,7 +127,7 @@ fn service_ports_come_back_when_the_rules_are_removed() {
     cluster.wait_for("the app again", || (responds("tcp") && responds("udp")).then_some(()));
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_port_that_the_firewall_opens_is_served() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);
@@ -154,7 +154,7 @@ fn a_port_that_the_firewall_opens_is_served() {
     assert!(!responds("10081", "tcp"), "a service port bypasses the firewall");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 4)]
 fn restrictions_of_a_route_hold_at_its_service_port() {
     require_programs(&["python3"]);
     // The last host is a client outside the cluster.
@@ -181,7 +181,7 @@ fn restrictions_of_a_route_hold_at_its_service_port() {
     }
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 4)]
 fn service_ports_skip_a_node_that_cannot_be_reached() {
     a_blocked_node_is_skipped("tcp, icmp");
 }

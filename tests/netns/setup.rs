@@ -10,7 +10,7 @@ fn reaches(lab: &Lab, from: usize, to: usize) -> bool {
     ping.output().expect("ping runs").status.success()
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn the_lab_controls_links_addresses_and_power() {
     let mut lab = Lab::new(["a", "b", "c"].map(|name| Host::new(name, "up").nat()).to_vec());
     eventually("connectivity", || reaches(&lab, 0, 1).then_some(()));
@@ -43,7 +43,7 @@ fn the_lab_controls_links_addresses_and_power() {
     lab.slow(0, None);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_power_cut_leaves_no_resources_behind() {
     let mut lab = Lab::new(vec![Host::new("alone", "up")]);
     lab.node_mut(0).up();

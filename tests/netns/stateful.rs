@@ -28,7 +28,7 @@ fn two_nodes(marker: &str) -> Cluster {
     cluster
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 30)]
 fn a_database_runs_and_boots_without_a_quorum() {
     const MARK: &str = "77101";
     let mut cluster = two_nodes(MARK);
@@ -69,7 +69,7 @@ fn a_database_runs_and_boots_without_a_quorum() {
     assert!(!unconfirmed.status.success() && warning.contains("db#data#"), "{warning}");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_missing_volume_is_not_replaced_by_an_empty_one() {
     const MARK: &str = "77102";
     let mut cluster = two_nodes(MARK);
@@ -111,7 +111,7 @@ fn a_loaded_image_survives_its_node() {
     cluster.wait_for_sleepers("77103", 1);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn masters_that_recover_has_removed_stop_when_they_return() {
     const MARK: &str = "77104";
     let mut cluster = Cluster::form(3, 0);

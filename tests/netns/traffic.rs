@@ -115,7 +115,7 @@ impl Clients {
     }
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 5, seconds = 30)]
 fn no_request_is_lost_while_everything_changes() {
     require_programs(&["python3"]);
     let mut cluster = Cluster::form(3, 3);
@@ -185,7 +185,7 @@ fn no_request_is_lost_while_everything_changes() {
     assert_eq!(failed, 0);
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_gateway_skips_a_node_that_only_it_cannot_reach() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 3);

@@ -55,7 +55,7 @@ fn wait_for_server(cluster: &Cluster, client: &Task, arguments: [&str; 3], expec
     assert_eq!(reply.split(' ').next(), Some(expected), "{arguments:?}");
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 30)]
 fn vips_with_the_same_port_reach_their_own_apps() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);
@@ -105,7 +105,7 @@ fn vips_with_the_same_port_reach_their_own_apps() {
     check();
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 20)]
 fn two_networks_have_the_same_vip_on_a_node_without_service_ports() {
     require_programs(&["python3"]);
     let mut hosts = hosts(1, 1);
@@ -135,7 +135,7 @@ fn two_networks_have_the_same_vip_on_a_node_without_service_ports() {
     }
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn a_member_of_a_network_wakes_an_app_that_has_scaled_to_zero() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 1);

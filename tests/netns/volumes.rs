@@ -109,7 +109,7 @@ fn assert_nothing_lost(((_, before), (_, after)): (Commit, Commit)) {
     assert!(after[0] > before[0] && after[1] > before[1], "{after:?} follows {before:?}");
 }
 
-#[e2e(full, slots = 3)]
+#[e2e(full, slots = 6, seconds = 80)]
 fn databases_survive_moves_failovers_and_power_cuts_with_one_writer() {
     let tools = ["btrfs", "sqlite3", "pg_ctlcluster"];
     require_programs(&tools);

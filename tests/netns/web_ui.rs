@@ -6,7 +6,7 @@ use bramble_tests::{Client, e2e, require_programs};
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
-#[e2e(full, slots = 3)]
+#[e2e(full, slots = 8, seconds = 120)]
 fn the_web_ui_survives_master_failures() {
     require_programs(&["chromium"]);
     let client = Client::browser();

@@ -223,7 +223,7 @@ fn get_json(node: &Node, port: u16, path: &str) -> Option<Value> {
     serde_json::from_slice(&output.stdout).ok()
 }
 
-#[e2e]
+#[e2e(seconds = 30)]
 fn the_last_of_three_masters_recovers_the_cluster() {
     let mut node = Node::start();
     let app = json!({"id": "kept", "cmd": "true", "cpus": 0.1, "mem": 16, "instances": 0});

@@ -152,9 +152,11 @@ fn a_port_that_something_else_listens_on_is_not_offered() {
         Some(missing)
     });
     assert!(reasons.contains("31000"), "{reasons}");
-    let queue = node.get("/v2/queue?embed=lastUnusedOffers");
-    let reason = &queue["queue"][0]["lastUnusedOffers"][0]["reason"];
-    assert_eq!(*reason, json!(["InsufficientPorts"]));
+    eventually("the scheduler's reason in the queue", || {
+        let queue = node.get("/v2/queue?embed=lastUnusedOffers");
+        let reason = &queue["queue"][0]["lastUnusedOffers"][0]["reason"];
+        (*reason == json!(["InsufficientPorts"])).then_some(())
+    });
     port_holder.kill().expect("the process is alive");
     port_holder.wait().expect("the process exits");
     node.running("pinned", 1);

@@ -174,7 +174,7 @@ fn wait_for_probes(file: &Path, additional: usize) {
     eventually("the check to keep running", || (count() >= initial + additional).then_some(()));
 }
 
-#[e2e]
+#[e2e(seconds = 30)]
 fn a_master_that_hangs_or_dies_fails_no_check() {
     let mut node = Node::start();
     let mut agent = second_agent(&node);

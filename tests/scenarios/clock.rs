@@ -53,7 +53,7 @@ fn change(node: &Node, round: u32) -> String {
     version(node, "checked")
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn a_cluster_survives_clock_jumps_of_decades() {
     let mut node = Node::builder().prepare();
     node.set_env(OFFSET, &(73 * YEAR_S).to_string());

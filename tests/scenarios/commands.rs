@@ -174,7 +174,7 @@ fn a_closed_pipe_is_not_an_error() {
     }
 }
 
-#[e2e]
+#[e2e(seconds = 20)]
 fn a_failed_deploy_reports_the_reason() {
     let node = Node::start();
     let unhealthy = r#"{"id":"sick","cmd":"sleep 100","cpus":0.1,"mem":16,"healthChecks":[{"protocol":"COMMAND","command":{"value":"false"},"delaySeconds":0,"gracePeriodSeconds":0,"intervalSeconds":1,"maxConsecutiveFailures":0}]}"#;

@@ -36,7 +36,7 @@ secrets: {key: {file: ./key.txt}}
 configs: {inline: {content: 'from the file'}}
 ";
 
-#[e2e]
+#[e2e(seconds = 30)]
 fn a_project_gets_its_files_and_volumes_and_waits_for_its_migration() {
     let node = Node::start();
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]));

@@ -148,7 +148,7 @@ fn a_task_that_ignores_sigterm_is_killed_after_the_grace() {
     assert!(started.elapsed() >= Duration::from_millis(1_900), "the grace period was not honored");
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn a_command_task_sees_little_of_the_host() {
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&app("view", "sleep 1000", json!({})))).expect(201);

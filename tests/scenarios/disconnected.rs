@@ -148,7 +148,7 @@ fn after_a_power_cut_with_no_network_tasks_start_from_the_ledger() {
     );
 }
 
-#[e2e]
+#[e2e(seconds = 30)]
 fn singletons_and_apps_that_opt_in_stop_when_disconnected() {
     let mut first = Node::start();
     let remote = join(&first, "far");
@@ -176,7 +176,7 @@ fn singletons_and_apps_that_opt_in_stop_when_disconnected() {
     assert!(!processes(&remote, &retained).is_empty());
 }
 
-#[e2e]
+#[e2e(seconds = 30)]
 fn a_singleton_never_runs_twice_though_its_agent_is_frozen() {
     let first = Node::builder().arg("--agent-timeout").arg("1s").start();
     let agents = [join(&first, "far"), join(&first, "near")];

@@ -23,7 +23,7 @@ const POD: &str = r#"{"id":"/pair","scaling":{"kind":"fixed","instances":2},
     "containers":[{"name":"c","resources":{"cpus":0.1,"mem":16},
         "exec":{"command":{"shell":"sleep 100000"}}}]}"#;
 
-#[e2e]
+#[e2e(slots = 2)]
 fn draining_migrates_tasks_without_losing_capacity() {
     let mut node = Node::start();
     let name = node.name.clone();
@@ -125,7 +125,7 @@ fn tasks_that_cannot_migrate_are_reported_and_keep_running() {
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("Agent 'nobody' does not exist"));
 }
 
-#[e2e]
+#[e2e(seconds = 30)]
 fn an_app_is_rebalanced_when_a_node_returns() {
     let node = Node::builder().arg("--agent-timeout").arg("1s").start();
     let quic = ["--quic", "127.0.0.1:0"];

@@ -27,7 +27,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-#[e2e]
+#[e2e(slots = 3)]
 fn the_example_runs_more_tasks_than_fit_at_once() {
     let node = start();
     let mut example = node.inside(EXAMPLE);
@@ -291,7 +291,7 @@ fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
     node.wait_clean();
 }
 
-#[e2e]
+#[e2e(slots = 2, seconds = 30)]
 fn only_operators_and_granted_tasks_subscribe() {
     let mut node = Node::builder().arg("--mesos=0.0.0.0:5050").prepare();
     node.connect("10.97.0.1/24");

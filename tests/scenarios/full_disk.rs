@@ -59,7 +59,7 @@ fn apps_and_the_node_can_be_stopped_on_a_full_disk_and_it_starts_again() {
     eventually("the node responds", || node.try_api("GET", "/v2/apps/two", None).map(drop));
 }
 
-#[e2e]
+#[e2e(slots = 3)]
 fn an_app_that_keeps_the_disk_full_can_be_removed() {
     let disk = Disk::of_megabytes(150);
     let mut node = Node::builder().data_dir(&disk.0.path().join("data")).start();

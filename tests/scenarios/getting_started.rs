@@ -4,7 +4,7 @@ use bramble_tests::{BusyboxImage, Node, bramble, e2e, eventually};
 
 const GUIDE: &str = include_str!("../../docs/getting-started.md");
 
-#[e2e]
+#[e2e(seconds = 20)]
 fn the_commands_of_the_guide_succeed_in_order() {
     let node = Node::start();
     let server =

@@ -18,7 +18,7 @@ fn started(node: &Node, app: &str) -> String {
     tasks[0]["startedAt"].as_str().expect("a start").to_string()
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn a_group_deploys_in_order_and_rolls_back() {
     let mut node = Node::start();
     let shop = json!({ "id": "shop",
@@ -67,7 +67,7 @@ fn a_group_deploys_in_order_and_rolls_back() {
     assert_eq!(node.api("GET", "/v2/groups/shop", None).status, 404);
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn a_thousand_apps_are_accepted_in_one_request() {
     let node = Node::start();
     // No node is large enough for them: this test is only about the master.

@@ -23,7 +23,7 @@ fn memory_limit(pid: i32) -> Option<u64> {
     None
 }
 
-#[e2e]
+#[e2e(seconds = 30)]
 fn hello_runs_under_two_mebibytes_and_is_restarted() {
     let node = Node::start();
     let hello = fs::read_to_string(repository_path("examples/hello.json"));

@@ -81,7 +81,7 @@ fn an_image_loaded_on_one_node_runs_on_another() {
     });
 }
 
-#[e2e]
+#[e2e(seconds = 40)]
 fn a_fetch_fails_over_when_the_source_peer_is_killed() {
     let node = Node::start();
     let name = "localhost:1/between/large:1";

@@ -26,7 +26,7 @@ fn code_and_output(output: &Output) -> (Option<i32>, String, String) {
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn a_single_run_has_its_output_and_its_exit_code() {
     let node = Node::start();
     node.load(&BusyboxImage::new("tool", &["echo", "the image's own"]));
@@ -58,7 +58,7 @@ fn a_single_run_has_its_output_and_its_exit_code() {
     node.wait_clean();
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn jobs_are_listed_and_run_from_the_cli() {
     let node = Node::start();
     let file = node.root().join("jobs.json");
@@ -202,7 +202,7 @@ fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
     assert_eq!(succeed(node.command(&["job", "run", "line"])), "true\n");
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn missed_runs_follow_the_jobs_policy() {
     let mut node = Node::start();
     for missed in ["skip", "once", "all"] {

@@ -4,7 +4,7 @@ use bramble_tests::{Node, e2e, eventually};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-#[e2e]
+#[e2e(slots = 3)]
 fn a_node_runs_tasks_whose_definitions_exceed_a_frame() {
     let mut node = Node::start();
     let env: Value = (0..5).map(|n| (format!("V{n}"), "x".repeat(100_000))).collect();

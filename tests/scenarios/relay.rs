@@ -116,7 +116,7 @@ fn an_agent_proxies_the_cluster_api() {
     eventually("no task", || remote.tasks("there").is_empty().then_some(()));
 }
 
-#[e2e]
+#[e2e(seconds = 30)]
 fn a_disconnected_agent_reports_its_local_tasks() {
     let mut cluster = MasterAndAgent::start();
     let app = APP.replace('\n', " ");

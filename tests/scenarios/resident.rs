@@ -54,7 +54,7 @@ fn wait_for_new_task(node: &Node, previous_ids: &[String]) -> String {
     task
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn data_outlives_tasks_crashes_and_versions() {
     let mut node = Node::start();
     node.api("POST", "/v2/apps", Some(&db(1, json!({"user": "nobody"})))).expect(201);

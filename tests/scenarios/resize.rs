@@ -84,7 +84,7 @@ fn a_running_task_grows_in_place() {
     assert_eq!((read(&memory), task(&node, "grows").0), ((80 << 20).to_string(), id));
 }
 
-#[e2e]
+#[e2e(seconds = 20)]
 fn a_task_that_cannot_shrink_is_replaced() {
     let node = Node::start();
     node.api("POST", "/v2/apps", Some(&sleeper("shrinks", 96))).expect(201);

@@ -69,7 +69,7 @@ fn scaling_keeps_running_tasks_and_restart_replaces_them() {
     });
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn a_rollout_resumes_after_the_master_is_killed() {
     let mut node = Node::start();
     let app = r#"{"id":"web","cmd":"sleep 10000","cpus":0.1,"mem":16,"instances":3,"upgradeStrategy":{"minimumHealthCapacity":1,"maximumOverCapacity":0},"healthChecks":[{"protocol":"COMMAND","command":{"value":"test -e $MESOS_SANDBOX/good"},"intervalSeconds":1,"timeoutSeconds":5,"delaySeconds":0,"gracePeriodSeconds":300}]}"#;

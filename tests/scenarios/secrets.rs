@@ -147,7 +147,7 @@ fn kill_tasks(node: &Node) {
     }
 }
 
-#[e2e]
+#[e2e(seconds = 20)]
 fn tasks_have_their_secrets_and_nothing_else_does() {
     let mut node = Node::start();
     let leak_detector = LeakDetector::open(&node);
@@ -279,7 +279,7 @@ fn images_get_secrets_as_their_own_user_and_text_must_be_text() {
     assert_no_secret_on_disk(&node);
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn containers_of_a_pod_have_their_own_secrets() {
     let node = Node::start();
     put(&node, "prod/password", PASSWORD.as_bytes());

@@ -46,7 +46,7 @@ fn assert_tasks_unchanged(node: &Node, app: &str, expected: &[String]) {
     }
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn containers_survive_a_killed_bramble_and_are_adopted() {
     let mut node = Node::start();
     node.api("POST", "/v2/apps", Some(SLEEPER)).expect(201);
@@ -64,7 +64,7 @@ fn containers_survive_a_killed_bramble_and_are_adopted() {
 }
 
 /// Bramble must be able to read its files even if they were only partially written.
-#[e2e]
+#[e2e(seconds = 40)]
 fn bramble_recovers_from_a_kill_at_any_point_of_startup() {
     const KILLS: u32 = 100;
     let mut node = Node::start();

@@ -23,7 +23,7 @@ fn combined_output(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
 }
 
-#[e2e]
+#[e2e(slots = 2, seconds = 20)]
 fn a_user_logs_in_from_another_host() {
     let mut node = Node::builder().prepare();
     node.connect(&format!("{ADDRESS}/24"));

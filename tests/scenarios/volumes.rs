@@ -61,7 +61,7 @@ fn agent_of(node: &Node, app: &str) -> Value {
     node.running(app, 1)[0]["slaveId"].clone()
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn a_plain_volume_is_shared_imported_exported_and_moved_with_its_metadata() {
     require_programs(&["setfattr"]);
     let node = Node::builder().name("first").start();
@@ -118,7 +118,7 @@ fn a_plain_volume_is_shared_imported_exported_and_moved_with_its_metadata() {
     });
 }
 
-#[e2e]
+#[e2e(seconds = 30)]
 fn a_replicated_volume_is_idle_when_unchanged_survives_being_full_and_fails_over() {
     require_btrfs();
     require_programs(&["setfattr"]);
@@ -182,7 +182,7 @@ fn a_replicated_volume_is_idle_when_unchanged_survives_being_full_and_fails_over
     node.wait_clean();
 }
 
-#[e2e]
+#[e2e(slots = 2)]
 fn persistent_volumes_keep_their_data_when_the_app_changes_and_replicate_by_label() {
     require_btrfs();
     let node = Node::builder().name("first").start();

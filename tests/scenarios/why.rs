@@ -83,7 +83,7 @@ fn a_dry_run_reports_placements_and_changes_nothing() {
     assert_eq!(node.get("/v2/apps/small/versions")["versions"].as_array().map(Vec::len), Some(1));
 }
 
-#[e2e]
+#[e2e(seconds = 30)]
 fn rollback_goes_to_the_version_before_or_the_one_named() {
     let node = Node::start();
     let app = |command: &str| {

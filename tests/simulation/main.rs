@@ -4,7 +4,7 @@
 //! ```text
 //!     simulation --list                  list the tests: seeds, replays and planted bugs
 //!     simulation --exact TEST            run one of them, as `make test` does
-//!     simulation --seeds N [--from S]    run N seeds (default 40)
+//!     simulation --seeds N [--from S]    run N seeds (default 20)
 //!     simulation --seed S [--planted NAME] [--trace]    run one seed, optionally with its trace
 //!     simulation --caught NAME           check that the bug patched into this build is caught
 //!                                        (planted.sh)

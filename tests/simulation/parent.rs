@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 /// The number of seeds for `make test`, and for `make test-full`.
-const SEEDS_QUICK: u64 = 40;
+const SEEDS_QUICK: u64 = 20;
 const SEEDS_FULL: u64 = 200;
 /// Seeds that run twice, to check that a replay gives the same trace.
 const REPLAYED: usize = 6;

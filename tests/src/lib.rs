@@ -43,15 +43,20 @@ use std::time::{Duration, Instant};
 pub const EVENTUALLY_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long tests check that something does not happen.
 pub const OBSERVATION_PERIOD: Duration = Duration::from_secs(3);
+/// The interval between such checks.
+const OBSERVATION_INTERVAL: Duration = Duration::from_millis(50);
 /// Bounds of the poll interval.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The poll interval of a wait grows with its duration, by this fraction of it.
+const POLL_BACKOFF_DIVISOR: u32 = 10;
 
-/// Sleeps twice as long as the check that began at `poll_start` took, so that polling does not
-/// starve the nodes on a slow host. The maximum covers checks that were slow only because they got
-/// no response.
-fn pause(poll_start: Instant) {
-    std::thread::sleep((poll_start.elapsed() * 2).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
+/// Sleeps twice as long as the check that began at `poll_start` took, and at least for `minimum`, so
+/// that polling does not starve the nodes. The maximum covers checks that were slow only because
+/// they got no response.
+fn pause(poll_start: Instant, minimum: Duration) {
+    let interval = minimum.max(poll_start.elapsed() * 2);
+    std::thread::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
 }
 
 /// Repeat a check until `poll` returns a value; panics with `description` if there is none within
@@ -69,7 +74,7 @@ pub fn within<T>(timeout: Duration, description: &str, mut poll: impl FnMut() ->
             return value;
         }
         assert!(start.elapsed() < timeout, "not seen within {timeout:?}: {description}");
-        pause(poll_start);
+        pause(poll_start, start.elapsed() / POLL_BACKOFF_DIVISOR);
     }
 }
 
@@ -80,6 +85,6 @@ pub fn throughout(time: Duration, description: &str, mut condition: impl FnMut()
     while start.elapsed() < time {
         let poll_start = Instant::now();
         assert!(condition(), "violated after {:?}: {description}", start.elapsed());
-        pause(poll_start);
+        pause(poll_start, OBSERVATION_INTERVAL);
     }
 }

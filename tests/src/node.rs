@@ -248,6 +248,14 @@ impl Node {
         self.environment.push((name.into(), value.into()));
     }
 
+    /// Shortens a timer of the product (`bramble_host::Timer`) for later starts.
+    pub fn set_timer(&mut self, name: &str, duration: Duration) {
+        let variable = "BRAMBLE_TEST_TIMERS";
+        let earlier = self.environment.iter().find(|(key, _)| key == variable);
+        let earlier = earlier.map(|(_, value)| value.display().to_string()).unwrap_or_default();
+        self.set_env(variable, &format!("{name}={},{earlier}", duration.as_millis()));
+    }
+
     /// Pid of the running `bramble up`.
     pub fn pid(&self) -> i32 {
         self.process.as_ref().expect("the node is up").id() as i32
@@ -412,16 +420,13 @@ impl Node {
 
     /// Waits until no task has any resources left on the host.
     pub fn wait_clean(&self) {
-        let mut last = Leftovers::default();
         let start = std::time::Instant::now();
-        while start.elapsed() < EVENTUALLY_TIMEOUT {
-            last = self.leftovers();
-            if last.is_empty() {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        panic!("still on the host: {last:?}\n{}", self.log());
+        // The wait is unbounded only so that the assertion can name the leftovers.
+        within(Duration::MAX, "no leftovers", || {
+            let left = self.leftovers();
+            assert!(left.is_empty() || start.elapsed() < EVENTUALLY_TIMEOUT, "left: {left:?}");
+            left.is_empty().then_some(())
+        });
     }
 }
 

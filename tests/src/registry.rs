@@ -140,10 +140,11 @@ pub fn skopeo_copy(node: &Node, options: &[&str], from: &str, to: &str) {
     succeed(command);
 }
 
-/// Run a command; returns its standard output, or panics with its standard error if it fails.
+/// Run a command; returns its standard output, or panics with all its output if it fails.
 pub fn succeed(mut command: Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {}: {stderr}", output.status);
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{command:?}: {}: {stderr}\n{stdout}", output.status);
+    stdout
 }

@@ -22,7 +22,7 @@ fn gateway_pids(cluster: &Cluster, host: usize) -> Vec<i32> {
     processes_with_argument(&run_dir).into_iter().filter(is_gateway).collect()
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn traffic_continues_without_a_master_across_restarts_renumbering_and_a_wrong_clock() {
     require_programs(&["faketime"]);
     let mut cluster = Cluster::form(1, 2);
@@ -75,7 +75,7 @@ fn traffic_continues_without_a_master_across_restarts_renumbering_and_a_wrong_cl
     gateway.wait().unwrap();
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 50)]
 fn doctor_explains_a_broken_underlay_and_nothing_else_breaks() {
     let cluster = Cluster::form(1, 1);
     let master = cluster.lab.node(0);

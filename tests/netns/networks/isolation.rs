@@ -19,7 +19,7 @@ fn stray_datagrams(task: &super::Task) -> u64 {
     counters.split(' ').nth(2).and_then(|count| count.parse().ok()).expect("a number")
 }
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2)]
 fn only_members_and_published_ports_reach_a_task() {
     let mut cluster = Cluster::of(hosts(1, 3), 1);
     cluster.start_some(3);

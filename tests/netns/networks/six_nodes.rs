@@ -7,7 +7,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-#[e2e(slots = 3)]
+#[e2e(slots = 2, seconds = 40)]
 fn networks_span_nat_are_isolated_and_encrypted_and_survive_partitions() {
     let mut plans = hosts(1, 5);
     for host in [4, 5] {

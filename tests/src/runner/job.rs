@@ -27,7 +27,7 @@ pub struct Job {
     pub kind: Kind,
     pub full: bool,
     pub slots: usize,
-    /// The expected duration.
+    /// The expected duration of a long test, or 0.
     pub seconds: u32,
     pub program: PathBuf,
     pub arguments: Vec<String>,

@@ -40,7 +40,7 @@ inventory::collect!(Test);
 
 impl Test {
     pub const fn new(module: &'static str, function: &'static str, run: fn()) -> Self {
-        Self { module, function, run, full: false, slots: 1, seconds: 1 }
+        Self { module, function, run, full: false, slots: 1, seconds: 0 }
     }
 
     pub const fn full(self) -> Self {
@@ -49,6 +49,11 @@ impl Test {
 
     pub const fn slots(self, slots: usize) -> Self {
         Self { slots, ..self }
+    }
+
+    /// Such tests start first, so that no slot stays empty while they wait for the others.
+    pub const fn alone(self) -> Self {
+        Self { slots: usize::MAX, seconds: u32::MAX, ..self }
     }
 
     pub const fn seconds(self, seconds: u32) -> Self {

@@ -6,12 +6,13 @@
 use super::job::{Job, Kind};
 use crate::leftovers::sweep;
 use crate::process::cgroup_names_with_prefix;
+use crate::repository_path;
 use anyhow::{Context, Result};
 use nix::sys::signal::{SigHandler, Signal, killpg, signal};
 use nix::unistd::Pid;
 use std::fs::File;
 use std::io::{Read, Seek};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -73,14 +74,16 @@ pub fn is_interrupted() -> bool {
 }
 
 fn command(job: &Job) -> Command {
-    let wrapper: Vec<&str> = match job.kind {
-        Kind::EndToEnd if bramble_skip::is_root() => [&["unshare"], &IN_NAMESPACES[..]].concat(),
-        Kind::Simulation => vec!["nice", "-n", "19"],
-        Kind::EndToEnd | Kind::Unit => vec![],
+    // The kernel shares CPU time by session, so no test can starve another. The test must exit even
+    // if the runner is killed.
+    let mut command = Command::new("setsid");
+    command.args(["setpriv", "--pdeathsig", "KILL"]);
+    match job.kind {
+        Kind::EndToEnd if bramble_skip::is_root() => command.arg("unshare").args(IN_NAMESPACES),
+        Kind::Simulation => command.arg(repository_path("tests/idle.sh")),
+        Kind::EndToEnd | Kind::Unit => &mut command,
     };
-    // The test must exit even if the runner is killed.
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL"]).args(wrapper).arg(&job.program).args(&job.arguments);
+    command.arg(&job.program).args(&job.arguments);
     if let Some(directory) = &job.directory {
         command.current_dir(directory);
     }
@@ -98,7 +101,7 @@ impl Sandbox {
             let path = scratch.insert(directory.context("cannot create a directory")?).path();
             command.env("TMPDIR", path).env(ID_VARIABLE, path.file_name().unwrap_or_default());
         }
-        let child = command.process_group(0).spawn();
+        let child = command.spawn();
         let pid = child.with_context(|| format!("cannot start {command:?}"))?.id();
         let pid = Pid::from_raw(i32::try_from(pid)?);
         Ok(Self { pid, started: Instant::now(), output, scratch, killed: None })
@@ -128,7 +131,7 @@ impl Sandbox {
     }
 
     fn kill(&mut self, reason: String) {
-        // The test may have exited since it was polled.
+        // The test may have exited, or have no session yet. The next poll notices either.
         let _ = killpg(self.pid, Signal::SIGKILL);
         self.killed.get_or_insert(reason);
     }

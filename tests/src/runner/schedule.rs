@@ -6,6 +6,7 @@ use super::sandbox::{Outcome, Sandbox, is_interrupted};
 use anyhow::Result;
 use std::cmp::Reverse;
 use std::collections::VecDeque;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -19,7 +20,9 @@ struct Queue<'a> {
 
 impl<'a> Queue<'a> {
     fn new(mut jobs: Vec<&'a Job>, slots: usize) -> Self {
-        jobs.sort_by_key(|job| Reverse((job.seconds, job.slots)));
+        // A fixed, scattered order mixes tests that compute with tests that wait.
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        jobs.sort_by_cached_key(|job| (Reverse(job.seconds), hasher.hash_one(&job.name)));
         Self { waiting: jobs.into(), slots, free: slots }
     }
 

@@ -3,6 +3,7 @@
 use crate::api::testing::client::{Client, TestResponse};
 use crate::api::testing::state::{add_app, running};
 use crate::api::testing::{Node, Setup};
+use argon2::{Argon2, Params, PasswordHasher};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bramble_core::level;
@@ -354,8 +355,11 @@ async fn invalid_users_are_rejected_with_the_reason() {
 async fn a_client_that_times_out_during_the_password_check_succeeds_later() {
     let node = node_with_users().await;
     let joe = basic("joe", "joe-password");
-    // In an unoptimized build, verifying a password takes longer than this. Identifying the local
-    // client must not, even on a busy host with a large socket table.
+    // Verifying a hash with this many passes takes longer than the client waits. Identifying the
+    // local client must not, even on a busy host with a large socket table.
+    let slow = Argon2::from(Params::new(19 * 1024, 150, 1, None).unwrap());
+    let hash = slow.hash_password(b"joe-password").unwrap().to_string();
+    node.edit(|state| state.users.get_mut("joe").unwrap().password = Some(hash));
     let client_timeout = Duration::from_millis(400);
     for _ in 0..300 {
         let result = timeout(client_timeout, with(&node, &joe, "GET", "/v2/apps", "")).await;
