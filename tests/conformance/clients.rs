@@ -15,7 +15,7 @@ fn the_pypi_client_manages_apps() {
     run_client(Client::python, "apps.py");
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full, slots = 3)]
 fn the_pypi_client_manages_tasks_deployments_and_the_queue() {
     run_client(Client::python, "tasks.py");
 }
@@ -29,17 +29,17 @@ fn the_chronos_client_manages_jobs() {
     node.wait_clean();
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full, seconds = 30)]
 fn the_npm_client_manages_apps_and_receives_events() {
     run_client(Client::npm, "client.js");
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full)]
 fn the_pypi_client_manages_groups() {
     run_client(Client::python, "groups.py");
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full)]
 fn the_pypi_client_makes_the_leader_step_down() {
     run_client(Client::python, "leader.py");
 }
@@ -49,7 +49,7 @@ fn the_pypi_client_receives_every_event() {
     run_client(Client::python, "events.py");
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full, slots = 3, seconds = 50)]
 fn the_dcos_cli_lists_nodes_tasks_and_apps() {
     run_client(Client::dcos, "verbs.py");
 }
@@ -75,7 +75,7 @@ fn a_remote_client_uses_basic_auth() {
     client.run_at(&node, "apps.py", "http://joe:joe-password@10.97.0.1:8080");
 }
 
-#[e2e(full, slots = 4)]
+#[e2e(full, slots = 3, seconds = 30)]
 fn a_remote_browser_creates_the_first_user_and_logs_in() {
     let client = Client::browser();
     let mut node = Node::builder().prepare();

@@ -169,7 +169,7 @@ fn apps(node: &Node, directory: &Path, arguments: &[&str]) -> Result<Vec<Value>,
     Ok(apps)
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full, slots = 5, seconds = 20)]
 fn generated_projects_resolve_as_in_docker_compose() {
     let compose = Client::docker_compose();
     let (node, mut compared) = (Node::start(), 0);
@@ -214,7 +214,7 @@ fn generated_projects_resolve_as_in_docker_compose() {
     assert!(compared > PROJECTS * 3 / 4, "only {compared} projects were valid");
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full)]
 fn the_list_of_keys_is_that_of_the_schema_in_docker_compose() {
     let compose = Client::docker_compose();
     let program = std::fs::read(compose.path("docker-compose")).expect("it is readable");

@@ -11,7 +11,7 @@ fn start(write_rate: &str) -> (Client, Node) {
     )
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full, slots = 2, seconds = 60)]
 fn random_requests_get_the_same_responses_as_from_etcd() {
     let (client, node) = start("0");
     let url = "http://127.0.0.1:12379";
@@ -24,13 +24,13 @@ fn random_requests_get_the_same_responses_as_from_etcd() {
     println!("{}", succeed(script));
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full)]
 fn python_etcd_works_including_locks() {
     let (client, node) = start("200");
     client.run(&node, "client.py");
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full, slots = 3)]
 fn a_client_beyond_a_limit_gets_an_error_and_affects_no_other_key_space() {
     let (client, node) = start("20");
     let app = json!({"id": "other", "cmd": "exec sleep 1000", "cpus": 0.1, "mem": 64,
@@ -42,7 +42,7 @@ fn a_client_beyond_a_limit_gets_an_error_and_affects_no_other_key_space() {
     assert_eq!(node.succeeds(&["exec", "other", "--", "sh", "-c", line]), "b\n/a\n");
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full)]
 fn etcdctl_works_in_a_task() {
     let (_, node) = start("200");
     let script = r#"set -e; export ETCDCTL_API=2

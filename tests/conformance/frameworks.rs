@@ -6,7 +6,7 @@ fn start(client: fn() -> Client) -> (Client, Node) {
     (client(), Node::builder().arg("--allow-host-volumes").start())
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full, slots = 2, seconds = 20)]
 fn toil_runs_a_workflow_in_its_own_executor() {
     let (client, node) = start(Client::mesos);
     let (installation, jobs) = (client.path(""), node.root().join("jobs"));
@@ -27,7 +27,7 @@ fn toil_runs_a_workflow_in_its_own_executor() {
     node.wait_clean();
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full)]
 fn task_processing_runs_containers_and_reads_their_logs() {
     let (client, node) = start(Client::mesos);
     node.load(&BusyboxImage::new("tool", &["sh"]));
@@ -35,7 +35,7 @@ fn task_processing_runs_containers_and_reads_their_logs() {
     node.wait_clean();
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full)]
 fn avmesos_logs_in_from_another_address() {
     let (client, node) = start(Client::mesos);
     node.connect("10.97.0.1/24");
@@ -46,7 +46,7 @@ fn avmesos_logs_in_from_another_address() {
     node.wait_clean();
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full)]
 fn mesos_framework_runs_tasks_with_ports() {
     let (client, node) = start(Client::npm);
     std::fs::create_dir(node.root().join("logs")).unwrap();

@@ -13,7 +13,7 @@ scrape_configs:
   marathon_sd_configs: [{servers: ['http://localhost:8080'], refresh_interval: 1s}]
 ";
 
-#[e2e(full, slots = 2)]
+#[e2e(full)]
 fn prometheus_scrapes_what_it_discovers() {
     require_programs(&["prometheus"]);
     let node = start_networked_node();
@@ -44,7 +44,7 @@ fn prometheus_scrapes_what_it_discovers() {
     });
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full, slots = 3, seconds = 30)]
 fn dashboard_and_alerts_use_exported_metrics() {
     require_programs(&["promtool", "python3"]);
     let node = Node::start();

@@ -57,7 +57,7 @@ fn apps(node: &Node) -> Vec<String> {
     apps.iter().map(|app| app["id"].as_str().expect("an id").to_string()).collect()
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(full, slots = 3)]
 fn shpkpr_replaces_an_app_and_no_request_fails() {
     require_programs(&["haproxy"]);
     let tool = Client::shpkpr();

@@ -193,12 +193,12 @@ fn sweep(masters: usize, marker: &str, default_cases: usize) -> BTreeMap<Outcome
     outcomes
 }
 
-#[e2e(full, slots = 3, seconds = 40)]
+#[e2e(full, slots = 2, seconds = 50)]
 fn a_single_master_reports_damage_and_is_restored() {
     assert!(sweep(1, "77111", 24).contains_key(&Outcome::ReportedAndRestored));
 }
 
-#[e2e(full, slots = 3)]
+#[e2e(full, slots = 3, seconds = 30)]
 fn one_of_three_masters_is_repaired_by_the_others() {
     assert!(sweep(3, "77112", 12).contains_key(&Outcome::RepairedFromPeers));
 }

@@ -55,7 +55,7 @@ fn every_node_resolves_app_names() {
     wait_resolves(&cluster, 2, &[1, 2]);
 }
 
-#[e2e(full, slots = 3)]
+#[e2e(full, slots = 2)]
 fn a_dns_app_with_service_port_53_responds_on_every_node() {
     require_programs(&["dnsmasq"]);
     let cluster = Cluster::form(1, 2);

@@ -149,7 +149,7 @@ fn hosts_get_certificates_from_an_acme_server() {
     });
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 3)]
 fn hosts_that_cannot_use_an_order_get_none_and_say_why() {
     let (node, _servers) = start(LONG_S);
     let read = |name: &str| fs::read(node.root().join(name)).expect("a file");
@@ -179,7 +179,7 @@ fn hosts_that_cannot_use_an_order_get_none_and_say_why() {
     assert_eq!(orders(&node), 1);
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn a_restart_repeats_no_order() {
     let (mut node, _servers) = start(LONG_S);
     deploy(&node, "blog.example.com", None);
@@ -205,7 +205,7 @@ fn a_restart_repeats_no_order() {
     eventually("another order", || (orders(&node) == 5).then_some(()));
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 3)]
 fn a_forgotten_account_and_the_certificates_of_another_server_are_replaced() {
     let (mut node, first_servers) = start(LONG_S);
     deploy(&node, "blog.example.com", None);
@@ -225,7 +225,7 @@ fn a_forgotten_account_and_the_certificates_of_another_server_are_replaced() {
     wait_for_https(&node, "blog.example.com", &acme_root(&node));
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn a_wrong_clock_does_not_repeat_orders() {
     let (mut node, _servers) = start(LONG_S);
     node.stop(Signal::SIGTERM);

@@ -109,7 +109,7 @@ fn a_dry_run_reports_the_changes_and_makes_none() {
     }
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn an_image_is_built_when_it_is_missing_or_on_request() {
     require_programs(&["buildah"]);
     let node = Node::start();

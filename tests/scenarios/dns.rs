@@ -242,7 +242,7 @@ fn with_dns_port(mut app: Value, host_port: u16, service_port: u16) -> Value {
     app
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn names_on_networks_precede_the_names_of_the_lan() {
     let (node, resolv_conf) = node_with_resolv_conf();
     let router = run_router(&node);
@@ -272,7 +272,7 @@ fn names_on_networks_precede_the_names_of_the_lan() {
     }
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn an_app_can_have_port_53_while_containers_resolve_cluster_names() {
     let (mut node, _) = node_with_resolv_conf();
     run_client(&node, "/bridged", "bridge");

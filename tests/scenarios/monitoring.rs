@@ -19,7 +19,7 @@ class Receiver(http.server.BaseHTTPRequestHandler):
 http.server.HTTPServer(('127.0.0.1', 9099), Receiver).serve_forever()
 ";
 
-#[e2e(seconds = 40)]
+#[e2e]
 fn alerts_are_delivered_to_the_webhook() {
     require_programs(&["python3"]);
     let node = Node::builder().arg("--webhook").arg("http://127.0.0.1:9099/hook/KEY");

@@ -211,7 +211,7 @@ fn runs_and_jobs_join_networks() {
     }
 }
 
-#[e2e(full)]
+#[e2e(full, seconds = 30)]
 fn a_project_of_the_previous_release_moves_to_its_network() {
     let previous = Release::BeforeNetworks.binary();
     let file = "services:

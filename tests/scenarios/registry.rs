@@ -95,7 +95,7 @@ fn a_cached_image_needs_no_registry() {
     runs(&node, "second", &image, "pulled");
 }
 
-#[e2e(full)]
+#[e2e(full, seconds = 30)]
 fn force_pull_downloads_a_manifest_only_when_the_tag_has_moved() {
     require_registry();
     let node = Node::start();

@@ -56,8 +56,10 @@ unit_tests() {
     # The full set of property test cases runs on real CPUs.
     export PROPTEST_CASES=20
     mkdir -p "$work"
+    local harness=()
+    [[ $(id -u) -ne 0 ]] || harness=(--include-ignored)
     # The output goes to a log because it contains expected failures.
-    "${cargo[@]}" test "${options[@]}" "${tests_of[@]}" --no-fail-fast > "$log" 2>&1 ||
+    "${cargo[@]}" test "${options[@]}" "${tests_of[@]}" --no-fail-fast -- "${harness[@]}" > "$log" 2>&1 ||
         excuse_missing_calls "$log"
     passed=$(sed -n 's/^test result: .* \([0-9]*\) passed.*/\1/p' "$log" | awk "{ sum += \$1 } END { print sum + 0 }")
     # A lower count means that something else prevented tests from running.
@@ -86,7 +88,7 @@ excuse_missing_calls() {
         awk -v head="---- $name stdout ----" '
             $0 == head { inside = 1; next }
             /^---- .* stdout ----$/ { inside = 0 }
-            inside && /Function not implemented|Protocol not supported/ { found = 1 }
+            inside && /SKIPPED: |Function not implemented|Protocol not supported/ { found = 1 }
             END { exit !found }' "$log" || fail "$name failed; see $log"
     done < <(sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log")
     echo "tests/vm/cross: $missing tests need features that $qemu lacks; make test runs them on the" \

@@ -14,7 +14,7 @@ if [[ -n ${BRAMBLE_ARCHIVES:-} ]]; then
     # smaller. Tests need unwinding.
     flags=(-C debug-assertions=off -C overflow-checks=off)
     case " $* " in
-    *" --crate-name bramble_tests "* | *" --test "*) ;;
+    *" --crate-name bramble_test"* | *" --crate-name bramble_skip "* | *" --test "*) ;;
     *) flags+=(-C panic=abort -C force-unwind-tables=no) ;;
     esac
     case " $* " in

@@ -23,7 +23,7 @@ fn nothing_is_left_after_200_tasks() {
     cluster.lab.node(0).succeeds(&["network", "rm", "crowd"]);
 }
 
-#[e2e(full, slots = 3)]
+#[e2e(full, slots = 2)]
 fn apps_of_the_previous_release_stay_on_the_bridge_until_they_are_redeployed() {
     let previous = Release::BeforeNetworks.binary();
     let mut cluster = Cluster::of(hosts(1, 1), 1);

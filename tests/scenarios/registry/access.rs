@@ -38,7 +38,7 @@ fn is_denied(node: &Node, image: &str) {
     assert!(error.contains("401") && error.contains("credentials"), "{error}");
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn a_registry_with_users_asks_for_the_right_password() {
     require_registry();
     let directory = tempfile::tempdir().expect("a directory can be made");
@@ -70,7 +70,7 @@ fn a_registry_with_users_asks_for_the_right_password() {
     runs(&node, "allowed", &image, "secret");
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 3)]
 fn a_secret_of_the_app_is_its_login() {
     require_registry();
     let directory = tempfile::tempdir().expect("a directory can be made");
@@ -170,7 +170,7 @@ fn create_ca(directory: &Path, name: &str, host: &str) -> (PathBuf, PathBuf) {
     (directory.join(format!("{name}.pem")), directory.join(format!("{name}.key")))
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn https_trusts_the_cas_of_ssl_cert_file_and_no_other() {
     require_registry();
     let directory = tempfile::tempdir().expect("a directory can be made");

@@ -46,7 +46,7 @@ fn two_platforms(node: &Node, name: &str) -> PathBuf {
     layout
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn the_right_platform_of_an_index_runs() {
     require_registry();
     let node = Node::start();
@@ -95,7 +95,7 @@ fn compressed(archive: &Path, program: &str, extension: &str) -> PathBuf {
     target
 }
 
-#[e2e(full)]
+#[e2e(full, slots = 2)]
 fn layouts_load_with_any_compression() {
     require_registry();
     let node = Node::start();

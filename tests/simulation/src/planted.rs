@@ -71,7 +71,7 @@ impl Planted {
     /// Returns a seed that has caught the bug, to be tried first. Code changes can invalidate it.
     pub fn likely_seed(self) -> u64 {
         match self {
-            Planted::UnsyncedVote => 82,
+            Planted::UnsyncedVote => 64,
             Planted::StaleOffer => 43,
             Planted::RunTwice => 19,
             Planted::EarlyAcknowledgement => 22,
