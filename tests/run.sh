@@ -28,14 +28,17 @@ stage() {
     awk -v name="$name" '{ printf "%7.1f s %7.1f s  %s\n", $1, $2 + $3, name }' "$logs/time" >> "$logs/stages"
 }
 
-install_for_full_tier() {
-    local client
+prepare_full_tier() {
+    local client releases
+    cross/previous.sh &
+    releases=$!
     cross/prerequisites.sh test-full
     # Install the clients before anything runs as root, so that the current user owns them. A client that
     # cannot be installed makes its tests skip.
     for client in python dcos shpkpr chronos etcd page npm compose mesos; do
         tests/conformance/install.sh "$client" "$target/conformance" || true
     done
+    wait "$releases"
 }
 
 build() {
@@ -45,10 +48,7 @@ build() {
 stage packages cross/prerequisites.sh test
 stage "build of the binaries" build --bins --test e2e
 stage "build of the unit tests" build --tests
-if [[ $tier == full || $tier == extra ]]; then
-    stage "third-party software" install_for_full_tier
-    stage "build of earlier releases" cross/previous.sh
-fi
+[[ $tier == quick || $tier == any ]] || stage "third-party software and earlier releases" prepare_full_tier
 
 # A version manager's shim takes longer than the interpreter that it starts, and tests start thousands.
 python=$(python3 -c 'import sys; print(sys.executable)')
