@@ -123,7 +123,9 @@ async fn a_file_is_saved_under_its_name() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn archives_are_extracted_on_request() {
+    bramble_skip::require_root();
     let (address, _) = serve().await;
     let fixture = Fixture::new(false);
     fixture.fetch(artifact(format!("http://{address}/app.tgz"))).await.unwrap();
@@ -137,7 +139,9 @@ async fn archives_are_extracted_on_request() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_cached_file_is_downloaded_once() {
+    bramble_skip::require_root();
     let (address, requests) = serve().await;
     let fixture = Fixture::new(false);
     let cached = |path: &str| Fetch { cache: true, ..artifact(format!("http://{address}{path}")) };
@@ -180,7 +184,9 @@ async fn a_failed_fetch_reports_the_reason() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn host_files_are_fetched_if_allowed() {
+    bramble_skip::require_root();
     let fixture = Fixture::new(true);
     let file = fixture.dir.path().join("tool.tgz");
     std::fs::write(&file, archive()).unwrap();

@@ -108,7 +108,9 @@ fn the_file_name_determines_the_format() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn every_format_extracts_the_same_file() {
+    bramble_skip::require_root();
     let xz = hex::decode(TAR_XZ.concat()).unwrap();
     let cases = [
         ("tar", tarball(), ArchiveFormat::Tar),
@@ -128,7 +130,9 @@ fn every_format_extracts_the_same_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn whiteouts_extract_as_regular_files_and_symlinks_are_preserved() {
+    bramble_skip::require_root();
     let fixture = Fixture::new();
     fixture.extract(&tarball(), ArchiveFormat::Tar).unwrap();
     assert_eq!(fixture.read(".wh.plain"), "kept");

@@ -35,11 +35,12 @@ async fn a_killed_process_loses_nothing_acknowledged() {
             .spawn()
             .expect("starts");
         let output = BufReader::new(child.stdout.take().expect("piped"));
-        let numbers = output
+        let mut numbers = output
             .lines()
             .map_while(Result::ok)
             .filter_map(|line| line.split(ACKNOWLEDGED).nth(1)?.trim().parse::<usize>().ok());
-        last = numbers.take(lines).last().expect("acknowledged something");
+        // The pipe stays open, so that the child is still writing when it is killed.
+        last = numbers.by_ref().take(lines).last().expect("acknowledged something");
         child.kill().expect("kills");
         child.wait().expect("the process exits");
     }
