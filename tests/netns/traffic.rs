@@ -115,7 +115,9 @@ impl Clients {
     }
 }
 
-#[e2e(slots = 5, seconds = 30)]
+/// A task is stopped even if a gateway needs more than a second to acknowledge that, as it can on a
+/// starved host.
+#[e2e(alone)]
 fn no_request_is_lost_while_everything_changes() {
     require_programs(&["python3"]);
     let mut cluster = Cluster::form(3, 3);
