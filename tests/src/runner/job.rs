@@ -1,6 +1,7 @@
 //! Finds the tests, and describes each as a command with a cost.
 
 use super::Test;
+use super::sandbox::can_drop_root;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -29,6 +30,8 @@ pub struct Job {
     pub slots: usize,
     /// The expected duration of a long test, or 0.
     pub seconds: u32,
+    /// Whether the test runs without root's privileges, as it does under plain `cargo test`.
+    pub unprivileged: bool,
     pub program: PathBuf,
     pub arguments: Vec<String>,
     /// The working directory, if it is not the runner's.
@@ -45,6 +48,7 @@ impl Job {
             full: test.full,
             slots: test.slots,
             seconds: test.seconds,
+            unprivileged: false,
             program: program.clone(),
             arguments: vec!["--child".into(), test.name()],
             directory: None,
@@ -78,23 +82,31 @@ impl Job {
     }
 
     fn of_binary(binary: &str, program: &Path, directory: Option<&Path>) -> Result<Vec<Self>> {
-        let output = Command::new(program).arg("--list").output();
-        let output = output.with_context(|| format!("cannot start {}", program.display()))?;
-        ensure!(output.status.success(), "{} --list failed: {output:?}", program.display());
-        let job = |test: &str| Self {
+        let (all, ignored) = (list(program, &[])?, list(program, &["--ignored"])?);
+        let can_drop_root = can_drop_root(program);
+        let job = |test: &String| Self {
             name: format!("{binary}::{test}"),
             kind: if binary == SIMULATION { Kind::Simulation } else { Kind::Unit },
             full: test.starts_with(FULL_PREFIX),
             slots: UNIT_TEST_SLOTS,
             seconds: 0,
+            unprivileged: can_drop_root && !ignored.contains(test),
             program: program.into(),
             // Tests that need root or other programs are ignored under plain `cargo test`.
             arguments: ["--include-ignored", "--nocapture", "--exact", test].map(Into::into).into(),
             directory: directory.map(Into::into),
         };
-        let list = String::from_utf8_lossy(&output.stdout);
-        Ok(list.lines().filter_map(|line| line.strip_suffix(": test")).map(job).collect())
+        Ok(all.iter().map(job).collect())
     }
+}
+
+/// Returns the names of a binary's tests.
+fn list(program: &Path, options: &[&str]) -> Result<Vec<String>> {
+    let output = Command::new(program).arg("--list").args(options).output();
+    let output = output.with_context(|| format!("cannot start {}", program.display()))?;
+    ensure!(output.status.success(), "{} --list failed: {output:?}", program.display());
+    let text = String::from_utf8_lossy(&output.stdout);
+    Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(Into::into).collect())
 }
 
 #[cfg(test)]
@@ -107,6 +119,7 @@ impl Job {
             full: false,
             slots: 1,
             seconds: 0,
+            unprivileged: false,
             program: "sh".into(),
             arguments: vec!["-c".into(), script.into()],
             directory: None,

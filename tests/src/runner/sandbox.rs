@@ -13,6 +13,7 @@ use nix::unistd::Pid;
 use std::fs::File;
 use std::io::{Read, Seek};
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -22,6 +23,8 @@ const ID_VARIABLE: &str = "BRAMBLE_TEST_ID";
 /// The shell is PID 1 and reaps orphans, as a host's init does.
 const IN_NAMESPACES: [&str; 8] =
     ["--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", "\"$@\"; exit", "test"];
+/// In this user namespace, a process is `nobody` without capabilities, and owns root's files.
+const AS_NOBODY: [&str; 2] = ["--map-user=65534", "--map-group=65534"];
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
@@ -73,6 +76,13 @@ pub fn is_interrupted() -> bool {
     INTERRUPTED.load(Ordering::Relaxed)
 }
 
+/// Whether root can run a program as `nobody`. That needs user namespaces, and a checkout that root owns.
+pub fn can_drop_root(program: &Path) -> bool {
+    let mut probe = Command::new("unshare");
+    probe.args(AS_NOBODY).args(["test", "-O"]).arg(program);
+    bramble_skip::is_root() && probe.output().is_ok_and(|output| output.status.success())
+}
+
 fn command(job: &Job) -> Command {
     // The kernel shares CPU time by session, so no test can starve another. The test must exit even
     // if the runner is killed.
@@ -81,6 +91,7 @@ fn command(job: &Job) -> Command {
     match job.kind {
         Kind::EndToEnd if bramble_skip::is_root() => command.arg("unshare").args(IN_NAMESPACES),
         Kind::Simulation => command.arg(repository_path("tests/idle.sh")),
+        Kind::Unit if job.unprivileged => command.arg("unshare").args(AS_NOBODY),
         Kind::EndToEnd | Kind::Unit => &mut command,
     };
     command.arg(&job.program).args(&job.arguments);
@@ -186,6 +197,21 @@ mod tests {
             ("echo SKIPPED: a log line; exit 3".into(), Verdict::Failed("exit status: 3".into())),
         ] {
             assert_eq!(run(&script, Duration::MAX), expected, "{script}");
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn an_unprivileged_test_cannot_act_as_root() {
+        if !can_drop_root(Path::new("/bin/sh")) {
+            bramble_skip::skip("needs root and user namespaces");
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let job = Job::shell("test", &format!("chown 1 {}", file.path().display()));
+        for (unprivileged, passes) in [(true, false), (false, true)] {
+            let mut sandbox = Sandbox::start(&Job { unprivileged, ..job.clone() }).unwrap();
+            let outcome = crate::eventually("an exit", || sandbox.poll(Duration::MAX).unwrap());
+            assert_eq!(outcome.verdict == Verdict::Passed, passes, "{}", outcome.output);
         }
     }
 
