@@ -56,7 +56,7 @@ fn mesos_framework_runs_tasks_with_ports() {
     node.wait_clean();
 }
 
-#[e2e(alone)]
+#[e2e(full, alone)]
 fn greedy_frameworks_converge_to_their_drf_shares() {
     require_programs(&["python3"]);
     let node = Node::builder().arg("--resources=cpus:9;mem:18000").start();

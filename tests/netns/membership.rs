@@ -204,7 +204,7 @@ fn removing_the_only_voter_hands_over_to_the_learner() {
     assert!(!output.status.success() && stderr.contains("last master"), "{stderr}");
 }
 
-#[e2e(slots = 7)]
+#[e2e(full, slots = 7)]
 fn a_new_master_catches_up_on_a_long_log() {
     let mut cluster = Cluster::of(hosts(3, 0), 1);
     cluster.lab.start([0]);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::process::Stdio;
 use std::time::Duration;
 
-#[e2e(slots = 2, seconds = 70)]
+#[e2e(full, slots = 2, seconds = 70)]
 fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 3);
@@ -85,7 +85,7 @@ for thread in threads: thread.join()
 print(f"{len(failed)} failed of {count}, the longest took {longest:.3f} s, the first {awake:.3f} s", failed[:5])
 "#;
 
-#[e2e(slots = 3, seconds = 50)]
+#[e2e(full, slots = 3, seconds = 50)]
 fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     require_programs(&["python3"]);
     let cluster = Cluster::form(1, 2);

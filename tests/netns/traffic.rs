@@ -117,7 +117,7 @@ impl Clients {
 
 /// A task is stopped even if a gateway needs more than a second to acknowledge that, as it can on a
 /// starved host.
-#[e2e(alone)]
+#[e2e(full, alone)]
 fn no_request_is_lost_while_everything_changes() {
     require_programs(&["python3"]);
     let mut cluster = Cluster::form(3, 3);

@@ -85,7 +85,7 @@ print(len(response.read()))
 /// Larger than all socket buffers between the task and the client.
 const FILE_BYTES: usize = 200 << 20;
 
-#[e2e(slots = 2, seconds = 70)]
+#[e2e(full, slots = 2, seconds = 70)]
 fn a_download_survives_a_rolling_update() {
     require_programs(&["python3"]);
     let serve = |port: &str| {

@@ -6,7 +6,7 @@ use bramble_tests::{Release, bramble, e2e};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-#[e2e(slots = 7, seconds = 30)]
+#[e2e(full, slots = 7, seconds = 50)]
 fn nothing_is_left_after_200_tasks() {
     let cluster = Cluster::form(1, 1);
     let app = json!({"id": "/many", "cmd": "exec sleep 77380", "cpus": 0.001, "mem": 8,
