@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
+pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const ID_VARIABLE: &str = "BRAMBLE_TEST_ID";
 /// The shell is PID 1 and reaps orphans, as a host's init does.
 const IN_NAMESPACES: [&str; 8] =
@@ -35,6 +36,13 @@ pub enum Verdict {
     Failed(String),
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Priority {
+    Normal,
+    /// The test gets only the CPU time that nothing else on the host needs, so it cannot time out.
+    Idle,
+}
+
 pub struct Outcome {
     pub verdict: Verdict,
     pub output: String,
@@ -46,6 +54,7 @@ pub struct Outcome {
 /// A running test.
 pub struct Sandbox {
     pid: Pid,
+    pub priority: Priority,
     started: Instant,
     output: File,
     /// The `TMPDIR` of an end-to-end test. Its name is the test's id.
@@ -83,16 +92,18 @@ pub fn can_drop_root(program: &Path) -> bool {
     bramble_skip::is_root() && probe.output().is_ok_and(|output| output.status.success())
 }
 
-fn command(job: &Job) -> Command {
+fn command(job: &Job, priority: Priority) -> Command {
     // The kernel shares CPU time by session, so no test can starve another. The test must exit even
     // if the runner is killed.
     let mut command = Command::new("setsid");
     command.args(["setpriv", "--pdeathsig", "KILL"]);
+    if priority == Priority::Idle {
+        command.arg(repository_path("tests/idle.sh"));
+    }
     match job.kind {
         Kind::EndToEnd if bramble_skip::is_root() => command.arg("unshare").args(IN_NAMESPACES),
-        Kind::Simulation => command.arg(repository_path("tests/idle.sh")),
         Kind::Unit if job.unprivileged => command.arg("unshare").args(AS_NOBODY),
-        Kind::EndToEnd | Kind::Unit => &mut command,
+        Kind::EndToEnd | Kind::Unit | Kind::Simulation => &mut command,
     };
     command.arg(&job.program).args(&job.arguments);
     if let Some(directory) = &job.directory {
@@ -102,8 +113,8 @@ fn command(job: &Job) -> Command {
 }
 
 impl Sandbox {
-    pub fn start(job: &Job) -> Result<Self> {
-        let mut command = command(job);
+    pub fn start(job: &Job, priority: Priority) -> Result<Self> {
+        let mut command = command(job, priority);
         let output = tempfile::tempfile().context("cannot create a file for the output")?;
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?);
         let mut scratch = None;
@@ -115,7 +126,7 @@ impl Sandbox {
         let child = command.spawn();
         let pid = child.with_context(|| format!("cannot start {command:?}"))?.id();
         let pid = Pid::from_raw(i32::try_from(pid)?);
-        Ok(Self { pid, started: Instant::now(), output, scratch, killed: None })
+        Ok(Self { pid, priority, started: Instant::now(), output, scratch, killed: None })
     }
 
     /// Returns the outcome once the test has exited. Kills it after `timeout` or an interrupt.
@@ -124,7 +135,7 @@ impl Sandbox {
         let Some((status, cpu)) = try_wait(self.pid)? else {
             if is_interrupted() {
                 self.kill("interrupted".into());
-            } else if elapsed > timeout {
+            } else if elapsed > timeout && self.priority == Priority::Normal {
                 self.kill(format!("timed out after {timeout:?}"));
             }
             return Ok(None);
@@ -139,6 +150,15 @@ impl Sandbox {
         let output = String::from_utf8_lossy(&bytes).into_owned();
         let verdict = self.killed.take().map_or_else(|| verdict(status, &output), Verdict::Failed);
         Ok(Some(Outcome { verdict, output, elapsed, cpu }))
+    }
+
+    /// Kills the test and discards its outcome.
+    pub fn cancel(mut self) -> Result<()> {
+        while self.poll(Duration::MAX)?.is_none() {
+            self.kill("cancelled".into());
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
     }
 
     fn kill(&mut self, reason: String) {
@@ -182,7 +202,7 @@ mod tests {
     use super::*;
 
     fn run(script: &str, timeout: Duration) -> Verdict {
-        let mut sandbox = Sandbox::start(&Job::shell("test", script)).unwrap();
+        let mut sandbox = Sandbox::start(&Job::shell("test", script), Priority::Normal).unwrap();
         crate::eventually("the script exits", || sandbox.poll(timeout).unwrap()).verdict
     }
 
@@ -209,7 +229,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let job = Job::shell("test", &format!("chown 1 {}", file.path().display()));
         for (unprivileged, passes) in [(true, false), (false, true)] {
-            let mut sandbox = Sandbox::start(&Job { unprivileged, ..job.clone() }).unwrap();
+            let job = Job { unprivileged, ..job.clone() };
+            let mut sandbox = Sandbox::start(&job, Priority::Normal).unwrap();
             let outcome = crate::eventually("an exit", || sandbox.poll(Duration::MAX).unwrap());
             assert_eq!(outcome.verdict == Verdict::Passed, passes, "{}", outcome.output);
         }

@@ -2,14 +2,12 @@
 
 use super::job::{Job, Kind};
 use super::options::{Options, cpus};
-use super::sandbox::{Outcome, Sandbox, is_interrupted};
+use super::sandbox::{Outcome, POLL_INTERVAL, Priority, Sandbox, is_interrupted};
 use anyhow::Result;
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Tests that share a number of slots.
 struct Queue<'a> {
@@ -40,6 +38,10 @@ impl<'a> Queue<'a> {
     fn release(&mut self, job: &Job) {
         self.free += self.cost(job);
     }
+
+    fn is_finished(&self) -> bool {
+        self.waiting.is_empty() && self.free == self.slots
+    }
 }
 
 /// Runs the tests, and passes each outcome to `record`. After an interrupt, it starts no more.
@@ -54,9 +56,19 @@ pub fn run(
     let mut queues = [Queue::new(others, options.slots()), Queue::new(simulations, one_per_cpu)];
     let mut running: Vec<(usize, &Job, Sandbox)> = Vec::new();
     loop {
+        // Simulations yield only to other tests. At idle priority, a busy host would starve them.
+        let yields = !queues[0].is_finished();
+        let must_restart = |it: &mut (_, _, Sandbox)| !yields && it.2.priority == Priority::Idle;
+        for (index, job, sandbox) in running.extract_if(.., must_restart) {
+            sandbox.cancel()?;
+            queues[index].release(job);
+            queues[index].waiting.push_front(job);
+        }
         for (index, queue) in queues.iter_mut().enumerate().filter(|_| !is_interrupted()) {
             while let Some(job) = queue.take() {
-                running.push((index, job, Sandbox::start(job)?));
+                let is_idle = yields && job.kind == Kind::Simulation;
+                let priority = if is_idle { Priority::Idle } else { Priority::Normal };
+                running.push((index, job, Sandbox::start(job, priority)?));
             }
         }
         if running.is_empty() {
@@ -86,6 +98,7 @@ pub fn occupy_all_cpus() {
 
 #[cfg(test)]
 mod tests {
+    use super::super::sandbox::Verdict;
     use super::*;
 
     #[test]
@@ -99,5 +112,25 @@ mod tests {
             assert!(queue.take().is_none(), "a test started beside {expected}");
             queue.release(started);
         }
+    }
+
+    #[test]
+    fn an_unfinished_simulation_restarts_at_normal_priority_after_the_other_tests() {
+        let directory = tempfile::tempdir().unwrap();
+        let job = |kind, script| Job {
+            kind,
+            directory: Some(directory.path().into()),
+            ..Job::shell(script, script)
+        };
+        let jobs = [
+            job(Kind::Unit, "nice > normal; until [ -s idle ]; do sleep 0.01; done"),
+            job(Kind::Simulation, "[ -e idle ] || { nice > idle; sleep 100; }; nice > again"),
+        ];
+        let mut verdicts = Vec::new();
+        let options = <Options as clap::Parser>::parse_from(["e2e"]);
+        run(jobs.iter().collect(), &options, |_, outcome| verdicts.push(outcome.verdict)).unwrap();
+        assert_eq!(verdicts, [Verdict::Passed, Verdict::Passed]);
+        let niceness = |name| std::fs::read_to_string(directory.path().join(name)).unwrap();
+        assert_eq!((niceness("idle"), niceness("again")), ("19\n".into(), niceness("normal")));
     }
 }
