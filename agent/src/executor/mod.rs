@@ -17,6 +17,7 @@ mod seed;
 mod serve;
 mod session;
 mod shares;
+mod signal_handlers;
 mod stop;
 mod users;
 mod workload;

@@ -1,21 +1,16 @@
 //! Stops a container: sends the stop signal, waits for the grace period, then sends SIGKILL. Skips
 //! the rest of the grace period once no process that handles the signal is left.
 
+use super::signal_handlers;
 use crate::runtime::cgroup::TaskCgroup;
-use crate::runtime::process::{self, SignalHandling};
+use crate::runtime::process;
 use bramble_protocol::executor::ProcessKey;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Poll interval for the processes that handle the signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Number of checks for which a process must keep blocking the signal to count as handling it.
-const BLOCKED_CHECKS: u32 = 4;
-/// Interval between the checks for a blocked signal.
-const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(3);
 
 /// A stop in progress.
 pub struct Stop {
@@ -46,7 +41,7 @@ impl Stop {
             true => target.cgroup.processes(),
             false => vec![target.init.pid],
         };
-        let awaited = handlers(&recipients, target.signal);
+        let awaited = signal_handlers::find(&recipients, target.signal, grace / 2);
         // If no process handles the signal, skip it and send only SIGKILL. Otherwise a shell that
         // briefly outlived its child would run its next command.
         if let (Ok(signal), false) = (Signal::try_from(target.signal), awaited.is_empty()) {
@@ -86,23 +81,6 @@ impl Stop {
         let remaining = self.deadline.saturating_duration_since(Instant::now());
         (!self.killed).then(|| remaining.min(POLL_INTERVAL))
     }
-}
-
-/// Returns the processes in `pids` that handle `signal`. A process that only blocks the signal must
-/// do so at every check, because a shell briefly blocks all signals while forking but makes no use
-/// of a grace period.
-fn handlers(pids: &[i32], signal: i32) -> Vec<ProcessKey> {
-    let handled = |pid: &i32| process::handling(*pid, signal);
-    let mut handler_pids: Vec<i32> =
-        pids.iter().copied().filter(|p| handled(p) != SignalHandling::Unhandled).collect();
-    for _ in 1..BLOCKED_CHECKS {
-        if handler_pids.iter().all(|pid| handled(pid) == SignalHandling::Caught) {
-            break;
-        }
-        sleep(BLOCKED_CHECK_INTERVAL);
-        handler_pids.retain(|pid| handled(pid) != SignalHandling::Unhandled);
-    }
-    handler_pids.into_iter().filter_map(process::key_of).collect()
 }
 
 fn deadline_after(grace: Duration) -> Instant {

@@ -33,39 +33,6 @@ fn parse_stat(stat: &str) -> Option<u64> {
     fields.nth(START_TICKS_AFTER_NAME)?.parse().ok()
 }
 
-/// How a process handles a stop signal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SignalHandling {
-    /// A handler is installed.
-    Caught,
-    /// The signal is blocked, either to be read with `sigwait` or a signalfd (tini, dumb-init), or
-    /// only briefly (a shell that is forking).
-    Blocked,
-    /// Ignored, left at its default, or the process has exited.
-    Unhandled,
-}
-
-/// Reads how a process handles `signal`.
-pub fn handling(pid: i32, signal: i32) -> SignalHandling {
-    match fs::read_to_string(format!("/proc/{pid}/status")) {
-        Ok(status) => status_handling(&status, signal),
-        Err(_) => SignalHandling::Unhandled,
-    }
-}
-
-fn status_handling(status: &str, signal: i32) -> SignalHandling {
-    let bit = 1u64 << (signal - 1);
-    let in_mask = |field: &str| {
-        let mask = status.lines().find_map(|line| line.strip_prefix(field));
-        mask.and_then(|m| u64::from_str_radix(m.trim(), 16).ok()).is_some_and(|m| m & bit != 0)
-    };
-    match (in_mask("SigCgt:"), in_mask("SigBlk:")) {
-        (true, _) => SignalHandling::Caught,
-        (false, true) => SignalHandling::Blocked,
-        (false, false) => SignalHandling::Unhandled,
-    }
-}
-
 /// Opens a pidfd for this exact process. Returns `None` if it has exited.
 pub fn open_pidfd(key: ProcessKey) -> Option<OwnedFd> {
     // SAFETY: pidfd_open takes two integers and returns a new descriptor or -1.
@@ -130,21 +97,6 @@ mod tests {
         assert_eq!(parse_stat(&format!("7 (a) b) {tail}")), Some(4242));
         assert_eq!(parse_stat(&format!("7 (x) {}", tail.replacen('S', "Z", 1))), None);
         assert_eq!(parse_stat("nonsense"), None);
-    }
-
-    #[test]
-    fn caught_or_blocked_is_handled() {
-        let term = libc::SIGTERM;
-        let unhandled =
-            "SigBlk:\t0000000000000000\nSigIgn:\t0000000000004000\nSigCgt:\t0000000000000000";
-        assert_eq!(
-            status_handling(unhandled, term),
-            SignalHandling::Unhandled,
-            "ignored is not handled"
-        );
-        assert_eq!(status_handling("SigCgt:\t0000000000004000", term), SignalHandling::Caught);
-        let tini = "SigBlk:\tfffffffe7ffbfeff\nSigCgt:\t0000000000000000";
-        assert_eq!(status_handling(tini, term), SignalHandling::Blocked);
     }
 
     #[test]

@@ -52,9 +52,14 @@ fn stop_kills_an_init_that_ignores_sigterm(fixture: Fixture) -> Outcome {
 #[e2e(with = Fixture::run_test)]
 fn stop_lets_a_handler_finish(fixture: Fixture) -> Outcome {
     let line = "trap 'echo bye; exit 3' TERM; echo ready; while :; do sleep 0.05; done";
+    // Like tini, the init process waits for signals without a handler, and forwards them.
+    let mut with_init = fixture.image("v", TaskCommand::Shell(line.into()))?;
+    let image = with_init.assignment.spec.image.as_mut().ok_or("an image")?;
+    image.parameters.push(("init".into(), "true".into()));
     for (id, launch) in [
         ("t", fixture.command("t", line)),
         ("u", fixture.image("u", TaskCommand::Shell(line.into()))?),
+        ("v", with_init),
     ] {
         let mut handle = fixture.start(launch)?;
         fixture.wait_log(id, "ready")?;
