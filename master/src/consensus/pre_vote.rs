@@ -5,6 +5,9 @@
 //! links yet after a restart, would keep raising the term and depose a healthy leader each time.
 //! With several voters, openraft's timer is therefore disabled, and a master without a leader
 //! requests pre-votes first. Delays are randomized to avoid repeated split votes.
+//!
+//! A master whose Raft task is waiting for the disk neither requests nor grants pre-votes. It could
+//! not vote in time, and each election that it queued would raise the term once the disk responds.
 
 use super::log_store::LogStore;
 use super::network::{self, PeerLink, RaftReply, RaftRequest};
@@ -95,13 +98,20 @@ impl Candidacy {
                 tokio::time::sleep_until(due).await;
                 continue;
             }
+            let last_contact = self.election_state.last_leader_contact();
+            wait_for_queued_work(&self.raft).await;
             let current = metrics.borrow().clone();
             if current.running_state.is_err() {
                 return;
             }
-            if self.may_campaign(&current) && self.run_pre_vote(&current).await {
+            if self.may_campaign(&current)
+                && self.run_pre_vote(&current).await
+                && self.election_state.last_leader_contact() == last_contact
+            {
                 // This only fails if raft has stopped.
                 let _ = self.raft.trigger().elect().await;
+                // The delay for the votes begins when this master's own vote is on disk.
+                wait_for_queued_work(&self.raft).await;
             }
             from = Instant::now();
             wait = self.timing.random_delay(self.timing.spread / 4);
@@ -188,6 +198,9 @@ impl RequestHandler {
         if write.is_some_and(|priority| self.space.check(priority).is_err()) {
             return RaftReply::Stopped(Fatal::Stopped);
         }
+        if matches!(request, RaftRequest::PreVote(_)) {
+            wait_for_queued_work(&self.raft).await;
+        }
         let reply =
             network::handle_request(&self.raft, request, |log| self.grants_pre_vote(log)).await;
         match &reply {
@@ -220,6 +233,12 @@ impl RequestHandler {
         };
         !has_leader && self.log.last_log_id().is_ok_and(|local_last| candidate_last >= local_last)
     }
+}
+
+/// Returns when openraft's task has handled all earlier requests, including their syncs, or has
+/// stopped.
+async fn wait_for_queued_work(raft: &Raft) {
+    let _ = raft.with_raft_state(|_| ()).await;
 }
 
 /// Returns whether `granted` is a majority in every configuration.

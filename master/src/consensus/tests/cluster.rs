@@ -61,6 +61,21 @@ async fn start(mesh: &Arc<Mesh>, dir: &Path, n: u64) -> Voter {
     Voter { consensus, store }
 }
 
+async fn three_voters(mesh: &Arc<Mesh>, dir: &Path) -> [Voter; 3] {
+    let a = start(mesh, dir, 1).await;
+    let b = start(mesh, dir, 2).await;
+    let c = start(mesh, dir, 3).await;
+    assert!(a.consensus.bootstrap().await.expect("bootstraps"));
+    a.consensus.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
+    for n in [2, 3] {
+        let peer = Peer { id: node_id(n) };
+        a.consensus.engine_raft().add_learner(n, peer, true).await.expect("a learner");
+    }
+    let all = BTreeSet::from([1, 2, 3]);
+    a.consensus.engine_raft().change_membership(all, false).await.expect("three voters");
+    [a, b, c]
+}
+
 /// Proposes a command to the current leader until it is committed.
 async fn commit(voters: &[&Voter], command: Command) -> u64 {
     let attempts = async {
@@ -91,17 +106,7 @@ async fn wait_for_index(voter: &Voter, index: u64) {
 async fn three_voters_survive_leader_loss_and_the_old_leader_rejoins_by_snapshot() {
     let dir = tempfile::tempdir().expect("a directory");
     let mesh = Arc::new(Mesh::default());
-    let a = start(&mesh, dir.path(), 1).await;
-    let b = start(&mesh, dir.path(), 2).await;
-    let c = start(&mesh, dir.path(), 3).await;
-    assert!(a.consensus.bootstrap().await.expect("bootstraps"));
-    a.consensus.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("becomes the leader");
-    for n in [2, 3] {
-        let peer = Peer { id: node_id(n) };
-        a.consensus.engine_raft().add_learner(n, peer, true).await.expect("a learner");
-    }
-    let all = BTreeSet::from([1, 2, 3]);
-    a.consensus.engine_raft().change_membership(all, false).await.expect("three voters");
+    let [a, b, c] = three_voters(&mesh, dir.path()).await;
 
     for n in 0..5 {
         commit(&[&a, &b, &c], put(&format!("before-{n}"), 100)).await;
@@ -132,6 +137,41 @@ async fn three_voters_survive_leader_loss_and_the_old_leader_rejoins_by_snapshot
     assert_eq!(a.store.read(|state| state.nodes.clone()), expected);
     assert_eq!(c.store.read(|state| state.nodes.clone()), expected);
     until(&a.consensus, "an installed snapshot", |m| m.snapshot.is_some()).await;
+    for voter in [a, b, c] {
+        voter.consensus.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn elections_do_not_pile_up_while_a_voter_waits_for_its_disk() {
+    /// Long enough for more than 20 attempts by each candidate.
+    const STALL: Duration = Duration::from_secs(4);
+    let dir = tempfile::tempdir().expect("a directory");
+    let mesh = Arc::new(Mesh::default());
+    let [a, b, c] = three_voters(&mesh, dir.path()).await;
+    let last = commit(&[&a, &b, &c], put("before", 1)).await;
+    for voter in [&b, &c] {
+        wait_for_index(voter, last).await;
+    }
+    let (stalled, healthy) = (b.consensus.engine_raft(), c.consensus.engine_raft());
+    let term = async |raft: &types::Raft| {
+        raft.with_raft_state(|state| state.vote_ref().leader_id.term).await.expect("raft runs")
+    };
+    mesh.set(1, None);
+    let before = term(&stalled).await.max(term(&healthy).await);
+
+    let (resume, resumed) = std::sync::mpsc::channel::<()>();
+    stalled.external_request(move |_| {
+        let _ = tokio::task::block_in_place(|| resumed.recv());
+    });
+    tokio::time::sleep(STALL).await;
+    let healthy_term = term(&healthy).await;
+    // This request is the last in the queue, so it sees the effect of all others.
+    let (stalled_term, ()) = tokio::join!(biased; term(&stalled), async { drop(resume) });
+    // Each voter may have had one election under way.
+    assert!(healthy_term.max(stalled_term) <= before + 2, "{before} {healthy_term} {stalled_term}");
+
+    commit(&[&b, &c], put("after", 1)).await;
     for voter in [a, b, c] {
         voter.consensus.shutdown().await;
     }
