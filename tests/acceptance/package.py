@@ -115,6 +115,7 @@ def check_workload(host, client, firewall):
         step(f"doctor has named the blocked traffic, and its fix is applied: {command}")
     workload.check_container_network(client, [host.address])
     workload.check_job(client)
+    workload.check_stop(client)
     workload.check_doctor(client)
 
 

@@ -1,5 +1,6 @@
 """What a user deploys on every kind of node, and the checks that it works."""
 
+import functools
 import json
 import os
 import sys
@@ -112,6 +113,22 @@ def check_framework(client: Client, address: str) -> None:
     step("a framework on another host ran a command and a container image")
 
 
+def check_stop(client: Client) -> None:
+    """An init process forwards the stop signal, and a task that ignores it gets no grace period."""
+    cases = (("/init", "trap 'echo bye; exit' QUIT; echo ready; sleep 3600 & wait", "true", "ready\nbye\n"),
+             ("/no-handler", "echo ready; exec sleep 3600", "false", "ready\n"))
+    for name, command, init, output in cases:
+        # The grace period outlasts the wait for the stop.
+        client.deploy(app(name, cmd=command, taskKillGracePeriodSeconds=3600,
+                          docker={"parameters": [{"key": "init", "value": init}]}))
+        logs = functools.partial(client, "logs", name)
+        until(f"the first line of {name}", logs)
+        client("stop", name, "--wait", "--timeout", "280")
+        assert logs() == output, logs()
+        client("rm", name, "--wait")
+    step("a task behind an init process got its stop signal, and one without a handler stopped at once")
+
+
 def write_note(client):
     assert client.inside("db", f"echo -n {NOTE} > /data/note && sync") is not None
     step("data is written to a volume")
@@ -149,6 +166,7 @@ def smoke_test(node, client):
     step("the image was pulled over TLS")
     check_serving([node.address])
     check_container_network(client, [node.address])
+    check_stop(client)
     node.ssh("bramble check-kernel")
     public_roots = int(node.ssh("grep -c 'BEGIN CERTIFICATE' /etc/ssl/certs/ca-certificates.crt")) - 1
     assert public_roots > 100, f"only {public_roots} public CA roots"
