@@ -35,9 +35,11 @@ pub(super) async fn serve(
             }
         }
     };
+    // Removing a former owner's last snapshot is what ends its assignment.
+    let needs_assignment = !matches!(request, VolumeRequest::RemoveSnapshot(_));
     let result = tokio::select! {
         result = work => result,
-        () = volume.epoch_ended(epoch) => Err(VolumeError::NotOwner),
+        () = volume.epoch_ended(epoch), if needs_assignment => Err(VolumeError::NotOwner),
     };
     let deleted = match temporary {
         Some(path) => volume.store.delete(&path).await,
@@ -110,10 +112,10 @@ async fn remove_snapshot(volume: &Volume, id: SnapshotId) -> Result<(), VolumeEr
     if snapshot.is_scheduled() {
         return Err(VolumeError::SnapshotNeeded(id));
     }
+    let role = volume.applied.borrow().as_ref().map(|applied| applied.role.clone());
     if !volume.delete_unless_input(snapshot).await? {
         return Err(VolumeError::SnapshotInUse(id));
     }
-    let role = volume.applied.borrow().as_ref().map(|applied| applied.role.clone());
     match role {
         Some(VolumeRole::Former { discard: true }) => roles::discard_copy(volume).await,
         _ => Ok(()),
