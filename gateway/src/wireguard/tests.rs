@@ -62,6 +62,16 @@ impl Host {
         }
     }
 
+    /// The kernel drops packets until a work queue has noticed that a TUN interface is open again.
+    fn wait_for_carrier(&self) {
+        self.enter();
+        let show = || Command::new("ip").args(["link", "show", NAME]).output().expect("ip runs");
+        let deadline = Instant::now() + TIMEOUT;
+        while String::from_utf8_lossy(&show().stdout).contains("state DOWN") {
+            assert!(Instant::now() < deadline, "{NAME} stays down");
+        }
+    }
+
     fn device(&mut self) -> &mut Device {
         self.enter();
         self.device.as_mut().expect("an open device")
@@ -271,6 +281,7 @@ fn a_successor_adopts_the_interface_with_its_routes() {
     with_hosts(async |mut first, second| {
         exchange(&first, &second);
         first.open().await;
+        first.wait_for_carrier();
         if !first.device().is_kernel() {
             first.add_peer(2, Some("192.0.2.2:7444")).await;
         }
