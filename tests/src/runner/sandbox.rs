@@ -23,7 +23,10 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const ID_VARIABLE: &str = "BRAMBLE_TEST_ID";
 /// The shell is PID 1 and reaps orphans, as a host's init does.
 const IN_NAMESPACES: [&str; 8] =
-    ["--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", "\"$@\"; exit", "test"];
+    ["--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", INIT_SCRIPT, "test"];
+/// Killed programs leave shared memory behind. Its names contain PIDs, which repeat in each test.
+const INIT_SCRIPT: &str =
+    r#"case $TMPDIR in /dev/shm*) ;; *) mount -t tmpfs shm /dev/shm ;; esac && "$@"; exit"#;
 /// In this user namespace, a process is `nobody` without capabilities, and owns root's files.
 const AS_NOBODY: [&str; 2] = ["--map-user=65534", "--map-group=65534"];
 
@@ -101,7 +104,9 @@ fn command(job: &Job, priority: Priority) -> Command {
         command.arg(repository_path("tests/idle.sh"));
     }
     match job.kind {
-        Kind::EndToEnd if bramble_skip::is_root() => command.arg("unshare").args(IN_NAMESPACES),
+        Kind::EndToEnd | Kind::Simulation if bramble_skip::is_root() => {
+            command.arg("unshare").args(IN_NAMESPACES)
+        }
         Kind::Unit if job.unprivileged => command.arg("unshare").args(AS_NOBODY),
         Kind::EndToEnd | Kind::Unit | Kind::Simulation => &mut command,
     };
