@@ -4,20 +4,24 @@
 use super::record::{Change, EncodedChange, Reader, encode, part_key};
 use super::writer::Request;
 use super::{Contents, Ledger, LedgerError, Requests};
-use rand::Rng;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Maximum duration of a simulated write and sync, in milliseconds. Each duration is random.
-const SYNC_MS_MAX: u64 = 12;
-
 /// The simulated disk, which outlives the agents that write to it.
-#[derive(Clone, Default)]
-pub struct MemoryStorage(Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>);
+#[derive(Clone)]
+pub struct MemoryStorage {
+    records: Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>,
+    sync_time: Arc<dyn Fn() -> Duration + Send + Sync>,
+}
 
 impl MemoryStorage {
+    /// Creates an empty disk whose syncs take `sync_time`.
+    pub fn new(sync_time: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
+        Self { records: Arc::default(), sync_time: Arc::new(sync_time) }
+    }
+
     /// Opens the ledger, like [`Ledger::open`]. Requires a Tokio runtime.
     ///
     /// # Errors
@@ -42,7 +46,7 @@ impl MemoryStorage {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Vec<u8>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn serve(self, mut requests: mpsc::UnboundedReceiver<Request>) {
@@ -51,8 +55,7 @@ impl MemoryStorage {
             while let Ok(next) = requests.try_recv() {
                 group.push(next);
             }
-            let pause = Duration::from_millis(rand::rng().random_range(0..=SYNC_MS_MAX));
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep((self.sync_time)()).await;
             for request in group {
                 self.commit(request);
             }

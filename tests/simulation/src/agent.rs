@@ -1,6 +1,7 @@
 //! A simulated agent: the real reconciler and session code, with an in-memory ledger and a
 //! simulated host. Only the connection loop is reimplemented, because there is no QUIC here.
 
+use crate::disk::DiskSpeed;
 use crate::host::SimulatedHost;
 use crate::net::{Net, NodeIndex, Packet};
 use crate::planted::{self, Planted};
@@ -33,9 +34,9 @@ pub struct AgentNode {
 }
 
 impl AgentNode {
-    pub fn new(record: Agent) -> Self {
-        let (ledger_disk, host, handles) =
-            (MemoryStorage::default(), SimulatedHost::new(), Arc::default());
+    pub fn new(record: Agent, disk: &DiskSpeed, planted: Option<Planted>) -> Self {
+        let ledger_disk = MemoryStorage::new(disk.sync_time());
+        let (host, handles) = (SimulatedHost::new(planted::extra_lease(planted)), Arc::default());
         Self { record, ledger_disk, host, handles }
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-/// Longest wait for a response.
+/// The default for the longest wait for a response.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Pause between two commands, in milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 30..400;
@@ -18,6 +18,8 @@ const PAUSE_MS: std::ops::Range<u64> = 30..400;
 const RETRY_DELAY: Duration = Duration::from_millis(120);
 /// Number of apps of each kind.
 const SLOTS: u32 = 2;
+/// Size of a large definition. It takes as long on a narrow uplink as 600 kB at 10 Mbit/s.
+const LARGE_BYTES: usize = 60_000;
 
 /// A write that the cluster has acknowledged.
 #[derive(Clone, Debug)]
@@ -72,6 +74,9 @@ pub struct Client {
     pub last_index: u64,
     /// When the last acknowledgement came.
     pub acknowledged_at: Duration,
+    pub timeout: Duration,
+    /// The number of writes that failed or got no response.
+    pub failed_writes: usize,
 }
 
 impl Client {
@@ -101,6 +106,8 @@ impl Client {
             changes_apps: true,
             last_index: 0,
             acknowledged_at: Duration::ZERO,
+            timeout: REQUEST_TIMEOUT,
+            failed_writes: 0,
         }
     }
 
@@ -115,7 +122,7 @@ impl Client {
                 self.handle_response(now, id, response);
             }
         }
-        if self.pending.as_ref().is_some_and(|request| now - request.since >= REQUEST_TIMEOUT) {
+        if self.pending.as_ref().is_some_and(|request| now - request.since >= self.timeout) {
             self.retry(now, true);
         }
         if self.pending.is_none() && now >= self.next_at {
@@ -167,6 +174,7 @@ impl Client {
     /// Moves on to the next master after a `NotLeader` response or an unknown outcome.
     fn retry(&mut self, now: Duration, lost: bool) {
         self.turn += 1;
+        self.failed_writes += usize::from(lost);
         let Some(mut request) = self.pending.take() else { return };
         self.next_at = now + RETRY_DELAY;
         request.lost |= lost;
@@ -255,10 +263,13 @@ pub enum Kind {
     Racked,
     /// Exits repeatedly.
     Failing,
+    /// A single instance under a lease. It needs no resources.
+    Leased,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 5] = [Kind::Plain, Kind::Once, Kind::Spread, Kind::Racked, Kind::Failing];
+    pub const ALL: [Kind; 6] =
+        [Kind::Plain, Kind::Once, Kind::Spread, Kind::Racked, Kind::Failing, Kind::Leased];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -267,6 +278,7 @@ impl Kind {
             Kind::Spread => "spread",
             Kind::Racked => "racked",
             Kind::Failing => "failing",
+            Kind::Leased => "leased",
         }
     }
 
@@ -277,7 +289,7 @@ impl Kind {
     }
 
     fn changes(self) -> bool {
-        self != Kind::Once
+        !matches!(self, Kind::Once | Kind::Leased)
     }
 
     fn app(self, id: AppId, rng: &mut StdRng) -> App {
@@ -300,6 +312,14 @@ impl Kind {
             Kind::Plain => {
                 app.instances = rng.random_range(1..=2);
                 app.resources.cpus_milli = 100 * rng.random_range(1..=2);
+                if rng.random_ratio(1, 4) {
+                    app.env.insert("LARGE".into(), EnvValue::Plain("x".repeat(LARGE_BYTES)));
+                }
+            }
+            Kind::Leased => {
+                app.cmd = Some("serve alone".into());
+                app.resources = Resources::default();
+                app.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
             }
             Kind::Once => {
                 app.cmd = Some("serve once".into());

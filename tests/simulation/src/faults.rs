@@ -1,7 +1,8 @@
-//! Fault injection: crashes, reboots, partitions, packet delay and loss, and clock jumps. This
-//! module picks and schedules faults and their recovery; the world applies them.
+//! Fault injection: crashes, reboots, partitions, packet delay and loss, slow disks and links, and
+//! clock jumps. This module picks and schedules faults and their recovery; the world applies them.
 
-use crate::net::LinkQuality;
+use crate::disk::FAST_SYNC_MS;
+use crate::net::{LinkQuality, Uplink};
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::time::Duration;
@@ -11,6 +12,10 @@ const FREQUENT_MS: std::ops::Range<u64> = 150..1_500;
 const RARE_MS: std::ops::Range<u64> = 800..4_000;
 /// How long a partition or an outage lasts, in milliseconds.
 const DURATION_MS: std::ops::Range<u64> = 100..6_000;
+/// An outage that lasts until a leased task has been replaced, and the pause of a disk that lasts
+/// until its master has given up leadership.
+pub const LONG_OUTAGE: Duration = Duration::from_secs(24);
+const LONG_PAUSE: Duration = Duration::from_secs(14);
 /// Farthest a wall clock jumps, in years.
 const YEARS_MAX: i64 = 12;
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
@@ -26,6 +31,10 @@ pub enum Fault {
     Partition(usize, usize),
     Heal(usize, usize),
     LinkQuality(LinkQuality),
+    Uplink(usize, Uplink),
+    /// Sets the longest sync of a node's disk, in milliseconds.
+    SyncTime(usize, u64),
+    PauseDisk(usize, Duration),
     /// Sets a node's wall clock skew, in milliseconds.
     Clock(usize, i64),
     /// A master's disk is full, or has space again.
@@ -89,6 +98,13 @@ impl Faults {
         }
     }
 
+    /// Plans the long isolation of an agent, during which a master's disk is stuck.
+    pub fn plan_long_outage(&mut self, now: Duration, agent: usize) {
+        self.isolate(now, now + LONG_OUTAGE, agent);
+        let (at, master) = (now + self.random_duration(), self.rng.random_range(0..self.masters));
+        self.planned.push((at, Fault::PauseDisk(master, LONG_PAUSE)));
+    }
+
     /// Returns the faults that are due by `now`.
     pub fn due(&mut self, now: Duration) -> Vec<Fault> {
         if now >= self.next_at {
@@ -128,7 +144,7 @@ impl Faults {
     fn plan(&mut self, now: Duration) {
         let until = now + self.random_duration();
         let node = self.rng.random_range(0..self.nodes);
-        match self.rng.random_range(0..12) {
+        match self.rng.random_range(0..15) {
             0..=2 => self.down(now, until, node),
             // Votes and leaders are lost when masters stop.
             3..=4 => {
@@ -156,6 +172,19 @@ impl Faults {
                 };
                 self.planned.push((now, Fault::LinkQuality(quality)));
                 self.planned.push((until, Fault::LinkQuality(LinkQuality::HEALTHY)));
+            }
+            11 => self.planned.push((now, Fault::PauseDisk(node, until - now))),
+            12 => {
+                let sync_ms = [100, 400, 1_500][self.rng.random_range(0..3)];
+                for node in 0..self.nodes {
+                    self.planned.push((now, Fault::SyncTime(node, sync_ms)));
+                    self.planned.push((until, Fault::SyncTime(node, FAST_SYNC_MS)));
+                }
+            }
+            13 => {
+                let uplink = [Uplink::NARROW, Uplink::DISTANT][self.rng.random_range(0..2)];
+                self.planned.push((now, Fault::Uplink(node, uplink)));
+                self.planned.push((until, Fault::Uplink(node, Uplink::FAST)));
             }
             _ => {
                 let years = self.rng.random_range(-YEARS_MAX..=YEARS_MAX);

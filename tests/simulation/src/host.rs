@@ -12,6 +12,7 @@ use bramble_protocol::executor::ExitRecord;
 use bramble_protocol::message::AssignmentSet;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -44,6 +45,10 @@ impl Process {
     pub fn is_alive(&self) -> bool {
         self.ended.is_none()
     }
+
+    pub fn holds_lease(&self) -> bool {
+        self.started && self.lease_ends.is_some()
+    }
 }
 
 /// A handle. Clones share the same host.
@@ -56,12 +61,21 @@ struct Inner {
     /// Boot counter, from which the boot ID is derived.
     boots: Mutex<u32>,
     changed: watch::Sender<u64>,
+    expired_leases: AtomicUsize,
+    /// How long containers outlive their lease. Zero, unless that bug is planted.
+    extra_lease: Duration,
 }
 
 impl SimulatedHost {
-    pub fn new() -> Self {
-        let (processes, created, boots) = (Mutex::default(), Mutex::default(), Mutex::new(1));
-        Self(Arc::new(Inner { processes, created, boots, changed: watch::Sender::new(0) }))
+    pub fn new(extra_lease: Duration) -> Self {
+        let (processes, created, changed, expired_leases) = Default::default();
+        let boots = Mutex::new(1);
+        Self(Arc::new(Inner { processes, created, boots, changed, expired_leases, extra_lease }))
+    }
+
+    /// The number of containers that were killed because their lease expired.
+    pub fn expired_leases(&self) -> usize {
+        self.0.expired_leases.load(Ordering::Relaxed)
     }
 
     fn processes(&self) -> MutexGuard<'_, BTreeMap<TaskId, Process>> {
@@ -98,6 +112,7 @@ impl SimulatedHost {
         for process in self.processes().values_mut().filter(|process| process.is_alive()) {
             if process.lease_ends.is_some_and(|due| due <= now) {
                 process.ended = Some(ExitRecord { lease_over: true, ..exit(143, true) });
+                self.0.expired_leases.fetch_add(1, Ordering::Relaxed);
                 changed = true;
             }
             if let Some((_, exit)) = process.exit.as_ref().filter(|(due, _)| *due <= now) {
@@ -142,9 +157,9 @@ impl Container for SimulatedContainer {
     }
 
     async fn renew(&self, until_ms: u64) {
-        let until = determinism::since_begin(until_ms);
+        let until = determinism::since_begin(until_ms) + self.host.0.extra_lease;
         if let Some(process) = self.host.processes().get_mut(&self.id) {
-            process.lease_ends = Some(until);
+            process.lease_ends = process.lease_ends.max(Some(until));
         }
     }
 

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!     main (one process per seed) -> run -> world -> master, agent (one runtime each)
-//!                                             |-> net, faults, client, framework
+//!                                             |-> net, disk, faults, client, reader, framework
 //!                                             `-> invariants (read the nodes' state)
 //! ```
 //!
@@ -19,6 +19,7 @@
 mod agent;
 mod client;
 pub mod determinism;
+mod disk;
 mod faults;
 mod framework;
 mod host;
@@ -27,6 +28,7 @@ mod master;
 mod net;
 mod planted;
 mod port;
+mod reader;
 mod run;
 mod trace;
 mod world;

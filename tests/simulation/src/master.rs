@@ -5,6 +5,7 @@ use crate::framework::Schedulers;
 use crate::net::{ClientResponse, Net, NodeIndex, Packet};
 use crate::planted::{self, Planted};
 use crate::port::Port;
+use crate::reader::Reads;
 use bramble_core::command::Command;
 use bramble_core::level::LEVEL;
 use bramble_core::model::NodeId;
@@ -48,6 +49,7 @@ pub struct MasterNode {
     pub key: NodeKey,
     /// `None` in a run without frameworks.
     pub schedulers: Option<Schedulers>,
+    pub reads: Reads,
     /// Handles to the running master, for the invariants to read.
     pub handles: Arc<Mutex<Option<MasterHandles>>>,
 }
@@ -102,6 +104,7 @@ impl PeerLink for SimulatedPeerLink {
             let to = to.ok_or_else(|| PeerError::NoLink(peer.clone()))?;
             let body = codec::to_bytes(&request).expect("a request can be encoded");
             let reply = self.port.request(to, body).await;
+            let reply = reply.ok_or_else(|| PeerError::NoLink(peer.clone()))?;
             Ok(codec::from_bytes(&reply).expect("a reply can be decoded"))
         })
     }
@@ -178,6 +181,7 @@ impl MasterNode {
         };
         tokio::spawn(send_heartbeats(port.clone(), masters.len()));
         tokio::spawn(run_leader_loops(consensus.clone(), control, dispatcher.clone()));
+        tokio::spawn(self.reads.run(consensus.clone(), store.clone(), planted));
         let handles = MasterHandles { consensus: consensus.clone(), store };
         *self.handles.lock().unwrap_or_else(PoisonError::into_inner) = Some(handles);
         port.net.connect(node_index, sender);

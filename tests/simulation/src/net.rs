@@ -1,5 +1,6 @@
 //! The in-memory network. Individual packets can be lost, delayed or reordered. Streams stay
-//! ordered as in QUIC, time out when idle, and detect that the other side is gone.
+//! ordered as in QUIC, time out when idle, and detect that the other side is gone. A request whose
+//! connection is lost fails.
 
 use crate::trace::{Trace, digest};
 use bramble_core::command::Command;
@@ -14,6 +15,10 @@ use tokio::sync::mpsc::UnboundedSender;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Range of the retransmission delay, in milliseconds.
 const RETRANSMIT_MS: std::ops::Range<u64> = 50..250;
+/// A message of at most this many bytes fits into one packet, so QUIC interleaves it with others.
+const PACKET_BYTES: usize = 1_200;
+/// The longest time that a packet waits in the queue of a busy uplink.
+const QUEUE_DELAY_MAX: Duration = Duration::from_millis(150);
 
 /// A node's network address: its index in the world's list.
 pub type NodeIndex = usize;
@@ -30,6 +35,10 @@ pub enum Packet {
     Reply {
         id: u64,
         body: Vec<u8>,
+    },
+    /// The connection of a request is lost.
+    Failed {
+        id: u64,
     },
     /// A heartbeat from another master.
     Hello {
@@ -83,6 +92,29 @@ impl LinkQuality {
     pub const HEALTHY: LinkQuality = LinkQuality { delay_max_ms: 4, loss_percent: 0 };
 }
 
+/// A node's connection to the network.
+#[derive(Clone, Copy, Debug)]
+pub struct Uplink {
+    bytes_per_second: u64,
+    /// The one-way delay, in both directions.
+    distance: Duration,
+}
+
+impl Uplink {
+    pub const FAST: Uplink = Uplink { bytes_per_second: 125_000_000, distance: Duration::ZERO };
+    /// 1 Mbit/s, so that entries need not be large to take long.
+    pub const NARROW: Uplink = Uplink { bytes_per_second: 125_000, ..Uplink::FAST };
+    pub const DISTANT: Uplink = Uplink { distance: Duration::from_millis(150), ..Uplink::NARROW };
+}
+
+/// A Raft request that has no reply yet.
+struct Call {
+    from: NodeIndex,
+    to: NodeIndex,
+    /// When the request or its reply was lost.
+    lost_at: Option<Duration>,
+}
+
 /// One stream between an agent and a master.
 struct StreamState {
     endpoints: [NodeIndex; 2],
@@ -110,6 +142,10 @@ struct Inner {
     /// Partitioned links, each in one direction.
     partitions: BTreeSet<(NodeIndex, NodeIndex)>,
     quality: LinkQuality,
+    /// Each node's uplink, and when it will have sent everything.
+    uplinks: Vec<(Uplink, Duration)>,
+    calls: BTreeMap<u64, Call>,
+    next_call: u64,
     trace: Trace,
 }
 
@@ -129,6 +165,9 @@ impl Net {
             next_stream: 1,
             partitions: BTreeSet::new(),
             quality: LinkQuality::HEALTHY,
+            uplinks: vec![(Uplink::FAST, Duration::ZERO); node_count],
+            calls: BTreeMap::new(),
+            next_call: 0,
             trace,
         };
         Self(Arc::new(Mutex::new(inner)))
@@ -147,6 +186,11 @@ impl Net {
     pub fn disconnect(&self, node_index: NodeIndex) {
         let mut inner = self.lock();
         inner.inboxes[node_index] = None;
+        let now = inner.now;
+        inner.calls.retain(|_, call| call.from != node_index);
+        for call in inner.calls.values_mut().filter(|call| call.to == node_index) {
+            call.lost_at.get_or_insert(now);
+        }
     }
 
     /// Closes the old streams of a node that is restarting.
@@ -160,6 +204,10 @@ impl Net {
 
     pub fn set_link_quality(&self, quality: LinkQuality) {
         self.lock().quality = quality;
+    }
+
+    pub fn set_uplink(&self, node_index: NodeIndex, uplink: Uplink) {
+        self.lock().uplinks[node_index].0 = uplink;
     }
 
     /// Partitions or heals the link in this direction.
@@ -181,14 +229,29 @@ impl Net {
         self.lock().trace.sum()
     }
 
+    /// Sends a Raft request and returns its id. The sender receives a reply or a failure.
+    pub fn call(&self, from: NodeIndex, to: NodeIndex, body: Vec<u8>) -> u64 {
+        let mut inner = self.lock();
+        inner.next_call += 1;
+        let id = inner.next_call;
+        inner.calls.insert(id, Call { from, to, lost_at: None });
+        drop(inner);
+        self.send(from, to, Packet::Request { from, id, body });
+        id
+    }
+
     /// Sends a packet that does not belong to a stream.
     pub fn send(&self, from: NodeIndex, to: NodeIndex, packet: Packet) {
         let mut inner = self.lock();
         let (lost, delay) = inner.sample_loss_and_delay();
         if lost || inner.partitions.contains(&(from, to)) {
-            return;
+            return inner.lose(&packet);
         }
-        let (due, number) = (inner.now + delay, inner.sent);
+        let bytes = match &packet {
+            Packet::Request { body, .. } | Packet::Reply { body, .. } => body.len(),
+            _ => 0,
+        };
+        let (due, number) = (inner.transmit(from, to, bytes) + delay, inner.sent);
         inner.sent += 1;
         inner.in_flight.insert((due, number), (from, to, packet));
     }
@@ -225,10 +288,16 @@ impl Net {
                 break;
             }
             let (from, to, packet) = entry.remove();
-            if !inner.partitions.contains(&(from, to)) {
-                inner.deliver_packet(from, to, packet);
+            if inner.partitions.contains(&(from, to)) || inner.inboxes[to].is_none() {
+                inner.lose(&packet);
+                continue;
             }
+            if let Packet::Reply { id, .. } = packet {
+                inner.calls.remove(&id);
+            }
+            inner.deliver_packet(from, to, packet);
         }
+        inner.fail_lost_calls();
         let lines: Vec<u64> = inner.streams.keys().copied().collect();
         for line in lines {
             inner.deliver_stream(line);
@@ -253,11 +322,54 @@ impl Inner {
         (self.rng.random_ratio(1, 3), delay + retransmit_delay)
     }
 
+    /// Occupies the sender's uplink, and returns when the last byte arrives.
+    fn transmit(&mut self, from: NodeIndex, to: NodeIndex, bytes: usize) -> Duration {
+        let distance = self.uplinks[from].0.distance.max(self.uplinks[to].0.distance);
+        let (uplink, idle_at) = &mut self.uplinks[from];
+        let duration = Duration::from_micros(bytes as u64 * 1_000_000 / uplink.bytes_per_second);
+        *idle_at = self.now.max(*idle_at) + duration;
+        let limit = if bytes <= PACKET_BYTES { self.now + QUEUE_DELAY_MAX } else { Duration::MAX };
+        limit.min(*idle_at) + distance
+    }
+
+    fn lose(&mut self, packet: &Packet) {
+        if let Packet::Request { id, .. } | Packet::Reply { id, .. } = packet
+            && let Some(call) = self.calls.get_mut(id)
+        {
+            call.lost_at.get_or_insert(self.now);
+        }
+    }
+
+    /// Fails each lost call when its peer is reachable again, or after the idle timeout.
+    fn fail_lost_calls(&mut self) {
+        let has_failed = |call: &Call| {
+            let timeout = match self.is_connected(call.from, call.to) {
+                true => Duration::from_millis(RETRANSMIT_MS.start),
+                false => IDLE_TIMEOUT,
+            };
+            call.lost_at.is_some_and(|at| self.now - at >= timeout)
+        };
+        let failed = self.calls.iter().filter(|(_, call)| has_failed(call));
+        for (id, from, to) in failed.map(|(id, it)| (*id, it.from, it.to)).collect::<Vec<_>>() {
+            self.calls.remove(&id);
+            self.deliver_packet(to, from, Packet::Failed { id });
+        }
+    }
+
+    fn is_connected(&self, a: NodeIndex, b: NodeIndex) -> bool {
+        let is_open = |from, to: NodeIndex| {
+            self.inboxes[to].is_some() && !self.partitions.contains(&(from, to))
+        };
+        is_open(a, b) && is_open(b, a)
+    }
+
     fn push(&mut self, line: u64, from: NodeIndex, segment: Segment) {
         let (_, delay) = self.sample_loss_and_delay();
-        let due = self.now + delay;
+        let Some(endpoints) = self.streams.get(&line).map(|line| line.endpoints) else { return };
+        let to = usize::from(endpoints[0] == from);
+        let bytes = if let Segment::Bytes(body) = &segment { body.len() } else { 0 };
+        let due = self.transmit(from, endpoints[to], bytes) + delay;
         let Some(line) = self.streams.get_mut(&line) else { return };
-        let to = usize::from(line.endpoints[0] == from);
         // Streams keep their order: nothing arrives before what was sent earlier.
         let due = line.in_flight[to].back().map_or(due, |(before, _)| due.max(*before));
         line.in_flight[to].push_back((due, segment));
@@ -276,8 +388,7 @@ impl Inner {
         let now = self.now;
         let Some(stream) = self.streams.get(&id) else { return };
         let [a, b] = stream.endpoints;
-        let up = self.inboxes[a].is_some() && self.inboxes[b].is_some();
-        if !up || self.partitions.contains(&(a, b)) || self.partitions.contains(&(b, a)) {
+        if !self.is_connected(a, b) {
             let since = stream.silent_since.unwrap_or(now);
             if now - since >= IDLE_TIMEOUT {
                 return self.drop_stream(id);
@@ -332,6 +443,7 @@ impl Packet {
         match self {
             Packet::Request { id, body, .. } => format!("raft request {id}, {} bytes", body.len()),
             Packet::Reply { id, body } => format!("raft reply {id}, {} bytes", body.len()),
+            Packet::Failed { id } => format!("raft request {id} failed"),
             Packet::Hello { .. } => "hello".into(),
             Packet::ClientRequest { id, command, .. } => {
                 format!("client request {id}: {command:?}")
@@ -349,6 +461,7 @@ impl Packet {
         match self {
             Packet::Request { id, body, .. } => digest(body) ^ id,
             Packet::Reply { id, body } => digest(body) ^ id.rotate_left(8),
+            Packet::Failed { id } => id.rotate_left(9),
             Packet::Hello { .. } => 5,
             Packet::ClientRequest { id, .. } => *id,
             Packet::ClientResponse { id, response } => match response {

@@ -12,6 +12,7 @@ use bramble_master::propose::{Committed, Propose, ProposeFuture};
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::message::ToAgent;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{DuplexStream, copy, duplex, split};
 
 /// Buffer size in [`ignore_removals`].
@@ -30,15 +31,21 @@ pub enum Planted {
     EarlyAcknowledgement,
     /// A scheduler's acknowledgement also drops the later updates of the task.
     DroppedUpdates,
+    /// A master that considers itself the leader serves reads without asking a quorum.
+    UnconfirmedRead,
+    /// A task keeps running after the cluster considers its lease expired.
+    LongLease,
 }
 
 impl Planted {
-    pub const ALL: [Planted; 5] = [
+    pub const ALL: [Planted; 7] = [
         Planted::UnsyncedVote,
         Planted::StaleOffer,
         Planted::RunTwice,
         Planted::EarlyAcknowledgement,
         Planted::DroppedUpdates,
+        Planted::UnconfirmedRead,
+        Planted::LongLease,
     ];
 
     /// Its name, which is also the name of its patch.
@@ -49,6 +56,8 @@ impl Planted {
             Planted::RunTwice => "run-twice",
             Planted::EarlyAcknowledgement => "early-acknowledgement",
             Planted::DroppedUpdates => "dropped-updates",
+            Planted::UnconfirmedRead => "unconfirmed-read",
+            Planted::LongLease => "long-lease",
         }
     }
 
@@ -65,6 +74,8 @@ impl Planted {
             Planted::RunTwice => &["no task on two agents", "converges"],
             Planted::EarlyAcknowledgement => &["converges"],
             Planted::DroppedUpdates => &["no terminal update is lost"],
+            Planted::UnconfirmedRead => &["reads are linearizable"],
+            Planted::LongLease => &["one holder of a lease"],
         }
     }
 
@@ -76,6 +87,8 @@ impl Planted {
             Planted::RunTwice => 19,
             Planted::EarlyAcknowledgement => 22,
             Planted::DroppedUpdates => 2,
+            Planted::UnconfirmedRead => 1,
+            Planted::LongLease => 1,
         }
     }
 
@@ -116,6 +129,11 @@ fn apply_and_drop_updates(state: &mut State, entry: &Entry) -> Result<Vec<Event>
         framework.unacknowledged.remove(task_id);
     }
     state_machine::apply(state, entry)
+}
+
+/// Returns how long containers outlive their lease.
+pub fn extra_lease(planted: Option<Planted>) -> Duration {
+    Duration::from_secs(if planted == Some(Planted::LongLease) { 60 } else { 0 })
 }
 
 /// Returns the offer book, with the bug if it is enabled.

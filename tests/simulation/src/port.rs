@@ -17,7 +17,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 pub struct Port {
     pub net: Net,
     pub me: NodeIndex,
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingRequests>,
     streams: Mutex<BTreeMap<u64, LocalEnd>>,
 }
 
@@ -28,18 +28,14 @@ struct LocalEnd {
     packets: Arc<AtomicU64>,
 }
 
-#[derive(Default)]
-struct Pending {
-    next: u64,
-    waiting: BTreeMap<u64, oneshot::Sender<Vec<u8>>>,
-}
+type PendingRequests = BTreeMap<u64, oneshot::Sender<Vec<u8>>>;
 
 /// Removes a request when its future is dropped.
 struct RequestGuard<'a>(&'a Port, u64);
 
 impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
-        self.0.pending().waiting.remove(&self.1);
+        self.0.pending().remove(&self.1);
     }
 }
 
@@ -48,26 +44,17 @@ impl Port {
         Arc::new(Self { net, me: node_index, pending: Mutex::default(), streams: Mutex::default() })
     }
 
-    fn pending(&self) -> MutexGuard<'_, Pending> {
+    fn pending(&self) -> MutexGuard<'_, PendingRequests> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a request to another master. Never resolves if the reply is lost.
-    pub async fn request(&self, to: NodeIndex, body: Vec<u8>) -> Vec<u8> {
+    /// Sends a request to another master. Returns `None` if the connection is lost.
+    pub async fn request(&self, to: NodeIndex, body: Vec<u8>) -> Option<Vec<u8>> {
         let (sender, response) = oneshot::channel();
-        let id = {
-            let mut pending = self.pending();
-            pending.next += 1;
-            let id = pending.next;
-            pending.waiting.insert(id, sender);
-            id
-        };
+        let id = self.net.call(self.me, to, body);
+        self.pending().insert(id, sender);
         let _guard = RequestGuard(self, id);
-        self.net.send(self.me, to, Packet::Request { from: self.me, id, body });
-        match response.await {
-            Ok(body) => body,
-            Err(_) => std::future::pending().await,
-        }
+        response.await.ok()
     }
 
     /// Opens a stream to `to`.
@@ -126,11 +113,15 @@ impl Port {
     pub fn take(&self, packet: Packet) -> Option<Packet> {
         let (line, bytes) = match packet {
             Packet::Reply { id, body } => {
-                let waiting = self.pending().waiting.remove(&id);
+                let waiting = self.pending().remove(&id);
                 if let Some(waiting) = waiting {
                     // The request may have been dropped meanwhile.
                     let _ = waiting.send(body);
                 }
+                return None;
+            }
+            Packet::Failed { id } => {
+                self.pending().remove(&id);
                 return None;
             }
             Packet::Bytes { line, body } => (line, Some(body)),

@@ -1,8 +1,12 @@
 //! A single run: injects faults, then heals them and waits for the cluster to converge.
 
+mod slow_hardware;
+
+use crate::agent::AgentNode;
 use crate::client::ExpectedApp;
 use crate::determinism;
-use crate::faults::Faults;
+use crate::faults::{Faults, LONG_OUTAGE};
+use crate::host::Process;
 use crate::invariants::{self, WorldView};
 use crate::net::Net;
 use crate::planted::Planted;
@@ -24,6 +28,25 @@ const STABLE_FOR: Duration = Duration::from_secs(1);
 const CHECK_TICKS: u64 = 4;
 /// Ticks between two checks whether the cluster has converged.
 const CONVERGENCE_TICKS: u64 = 20;
+
+/// What happens before the cluster is healed.
+#[derive(Clone, Copy, PartialEq)]
+enum Scenario {
+    Faults,
+    /// Faults, and outages that outlast a lease.
+    LongOutage,
+    SlowHardware,
+}
+
+impl Scenario {
+    fn of(seed: u64, planted: Option<Planted>) -> Self {
+        match (planted, seed % 10) {
+            (Some(Planted::LongLease), _) | (None, 9) => Self::LongOutage,
+            (None, 3 | 8) => Self::SlowHardware,
+            _ => Self::Faults,
+        }
+    }
+}
 
 /// The result of a run.
 pub struct Outcome {
@@ -57,10 +80,17 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
     let has_frameworks =
         planted.map_or(seed.is_multiple_of(2), |planted| planted == Planted::DroppedUpdates);
     let world = World::new(net, scratch.path(), fork_rng(), fork_rng(), planted, has_frameworks);
-    let faults = Faults::new(fork_rng(), MASTERS, NODES);
-    let fault_duration = Duration::from_millis(fork_rng().random_range(FAULTS_MS));
-    let storage = planted.is_none().then(fork_rng);
-    Run { world, invariants: invariants::all(), ticks: 0 }.execute(faults, fault_duration, storage)
+    let mut run = Run { world, invariants: invariants::all(), ticks: 0 };
+    run.until(BOOTSTRAP_TIMEOUT, "the cluster forms", World::is_formed)?;
+    match Scenario::of(seed, planted) {
+        Scenario::SlowHardware => run.slow_down(fork_rng())?,
+        scenario => {
+            let faults = Faults::new(fork_rng(), MASTERS, NODES);
+            let duration = Duration::from_millis(fork_rng().random_range(FAULTS_MS));
+            run.inject_faults(faults, scenario, duration, planted.is_none().then(fork_rng))?;
+        }
+    }
+    run.recover()
 }
 
 struct Run {
@@ -70,14 +100,28 @@ struct Run {
 }
 
 impl Run {
-    fn execute(
-        mut self,
+    fn inject_faults(
+        &mut self,
         mut faults: Faults,
-        fault_duration: Duration,
+        scenario: Scenario,
+        mut duration: Duration,
         storage: Option<StdRng>,
-    ) -> Result<Outcome, String> {
-        self.until(BOOTSTRAP_TIMEOUT, "the cluster forms", World::is_formed)?;
-        let end = self.world.now + fault_duration;
+    ) -> Result<(), String> {
+        if scenario == Scenario::LongOutage {
+            let holder = |world: &World| {
+                let has_holder = |it: &AgentNode| {
+                    it.host.running_containers().values().any(Process::holds_lease)
+                };
+                world.agents.iter().position(has_holder)
+            };
+            self.until(LIVENESS_TIMEOUT, "a task holds a lease", |world| holder(world).is_some())?;
+            faults.plan_long_outage(
+                self.world.now,
+                MASTERS + holder(&self.world).unwrap_or_default(),
+            );
+            duration += LONG_OUTAGE;
+        }
+        let end = self.world.now + duration;
         if let Some(rng) = storage {
             faults.plan_storage(rng, self.world.now..end);
         }
@@ -90,6 +134,10 @@ impl Run {
             }
             self.tick()?;
         }
+        Ok(())
+    }
+
+    fn recover(mut self) -> Result<Outcome, String> {
         self.world.client.changes_apps = false;
         self.world.schedulers.record().is_finishing = true;
         self.world.heal();

@@ -3,15 +3,19 @@
 use crate::agent::AgentNode;
 use crate::client::Client;
 use crate::determinism;
+use crate::disk::{DiskSpeed, FAST_SYNC_MS};
 use crate::faults::Fault;
 use crate::framework::Schedulers;
-use crate::master::MasterNode;
-use crate::net::{LinkQuality, Net, NodeIndex};
+use crate::host::Process;
+use crate::master::{MasterHandles, MasterNode};
+use crate::net::{LinkQuality, Net, NodeIndex, Uplink};
 use crate::planted::Planted;
+use crate::reader::Reads;
+use bramble_agent::ledger::simulated::MemoryStorage;
 use bramble_core::autopilot::RaftRole;
 use bramble_core::command::Command;
 use bramble_core::level::LEVEL;
-use bramble_core::model::{self, Agent, Cluster, NodeId, NodeRole, Resources, Time};
+use bramble_core::model::{self, Agent, Cluster, NodeId, NodeRole, Resources, TaskId, Time};
 use bramble_master::consensus::Members;
 use bramble_master::consensus::simulated::FakeDisk;
 use bramble_master::propose::Propose;
@@ -57,6 +61,8 @@ pub struct World {
     pub agents: Vec<AgentNode>,
     pub client: Client,
     pub schedulers: Schedulers,
+    pub reads: Reads,
+    disks: Vec<DiskSpeed>,
     ids: Arc<Vec<NodeId>>,
     rng: StdRng,
     planted: Option<Planted>,
@@ -126,12 +132,17 @@ impl World {
         let schedulers = Schedulers::default();
         let ids: Vec<NodeId> = (0..NODES).map(node_id).collect();
         let key = NodeKey::generate().expect("a key");
+        let reads = Reads::default();
+        let disks: Vec<DiskSpeed> = (0..NODES).map(|_| DiskSpeed::fast()).collect();
+        let votes_unsynced = planted == Some(Planted::UnsyncedVote);
+        let agents = (MASTERS..NODES).map(|it| AgentNode::new(record(it), &disks[it], planted));
         let masters = (0..MASTERS).map(|node_index| MasterNode {
             id: ids[node_index].clone(),
             dir: dir.join(format!("master-{node_index}")),
-            disk: Arc::new(FakeDisk::new(planted == Some(Planted::UnsyncedVote))),
+            disk: Arc::new(FakeDisk::new(disks[node_index].sync_time(), votes_unsynced)),
             key: key.clone(),
             schedulers: has_frameworks.then(|| schedulers.clone()),
+            reads: reads.clone(),
             handles: Arc::new(Mutex::new(None)),
         });
         let nodes = (0..NODES).map(|_| Node {
@@ -148,7 +159,9 @@ impl World {
             nodes: nodes.collect(),
             masters: masters.collect(),
             schedulers,
-            agents: (MASTERS..NODES).map(|node_index| AgentNode::new(record(node_index))).collect(),
+            agents: agents.collect(),
+            reads,
+            disks,
             ids: Arc::new(ids),
             rng,
             planted,
@@ -179,6 +192,23 @@ impl World {
         for agent in &self.agents {
             agent.host.advance(self.now);
         }
+        for handles in self.masters.iter().filter_map(MasterNode::running) {
+            let mut reads = self.reads.record();
+            let applied = handles.store.read(|state| state.applied_index);
+            reads.visible_index = reads.visible_index.max(applied);
+        }
+    }
+
+    /// The masters that consider themselves the leader.
+    pub fn leaders(&self) -> impl Iterator<Item = NodeIndex> {
+        let is_leader = |handles: MasterHandles| handles.consensus.is_leader();
+        (0..MASTERS).filter(move |it| self.masters[*it].running().is_some_and(is_leader))
+    }
+
+    /// The tasks that run under a lease.
+    pub fn lease_holders(&self) -> impl Iterator<Item = (TaskId, Process)> {
+        let running = self.agents.iter().flat_map(|agent| agent.host.running_containers());
+        running.filter(|(_, process)| process.holds_lease())
     }
 
     /// Returns whether the cluster is bootstrapped and all masters are voters.
@@ -218,6 +248,9 @@ impl World {
             Fault::Partition(from, to) => self.net.set_partitioned(from, to, true),
             Fault::Heal(from, to) => self.net.set_partitioned(from, to, false),
             Fault::LinkQuality(quality) => self.net.set_link_quality(quality),
+            Fault::Uplink(node_index, uplink) => self.net.set_uplink(node_index, uplink),
+            Fault::SyncTime(node_index, ms) => self.disks[node_index].set_sync_ms_max(ms),
+            Fault::PauseDisk(node_index, pause) => self.disks[node_index].pause(self.now + pause),
             Fault::Clock(node_index, offset) => self.nodes[node_index].wall_offset_ms = offset,
             Fault::DiskFull(node_index, full) => self.masters[node_index].disk.set_full(full),
             Fault::CorruptLog { master, position, tail } => {
@@ -227,7 +260,8 @@ impl World {
             }
             Fault::LoseLedger(node_index) => {
                 self.inject(Fault::Reboot(node_index));
-                self.agents[node_index - MASTERS].ledger_disk = <_>::default();
+                self.agents[node_index - MASTERS].ledger_disk =
+                    MemoryStorage::new(self.disks[node_index].sync_time());
                 self.start(node_index);
             }
             Fault::RemoveMaster(node_index) => {
@@ -275,6 +309,9 @@ impl World {
             }
         }
         for node_index in 0..NODES {
+            self.net.set_uplink(node_index, Uplink::FAST);
+            self.disks[node_index].set_sync_ms_max(FAST_SYNC_MS);
+            self.disks[node_index].pause(self.now);
             self.start(node_index);
         }
         self.net.note(&[8], || "all faults healed".into());

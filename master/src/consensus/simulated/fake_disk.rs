@@ -4,25 +4,21 @@ use super::super::disk::VALUE_BYTES_MAX;
 use super::super::record::{self, ENTRIES_BEGIN, ENTRIES_END, VOTE_KEY};
 use super::super::types::Vote;
 use bramble_protocol::codec;
-use rand::Rng;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-/// Maximum duration of a sync in milliseconds. Each sync takes a random time.
-const SYNC_MS_MAX: u64 = 12;
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 /// Keys and their new values. `None` removes the key.
 type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// An in-memory disk that outlives its voter.
-#[derive(Default)]
 pub struct FakeDisk {
     content: Mutex<Content>,
     votes_unsynced: bool,
     full: AtomicBool,
+    sync_time: Box<dyn Fn() -> Duration + Send + Sync>,
 }
 
 #[derive(Default)]
@@ -38,10 +34,14 @@ struct Content {
 }
 
 impl FakeDisk {
-    /// Creates an empty disk. `votes_unsynced` injects a bug: votes are acknowledged before they
-    /// are synced.
-    pub fn new(votes_unsynced: bool) -> Self {
-        Self { votes_unsynced, ..Self::default() }
+    /// Creates an empty disk whose syncs take `sync_time`. `votes_unsynced` injects a bug: votes
+    /// are acknowledged before they are synced.
+    pub fn new(
+        sync_time: impl Fn() -> Duration + Send + Sync + 'static,
+        votes_unsynced: bool,
+    ) -> Self {
+        let (content, full) = Default::default();
+        Self { content, votes_unsynced, full, sync_time: Box::new(sync_time) }
     }
 
     fn content(&self) -> MutexGuard<'_, Content> {
@@ -79,7 +79,7 @@ impl FakeDisk {
             content.synced + content.unsynced.len()
         };
         let disk = self.clone();
-        let pause = Duration::from_millis(rand::rng().random_range(0..=SYNC_MS_MAX));
+        let pause = (self.sync_time)();
         tokio::spawn(async move {
             tokio::time::sleep(pause).await;
             disk.content().sync(upto);

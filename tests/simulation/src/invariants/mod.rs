@@ -4,10 +4,12 @@ mod acknowledged;
 mod constraints;
 mod converges;
 mod frameworks;
+mod leases;
 mod log_matching;
 mod no_overcommit;
 mod one_agent;
 mod one_leader;
+mod reads;
 
 pub use converges::not_converged;
 
@@ -73,7 +75,9 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(one_leader::OneLeader::default()),
         Box::new(log_matching::LogMatching::default()),
         Box::new(acknowledged::Acknowledged::default()),
+        Box::new(reads::LinearizableReads),
         Box::new(one_agent::OneAgent),
+        Box::new(leases::OneLeaseHolder),
         Box::new(no_overcommit::NoOvercommit::default()),
         Box::new(constraints::Constraints::default()),
         Box::new(frameworks::OffersUsedOnce::default()),
