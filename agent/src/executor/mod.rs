@@ -8,6 +8,7 @@ mod error;
 mod exec;
 mod lease;
 mod logs;
+mod output;
 mod peers;
 mod pod_network;
 mod reaper;

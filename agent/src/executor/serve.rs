@@ -1,10 +1,11 @@
-//! The executor's event loop. A single poll covers agent connections, container output, signals and
-//! a stop in progress. Owns the state that is reported to the agent.
+//! The executor's event loop. A single poll covers agent connections, signals, the lease and a
+//! stop in progress. Owns the state that is reported to the agent.
 
 use super::container::Created;
 use super::error::{ExecutorError, chain};
 use super::lease::Lease;
 use super::logs::LogFile;
+use super::output::{Output, Stream};
 use super::peers::Peers;
 use super::stop::{Stop, Target};
 use crate::runtime::cgroup::TaskCgroup;
@@ -16,27 +17,16 @@ use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
 
-/// Bytes read from a log pipe at once.
-const CHUNK_BYTES: usize = 8 * 1024;
-/// Maximum chunks read per pipe in one iteration, so that heavy output does not delay responses to
-/// the agent.
-const CHUNKS_PER_ITERATION: usize = 16;
 /// Added to a signal's number to make an exit code, as shells do.
 const SIGNAL_CODE_BASE: i32 = 128;
 /// Failure reported when a container is asked to start without a valid lease.
 const NO_LEASE: &str = "cannot start without a valid lease";
 /// The pid of the host's init process, which signals a shutdown.
 const SYSTEM_INIT: u32 = 1;
-
-/// One output stream, from its pipe to a log file.
-struct Stream {
-    pipe: Option<OwnedFd>,
-    log: LogFile,
-}
 
 /// State of the event loop.
 pub struct Service<'a> {
@@ -45,7 +35,6 @@ pub struct Service<'a> {
     signals: SignalFd,
     peers: Peers,
     created: Created,
-    streams: [Stream; 2],
     running: bool,
     stop: Option<Stop>,
     /// `None`: the container needs no lease.
@@ -68,25 +57,15 @@ impl<'a> Service<'a> {
         cgroup: &'a TaskCgroup<'a>,
         signals: SignalFd,
         peers: Peers,
-        mut created: Created,
+        created: Created,
         lease: Option<Lease>,
     ) -> Self {
-        let sandbox = Path::new(&spec.sandbox);
-        let stream = |pipe, name, rotated| Stream {
-            pipe,
-            log: LogFile::open(sandbox, name, rotated, spec.log_bytes_max),
-        };
-        let streams = [
-            stream(created.stdout.take(), "stdout", "stdout.1"),
-            stream(created.stderr.take(), "stderr", "stderr.1"),
-        ];
         Self {
             spec,
             cgroup,
             signals,
             peers,
             created,
-            streams,
             running: false,
             stop: None,
             lease,
@@ -99,19 +78,15 @@ impl<'a> Service<'a> {
     /// Runs the event loop until init exits.
     ///
     /// # Errors
-    /// poll(2) fails. The caller then kills the container.
+    /// poll(2) fails, or no thread can be created. The caller then kills the container.
     pub fn run(mut self) -> Result<LoopExit, ExecutorError> {
+        let output = self.copy_output()?;
         // Init may have exited, or the agent connected, before the first poll.
         self.reap();
         while self.exit_code.is_none() {
             let ready = self.wait()?;
             if ready.signal {
                 self.handle_signals();
-            }
-            for (stream, readable) in self.streams.iter_mut().zip(ready.streams) {
-                if readable {
-                    stream.drain(CHUNKS_PER_ITERATION);
-                }
             }
             if ready.peers {
                 let state = self.state();
@@ -123,14 +98,26 @@ impl<'a> Service<'a> {
             self.check_lease();
             self.check_stop();
         }
-        Ok(self.finish())
+        Ok(self.finish(output))
+    }
+
+    fn copy_output(&mut self) -> Result<Output, ExecutorError> {
+        let (sandbox, limit) = (Path::new(&self.spec.sandbox), self.spec.log_bytes_max);
+        let stream = |pipe, name, rotated| Stream {
+            pipe,
+            log: LogFile::open(sandbox, name, rotated, limit),
+        };
+        let stdout = stream(self.created.stdout.take(), "stdout", "stdout.1");
+        let stderr = stream(self.created.stderr.take(), "stderr", "stderr.1");
+        Output::start([stdout, stderr]).map_err(|error| ExecutorError::Process {
+            step: "failed to start the thread that writes the logs",
+            source: nix::Error::from_raw(error.raw_os_error().unwrap_or(libc::EAGAIN)),
+        })
     }
 
     fn wait(&self) -> Result<Ready, ExecutorError> {
         let mut poll_fds: Vec<PollFd<'_>> =
             vec![PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)];
-        let pipes = self.streams.iter().filter_map(|s| s.pipe.as_ref());
-        poll_fds.extend(pipes.map(|p| PollFd::new(p.as_fd(), PollFlags::POLLIN)));
         // This descriptor only wakes the poll; every iteration checks the lease. The lease is not
         // enforced until the container runs.
         let lease = self.lease.as_ref().filter(|_| self.running);
@@ -149,10 +136,8 @@ impl<'a> Service<'a> {
         }
         let mut ready_flags = poll_fds.iter().map(|fd| fd.any().unwrap_or(true));
         let signal = ready_flags.next().unwrap_or(false);
-        let streams =
-            self.streams.each_ref().map(|s| s.pipe.is_some() && ready_flags.next() == Some(true));
         let _woken = lease.and_then(|_| ready_flags.next());
-        Ok(Ready { signal, streams, peers: ready_flags.any(|h| h) })
+        Ok(Ready { signal, peers: ready_flags.any(|h| h) })
     }
 
     fn state(&self) -> FromExecutor {
@@ -265,13 +250,11 @@ impl<'a> Service<'a> {
         }
     }
 
-    fn finish(mut self) -> LoopExit {
+    fn finish(self, output: Output) -> LoopExit {
         // Read the OOM count before the cgroup is removed. All other container processes died with
         // init's pid namespace, so the pipes already hold all remaining output.
         let oom = self.cgroup.oom_kills() > 0;
-        for stream in &mut self.streams {
-            stream.drain(usize::MAX);
-        }
+        output.finish();
         let failure = match (self.failure, self.running, &self.stop) {
             (None, false, None) => {
                 Some("the container's init process exited before it was started".to_string())
@@ -291,27 +274,10 @@ impl<'a> Service<'a> {
 
 struct Ready {
     signal: bool,
-    streams: [bool; 2],
     peers: bool,
 }
 
 fn target<'a>(spec: &ExecutorSpec, cgroup: &'a TaskCgroup<'a>, created: &Created) -> Target<'a> {
     let signal = spec.stop_signal.unwrap_or(libc::SIGTERM);
     Target { cgroup, init: created.init, all: spec.term_all, signal }
-}
-
-impl Stream {
-    fn drain(&mut self, chunks: usize) {
-        let mut chunk = [0u8; CHUNK_BYTES];
-        for _ in 0..chunks {
-            let Some(pipe) = &self.pipe else { return };
-            match nix::unistd::read(pipe.as_raw_fd(), &mut chunk) {
-                Ok(count) if count > 0 => self.log.append(&chunk[..count]),
-                Err(nix::Error::EAGAIN) => return,
-                Err(nix::Error::EINTR) => {}
-                // End of file; a terminal whose last process has exited returns EIO instead.
-                Ok(_) | Err(_) => self.pipe = None,
-            }
-        }
-    }
 }

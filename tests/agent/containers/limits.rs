@@ -304,7 +304,7 @@ fn an_executor_stays_small(fixture: Fixture) -> Outcome {
     println!("    executor private memory: {} KiB", sum(&["Private_Clean:", "Private_Dirty:"])?);
     println!("    of it anonymous: {} KiB", sum(&["Anonymous:"])?);
     let status = fs::read_to_string(format!("/proc/{}/status", executor.pid)).map_err(text)?;
-    expect(status.contains("Threads:\t1\n"), "one thread")?;
+    expect(status.contains("Threads:\t2\n"), "the event loop and the log writer")?;
     // An idle executor sleeps: nothing wakes it.
     let switches = || {
         let path = format!("/proc/{}/status", executor.pid);
