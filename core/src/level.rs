@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::model::{AgentId, State};
 
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = 10;
+pub const LEVEL: u32 = 11;
 
 /// Data of removed apps is retained for a while.
 pub(crate) const RETAINED_DATA: u32 = 1;
@@ -57,6 +57,8 @@ pub const VOLUMES: u32 = crate::model::VOLUMES_LEVEL;
 pub const FRAMEWORKS: u32 = 9;
 /// The key-value store.
 pub const KV: u32 = 10;
+/// A leader whose disk is stuck checks the disks of the other masters.
+pub const DISK_CHECKS: u32 = 11;
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
 /// it could not read the log.

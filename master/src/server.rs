@@ -137,7 +137,7 @@ impl Master {
         if config.keys.bootstrap.is_some() {
             consensus.bootstrap().await?;
         }
-        if consensus.is_single_voter() {
+        if consensus.starts_alone() {
             consensus.wait_for_leader(LEADER_TIMEOUT).await?;
         }
         bootstrap_cluster(&config, &store, &consensus).await?;

@@ -9,15 +9,20 @@
 //! - A page larger than a quarter of a segment (128 KiB) is stored outside the log, in a separate
 //!   file that is never synced. A leaf holds up to 17 values before it splits, and the whole leaf
 //!   must stay below that size, hence [`VALUE_BYTES_MAX`].
+//! - All databases of a process share one lock, which a flush holds while it waits for the disk. Even
+//!   a read may therefore block, and must not run on a thread of the async runtime.
 
+use super::blocking;
 use super::watermark::Watermark;
 use bramble_host::{Reserve, WatermarkFile, is_read_failure, prepare_store};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::oneshot;
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// Maximum value size in bytes. 17 values with their keys take 75 KB, well below sled's 128 KiB
 /// threshold.
@@ -55,7 +60,7 @@ pub enum DiskError {
     /// written.
     #[error("the store is unavailable after an earlier failure")]
     FailedEarlier(#[source] Arc<DiskError>),
-    #[error("the store was closed before it synced")]
+    #[error("the store was closed during a read or write")]
     Closed,
 }
 
@@ -70,17 +75,7 @@ impl DiskError {
             _ => false,
         }
     }
-
-    /// Converts to the `io::Error` that openraft's callbacks require.
-    pub fn into_io(self: Arc<Self>) -> io::Error {
-        io::Error::other(SharedDiskError(self))
-    }
 }
-
-/// A [`DiskError`] that several waiters share.
-#[derive(Debug, Error)]
-#[error(transparent)]
-struct SharedDiskError(Arc<DiskError>);
 
 /// A batch of changes that is applied atomically, even across a crash.
 #[derive(Default)]
@@ -114,14 +109,34 @@ impl Changes {
     }
 }
 
-type SyncCallback = Box<dyn FnOnce(Result<(), Arc<DiskError>>) + Send>;
-
-/// The callbacks that wait for the next sync, and whether a sync is running.
-#[derive(Default)]
-struct SyncQueue {
-    calls: Vec<SyncCallback>,
-    syncing: bool,
+/// The writes in progress.
+#[derive(Clone, Copy)]
+struct Writes {
+    count: usize,
+    /// When the disk last made progress.
+    since: Instant,
 }
+
+/// Counts as a write in progress until it is dropped.
+struct WriteGuard(watch::Sender<Writes>);
+
+impl WriteGuard {
+    fn new(writes: &watch::Sender<Writes>) -> Self {
+        writes.send_modify(|writes| {
+            let since = if writes.count == 0 { Instant::now() } else { writes.since };
+            *writes = Writes { count: writes.count + 1, since };
+        });
+        Self(writes.clone())
+    }
+}
+
+impl Drop for WriteGuard {
+    fn drop(&mut self) {
+        self.0.send_modify(|it| *it = Writes { count: it.count - 1, since: Instant::now() });
+    }
+}
+
+type Recorded = Option<(WatermarkFile, Watermark)>;
 
 /// The storage backend of the map.
 enum DiskBackend {
@@ -137,12 +152,15 @@ enum DiskBackend {
 
 pub(super) struct Disk {
     backend: DiskBackend,
-    waiting: Mutex<SyncQueue>,
+    writes: watch::Sender<Writes>,
     failed: OnceLock<Arc<DiskError>>,
     /// The watermark of all writes, including those that are not synced yet.
     watermark: Mutex<Watermark>,
-    /// The watermark file and the last watermark written to it.
-    recorded: Mutex<Option<(WatermarkFile, Watermark)>>,
+    /// The watermark file and the last watermark written to it. Locked for the whole of a sync.
+    recorded: Mutex<Recorded>,
+    /// A sync waits while this is locked.
+    #[cfg(test)]
+    pub pause: Arc<tokio::sync::RwLock<()>>,
     #[cfg(test)]
     pub fail_syncs: std::sync::atomic::AtomicBool,
     #[cfg(test)]
@@ -186,10 +204,12 @@ impl Disk {
     fn with_backend(backend: DiskBackend) -> Self {
         Self {
             backend,
-            waiting: Mutex::default(),
+            writes: watch::Sender::new(Writes { count: 0, since: Instant::now() }),
             failed: OnceLock::new(),
             watermark: Mutex::default(),
             recorded: Mutex::default(),
+            #[cfg(test)]
+            pause: Arc::default(),
             #[cfg(test)]
             fail_syncs: Default::default(),
             #[cfg(test)]
@@ -216,8 +236,7 @@ impl Disk {
     }
 
     /// Records a watermark whose writes have been synced.
-    fn record(&self, watermark: Watermark) -> Result<(), DiskError> {
-        let mut recorded = lock(&self.recorded);
+    fn record(&self, recorded: &mut Recorded, watermark: Watermark) -> Result<(), DiskError> {
         let Some((file, last)) = recorded.as_mut().filter(|(_, last)| *last != watermark) else {
             return Ok(());
         };
@@ -241,10 +260,9 @@ impl Disk {
             return Err(DiskError::ValueTooLarge { bytes });
         }
         match &self.backend {
-            DiskBackend::Sled { db, .. } => db.apply_batch(changes.into_batch()).map_err(|e| {
-                let error = Arc::new(DiskError::Write(e));
-                DiskError::FailedEarlier(self.failed.get_or_init(|| error).clone())
-            }),
+            DiskBackend::Sled { db, .. } => {
+                db.apply_batch(changes.into_batch()).map_err(|e| self.fail(DiskError::Write(e)))
+            }
             #[cfg(feature = "simulation")]
             DiskBackend::Memory(fake_disk) => {
                 fake_disk.write(changes.changes);
@@ -287,60 +305,72 @@ impl Disk {
         }
     }
 
-    /// Calls `done` once all earlier writes are durable, or with the error if the sync fails.
-    ///
-    /// Calls that arrive during a sync share the next sync.
-    pub fn sync_then(
+    /// Runs `write` off the runtime's threads, and returns once its changes are durable.
+    pub async fn commit<E: From<DiskError> + Send + 'static>(
         self: &Arc<Self>,
-        done: impl FnOnce(Result<(), Arc<DiskError>>) + Send + 'static,
-    ) {
+        write: impl FnOnce() -> Result<(), E> + Send + 'static,
+    ) -> Result<(), E> {
+        let (disk, _writing) = (self.clone(), WriteGuard::new(&self.writes));
+        #[cfg(test)]
+        drop(self.pause.read().await);
         #[cfg(feature = "simulation")]
         if let DiskBackend::Memory(fake_disk) = &self.backend {
-            let (disk, watermark) = (self.clone(), self.watermark());
-            let synced = move || done(disk.record(watermark).map_err(Arc::new));
-            return fake_disk.sync_then(Box::new(synced));
+            write()?;
+            let _one_at_a_time = fake_disk.syncing.lock().await;
+            let watermark = self.watermark();
+            fake_disk.sync().await;
+            return Ok(self.record(&mut lock(&self.recorded), watermark)?);
         }
-        let mut waiting = lock(&self.waiting);
-        waiting.calls.push(Box::new(done));
-        if !waiting.syncing {
-            waiting.syncing = true;
-            let disk = self.clone();
-            tokio::task::spawn_blocking(move || disk.serve_waiting());
-        }
+        let work = move || {
+            write()?;
+            disk.check()?;
+            Ok(disk.flush_and_sync().map_err(|error| disk.fail(error))?)
+        };
+        blocking::run(work).await.unwrap_or_else(|_| Err(DiskError::Closed.into()))
     }
 
     /// Waits until all earlier writes are durable.
     pub async fn sync(self: &Arc<Self>) -> Result<(), DiskError> {
-        let (sender, receiver) = oneshot::channel();
-        // The waiter may have been dropped.
-        self.sync_then(move |result| drop(sender.send(result)));
-        match receiver.await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(DiskError::FailedEarlier(error)),
-            Err(_) => Err(DiskError::Closed),
+        self.commit(|| Ok(())).await
+    }
+
+    /// Like [`Disk::sync`], but writes to the disk even if nothing has changed.
+    pub async fn rewrite_watermark(self: &Arc<Self>) -> Result<(), DiskError> {
+        let disk = self.clone();
+        self.commit(move || match lock(&disk.recorded).as_mut() {
+            Some((file, last)) => {
+                file.write(last).and_then(|()| disk.sync_watermark(file)).map_err(DiskError::Sync)
+            }
+            None => Ok(()),
+        })
+        .await
+    }
+
+    pub fn is_writing(&self) -> bool {
+        self.writes.borrow().count > 0
+    }
+
+    /// Returns for how long the current write has been in progress.
+    pub fn writing_for(&self) -> Duration {
+        let writes = *self.writes.borrow();
+        if writes.count > 0 { writes.since.elapsed() } else { Duration::ZERO }
+    }
+
+    pub async fn wait_until_idle(&self) {
+        // This cannot fail, because `self` has the sender.
+        let _ = self.writes.subscribe().wait_for(|writes| writes.count == 0).await;
+    }
+
+    /// Returns once a write has been in progress for `duration`.
+    pub async fn wait_until_writing_for(&self, duration: Duration) {
+        while self.writing_for() < duration {
+            let _ = self.writes.subscribe().wait_for(|writes| writes.count > 0).await;
+            tokio::time::sleep(duration.saturating_sub(self.writing_for())).await;
         }
     }
 
-    fn serve_waiting(&self) {
-        loop {
-            let calls = {
-                let mut waiting = lock(&self.waiting);
-                if waiting.calls.is_empty() {
-                    waiting.syncing = false;
-                    return;
-                }
-                std::mem::take(&mut waiting.calls)
-            };
-            let result = match self.failed.get() {
-                Some(error) => Err(error.clone()),
-                None => self
-                    .flush_and_sync()
-                    .map_err(|e| self.failed.get_or_init(|| Arc::new(e)).clone()),
-            };
-            for done in calls {
-                done(result.clone());
-            }
-        }
+    fn fail(&self, error: DiskError) -> DiskError {
+        DiskError::FailedEarlier(self.failed.get_or_init(|| Arc::new(error)).clone())
     }
 
     fn flush_and_sync(&self) -> Result<(), DiskError> {
@@ -354,13 +384,14 @@ impl Disk {
         }
         match &self.backend {
             DiskBackend::Sled { db, file, reserve } => {
+                let mut recorded = lock(&self.recorded);
                 // Read the watermark before the flush, so that it only covers writes that the flush
                 // includes.
                 let watermark = self.watermark();
                 db.flush().map_err(DiskError::Flush)?;
                 reserve.iter().for_each(Reserve::refill);
                 file.sync_data().map_err(DiskError::Sync)?;
-                self.record(watermark)
+                self.record(&mut recorded, watermark)
             }
             #[cfg(feature = "simulation")]
             DiskBackend::Memory(_) => Ok(()),

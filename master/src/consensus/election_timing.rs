@@ -1,10 +1,9 @@
-//! Detects election storms, and switches Raft to longer timeouts until the leader is stable.
+//! Chooses the election timeout: longer after an election storm, until the leader is stable.
 //!
-//! Timeouts that suit a good network are too short when disks, links or CPUs are slow: followers
-//! miss the new leader's heartbeats, and the next candidate starts an election. Only this module
-//! changes the timing, except when the second member joins.
+//! A timeout that suits a good network is too short when links or CPUs stall: followers miss the new
+//! leader's heartbeats, and the next candidate starts an election.
 
-use super::{Consensus, Profile};
+use super::Consensus;
 use crate::store::Store;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +20,44 @@ const STABLE_AFTER: Duration = Duration::from_secs(600);
 /// From this number of agents on, the longer timeouts always apply. All agents connect to a new
 /// leader at once, which delays its heartbeats.
 const LARGE_CLUSTER_AGENTS: usize = 500;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Profile {
+    Fast,
+    /// For emulated CPUs, large clusters, and after an election storm.
+    Slow,
+}
+
+impl Default for Profile {
+    /// A CPU emulated by QEMU stalls too long for the fast profile.
+    fn default() -> Self {
+        if is_emulated() { Profile::Slow } else { Profile::Fast }
+    }
+}
+
+impl Profile {
+    /// Returns how long a leader must be silent before it may be replaced.
+    pub fn election_timeout(self) -> Duration {
+        Duration::from_millis(if self == Profile::Fast { 500 } else { 2_000 })
+    }
+
+    /// Returns the maximum of the random delay that keeps candidates apart.
+    pub fn spread(self) -> Duration {
+        Duration::from_millis(if self == Profile::Fast { 150 } else { 1_000 })
+    }
+}
+
+/// Returns whether the host's CPU is emulated. Only x86 CPUs report this.
+#[cfg(target_arch = "x86_64")]
+fn is_emulated() -> bool {
+    let hypervisor = raw_cpuid::CpuId::new().get_hypervisor_info();
+    hypervisor.is_some_and(|info| info.identify() == raw_cpuid::Hypervisor::QEMU)
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+fn is_emulated() -> bool {
+    false
+}
 
 /// The observed terms and leaders.
 #[derive(Clone, Copy, Debug)]
@@ -45,21 +82,22 @@ impl ElectionTiming {
     }
 
     fn observe(&mut self, now: Instant, term: u64, has_leader: bool) -> Stability {
-        if !has_leader || term != self.steady_from.1 {
+        let previous_term = self.steady_from.1;
+        if !has_leader || term != previous_term {
             self.steady_from = (now, term);
         }
         // After a restart, Raft's first reported term includes all earlier elections, so start
         // counting from that term.
-        if self.counted_from.1 == 0 {
+        if previous_term == 0 {
             self.counted_from = (now, term);
         }
-        let (since, first) = self.counted_from;
-        if term.saturating_sub(first) >= STORM_TERMS && now - since <= STORM_WINDOW {
+        // The terms since the previous observation belong to the new window.
+        if now - self.counted_from.0 > STORM_WINDOW {
+            self.counted_from = (now, previous_term);
+        }
+        if term.saturating_sub(self.counted_from.1) >= STORM_TERMS {
             *self = Self::new(now, term);
             return Stability::Storm;
-        }
-        if now - since > STORM_WINDOW {
-            self.counted_from = (now, term);
         }
         if now - self.steady_from.0 >= STABLE_AFTER {
             self.steady_from = (now, term);
@@ -83,40 +121,33 @@ impl Consensus {
                 let current = leadership.borrow_and_update();
                 (current.term, current.leader.is_some())
             };
-            let profile = self.profile();
+            let profile = self.election.profile();
             let is_large = store.read(|state| state.agents.len() >= LARGE_CLUSTER_AGENTS);
-            let outcome = match timing.observe(Instant::now(), term, has_leader) {
-                _ if is_large && profile == Some(Profile::Fast) => {
-                    tracing::info!("increasing election timeouts for a large cluster");
-                    self.set_profile(Profile::Slow).await
+            let profile = match timing.observe(Instant::now(), term, has_leader) {
+                _ if is_large => {
+                    if profile == Profile::Fast {
+                        tracing::info!("increasing election timeouts for a large cluster");
+                    }
+                    Profile::Slow
                 }
-                Stability::Storm if profile == Some(Profile::Fast) => {
+                Stability::Storm if profile == Profile::Fast => {
                     tracing::warn!(
                         term,
                         "repeated elections without a stable leader, increasing election \
                          timeouts"
                     );
-                    self.set_profile(Profile::Slow).await
+                    Profile::Slow
                 }
-                Stability::Stable if !is_large && profile == Some(Profile::Slow) => {
-                    self.set_profile(Profile::multi_voter()).await
-                }
-                _ => Ok(()),
+                Stability::Stable => Profile::default(),
+                Stability::Storm | Stability::Normal => profile,
             };
-            if let Err(error) = outcome {
-                // This only fails if raft has stopped, which also stops the node.
-                tracing::error!(
-                    error = &error as &dyn std::error::Error,
-                    "failed to change raft timing"
-                );
-                return;
-            }
+            self.election.set_profile(profile);
             let stable_at = timing.steady_from.0 + STABLE_AFTER;
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = leadership.changed() => if changed.is_err() { return },
                 Ok(()) = cluster.changed() => {}
-                () = tokio::time::sleep_until(stable_at), if self.profile() == Some(Profile::Slow) => {}
+                () = tokio::time::sleep_until(stable_at), if profile == Profile::Slow => {}
             }
         }
     }
@@ -131,7 +162,11 @@ mod tests {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         type Observations<'a> = &'a [(u64, u64, bool, Stability)];
-        let cases: [(&str, Observations); 5] = [
+        let cases: [(&str, Observations); 6] = [
+            (
+                "a leap after a long silence",
+                &[(0, 1, true, Stability::Normal), (40_000, 408, true, Stability::Storm)],
+            ),
             (
                 "a leader dies",
                 &[(0, 1, true, Stability::Normal), (900, 2, true, Stability::Normal)],

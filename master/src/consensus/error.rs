@@ -49,14 +49,6 @@ pub enum ConsensusError {
          that index"
     )]
     SnapshotMissing { dir: PathBuf, purged: u64, snapshot: Option<u64> },
-    #[error("invalid Raft timing in profile {profile}")]
-    Timing {
-        profile: &'static str,
-        #[source]
-        source: Box<openraft::ConfigError>,
-    },
-    #[error("failed to read the stored Raft membership")]
-    ReadMembership(#[source] Box<StorageError>),
     #[error("failed to start Raft")]
     Start(#[source] Box<Fatal<RaftId>>),
     #[error("failed to bootstrap the cluster")]

@@ -5,10 +5,13 @@
 //! The commit marker is only written with the next append: a stale marker slows down the next
 //! startup slightly, whereas a separate sync would slow down every write.
 
+use super::blocking;
 use super::disk::{Changes, Disk, DiskError};
+use super::election_state::ElectionState;
 use super::record::{
     self, COMMITTED_KEY, ENTRIES_BEGIN, ENTRIES_END, PURGED_KEY, RecordError, VOTE_KEY,
 };
+use super::snapshot::Snapshots;
 use super::types::{Entry, LogId, StorageError, StorageIoError, TypeConfig, Vote};
 use super::watermark::{Damage, next_index};
 use bramble_host::record_checksum;
@@ -46,6 +49,8 @@ pub enum LogError {
     DecodeMarker(#[source] CodecError),
     #[error(transparent)]
     Damage(#[from] Damage),
+    #[error("cannot purge the log up to entry {0}, because its snapshot was not stored")]
+    NoSnapshot(u64),
 }
 
 /// A handle to the log; clones share it.
@@ -57,6 +62,9 @@ pub(super) struct LogStore {
     /// Bytes appended since the log was opened.
     appended_bytes: Arc<AtomicU64>,
     recent: Arc<Mutex<EntryCache>>,
+    election: Arc<ElectionState>,
+    /// If present, entries are purged only once a snapshot on disk covers them.
+    snapshots: Option<Arc<Snapshots>>,
 }
 
 /// The most recent log entries with their stored sizes, contiguous and in order.
@@ -106,7 +114,36 @@ impl LogStore {
             committed: Arc::default(),
             appended_bytes: Arc::default(),
             recent: Arc::default(),
+            election: Arc::default(),
+            snapshots: None,
         }
+    }
+
+    /// Returns the log of a running voter.
+    pub fn for_raft(
+        disk: Arc<Disk>,
+        election: Arc<ElectionState>,
+        snapshots: Arc<Snapshots>,
+    ) -> Self {
+        Self { election, snapshots: Some(snapshots), ..Self::new(disk) }
+    }
+
+    /// Runs `read` off the runtime's threads.
+    async fn load<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Self) -> Result<T, LogError> + Send + 'static,
+    ) -> Result<T, LogError> {
+        let log = self.clone();
+        blocking::run(move || read(&log)).await.unwrap_or(Err(DiskError::Closed.into()))
+    }
+
+    /// Runs `write` off the runtime's threads, and returns once its changes are durable.
+    async fn commit(
+        &self,
+        write: impl FnOnce(&Self) -> Result<(), LogError> + Send + 'static,
+    ) -> Result<(), LogError> {
+        let log = self.clone();
+        self.disk.commit(move || write(&log)).await
     }
 
     /// Returns the counter of appended bytes, which the compaction policy uses.
@@ -132,7 +169,7 @@ impl LogStore {
     }
 
     fn id_at(&self, index: u64) -> Result<Option<LogId>, LogError> {
-        Ok(self.read(index, Bound::Included(index), usize::MAX)?.first().map(|e| e.log_id))
+        Ok(self.read(index, index.saturating_add(1), usize::MAX)?.first().map(|e| e.log_id))
     }
 
     /// Returns the sum of the checksums of the unpurged entries in `start..end`.
@@ -171,27 +208,18 @@ impl LogStore {
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
-    /// Reads the entries from `start` to `end`, stopping once their size exceeds `budget` bytes.
-    fn read(&self, start: u64, end: Bound<u64>, budget: usize) -> Result<Vec<Entry>, LogError> {
-        let to = match end {
-            Bound::Included(end) => end.checked_add(1),
-            Bound::Excluded(end) => Some(end),
-            Bound::Unbounded => None,
-        };
-        let to = to.map_or(ENTRIES_END.to_vec(), |end| record::key(end, 0).to_vec());
-        let from = record::key(start, 0);
-        if from.as_slice() >= to.as_slice() {
-            return Ok(Vec::new());
+    /// Like [`LogStore::read`], but takes recent entries from memory.
+    async fn entries(&self, start: u64, end: u64, budget: usize) -> Result<Vec<Entry>, LogError> {
+        let recent = self.recent().between(start, end, budget);
+        match recent {
+            Some(recent) => Ok(recent),
+            None => self.load(move |log| log.read(start, end, budget)).await,
         }
-        let before = match end {
-            Bound::Included(end) => end.saturating_add(1),
-            Bound::Excluded(end) => end,
-            Bound::Unbounded => u64::MAX,
-        };
-        let recent = self.recent().between(start, before, budget);
-        if let Some(recent) = recent {
-            return Ok(recent);
-        }
+    }
+
+    /// Reads the entries in `start..end`, stopping once their size exceeds `budget` bytes.
+    fn read(&self, start: u64, end: u64, budget: usize) -> Result<Vec<Entry>, LogError> {
+        let (from, to) = (record::key(start, 0), record::key(end.max(start), 0));
         let (mut entries, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
         let mut current = None;
         for pair in self.disk.scan(&from, &to) {
@@ -214,7 +242,7 @@ impl LogStore {
         Ok(entries)
     }
 
-    fn write_entries(&self, entries: impl Iterator<Item = Entry>) -> Result<(), LogError> {
+    fn write_entries(&self, entries: Vec<Entry>) -> Result<(), LogError> {
         let mut changes = Changes::default();
         let committed = self.committed.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(committed) = committed {
@@ -248,7 +276,8 @@ impl LogStore {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn remove_from(&self, index: u64) -> Result<(), LogError> {
+    /// Lowers the watermark to the entry before `index`.
+    fn forget_from(&self, index: u64) -> Result<(), LogError> {
         self.recent().0.clear();
         let before = index.checked_sub(1).map_or(Ok(None), |before| self.id_at(before))?;
         let removed = self.checksum(index, u64::MAX)?;
@@ -256,20 +285,20 @@ impl LogStore {
             watermark.last = before.max(watermark.purged);
             watermark.checksum = watermark.checksum.wrapping_sub(removed);
         });
-        // Sync the lowered watermark first: sled may persist the removal at any time, and the log
-        // must never be behind the watermark.
-        self.disk.sync().await?;
+        Ok(())
+    }
+
+    fn remove_from(&self, index: u64) -> Result<(), LogError> {
         let mut changes = Changes::default();
         for pair in self.disk.scan(&record::key(index, 0), ENTRIES_END) {
             changes.remove(&pair?.0);
         }
-        self.disk.write(changes)?;
-        Ok(self.disk.sync().await?)
+        Ok(self.disk.write(changes)?)
     }
 
     /// Purges the entries up to `upto`. The purge marker is written in the first batch and is
     /// authoritative, so removing the remaining keys can safely be interrupted.
-    async fn remove_upto(&self, upto: LogId) -> Result<(), LogError> {
+    fn remove_upto(&self, upto: LogId) -> Result<(), LogError> {
         self.recent().0.retain(|(entry, _)| entry.log_id.index > upto.index);
         let removed = self.checksum(0, upto.index + 1)?;
         let mut changes = Changes::default();
@@ -282,7 +311,6 @@ impl LogStore {
             if pending == PURGE_KEYS_MAX {
                 self.disk.write(std::mem::take(&mut changes))?;
                 pending = 0;
-                tokio::task::yield_now().await;
             }
         }
         self.disk.write(changes)?;
@@ -290,15 +318,15 @@ impl LogStore {
             (watermark.purged, watermark.last) = (Some(upto), watermark.last.max(Some(upto)));
             watermark.checksum = watermark.checksum.wrapping_sub(removed);
         });
-        Ok(self.disk.sync().await?)
+        Ok(())
     }
 
-    async fn write_vote(&self, vote: &Vote) -> Result<(), LogError> {
+    fn write_vote(&self, vote: &Vote) -> Result<(), LogError> {
         let mut changes = Changes::default();
         put_marker(&mut changes, VOTE_KEY, vote)?;
         self.disk.write(changes)?;
         self.disk.mark(|watermark| watermark.vote = Some(*vote));
-        Ok(self.disk.sync().await?)
+        Ok(())
     }
 }
 
@@ -325,7 +353,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(start) => start.saturating_add(1),
             Bound::Unbounded => 0,
         };
-        self.read(start, range.end_bound().cloned(), usize::MAX).map_err(read_error)
+        let end = match range.end_bound() {
+            Bound::Included(end) => end.saturating_add(1),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => u64::MAX,
+        };
+        self.entries(start, end, usize::MAX).await.map_err(read_error)
     }
 
     async fn limited_get_log_entries(
@@ -333,7 +366,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, StorageError> {
-        self.read(start, Bound::Excluded(end), READ_BYTES_MAX).map_err(read_error)
+        self.entries(start, end, READ_BYTES_MAX).await.map_err(read_error)
     }
 }
 
@@ -341,7 +374,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogStore;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        self.state().map_err(read_error)
+        self.load(Self::state).await.map_err(read_error)
     }
 
     async fn get_log_reader(&mut self) -> LogStore {
@@ -349,13 +382,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        self.write_vote(vote)
-            .await
-            .map_err(|e| StorageIoError::write_vote(AnyError::new(&e)).into())
+        let vote = *vote;
+        self.election.observe(vote);
+        let saved = self.commit(move |log| log.write_vote(&vote)).await;
+        // The candidate gets one election timeout to win, starting now.
+        self.election.record_activity();
+        saved.map_err(|e| StorageIoError::write_vote(AnyError::new(&e)).into())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        self.vote().map_err(|e| StorageIoError::read_vote(AnyError::new(&e)).into())
+        self.load(Self::vote).await.map_err(|e| StorageIoError::read_vote(AnyError::new(&e)).into())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
@@ -367,7 +403,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let pending = *self.committed.lock().unwrap_or_else(PoisonError::into_inner);
         match pending {
             Some(committed) => Ok(Some(committed)),
-            None => self.marker(COMMITTED_KEY).map_err(read_error),
+            None => self.load(|log| log.marker(COMMITTED_KEY)).await.map_err(read_error),
         }
     }
 
@@ -380,17 +416,27 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        let entries = entries.into_iter().collect();
         // openraft stops after this error, so the callback may be dropped.
-        self.write_entries(entries.into_iter()).map_err(write_error)?;
-        self.disk.sync_then(|result| callback.log_io_completed(result.map_err(DiskError::into_io)));
+        self.commit(move |log| log.write_entries(entries)).await.map_err(write_error)?;
+        callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.remove_from(log_id.index).await.map_err(write_error)
+        // Sync the lowered watermark first: sled may persist the removal at any time, and the log
+        // must never be behind the watermark.
+        self.commit(move |log| log.forget_from(log_id.index)).await.map_err(write_error)?;
+        self.commit(move |log| log.remove_from(log_id.index)).await.map_err(write_error)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.remove_upto(log_id).await.map_err(write_error)
+        // openraft purges the log while another task is still installing a received snapshot.
+        if let Some(snapshots) = &self.snapshots
+            && !snapshots.wait_until_covered(log_id.index).await
+        {
+            return Err(write_error(LogError::NoSnapshot(log_id.index)));
+        }
+        self.commit(move |log| log.remove_upto(log_id)).await.map_err(write_error)
     }
 }

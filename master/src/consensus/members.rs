@@ -1,7 +1,6 @@
 //! Applies Raft membership changes, one at a time. The autopilot decides which changes to make.
 
 use super::Consensus;
-use super::profile::Profile;
 use super::types::{Metrics, Peer, Raft, raft_id};
 use crate::raft_members::{ChangeFuture, Member, Membership, MembershipError, TransferFuture};
 use bramble_core::autopilot::{MembershipChange, RaftRole};
@@ -55,7 +54,7 @@ impl Membership for Members {
 
     fn change(&self, change: MembershipChange) -> ChangeFuture<'_> {
         let consensus = self.0.clone();
-        // Spawn a task so that a timing change completes even if the caller stops waiting.
+        // Spawn a task so that a change completes both of its steps even if the caller stops waiting.
         let changing = tokio::spawn(async move { apply_change(&consensus, change).await });
         Box::pin(async move {
             match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
@@ -76,8 +75,9 @@ fn list_members(consensus: &Consensus, metrics: &Metrics) -> Vec<Member> {
     let membership = metrics.membership_config.membership();
     // Raft's own list already includes the new voters during a change, while every election still
     // needs a quorum of the old voters.
-    let parts = super::read(&consensus.parts).clone();
-    let voters = parts.map(|parts| parts.state_machine.established_voters()).unwrap_or_default();
+    let applied = consensus.voter().map(|voter| voter.state_machine.membership());
+    let voters = applied.and_then(|it| it.membership().get_joint_config().first().cloned());
+    let voters = voters.unwrap_or_default();
     let member = |(id, peer): (&u64, &Peer)| {
         let matched = metrics.replication.as_ref().and_then(|all| all.get(id).copied());
         let lag = match (*id == metrics.id, matched.flatten()) {
@@ -96,12 +96,6 @@ async fn apply_change(
     change: MembershipChange,
 ) -> Result<(), MembershipError> {
     let reject = |reason: &dyn std::fmt::Display| MembershipError::Refused(reason.to_string());
-    if let MembershipChange::AddLearner(_) = change
-        && consensus.profile() == Some(Profile::SingleVoter)
-    {
-        // This restarts Raft. The next leader, most likely this master, then repeats the change.
-        return consensus.set_profile(Profile::multi_voter()).await.map_err(|e| reject(&e));
-    }
     let _one_at_a_time = consensus.changing_members.lock().await;
     let raft: Raft = consensus.raft().map_err(|_| MembershipError::NotLeader)?;
     let id = |node| raft_id(node).map_err(|e| reject(&e));

@@ -7,6 +7,9 @@
 //!                       store <- state_machine <- committed entries; snapshot (files)
 //! ```
 //!
+//! openraft waits for every sync. `heartbeat`, `pre_vote` and `read_gate` therefore bypass it, and use
+//! `election_state`, which is in memory.
+//!
 //! This module owns its directory and all writes to the store. Reads use the store directly. The
 //! master's other modules use [`Consensus`] through the `Propose` trait.
 //!
@@ -15,24 +18,26 @@
 //! change is lost, and reads still work. A full or read-only disk is detected before the write, in
 //! which case only proposals fail until space is available again.
 
-mod batch_limit;
 mod blocking;
 mod disk;
+mod election_state;
 mod election_timing;
 mod engine;
 mod error;
+mod heartbeat;
 mod lock;
 mod log_store;
 mod members;
 mod network;
 mod offline;
 mod pre_vote;
-mod profile;
-mod proof;
 mod proposer;
+mod quorum;
+mod raft_config;
 mod read_gate;
 mod record;
 mod rejoin;
+mod requests;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod snapshot;
@@ -54,7 +59,6 @@ pub use network::{
     NoPeers, PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest, SnapshotChunk,
 };
 pub use offline::{Recovery, StateSnapshot, is_log_lost, recover, restore_snapshot};
-pub use profile::Profile;
 pub use snapshot::{Octets, SnapshotError};
 pub use step_down::StepDownError;
 pub use supervise::Leadership;
@@ -66,9 +70,9 @@ use crate::store::Store;
 use bramble_core::command::{Command, Requester};
 use bramble_core::model::NodeId;
 use bramble_host::Reserve;
-use engine::{Engine, EngineParts};
+use election_state::ElectionState;
+use engine::{Engine, Voter};
 use lock::DirLock;
-use pre_vote::ElectionState;
 use proposer::Proposer;
 use read_gate::HeartbeatRounds;
 use rejoin::WatchedLink;
@@ -78,7 +82,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
-use stores::Stores;
 use tokio::sync::watch;
 use types::{Metrics, Raft};
 
@@ -104,8 +107,6 @@ pub struct ConsensusConfig {
     /// Whether this node bootstraps the cluster if there is no log yet. Otherwise it waits for
     /// other masters.
     pub bootstraps: bool,
-    /// The Raft timing. With `None`, it is selected from the stored membership.
-    pub profile: Option<Profile>,
     pub snapshot_every: u64,
     pub disk_reserve_bytes: u64,
     /// The clock from which a leader takes its time; see [`crate::clock`].
@@ -120,7 +121,6 @@ impl ConsensusConfig {
             node,
             watermark: None,
             bootstraps: true,
-            profile: None,
             snapshot_every: SNAPSHOT_EVERY,
             disk_reserve_bytes: DISK_RESERVE_BYTES,
             wall: WallClock::default(),
@@ -148,14 +148,13 @@ impl ConsensusConfig {
 pub struct Consensus {
     id: RaftId,
     node: NodeId,
-    parts: RwLock<Option<Arc<EngineParts>>>,
+    starts_alone: bool,
+    /// `None` after the shutdown.
     engine: RwLock<Option<Engine>>,
-    /// Locked while one engine replaces another.
-    switching: tokio::sync::Mutex<()>,
     /// Locked while the membership changes.
     changing_members: tokio::sync::Mutex<()>,
     rounds: HeartbeatRounds,
-    election_state: Arc<ElectionState>,
+    election: Arc<ElectionState>,
     leadership: watch::Receiver<Leadership>,
     failure: watch::Receiver<Option<String>>,
     /// Released last, at shutdown.
@@ -189,32 +188,20 @@ impl Consensus {
         let lock = DirLock::acquire(&config.dir)?;
         let (leadership, leadership_rx) = watch::channel(Leadership::default());
         let (failure, failure_rx) = watch::channel(None);
-        let election_state = Arc::new(ElectionState::default());
-        let Stores { disk, snapshots, store, state_machine } = stores::open(&config, apply)?;
-        let parts = Arc::new(EngineParts {
-            id,
-            bootstraps: config.bootstraps,
-            space: config.space(),
-            disk,
-            snapshots,
-            store: store.clone(),
-            state_machine,
-            peers: Arc::new(WatchedLink::new(peers)),
-            election_state: election_state.clone(),
-            leadership,
-            failure,
-            snapshot_every: config.snapshot_every,
-        });
-        let engine = parts.start(config.profile).await?;
+        let election = Arc::new(ElectionState::default());
+        let stores = stores::open(&config, apply)?;
+        let (store, is_empty) = (stores.store.clone(), stores.disk.watermark() == <_>::default());
+        let shared = (peers, election.clone());
+        let (engine, is_only_member) =
+            Engine::start((id, &config), stores, shared, leadership, failure).await?;
         let consensus = Self {
             id,
             node: config.node,
-            parts: RwLock::new(Some(parts)),
+            starts_alone: is_only_member || (is_empty && config.bootstraps),
             engine: RwLock::new(Some(engine)),
-            switching: tokio::sync::Mutex::default(),
             changing_members: tokio::sync::Mutex::default(),
             rounds: HeartbeatRounds::default(),
-            election_state,
+            election,
             leadership: leadership_rx,
             failure: failure_rx,
             lock: Mutex::new(Some(lock)),
@@ -243,12 +230,12 @@ impl Consensus {
     /// Returns why this master's log was set aside as damaged. Returns `None` once the leader has
     /// readmitted the master.
     pub fn log_damage(&self) -> Option<String> {
-        read(&self.parts).as_ref()?.disk.watermark().lost
+        self.voter()?.disk.watermark().lost
     }
 
     /// Returns whether this master has lost its log and has not caught up yet.
     pub fn is_recovering(&self) -> bool {
-        read(&self.parts).as_ref().is_some_and(|parts| parts.disk.watermark().is_recovering())
+        self.voter().is_some_and(|voter| voter.disk.watermark().is_recovering())
     }
 
     /// Returns whether this master is the leader and its store is up to date.
@@ -318,24 +305,15 @@ impl Consensus {
 
     /// Handles a request from another master.
     pub async fn handle(&self, request: RaftRequest) -> RaftReply {
-        let handler = read(&self.engine).as_ref().map(|engine| engine.request_handler.clone());
-        match handler {
-            Some(handler) => handler.handle(request).await,
+        match self.voter() {
+            Some(voter) => voter.handle(request).await,
             None => RaftReply::Stopped(openraft::error::Fatal::Stopped),
-        }
-    }
-
-    /// Starts an election immediately, at the request of another master that is about to leave.
-    pub async fn campaign(&self) {
-        if let Some(raft) = self.raft().ok().filter(|_| !self.is_recovering()) {
-            // This only fails if raft has stopped, which the supervisor reports.
-            let _ = raft.trigger().elect().await;
         }
     }
 
     /// Stops (`true`) or resumes (`false`) campaigning in elections. The master still votes.
     pub fn abstain(&self, enabled: bool) {
-        self.election_state.abstain(enabled);
+        self.election.abstain(enabled);
     }
 
     /// Transfers leadership before this master stops: disables campaigning and steps down. Returns
@@ -368,73 +346,35 @@ impl Consensus {
         true
     }
 
-    /// Changes Raft's timing. A leader briefly loses leadership.
-    ///
-    /// # Errors
-    /// Raft cannot be restarted. [`Consensus::failed`] then returns too.
-    pub async fn set_profile(&self, profile: Profile) -> Result<(), ConsensusError> {
-        if self.profile() == Some(profile) {
-            return Ok(());
-        }
-        let _one_at_a_time = self.switching.lock().await;
-        let Some(parts) = read(&self.parts).clone() else { return Err(shut_down()) };
-        let engine = self.engine.write().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(engine) = engine else { return Err(shut_down()) };
-        tracing::info!(
-            from = ?engine.profile,
-            to = ?profile,
-            "restarting raft to apply a new timing profile"
-        );
-        engine.stop(true).await;
-        let started = match parts.released().await {
-            true => parts.start(Some(profile)).await,
-            false => Err(ConsensusError::Failed("the Raft log is still in use".into())),
-        };
-        match started {
-            Ok(engine) => {
-                *self.engine.write().unwrap_or_else(PoisonError::into_inner) = Some(engine);
-                Ok(())
-            }
-            Err(error) => {
-                parts.failure.send_replace(Some(error.to_string()));
-                Err(error)
-            }
-        }
-    }
-
     /// Returns an encoded snapshot of the current state.
     ///
     /// # Errors
     /// The voter was shut down, or encoding failed.
     pub fn export_snapshot(&self) -> Result<Vec<u8>, ConsensusError> {
-        let Some(parts) = read(&self.parts).clone() else { return Err(shut_down()) };
-        parts.state_machine.contents().encode().map_err(ConsensusError::Snapshot)
+        let voter = self.voter().ok_or_else(shut_down)?;
+        voter.state_machine.contents().encode().map_err(ConsensusError::Snapshot)
     }
 
     /// Stops the voter and releases the directory. Queued proposals fail, but the store stays
     /// readable.
     pub async fn shutdown(&self) {
-        let _one_at_a_time = self.switching.lock().await;
         let engine = self.engine.write().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(engine) = engine {
-            engine.stop(false).await;
-        }
-        let parts = self.parts.write().unwrap_or_else(PoisonError::into_inner).take();
+        let Some(engine) = engine else { return };
+        // Order matters: the log must be closed before another process can acquire the lock.
+        let is_closed = engine.stop().await;
         let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let (Some(parts), Some(lock)) = (parts, lock) else { return };
-        if !parts.released().await {
+        if !is_closed {
             tracing::warn!("raft log still in use, keeping its directory locked until exit");
             std::mem::forget(lock);
-            return;
         }
-        // Order matters: the log must be closed before another process can acquire the lock.
-        drop(parts);
-        drop(lock);
+    }
+
+    fn voter(&self) -> Option<Arc<Voter>> {
+        read(&self.engine).as_ref().map(|engine| engine.voter.clone())
     }
 
     fn raft(&self) -> Result<Raft, ConsensusError> {
-        let engine = read(&self.engine);
-        engine.as_ref().map(|engine| engine.raft.clone()).ok_or_else(shut_down)
+        self.voter().map(|voter| voter.raft.clone()).ok_or_else(shut_down)
     }
 
     /// Returns a copy of Raft's latest metrics. Holding a borrow instead would block Raft.
@@ -442,17 +382,14 @@ impl Consensus {
         self.raft().ok().map(|raft| raft.metrics().borrow().clone())
     }
 
-    /// Returns whether this voter runs with the single-voter profile.
-    pub fn is_single_voter(&self) -> bool {
-        self.profile() == Some(Profile::SingleVoter)
-    }
-
-    fn profile(&self) -> Option<Profile> {
-        read(&self.engine).as_ref().map(|engine| engine.profile)
+    /// Returns whether this master was the only member when it started, or was about to bootstrap
+    /// a cluster. It then needs no other master to become the leader.
+    pub fn starts_alone(&self) -> bool {
+        self.starts_alone
     }
 
     fn peers(&self) -> Option<Arc<WatchedLink>> {
-        read(&self.parts).as_ref().map(|parts| parts.peers.clone())
+        read(&self.engine).as_ref().map(|engine| engine.peers.clone())
     }
 
     fn proposer(&self) -> Option<Arc<Proposer>> {
@@ -471,11 +408,6 @@ fn shut_down() -> ConsensusError {
 impl Propose for Consensus {
     fn propose_for(&self, command: Command, requester: Option<Requester>) -> ProposeFuture<'_> {
         Box::pin(async move {
-            if let Some(proposer) = self.proposer() {
-                return proposer.propose(command, requester).await;
-            }
-            // Wait for a timing change to finish. After a shutdown there is still no proposer.
-            drop(self.switching.lock().await);
             match self.proposer() {
                 Some(proposer) => proposer.propose(command, requester).await,
                 None => Err(proposer::shut_down()),
@@ -487,7 +419,7 @@ impl Propose for Consensus {
 #[cfg(test)]
 impl Consensus {
     fn disk(&self) -> Arc<disk::Disk> {
-        read(&self.parts).as_ref().expect("the voter is running").disk.clone()
+        self.voter().expect("the voter is running").disk.clone()
     }
 
     fn engine_raft(&self) -> Raft {

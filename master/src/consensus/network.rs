@@ -3,9 +3,8 @@
 //! Peers are identified by their keys; the link finds and authenticates them. The link keeps its
 //! connections open, because openraft creates a new client for every vote and every leader check.
 
-use super::batch_limit::BatchLimit;
 use super::snapshot::Octets;
-use super::types::{LogId, Peer, Raft, RaftId, SnapshotMeta, TypeConfig, Vote};
+use super::types::{LogId, Peer, RaftId, SnapshotMeta, TypeConfig, Vote};
 use bramble_core::model::NodeId;
 use openraft::error::{
     Fatal, InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, SnapshotMismatch,
@@ -20,9 +19,10 @@ use serde::{Deserialize, Serialize};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// Delay before an unreachable peer is retried.
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(200);
@@ -38,6 +38,8 @@ pub enum RaftRequest {
     /// Readmits a master that lost its log. Carries the id of the entry that removed it; see
     /// [`super::rejoin`].
     Readmit(LogId),
+    /// Asks the master to write to its disk. Requires `level::DISK_CHECKS`.
+    CheckDisk,
 }
 
 /// Part of a snapshot that is being sent.
@@ -66,6 +68,7 @@ pub enum RaftReply {
     /// The other master has lost its log and does not participate until it is readmitted.
     LogLost,
     Readmitted,
+    DiskWorks,
 }
 
 /// Why a request to a peer failed.
@@ -89,7 +92,8 @@ pub type PeerFuture<'a> = Pin<Box<dyn Future<Output = Result<RaftReply, PeerErro
 
 /// Sends one request to a peer and returns the response.
 pub trait PeerLink: Send + Sync + 'static {
-    /// Sends a request to `peer`. The future may be dropped at any time.
+    /// Sends a request to `peer`. It must fail once the peer is unreachable, because callers set no
+    /// deadline. The future may be dropped at any time.
     fn call<'a>(&'a self, peer: &'a NodeId, request: RaftRequest) -> PeerFuture<'a>;
 }
 
@@ -103,52 +107,27 @@ impl PeerLink for NoPeers {
     }
 }
 
-/// Handles a peer's request. `grants` decides a pre-vote from the candidate's last log id.
-pub(super) async fn handle_request(
-    raft: &Raft,
-    request: RaftRequest,
-    grants: impl FnOnce(Option<LogId>) -> bool,
-) -> RaftReply {
-    match request {
-        RaftRequest::Append(request) => match raft.append_entries(request).await {
-            Ok(response) => RaftReply::Append(response),
-            Err(error) => stopped(error),
-        },
-        RaftRequest::Vote(request) => match raft.vote(request).await {
-            Ok(response) => RaftReply::Vote(response),
-            Err(error) => stopped(error),
-        },
-        RaftRequest::Snapshot(chunk) => {
-            let SnapshotChunk { vote, meta, offset, data, done } = chunk;
-            let request = InstallSnapshotRequest { vote, meta, offset, data: data.0, done };
-            match raft.install_snapshot(request).await {
-                Ok(response) => RaftReply::Snapshot(response),
-                Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch))) => {
-                    RaftReply::SnapshotMismatch(mismatch)
-                }
-                Err(RaftError::Fatal(fatal)) => RaftReply::Stopped(fatal),
-            }
-        }
-        RaftRequest::PreVote(candidate_last) => RaftReply::PreVote(grants(candidate_last)),
-        RaftRequest::Readmit(_) => RaftReply::Readmitted,
-    }
-}
-
-fn stopped(error: RaftError<RaftId>) -> RaftReply {
-    match error {
-        RaftError::Fatal(fatal) => RaftReply::Stopped(fatal),
-        RaftError::APIError(never) => match never {},
-    }
-}
-
 /// Creates a [`PeerNetwork`] for each peer that openraft contacts.
+#[derive(Clone)]
 pub(super) struct Network {
     link: Arc<dyn PeerLink>,
+    stopping: CancellationToken,
+    announced_commit: Arc<AtomicU64>,
 }
 
 impl Network {
     pub fn new(link: Arc<dyn PeerLink>) -> Self {
-        Self { link }
+        Self { link, stopping: CancellationToken::new(), announced_commit: Arc::default() }
+    }
+
+    /// Returns the token that makes all requests fail.
+    pub fn stopping(&self) -> CancellationToken {
+        self.stopping.clone()
+    }
+
+    /// Returns the highest commit index that was sent.
+    pub fn announced_commit(&self) -> Arc<AtomicU64> {
+        self.announced_commit.clone()
     }
 }
 
@@ -156,17 +135,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerNetwork;
 
     async fn new_client(&mut self, target: RaftId, node: &Peer) -> PeerNetwork {
-        let (link, peer) = (self.link.clone(), node.id.clone());
-        PeerNetwork { link, target, peer, batch_limit: BatchLimit::default() }
+        PeerNetwork { network: self.clone(), target, peer: node.id.clone() }
     }
 }
 
 /// openraft's client for one peer.
 pub(super) struct PeerNetwork {
-    link: Arc<dyn PeerLink>,
+    network: Network,
     target: RaftId,
     peer: NodeId,
-    batch_limit: BatchLimit,
 }
 
 type CallError<E> = RPCError<RaftId, Peer, RaftError<RaftId, E>>;
@@ -176,7 +153,9 @@ impl PeerNetwork {
         &self,
         request: RaftRequest,
     ) -> Result<RaftReply, CallError<E>> {
-        match self.link.call(&self.peer, request).await {
+        let Network { link, stopping, .. } = &self.network;
+        let reply = stopping.run_until_cancelled(link.call(&self.peer, request)).await;
+        match reply.unwrap_or_else(|| Err(PeerError::NoLink(self.peer.clone()))) {
             // Unreachable makes openraft pause before the next attempt.
             Ok(RaftReply::Stopped(_) | RaftReply::LogLost) => {
                 let error = PeerError::Declined(self.peer.clone());
@@ -196,21 +175,12 @@ impl PeerNetwork {
 impl RaftNetwork<TypeConfig> for PeerNetwork {
     async fn append_entries(
         &mut self,
-        mut rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftId>, CallError<openraft::error::Infallible>> {
-        let requested = rpc.entries.len();
-        rpc.entries.truncate(self.batch_limit.next_batch(requested));
-        let sent = rpc.entries.len();
-        let last = rpc.entries.last().map(|entry| entry.log_id);
-        let started_at = Instant::now();
-        // If this takes too long, openraft drops the future here.
-        let reply = self.call(RaftRequest::Append(rpc)).await?;
-        self.batch_limit.record_response(started_at.elapsed(), option.hard_ttl());
-        match reply {
-            RaftReply::Append(AppendEntriesResponse::Success) if sent < requested => {
-                Ok(AppendEntriesResponse::PartialSuccess(last))
-            }
+        let commit = rpc.leader_commit.map_or(0, |id| id.index);
+        self.network.announced_commit.fetch_max(commit, Ordering::SeqCst);
+        match self.call(RaftRequest::Append(rpc)).await? {
             RaftReply::Append(response) => Ok(response),
             _ => Err(self.wrong_reply("append")),
         }

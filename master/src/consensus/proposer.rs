@@ -4,17 +4,20 @@
 //! Only one entry is written at a time. Commands that arrive in the meantime share the next entry
 //! and its fsync, so entries grow with the load.
 
+use super::engine::Voter;
 use super::space::DiskSpace;
+use super::supervise::Leadership;
 use super::types::{Batch, Outcomes, Proposal, Raft, RaftId, TypeConfig};
 use crate::propose::{Committed, ProposeError};
 use crate::store::Store;
 use bramble_core::command::{Command, Requester};
+use bramble_core::model::NodeId;
 use bramble_protocol::codec;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// Capacity of the command queue. Callers wait while it is full.
 const COMMANDS_QUEUED_MAX: usize = 1024;
@@ -29,8 +32,11 @@ const COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
 const BUSY_COMMANDS: usize = 8;
 /// The queue has settled when it has not grown for this many turns of the runtime.
 const SETTLED_TURNS: usize = 3;
-/// Timeout for a quorum to commit an entry, after which its proposers get an error.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a quorum to commit an entry, after which its proposers get an error. At 10 Mbit/s,
+/// the largest entry reaches four followers in 14 s.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a former leader waits to learn whether its last entry was committed.
+const OUTCOME_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 struct QueuedProposal {
     command: Command,
@@ -48,15 +54,23 @@ pub(super) struct Proposer {
 /// The receiving end of the queue, run by one task.
 pub(super) struct Batcher {
     queue: mpsc::Receiver<QueuedProposal>,
-    pub raft: Raft,
-    pub store: Arc<Store>,
+    raft: Raft,
+    store: Arc<Store>,
+    node: NodeId,
+    leadership: watch::Receiver<Leadership>,
 }
 
 impl Proposer {
-    /// Creates a queue that feeds the log of `raft`. The caller must run the returned batcher.
-    pub fn new(raft: Raft, store: Arc<Store>, space: DiskSpace) -> (Self, Batcher) {
+    /// Creates a queue that feeds the voter's log. The caller must run the returned batcher.
+    pub fn new(
+        voter: &Voter,
+        node: NodeId,
+        leadership: watch::Receiver<Leadership>,
+    ) -> (Self, Batcher) {
         let (sender, queue) = mpsc::channel(COMMANDS_QUEUED_MAX);
-        (Self { queue: sender, space }, Batcher { queue, raft, store })
+        let (raft, store) = (voter.raft.clone(), voter.store.clone());
+        let batcher = Batcher { queue, raft, store, node, leadership };
+        (Self { queue: sender, space: voter.space.clone() }, batcher)
     }
 
     /// Submits `command` and waits until it is committed and applied.
@@ -137,44 +151,56 @@ impl Batcher {
         ((commands, replies), None)
     }
 
-    async fn commit(&self, commands: Vec<RequestedCommand>, replies: Vec<ReplySender>) {
-        match self.write(commands).await {
-            Ok(response) => {
-                let index = response.log_id.index;
-                let Outcomes(outcomes) = response.data;
-                for (reply, outcome) in replies.into_iter().zip(outcomes) {
-                    let outcome = outcome.map(|events| Committed { index, events });
-                    // A caller that has stopped waiting can find the result in the store.
-                    let _ = reply.send(outcome.map_err(ProposeError::Rejected));
-                }
-            }
-            Err(failure) => {
-                for reply in replies {
-                    let _ = reply.send(Err(failure.to_error()));
-                }
-            }
+    async fn commit(&mut self, commands: Vec<RequestedCommand>, replies: Vec<ReplySender>) {
+        let is_deposed = |current: &Leadership| current.leader.as_ref() != Some(&self.node);
+        // openraft would reject the entry too, but only once its disk responds.
+        if is_deposed(&self.leadership.borrow())
+            && self.raft.metrics().borrow().running_state.is_ok()
+        {
+            return respond(replies, Err(Failure::NotLeader));
         }
-    }
-
-    async fn write(
-        &self,
-        commands: Vec<RequestedCommand>,
-    ) -> Result<ClientWriteResponse<TypeConfig>, Failure> {
         let now = self.store.now();
         let proposal = |(command, requester): RequestedCommand| Proposal {
             now,
             command: command.into(),
             requester: requester.map(Into::into),
         };
-        let batch = commands.into_iter().map(proposal).collect();
-        let write = self.raft.client_write(Batch(batch));
-        match tokio::time::timeout(COMMIT_TIMEOUT, write).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(error)) => Err(Failure::from(error)),
-            Err(_) => Err(Failure::Unavailable(format!(
-                "no quorum of masters acknowledged it within {} s; it may still be committed",
-                COMMIT_TIMEOUT.as_secs()
-            ))),
+        let (raft, batch) = (self.raft.clone(), commands.into_iter().map(proposal).collect());
+        let mut write = Box::pin(async move { raft.client_write(Batch(batch)).await });
+        tokio::select! {
+            biased;
+            result = within(COMMIT_TIMEOUT, &mut write) => return respond(replies, result),
+            _ = self.leadership.wait_for(is_deposed) => {}
+        }
+        // The queued commands can go to the next leader without waiting for this entry.
+        tokio::spawn(async move { respond(replies, within(OUTCOME_TIMEOUT, write).await) });
+    }
+}
+
+async fn within(
+    limit: Duration,
+    write: impl Future<Output = Result<ClientWriteResponse<TypeConfig>, WriteError>>,
+) -> Result<ClientWriteResponse<TypeConfig>, Failure> {
+    const UNKNOWN: &str = "no quorum of masters acknowledged it in time; it may still be committed";
+    let result = tokio::time::timeout(limit, write).await;
+    Ok(result.map_err(|_| Failure::Unavailable(UNKNOWN.into()))??)
+}
+
+fn respond(replies: Vec<ReplySender>, result: Result<ClientWriteResponse<TypeConfig>, Failure>) {
+    match result {
+        Ok(response) => {
+            let index = response.log_id.index;
+            let Outcomes(outcomes) = response.data;
+            for (reply, outcome) in replies.into_iter().zip(outcomes) {
+                let outcome = outcome.map(|events| Committed { index, events });
+                // A caller that has stopped waiting can find the result in the store.
+                let _ = reply.send(outcome.map_err(ProposeError::Rejected));
+            }
+        }
+        Err(failure) => {
+            for reply in replies {
+                let _ = reply.send(Err(failure.to_error()));
+            }
         }
     }
 }

@@ -2,20 +2,19 @@
 //! was requested.
 //!
 //! Leader leases are not used, because clock drift or a paused process could cause stale reads.
-//! Instead, concurrent readers share one round of heartbeats.
+//! Instead, concurrent readers share one round of heartbeats. `docs/internals/consensus.md` explains
+//! why a round that bypasses openraft is sufficient.
 
 use super::Consensus;
-use super::types::{Raft, RaftId};
+use super::engine::Voter;
+use super::heartbeat::Response;
+use super::quorum;
+use super::types::Vote;
 use crate::proof::{ReadError, ReadFuture, ReadGate};
 use openraft::ServerState;
-use openraft::error::{CheckIsLeaderError, RaftError};
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 use tokio::sync::Mutex;
-
-/// Timeout for a quorum to acknowledge a round of heartbeats.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs one round of heartbeats at a time.
 #[derive(Default)]
@@ -50,34 +49,52 @@ impl HeartbeatRounds {
 impl ReadGate for Consensus {
     fn read_barrier(&self) -> ReadFuture<'_> {
         Box::pin(async move {
-            if !self.is_leader() {
-                return Err(ReadError::NotLeader);
-            }
-            let Ok(raft) = self.raft() else { return Err(ReadError::NotLeader) };
-            if is_only_voter(&raft, self.id) {
+            let Some(voter) = self.voter() else { return Err(ReadError::NotLeader) };
+            // A single voter needs no round, and must not queue behind other readers.
+            if self.is_leader() && voter.is_only_voter() {
                 return Ok(());
             }
-            self.rounds.join(|| confirm_leadership(raft)).await
+            self.rounds.join(|| self.confirm_leadership(&voter)).await
         })
     }
 }
 
-/// Returns whether this leader is the only voter. No other master can become the leader then, so no
-/// heartbeats are needed.
-fn is_only_voter(raft: &Raft, id: RaftId) -> bool {
-    let metrics = raft.metrics();
-    let current = metrics.borrow();
-    let mut voters = current.membership_config.voter_ids();
-    current.state == ServerState::Leader && voters.all(|voter| voter == id)
+impl Consensus {
+    async fn confirm_leadership(&self, voter: &Voter) -> Result<(), ReadError> {
+        let mut leadership = self.leadership();
+        let current = leadership.borrow().clone();
+        let vote = Vote::new_committed(current.term, voter.id);
+        let is_own = || voter.election.highest_vote() == Some(vote);
+        if !current.is_leader || !is_own() {
+            return Err(ReadError::NotLeader);
+        }
+        // A follower may have applied an entry before this master.
+        let read_index = voter.announced_commit.load(Ordering::SeqCst);
+        let confirmed = async {
+            let membership = voter.state_machine.membership();
+            let acknowledges =
+                |peer| async move { voter.heartbeat(peer, vote).await == Response::Acknowledged };
+            quorum::poll(&membership, voter.id, [voter.id].into(), acknowledges).await
+                && voter.store.watch_all().wait_for(|applied| *applied >= read_index).await.is_ok()
+        };
+        let is_confirmed = tokio::select! {
+            is_confirmed = confirmed => is_confirmed,
+            _ = leadership.wait_for(|latest| *latest != current) => false,
+        };
+        match is_confirmed {
+            true => Ok(()),
+            false if is_own() => Err(ReadError::NoQuorum),
+            false => Err(ReadError::NotLeader),
+        }
+    }
 }
 
-async fn confirm_leadership(raft: Raft) -> Result<(), ReadError> {
-    match tokio::time::timeout(ROUND_TIMEOUT, raft.ensure_linearizable()).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_)))) => {
-            Err(ReadError::NotLeader)
-        }
-        Ok(Err(_)) | Err(_) => Err(ReadError::NoQuorum),
+impl Voter {
+    /// Returns whether this leader is the only voter. No other master can become the leader then.
+    fn is_only_voter(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let current = metrics.borrow();
+        current.state == ServerState::Leader && current.membership_config.voter_ids().eq([self.id])
     }
 }
 
@@ -87,6 +104,7 @@ mod tests {
     use futures_util::future::join_all;
     use std::sync::Arc;
     use std::sync::atomic::AtomicUsize;
+    use std::time::Duration;
     use tokio::sync::Semaphore;
 
     #[tokio::test]

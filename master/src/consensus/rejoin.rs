@@ -29,7 +29,7 @@ pub(super) async fn intercept(disk: &Arc<Disk>, request: &RaftRequest) -> Option
     let term = match request {
         RaftRequest::Readmit(removal) => return Some(readmitted(disk, *removal).await),
         _ if watermark.lost.is_some() => return Some(RaftReply::LogLost),
-        RaftRequest::Vote(_) | RaftRequest::PreVote(_) => {
+        RaftRequest::Vote(_) | RaftRequest::PreVote(_) | RaftRequest::CheckDisk => {
             return watermark.is_recovering().then_some(RaftReply::Stopped(Fatal::Stopped));
         }
         RaftRequest::Append(append) => append.vote.leader_id.term,

@@ -17,6 +17,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use thiserror::Error;
+use tokio::sync::watch;
 
 /// File format version. bramble reads this version and all earlier ones.
 const SNAPSHOT_FORMAT: u32 = 1;
@@ -145,17 +146,37 @@ impl Contents {
     }
 }
 
-#[derive(Default)]
 struct RetainedSnapshots {
     newest: Option<SnapshotMeta>,
     /// Oldest first.
     files: Vec<(u64, PathBuf)>,
+    /// A received snapshot could not be stored.
+    installation_failed: bool,
+}
+
+/// Marks an installation as failed unless it is finished.
+pub(super) struct Installation(Option<watch::Sender<RetainedSnapshots>>);
+
+impl Installation {
+    pub fn finish(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Installation {
+    fn drop(&mut self) {
+        if let Some(retained) = &self.0 {
+            retained.send_modify(|retained| retained.installation_failed = true);
+        }
+    }
 }
 
 /// The directory of snapshots.
 pub(super) struct Snapshots {
     dir: PathBuf,
-    retained: Mutex<RetainedSnapshots>,
+    retained: watch::Sender<RetainedSnapshots>,
+    /// Keeps a local snapshot and a received snapshot from being written concurrently.
+    writing: Mutex<()>,
 }
 
 impl Snapshots {
@@ -193,8 +214,12 @@ impl Snapshots {
             }
         }
         let meta = newest.as_ref().map(Contents::meta);
-        let retained = Mutex::new(RetainedSnapshots { newest: meta, files });
-        Ok((Self { dir: dir.to_path_buf(), retained }, newest))
+        let retained = watch::Sender::new(RetainedSnapshots {
+            newest: meta,
+            files,
+            installation_failed: false,
+        });
+        Ok((Self { dir: dir.to_path_buf(), retained, writing: Mutex::default() }, newest))
     }
 
     /// Stores `bytes`, the encoded contents for `meta`, as the newest snapshot.
@@ -202,10 +227,8 @@ impl Snapshots {
     /// Does nothing if a newer snapshot exists.
     pub fn write(&self, meta: &SnapshotMeta, bytes: &[u8]) -> Result<(), SnapshotError> {
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        // Hold the lock throughout, so that a local snapshot and a received snapshot are never
-        // written concurrently.
-        let mut retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
-        if retained.files.last().is_some_and(|(newest, _)| *newest > index) {
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.retained.borrow().files.last().is_some_and(|(newest, _)| *newest > index) {
             return Ok(());
         }
         let path = self.dir.join(format!("{index:0INDEX_DIGITS$}{SUFFIX}"));
@@ -215,25 +238,41 @@ impl Snapshots {
         file.sync_all().map_err(file_error("sync", &unfinished))?;
         fs::rename(&unfinished, &path).map_err(file_error("rename the snapshot to", &path))?;
         sync_dir(&self.dir).map_err(file_error("sync", &self.dir))?;
-        retained.files.retain(|(i, _)| *i < index);
-        retained.files.push((index, path));
-        retained.newest = Some(meta.clone());
-        while retained.files.len() > SNAPSHOTS_RETAINED {
-            let (_, old) = retained.files.remove(0);
-            fs::remove_file(&old).map_err(file_error("remove", &old))?;
-        }
-        Ok(())
+        let mut obsolete = Vec::new();
+        self.retained.send_modify(|retained| {
+            retained.files.retain(|(i, _)| *i < index);
+            retained.files.push((index, path));
+            retained.newest = Some(meta.clone());
+            let surplus = retained.files.len().saturating_sub(SNAPSHOTS_RETAINED);
+            obsolete.extend(retained.files.drain(..surplus));
+        });
+        obsolete
+            .iter()
+            .try_for_each(|(_, old)| fs::remove_file(old).map_err(file_error("remove", old)))
+    }
+
+    pub fn begin_installation(&self) -> Installation {
+        Installation(Some(self.retained.clone()))
+    }
+
+    /// Waits until a snapshot on disk covers `index`. Returns `false` if its installation failed.
+    pub async fn wait_until_covered(&self, index: u64) -> bool {
+        let covers =
+            |it: &RetainedSnapshots| it.files.last().is_some_and(|(last, _)| *last >= index);
+        let mut retained = self.retained.subscribe();
+        let settled = retained.wait_for(|it| covers(it) || it.installation_failed).await;
+        settled.is_ok_and(|it| covers(&it))
     }
 
     /// Returns the metadata and path of the newest snapshot.
     pub fn newest(&self) -> Option<(SnapshotMeta, PathBuf)> {
-        let retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
+        let retained = self.retained.borrow();
         Some((retained.newest.clone()?, retained.files.last()?.1.clone()))
     }
 
     /// Returns the index that every retained snapshot covers, once there are enough snapshots.
     pub fn purgeable(&self) -> Option<u64> {
-        let retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
+        let retained = self.retained.borrow();
         (retained.files.len() == SNAPSHOTS_RETAINED).then(|| retained.files[0].0)
     }
 

@@ -4,7 +4,7 @@
 use super::blocking::{self, SnapshotFile};
 use super::snapshot::{Contents, SnapshotError, Snapshots};
 use super::types::{
-    Batch, Entry, LogId, Outcomes, Proposal, RaftId, SnapshotMeta, StorageError, StorageIoError,
+    Batch, Entry, LogId, Outcomes, Proposal, SnapshotMeta, StorageError, StorageIoError,
     StoredMembership, TypeConfig,
 };
 use crate::store::{Store, Topic};
@@ -13,7 +13,6 @@ use bramble_core::event::Event;
 use bramble_core::model::State;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::{AnyError, EntryPayload, OptionalSend};
-use std::collections::BTreeSet;
 use std::io::SeekFrom;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
@@ -59,10 +58,9 @@ impl StateMachine {
         Contents { last_applied, membership, state }
     }
 
-    /// Returns the voters of the last membership change that was completed.
-    pub fn established_voters(&self) -> BTreeSet<RaftId> {
-        let position = self.position();
-        position.membership.membership().get_joint_config().first().cloned().unwrap_or_default()
+    /// Returns the last membership that was applied.
+    pub fn membership(&self) -> StoredMembership {
+        self.position().membership.clone()
     }
 
     fn position(&self) -> MutexGuard<'_, Position> {
@@ -138,7 +136,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        let file = self.snapshots.create_received().map_err(|e| write_error(None, &e))?;
+        let snapshots = self.snapshots.clone();
+        let file = write_file(None, move || snapshots.create_received()).await?;
         Ok(Box::new(SnapshotFile::from_std(file)))
     }
 
@@ -147,6 +146,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         mut snapshot: Box<SnapshotFile>,
     ) -> Result<(), StorageError> {
+        // openraft's task already waits to purge the log, and would never learn of a failure.
+        let installation = self.snapshots.begin_installation();
         let mut bytes = Vec::new();
         let read = async {
             snapshot.seek(SeekFrom::Start(0)).await?;
@@ -158,10 +159,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let contents = Contents::decode(&bytes).map_err(|e| {
             StorageIoError::read_snapshot(Some(meta.signature()), AnyError::new(&e))
         })?;
-        self.snapshots
-            .write(meta, &bytes)
-            .and_then(|()| self.snapshots.remove_received())
-            .map_err(|e| write_error(Some(meta), &e))?;
+        let (snapshots, received) = (self.snapshots.clone(), meta.clone());
+        let write =
+            move || snapshots.write(&received, &bytes).and_then(|()| snapshots.remove_received());
+        write_file(Some(meta), write).await?;
+        installation.finish();
         *self.position() =
             Position { last_applied: meta.last_log_id, membership: meta.last_membership.clone() };
         self.store.write(|state| {
@@ -193,18 +195,15 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
         if let Some(contents) = self.contents.take() {
-            let result = blocking::run(move || {
+            let write = move || {
                 let bytes = contents.encode()?;
                 drop(contents);
                 let result = snapshots.write(&meta, &bytes);
                 drop(bytes);
                 bramble_host::trim_memory();
                 result
-            });
-            result
-                .await
-                .map_err(|e| StorageIoError::write_snapshot(None, AnyError::new(&e)))?
-                .map_err(|e| write_error(Some(&self.meta), &e))?;
+            };
+            write_file(Some(&self.meta), write).await?;
         }
         let opened = match self.snapshots.newest() {
             Some((_, path)) => SnapshotFile::open(path).await,
@@ -217,6 +216,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-fn write_error(meta: Option<&SnapshotMeta>, error: &SnapshotError) -> StorageError {
-    StorageIoError::write_snapshot(meta.map(SnapshotMeta::signature), AnyError::new(error)).into()
+/// Runs `write` off the runtime's threads.
+async fn write_file<T: Send + 'static>(
+    meta: Option<&SnapshotMeta>,
+    write: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
+) -> Result<T, StorageError> {
+    let failed = |error| StorageIoError::write_snapshot(meta.map(SnapshotMeta::signature), error);
+    let result = blocking::run(write).await.map_err(|e| failed(AnyError::new(&e)))?;
+    Ok(result.map_err(|e| failed(AnyError::new(&e)))?)
 }

@@ -3,10 +3,10 @@
 //! openraft 0.9 has no API for this, and a leader ignores a request to start an election. This
 //! module sends the one message that forces a step-down.
 
+use super::heartbeat;
 use super::types::{Raft, RaftId, Vote};
 use openraft::ServerState;
 use openraft::error::{Fatal, RaftError};
-use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use thiserror::Error;
 
@@ -28,9 +28,8 @@ pub enum StepDownError {
 /// Turns the leader into a follower in a higher term. A single voter is re-elected in the term
 /// after that.
 ///
-/// A leader steps down when it sees a higher term. It would reject a vote request during its lease,
-/// so this sends an empty append request, with no entries and no commit index, from a leader that
-/// does not exist. That leader gets the lowest id that no member uses, so that real candidates of
+/// A leader steps down when it sees a higher term. This passes openraft a heartbeat from a leader
+/// that does not exist. That leader gets the lowest id that no member uses, so that real candidates of
 /// the term take precedence.
 pub(super) async fn step_down(raft: &Raft, id: RaftId) -> Result<(), StepDownError> {
     let current = raft.metrics().borrow().clone();
@@ -41,12 +40,7 @@ pub(super) async fn step_down(raft: &Raft, id: RaftId) -> Result<(), StepDownErr
         current.membership_config.nodes().all(|(node, _)| node != candidate_id)
     });
     let unused_id = unused_id.expect("the members cannot use every Raft id");
-    let request = AppendEntriesRequest {
-        vote: Vote::new_committed(current.current_term + 1, unused_id),
-        prev_log_id: None,
-        entries: Vec::new(),
-        leader_commit: None,
-    };
+    let request = heartbeat::request(Vote::new_committed(current.current_term + 1, unused_id));
     raft.append_entries(request).await.map_err(|error| StepDownError::Refused(Box::new(error)))?;
     let mut metrics = raft.metrics();
     let down = metrics.wait_for(|now| now.state != ServerState::Leader);
@@ -56,7 +50,7 @@ pub(super) async fn step_down(raft: &Raft, id: RaftId) -> Result<(), StepDownErr
     }
     let mut voters = current.membership_config.voter_ids();
     if voters.all(|voter| voter == id) {
-        // There is no other voter. Raft's own timer would start the election a few seconds later.
+        // There is no other voter, so there is no need to wait for the election timeout.
         raft.trigger().elect().await.map_err(|e| StepDownError::Stopped(Box::new(e)))?;
     }
     Ok(())

@@ -4,10 +4,9 @@
 //! This module also switches the cluster clock between this master's time and the leader's. It
 //! never changes the state.
 
+use super::engine::Voter;
 use super::snapshot::Snapshots;
-use super::space::DiskSpace;
-use super::types::{LogId, Metrics, Raft};
-use crate::store::Store;
+use super::types::{LogId, Metrics, RaftId, Vote};
 use bramble_core::command::DiskPriority;
 use bramble_core::model::NodeId;
 use openraft::ServerState;
@@ -19,10 +18,6 @@ use tokio::sync::watch;
 /// Number of appended bytes that triggers a snapshot, regardless of the number of entries.
 const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// A leader that gets no acknowledgement from a quorum for this many milliseconds stops acting as
-/// the leader. Raft itself would keep it in that role until it sees another leader.
-const QUORUM_TIMEOUT_MS: u64 = 2_000;
-
 /// The current leader as known to this master.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
@@ -33,14 +28,12 @@ pub struct Leadership {
 }
 
 pub(super) struct Supervisor {
-    pub raft: Raft,
-    pub store: Arc<Store>,
+    pub voter: Arc<Voter>,
     pub leadership: watch::Sender<Leadership>,
     pub failure: watch::Sender<Option<String>>,
     pub snapshots: Arc<Snapshots>,
     pub appended_bytes: Arc<AtomicU64>,
     pub snapshot_every: u64,
-    pub space: DiskSpace,
 }
 
 /// State carried between iterations of the supervisor loop.
@@ -58,7 +51,9 @@ struct SupervisorState {
 impl Supervisor {
     /// Runs until Raft stops.
     pub async fn run(self) {
-        let mut metrics = self.raft.metrics();
+        let mut metrics = self.voter.raft.metrics();
+        let mut votes = self.voter.election.watch_highest_vote();
+        let mut suspended = self.voter.suspended.subscribe();
         let mut loop_state = SupervisorState::default();
         loop {
             let current = metrics.borrow_and_update().clone();
@@ -66,13 +61,20 @@ impl Supervisor {
                 self.stopped(Some(fatal));
                 return;
             }
-            let leadership = loop_state.leadership(&current);
+            let (vote, suspended_vote) =
+                (*votes.borrow_and_update(), *suspended.borrow_and_update());
+            let leadership = loop_state.leadership(&current, vote, suspended_vote);
             // Set the clock first, because other modules may use its time as soon as they see that
             // this master is the leader.
             self.set_clock(&current, &leadership);
             self.publish(leadership);
             self.compact(&current, &mut loop_state).await;
-            if metrics.changed().await.is_err() {
+            let changed = tokio::select! {
+                changed = metrics.changed() => changed,
+                changed = votes.changed() => changed,
+                changed = suspended.changed() => changed,
+            };
+            if changed.is_err() {
                 // Raft's final metrics contain the reason why it stopped. If there is no reason, it
                 // panicked.
                 let fatal = metrics.borrow().running_state.clone().err();
@@ -88,11 +90,11 @@ impl Supervisor {
     fn set_clock(&self, metrics: &Metrics, latest: &Leadership) {
         let previous = self.leadership.borrow().clone();
         if latest.is_leader && !(previous.is_leader && previous.term == latest.term) {
-            self.store.clock().become_leader();
+            self.voter.store.clock().become_leader();
         } else if metrics.state != ServerState::Leader
             && metrics.current_leader.is_some_and(|leader| leader != metrics.id)
         {
-            self.store.clock().follow(self.store.read(|state| state.now));
+            self.voter.store.clock().follow(self.voter.store.read(|state| state.now));
         }
     }
 
@@ -127,12 +129,12 @@ impl Supervisor {
 
     async fn compact(&self, metrics: &Metrics, loop_state: &mut SupervisorState) {
         if self.snapshot_is_due(metrics, loop_state) {
-            match self.space.check(DiskPriority::Adds) {
+            match self.voter.space.check(DiskPriority::Adds) {
                 Ok(()) => {
                     loop_state.snapshot_requested = metrics.last_applied;
                     loop_state.bytes_before = self.appended_bytes.load(Ordering::Relaxed);
                     // This only fails if raft has stopped, which the loop notices next.
-                    let _ = self.raft.trigger().snapshot().await;
+                    let _ = self.voter.raft.trigger().snapshot().await;
                 }
                 Err(error) => {
                     // Retry on a later entry. A snapshot can wait, whereas a failed snapshot stops
@@ -146,7 +148,7 @@ impl Supervisor {
         }
         if let Some(upto) = self.snapshots.purgeable().filter(|u| loop_state.purged != Some(*u)) {
             loop_state.purged = Some(upto);
-            let _ = self.raft.trigger().purge_log(upto).await;
+            let _ = self.voter.raft.trigger().purge_log(upto).await;
         }
     }
 
@@ -164,9 +166,27 @@ impl Supervisor {
 }
 
 impl SupervisorState {
-    fn leadership(&mut self, metrics: &Metrics) -> Leadership {
+    /// `highest` is ahead of the metrics while openraft waits for the disk.
+    fn leadership(
+        &mut self,
+        metrics: &Metrics,
+        highest: Option<Vote>,
+        suspended: Option<Vote>,
+    ) -> Leadership {
+        let node =
+            |id: RaftId| Some(metrics.membership_config.membership().get_node(&id)?.id.clone());
+        if let Some(vote) = highest.filter(|vote| *vote > metrics.vote) {
+            let leader =
+                Some(vote.leader_id.node_id).filter(|id| vote.committed && *id != metrics.id);
+            return Leadership {
+                term: vote.leader_id.term,
+                leader: leader.and_then(node),
+                is_leader: false,
+            };
+        }
         let term = metrics.current_term;
-        if has_lost_quorum(metrics) {
+        let has_other_voters = metrics.membership_config.voter_ids().any(|id| id != metrics.id);
+        if suspended == Some(metrics.vote) && has_other_voters {
             return Leadership { term, leader: None, is_leader: false };
         }
         let is_leader = if metrics.state == ServerState::Leader {
@@ -180,21 +200,6 @@ impl SupervisorState {
             self.own_term = None;
             false
         };
-        let leader = metrics.current_leader.and_then(|id| {
-            metrics
-                .membership_config
-                .nodes()
-                .find(|(n, _)| **n == id)
-                .map(|(_, peer)| peer.id.clone())
-        });
-        Leadership { term, leader, is_leader }
+        Leadership { term, leader: metrics.current_leader.and_then(node), is_leader }
     }
-}
-
-/// Returns whether Raft still reports this master as the leader although it has lost contact with a
-/// quorum.
-fn has_lost_quorum(metrics: &Metrics) -> bool {
-    let quorum_timed_out = metrics.millis_since_quorum_ack.is_some_and(|ms| ms > QUORUM_TIMEOUT_MS);
-    let has_other_voters = metrics.membership_config.voter_ids().any(|voter| voter != metrics.id);
-    metrics.state == ServerState::Leader && quorum_timed_out && has_other_voters
 }

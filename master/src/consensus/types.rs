@@ -27,6 +27,7 @@ openraft::declare_raft_types!(
         NodeId = RaftId,
         Node = Peer,
         SnapshotData = super::blocking::SnapshotFile,
+        AsyncRuntime = super::raft_config::LongTimeoutRuntime,
 );
 
 pub(super) type Raft = openraft::Raft<TypeConfig>;

@@ -1,51 +1,14 @@
 //! Leases for tasks that must not run twice. A lease is granted only after this master has
 //! confirmed its leadership, and the confirmation must start after the request.
 //!
-//! This module enforces that order and shares confirmations between requests. `core::lease`
-//! explains how long a lease lasts, and why it is safe to replace a task after it expires.
+//! `core::lease` explains how long a lease lasts, and why it is safe to replace a task after it
+//! expires.
 
 use super::{Dispatcher, Outbound};
-use crate::proof::LeadershipProof;
 use bramble_core::lease::LEASE_MS;
 use bramble_core::model::AgentId;
 use bramble_protocol::message::ToAgent;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::{Mutex, mpsc};
-
-/// Confirms leadership on behalf of all agents. Requests that arrive during a confirmation share
-/// the next confirmation.
-pub(super) struct Prover {
-    proof: Arc<dyn LeadershipProof>,
-    started: AtomicU64,
-    last: Mutex<ProofResult>,
-}
-
-#[derive(Clone, Copy, Default)]
-struct ProofResult {
-    number: u64,
-    is_leader: bool,
-}
-
-impl Prover {
-    pub(super) fn new(proof: Arc<dyn LeadershipProof>) -> Self {
-        Self { proof, started: AtomicU64::new(0), last: Mutex::default() }
-    }
-
-    /// Returns whether this master is the leader, according to a confirmation that started after
-    /// this call.
-    pub(super) async fn prove(&self) -> bool {
-        let requested_at = self.started.load(Ordering::SeqCst);
-        let mut last = self.last.lock().await;
-        if last.number > requested_at {
-            return last.is_leader;
-        }
-        let number = self.started.fetch_add(1, Ordering::SeqCst) + 1;
-        let is_leader = self.proof.prove().await;
-        *last = ProofResult { number, is_leader };
-        is_leader
-    }
-}
+use tokio::sync::mpsc;
 
 /// Handles one agent's lease requests until its session ends.
 pub(super) async fn grant(
@@ -59,7 +22,7 @@ pub(super) async fn grant(
         // first.
         let is_reachable =
             || dispatcher.store.read(|state| !state.unreachable_since.contains_key(agent_id));
-        if dispatcher.prover.prove().await && is_reachable() {
+        if dispatcher.gate.read_barrier().await.is_ok() && is_reachable() {
             let lease = Outbound::Frame(ToAgent::Lease { requested_ms, ttl_ms: LEASE_MS }.into());
             if outbox.send(lease).await.is_err() {
                 return;
@@ -76,7 +39,7 @@ mod tests {
     use super::*;
     use crate::consensus::Leadership;
     use crate::offers::OfferBook;
-    use crate::proof::ProofFuture;
+    use crate::proof::{ReadError, ReadFuture, ReadGate};
     use crate::propose::{Propose, ProposeFuture};
     use crate::store::Store;
     use crate::vault::Vault;
@@ -84,14 +47,14 @@ mod tests {
     use bramble_core::model::{State, Time};
     use bramble_net::NodeKey;
     use futures_util::FutureExt;
-    use std::sync::atomic::AtomicUsize;
-    use tokio::sync::{Semaphore, watch};
+    use std::sync::Arc;
+    use tokio::sync::watch;
 
     struct FixedProof(bool);
 
-    impl LeadershipProof for FixedProof {
-        fn prove(&self) -> ProofFuture<'_> {
-            Box::pin(async { self.0 })
+    impl ReadGate for FixedProof {
+        fn read_barrier(&self) -> ReadFuture<'_> {
+            Box::pin(async { self.0.then_some(()).ok_or(ReadError::NoQuorum) })
         }
     }
 
@@ -141,46 +104,5 @@ mod tests {
             };
             assert_eq!(lease, granted.then_some((7, LEASE_MS)), "{is_leader} {is_unreachable}");
         }
-    }
-
-    struct CountingProof {
-        proofs: AtomicUsize,
-        gate: Semaphore,
-    }
-
-    impl LeadershipProof for CountingProof {
-        fn prove(&self) -> ProofFuture<'_> {
-            Box::pin(async {
-                self.proofs.fetch_add(1, Ordering::SeqCst);
-                self.gate.acquire().await.expect("open").forget();
-                true
-            })
-        }
-    }
-
-    #[tokio::test]
-    async fn a_proof_only_covers_earlier_requests() {
-        let counter =
-            Arc::new(CountingProof { proofs: AtomicUsize::new(0), gate: Semaphore::new(0) });
-        let prover = Arc::new(Prover::new(counter.clone()));
-        let request_proof = || {
-            let prover = prover.clone();
-            tokio::spawn(async move { prover.prove().await })
-        };
-        let first = request_proof();
-        while counter.proofs.load(Ordering::SeqCst) < 1 {
-            tokio::task::yield_now().await;
-        }
-        // These requests arrive during the first confirmation, so its result is not valid for them.
-        let others: Vec<_> = (0..10).map(|_| request_proof()).collect();
-        for _ in 0..100 {
-            tokio::task::yield_now().await;
-        }
-        counter.gate.add_permits(2);
-        assert!(first.await.expect("the task completes"));
-        for other in others {
-            assert!(other.await.expect("the task completes"));
-        }
-        assert_eq!(counter.proofs.load(Ordering::SeqCst), 2);
     }
 }

@@ -28,7 +28,7 @@ use crate::consensus::Leadership;
 use crate::holders::ImageLocations;
 use crate::membership::authority::Authority;
 use crate::offers::OfferBook;
-use crate::proof::LeadershipProof;
+use crate::proof::ReadGate;
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use crate::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
@@ -41,7 +41,6 @@ use bramble_protocol::message::{StreamRequest, ToAgent};
 pub use certificates::{Certificates, Origin, ServedCertificate};
 use changes::ClusterFacts;
 use gateways::Gateways;
-use lease::Prover;
 use services::ServiceFeed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -100,7 +99,7 @@ pub struct Dispatcher {
     /// Images that could not be copied to a second node, with the reason.
     single_copies: Mutex<Vec<(String, String)>>,
     vault: Arc<Vault>,
-    prover: Prover,
+    gate: Arc<dyn ReadGate>,
     services: ServiceFeed,
     certificates: Certificates,
     gateways: Gateways,
@@ -150,7 +149,7 @@ impl Dispatcher {
         propose: Arc<dyn Propose>,
         offers: Arc<OfferBook>,
         vault: Arc<Vault>,
-        proof: Arc<dyn LeadershipProof>,
+        gate: Arc<dyn ReadGate>,
         leadership: watch::Receiver<Leadership>,
         directory: Arc<Directory>,
     ) -> Self {
@@ -162,7 +161,7 @@ impl Dispatcher {
             single_copies: Mutex::default(),
             holders: ImageLocations::default(),
             vault,
-            prover: Prover::new(proof),
+            gate,
             services: ServiceFeed::default(),
             certificates: Certificates::default(),
             gateways: Gateways::default(),

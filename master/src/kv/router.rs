@@ -5,7 +5,7 @@ use super::replica::{Replica, outcome_unknown};
 use crate::masters::LeaderRoute;
 use bramble_core::command::{KeyError, KeyErrorKind};
 use bramble_core::model::{NodeId, SpaceId};
-use bramble_net::{Alpn, Links};
+use bramble_net::{Alpn, Links, wait_for_silence};
 use bramble_protocol::kv::{KvQuery, KvRequest, KvResponse, KvResult};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,9 +18,10 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a watch looks for another master after it has lost its own.
 const WATCH_RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time for a master to respond. A write needs room for the slow syncs of an SD card.
+/// Time for a master to respond. A write waits for slow disks, but fails sooner if its master is
+/// silent or loses leadership.
 const READ_TIMEOUT: Duration = Duration::from_millis(1500);
-const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Time for a former leader to respond to a request in flight.
 const LOST_LEADER_GRACE: Duration = Duration::from_millis(250);
@@ -129,7 +130,7 @@ impl Router {
             return timeout(limit, replica.execute(request)).await.or(Err(Failure::NoResponse));
         };
         let link = timeout(CONNECT_TIMEOUT, self.links.get_or_connect(master, Alpn::Kv)).await;
-        link.ok().and_then(Result::ok).ok_or(Failure::NotExecuted)?;
+        let link = link.ok().and_then(Result::ok).ok_or(Failure::NotExecuted)?;
         let replaced = async {
             drop(self.route.clone().wait_for(|route| !route.routes_to(master)).await);
             sleep(LOST_LEADER_GRACE).await;
@@ -140,6 +141,7 @@ impl Router {
                 response.ok().and_then(Result::ok).ok_or(Failure::NoResponse)
             }
             () = replaced => Err(Failure::NoResponse),
+            () = wait_for_silence(&link), if limit == WRITE_TIMEOUT => Err(Failure::NoResponse),
         }
     }
 

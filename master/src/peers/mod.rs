@@ -95,6 +95,7 @@ impl PeerLink for Peers {
                 RaftRequest::Snapshot(_) => "snapshot",
                 RaftRequest::PreVote(_) => "pre-vote",
                 RaftRequest::Readmit(_) => "readmission",
+                RaftRequest::CheckDisk => "disk check",
             };
             match self.request(peer, &PeerRequest::Raft(request)).await {
                 Ok(PeerReply::Raft(reply)) => Ok::<RaftReply, _>(reply),

@@ -6,7 +6,7 @@ use super::super::types::Vote;
 use bramble_protocol::codec;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -18,6 +18,7 @@ pub struct FakeDisk {
     content: Mutex<Content>,
     votes_unsynced: bool,
     full: AtomicBool,
+    pub(in super::super) syncing: tokio::sync::Mutex<()>,
     sync_time: Box<dyn Fn() -> Duration + Send + Sync>,
 }
 
@@ -40,8 +41,8 @@ impl FakeDisk {
         sync_time: impl Fn() -> Duration + Send + Sync + 'static,
         votes_unsynced: bool,
     ) -> Self {
-        let (content, full) = Default::default();
-        Self { content, votes_unsynced, full, sync_time: Box::new(sync_time) }
+        let (content, full, syncing) = Default::default();
+        Self { content, votes_unsynced, full, syncing, sync_time: Box::new(sync_time) }
     }
 
     fn content(&self) -> MutexGuard<'_, Content> {
@@ -68,23 +69,17 @@ impl FakeDisk {
         range.map(|(k, v)| (k.clone(), v.clone())).collect::<Vec<_>>().into_iter()
     }
 
-    /// Calls `done` once all earlier writes are durable.
-    pub(in super::super) fn sync_then(self: &Arc<Self>, done: Box<dyn FnOnce() + Send>) {
+    /// Returns once all earlier writes are durable.
+    pub(in super::super) async fn sync(&self) {
         let upto = {
             let content = self.content();
             if self.votes_unsynced && content.unsynced.iter().all(is_vote) {
-                drop(content);
-                return done();
+                return;
             }
             content.synced + content.unsynced.len()
         };
-        let disk = self.clone();
-        let pause = (self.sync_time)();
-        tokio::spawn(async move {
-            tokio::time::sleep(pause).await;
-            disk.content().sync(upto);
-            done();
-        });
+        tokio::time::sleep((self.sync_time)()).await;
+        self.content().sync(upto);
     }
 
     /// Returns the term and the candidate's Raft id of the stored vote, whether or not it is

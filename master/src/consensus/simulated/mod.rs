@@ -1,4 +1,4 @@
-//! Replaces a voter's sled store, threads and randomness in the simulation. The voter itself is
+//! Replaces a voter's sled store and threads in the simulation. The voter itself is
 //! unchanged: the same log store, snapshots and supervisor run on top.
 //!
 //! Fakes are registered per thread and looked up by directory, so the simulation opens a voter with
@@ -15,7 +15,6 @@ use crate::store::Store;
 use bramble_core::command::{Entry, Rejection};
 use bramble_core::event::Event;
 use bramble_core::model::State;
-use rand::Rng;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -42,16 +41,6 @@ pub(super) fn is_full(dir: &Path) -> bool {
 /// Returns whether this thread runs a simulation, in which case no work may run on other threads.
 pub(super) fn is_active() -> bool {
     FAKE_DISKS.with_borrow(|disks| !disks.is_empty())
-}
-
-/// Picks the election timeout and returns it as a range of width one, because openraft's own random
-/// number generator cannot be seeded.
-pub(super) fn fixed_election_timeout(min: u64, max: u64) -> (u64, u64) {
-    if !is_active() || max - min < 2 {
-        return (min, max);
-    }
-    let timeout = rand::rng().random_range(min..max);
-    (timeout, timeout + 1)
 }
 
 /// The function that applies an entry: `core::state_machine::apply`, or a variant with an injected

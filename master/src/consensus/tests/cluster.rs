@@ -1,7 +1,7 @@
 //! Tests with three voters and an in-memory transport that encodes every message.
 
 use super::*;
-use crate::proof::LeadershipProof;
+use crate::proof::{ReadError, ReadGate};
 use crate::raft_members::Membership;
 use bramble_core::autopilot::{MembershipChange, RaftRole};
 use bramble_protocol::codec;
@@ -52,7 +52,6 @@ struct Voter {
 
 async fn start(mesh: &Arc<Mesh>, dir: &Path, n: u64) -> Voter {
     let mut config = config(&dir.join(n.to_string()), n);
-    config.profile = Some(Profile::Fast);
     config.snapshot_every = 20;
     let link = MeshLink { mesh: mesh.clone(), from: node_id(n) };
     let (consensus, store) =
@@ -160,19 +159,41 @@ async fn elections_do_not_pile_up_while_a_voter_waits_for_its_disk() {
     mesh.set(1, None);
     let before = term(&stalled).await.max(term(&healthy).await);
 
-    let (resume, resumed) = std::sync::mpsc::channel::<()>();
-    stalled.external_request(move |_| {
-        let _ = tokio::task::block_in_place(|| resumed.recv());
-    });
+    let pause = b.consensus.disk().pause.clone().write_owned().await;
     tokio::time::sleep(STALL).await;
     let healthy_term = term(&healthy).await;
     // This request is the last in the queue, so it sees the effect of all others.
-    let (stalled_term, ()) = tokio::join!(biased; term(&stalled), async { drop(resume) });
+    let (stalled_term, ()) = tokio::join!(biased; term(&stalled), async { drop(pause) });
     // Each voter may have had one election under way.
     assert!(healthy_term.max(stalled_term) <= before + 2, "{before} {healthy_term} {stalled_term}");
 
     commit(&[&b, &c], put("after", 1)).await;
     for voter in [a, b, c] {
+        voter.consensus.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_are_confirmed_while_every_disk_is_paused() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mesh = Arc::new(Mesh::default());
+    let voters = three_voters(&mesh, dir.path()).await;
+    let last = commit(&voters.each_ref(), put("before", 1)).await;
+    let mut pauses = Vec::new();
+    for voter in &voters {
+        wait_for_index(voter, last).await;
+        pauses.push(voter.consensus.disk().pause.clone().write_owned().await);
+    }
+    let leader = voters.iter().find(|it| it.consensus.is_leader()).expect("a leader");
+    let write = propose(&leader.consensus, put("during", 1));
+    let read = async {
+        leader.consensus.disk().wait_until_writing_for(Duration::from_millis(1)).await;
+        assert_eq!(leader.consensus.read_barrier().await, Ok(()));
+        assert_eq!(names(&leader.store), ["before"], "nothing is visible before it is durable");
+        drop(pauses);
+    };
+    tokio::join!(write, read).0.expect("the write waits, and then succeeds");
+    for voter in voters {
         voter.consensus.shutdown().await;
     }
 }
@@ -196,9 +217,10 @@ async fn a_leader_without_its_quorum_commits_nothing() {
 
     let (leader, follower, n) = if a.consensus.is_leader() { (&a, &b, 2) } else { (&b, &a, 1) };
     // To grant leases, a master must confirm its leadership with a quorum.
-    assert!(leader.consensus.prove().await && !follower.consensus.prove().await);
+    assert_eq!(leader.consensus.read_barrier().await, Ok(()));
+    assert_eq!(follower.consensus.read_barrier().await, Err(ReadError::NotLeader));
     mesh.set(n, None);
-    assert!(!leader.consensus.prove().await, "no quorum confirms the leader");
+    assert_eq!(leader.consensus.read_barrier().await, Err(ReadError::NoQuorum));
     let error = propose(&leader.consensus, put("alone", 1)).await.expect_err("no quorum");
     let is_expected = matches!(error, ProposeError::Unavailable(_) | ProposeError::NotLeader);
     assert!(is_expected, "{error}");

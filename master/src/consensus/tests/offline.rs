@@ -58,8 +58,7 @@ async fn stopped_three_master_cluster(dir: &Path) -> u64 {
     let mesh = Arc::new(Mesh::default());
     let mut voters = Vec::new();
     for n in [1, 2, 3] {
-        let mut config = config(&dir.join(n.to_string()), n);
-        config.profile = Some(Profile::Fast);
+        let config = config(&dir.join(n.to_string()), n);
         let link = MeshLink { mesh: mesh.clone(), from: node_id(n) };
         let voter = open_voter(config, Arc::new(link)).await.0;
         mesh.set(n, Some(voter.clone()));
@@ -134,7 +133,6 @@ async fn others_can_join_a_survivor() {
     let mesh = Arc::new(Mesh::default());
     let mut config = config(&dir.path().join("1"), 1);
     recover(&config, Time(0)).await.expect("recovers");
-    config.profile = Some(Profile::Fast);
     let link = Arc::new(MeshLink { mesh: mesh.clone(), from: node_id(1) });
     let (survivor, _store) = open_voter(config.clone(), link).await;
     mesh.set(1, Some(survivor.clone()));

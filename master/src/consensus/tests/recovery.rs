@@ -179,3 +179,29 @@ async fn a_log_whose_beginning_is_lost_is_refused() {
     let error = opened.err().expect("refused");
     assert!(matches!(error, ConsensusError::SnapshotMissing { snapshot: None, .. }), "{error}");
 }
+
+#[tokio::test]
+async fn the_log_is_purged_only_once_a_received_snapshot_is_on_disk() {
+    use openraft::storage::RaftLogStorage;
+    for is_stored in [true, false] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let stores = stores::open(&config(dir.path(), 1), APPLY).expect("opens");
+        let snapshots = stores.snapshots.clone();
+        let mut log = log_store::LogStore::for_raft(stores.disk.clone(), Arc::default(), snapshots);
+        let last = openraft::LogId::new(openraft::CommittedLeaderId::new(1, 2), 100);
+        let contents =
+            snapshot::Contents { last_applied: Some(last), ..stores.state_machine.contents() };
+        let installation = stores.snapshots.begin_installation();
+        let mut purge = Box::pin(log.purge(last));
+        assert!(futures_util::poll!(&mut purge).is_pending() && !stores.disk.is_writing());
+        if is_stored {
+            let bytes = contents.encode().expect("encodes");
+            stores.snapshots.write(&contents.meta(), &bytes).expect("writes");
+            installation.finish();
+        } else {
+            drop(installation);
+        }
+        assert_eq!(purge.await.is_ok(), is_stored);
+        assert_eq!(stores.disk.watermark().purged, is_stored.then_some(last));
+    }
+}
