@@ -55,8 +55,6 @@ pub(crate) enum Event {
     Acknowledged(Vec<StatusKey>),
     /// A session with a leader began or ended.
     LeaderConnected(bool),
-    /// The lease deadline, until which tasks that need a lease may run.
-    Lease(u64),
     Task(TaskId, TaskEvent),
     /// A request for the list of all tasks.
     ListTasks(oneshot::Sender<Vec<LocalTask>>),

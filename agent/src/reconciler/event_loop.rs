@@ -98,6 +98,7 @@ impl<P: Driver> Reconciler<P> {
             allocated: allocated_rx,
             task_states: Arc::clone(&reconciler.task_states),
             removed,
+            lease: reconciler.connectivity.lease.clone(),
         };
         (reconciler, handle)
     }
@@ -144,7 +145,6 @@ impl<P: Driver> Reconciler<P> {
                 self.persist(acknowledged.into_iter().map(Change::RemoveStatus).collect());
             }
             Event::LeaderConnected(connected) => self.set_connected(connected),
-            Event::Lease(until_ms) => self.renew(until_ms),
             Event::Task(id, task_event) => self.handle_task_event(&id, task_event),
             // The caller may have stopped waiting.
             Event::ListTasks(reply) => drop(reply.send(self.local_tasks())),

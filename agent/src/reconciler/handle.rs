@@ -121,6 +121,8 @@ pub struct ReconcilerHandle {
     pub task_states: Arc<TaskStates>,
     /// Released volumes whose data has been removed.
     pub removed: watch::Receiver<BTreeSet<VolumeId>>,
+    /// The lease deadline. It bypasses the reconciler, which may be waiting for the disk.
+    pub(super) lease: watch::Sender<u64>,
 }
 
 impl ReconcilerHandle {
@@ -150,10 +152,16 @@ impl ReconcilerHandle {
         let _ = self.events.send(Event::LeaderConnected(connected)).await;
     }
 
-    /// Extends the lease to `until_ms` (CLOCK_BOOTTIME).
-    pub async fn renew(&self, until_ms: u64) {
-        // If the reconciler has stopped, executors keep their current deadline.
-        let _ = self.events.send(Event::Lease(until_ms)).await;
+    /// Extends the lease to `until_ms` (CLOCK_BOOTTIME). Never shortens it.
+    pub fn renew(&self, until_ms: u64) {
+        self.lease.send_if_modified(|current| {
+            std::mem::replace(current, until_ms.max(*current)) < until_ms
+        });
+    }
+
+    /// Returns whether the lease has not expired yet.
+    pub fn has_lease(&self) -> bool {
+        *self.lease.borrow() > crate::clock::uptime_ms()
     }
 
     /// Sets the complete list of volumes that the cluster has released.

@@ -23,6 +23,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 /// Maximum wait for the handshake response. The leader first commits the agent's record, possibly
 /// to a slow SD card.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of messages read ahead while an earlier message waits for the disk.
+const MESSAGES_AHEAD_MAX: usize = 256;
 /// Interval between scans for offered ports that other processes are using.
 const PORT_SCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// Capacity of the resync request queue. One pending request is enough.
@@ -98,22 +100,53 @@ pub(super) async fn exchange_messages(
     let (resync, resyncs) = mpsc::channel(RESYNCS_MAX);
     let (volumes_assigned, is_assigned) = watch::channel(false);
     let volume_reporter = VolumeReporter::new(context.volumes.map(Volumes::reports), is_assigned);
+    let (ahead, messages) = mpsc::channel(MESSAGES_AHEAD_MAX);
+    // Messages that are unhandled when the stream closes are sent again in the next session.
     tokio::select! {
-        result = receive_loop(context, receive, resync, volumes_assigned) => result,
+        biased;
+        result = receive_loop(context, messages, resync, volumes_assigned) => result,
+        result = read_ahead(context, receive, ahead) => result,
         result = send_loop(agent, context, send, resyncs, volume_reporter) => result,
     }
 }
 
-/// Handles the leader's messages.
-async fn receive_loop(
+/// Reads the leader's messages, and handles those at once that must not wait for the disk.
+async fn read_ahead(
     context: MessageContext<'_>,
     mut receive: impl AsyncRead + Unpin,
+    ahead: mpsc::Sender<Box<ToAgent>>,
+) -> Result<(), SessionError> {
+    while let Some(message) = read_chunked::<Box<ToAgent>>(&mut receive).await? {
+        match *message {
+            // After a lease has expired, its tasks may have been replaced. A new lease must then
+            // wait for the assignments that remove them, or a task that is still staging would start.
+            ToAgent::Lease { requested_ms, ttl_ms } if context.reconciling.has_lease() => {
+                context.reconciling.renew(lease_deadline(requested_ms, ttl_ms));
+            }
+            ToAgent::Holders { request_id, holders } => context.images.respond(request_id, holders),
+            _ => ahead.send(message).await.map_err(|_| SessionError::Ended)?,
+        }
+    }
+    // Let the last messages be handled, unless they wait for the disk.
+    tokio::task::yield_now().await;
+    Err(SessionError::Ended)
+}
+
+/// A lease cannot start in the future or last longer than one full lease period.
+fn lease_deadline(requested_ms: u64, ttl_ms: u64) -> u64 {
+    requested_ms.min(uptime_ms()).saturating_add(ttl_ms.min(LEASE_MS))
+}
+
+/// Handles the leader's messages in order.
+async fn receive_loop(
+    context: MessageContext<'_>,
+    mut messages: mpsc::Receiver<Box<ToAgent>>,
     resync: mpsc::Sender<()>,
     volumes_assigned: watch::Sender<bool>,
 ) -> Result<(), SessionError> {
     let MessageContext { reconciling, directory, images, endpoint, gateway, .. } = context;
-    while let Some(message) = read_chunked(&mut receive).await? {
-        match message {
+    while let Some(message) = messages.recv().await {
+        match *message {
             ToAgent::Welcome | ToAgent::NotLeading { .. } => {
                 return Err(SessionError::UnexpectedMessage);
             }
@@ -147,9 +180,7 @@ async fn receive_loop(
             }
             ToAgent::Acknowledge(keys) => reconciling.acknowledge(keys).await,
             ToAgent::Lease { requested_ms, ttl_ms } => {
-                // A lease cannot start in the future or last longer than one full lease period.
-                let until_ms = requested_ms.min(uptime_ms()).saturating_add(ttl_ms.min(LEASE_MS));
-                reconciling.renew(until_ms).await;
+                reconciling.renew(lease_deadline(requested_ms, ttl_ms));
             }
             ToAgent::RemoveVolumes(ids) => {
                 reconciling.release_volumes(ids.into_iter().collect()).await

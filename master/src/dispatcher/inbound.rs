@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 /// Maximum number of frames read ahead while earlier frames are being committed. Their statuses
 /// share one commit, because a commit per frame would fall behind when hundreds of tasks start or
 /// exit.
-const FRAMES_AHEAD_MAX: usize = 64;
+const FRAMES_AHEAD_MAX: usize = 256;
 
 /// Reads the agent's frames until the agent closes the stream.
 pub(super) async fn listen(
@@ -24,21 +24,34 @@ pub(super) async fn listen(
     lease_requests: mpsc::Sender<u64>,
 ) -> Result<(), DispatchError> {
     let (ahead, frames) = mpsc::channel(FRAMES_AHEAD_MAX);
-    let processing = process_frames(dispatcher, peer, frames, outbox, lease_requests);
+    let processing = process_frames(dispatcher, peer, frames, &outbox, &lease_requests);
     tokio::pin!(processing);
     tokio::select! {
         result = &mut processing => return result,
-        read = read_ahead(receive, ahead) => read?,
+        read = read_ahead(dispatcher, peer, receive, ahead, (&outbox, &lease_requests)) => read?,
     }
     processing.await
 }
 
+/// Handles the frames at once that must not wait for a commit, and queues the others.
 async fn read_ahead(
+    dispatcher: &Dispatcher,
+    peer: (&AgentId, Option<&Gateway<'_>>),
     mut receive: impl AsyncRead + Unpin,
     ahead: mpsc::Sender<Box<ToMaster>>,
+    (outbox, lease_requests): (&mpsc::Sender<Outbound>, &mpsc::Sender<u64>),
 ) -> Result<(), DispatchError> {
-    while let Some(message) = frame::read_frame(&mut receive).await? {
-        if ahead.send(message).await.is_err() {
+    while let Some(frame) = frame::read_frame::<Box<ToMaster>>(&mut receive).await? {
+        let is_open = match *frame {
+            ToMaster::Renew { .. } | ToMaster::Images(_) | ToMaster::FindHolders { .. } => {
+                match Box::pin(handle_frame(dispatcher, peer, *frame, lease_requests)).await? {
+                    Some(reply) => outbox.send(reply).await.is_ok(),
+                    None => true,
+                }
+            }
+            _ => ahead.send(frame).await.is_ok(),
+        };
+        if !is_open {
             break;
         }
     }
@@ -49,13 +62,13 @@ async fn process_frames(
     dispatcher: &Dispatcher,
     peer: (&AgentId, Option<&Gateway<'_>>),
     mut frames: mpsc::Receiver<Box<ToMaster>>,
-    outbox: mpsc::Sender<Outbound>,
-    lease_requests: mpsc::Sender<u64>,
+    outbox: &mpsc::Sender<Outbound>,
+    lease_requests: &mpsc::Sender<u64>,
 ) -> Result<(), DispatchError> {
     let mut batch = Vec::new();
     while frames.recv_many(&mut batch, FRAMES_AHEAD_MAX).await > 0 {
         for frame in merged(batch.drain(..).map(|frame| *frame)) {
-            if let Some(reply) = handle_frame(dispatcher, peer, frame, &lease_requests).await?
+            if let Some(reply) = handle_frame(dispatcher, peer, frame, lease_requests).await?
                 && outbox.send(reply).await.is_err()
             {
                 return Ok(());

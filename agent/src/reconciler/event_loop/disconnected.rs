@@ -54,15 +54,6 @@ impl<P: Driver> Reconciler<P> {
         }
     }
 
-    /// Extends the lease to `until_ms`. Never shortens it.
-    pub(super) fn renew(&self, until_ms: u64) {
-        self.connectivity.lease.send_if_modified(|current| {
-            let extended = *current < until_ms;
-            *current = until_ms.max(*current);
-            extended
-        });
-    }
-
     /// Updates the local restart backoff of a task that has just exited.
     pub(super) fn update_backoff(&mut self, id: &TaskId) {
         let (Some(task), Some(record)) =

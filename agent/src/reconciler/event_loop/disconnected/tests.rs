@@ -218,11 +218,11 @@ async fn a_leased_task_runs_only_with_a_valid_lease() {
     assert!(agent.handle.allocated.borrow().leased);
     agent.until_state("b", TaskState::Running).await;
     // A lease that is about to expire does not count.
-    agent.handle.renew(uptime_ms() + 1).await;
+    agent.handle.renew(uptime_ms() + 1);
     agent.settle().await;
     assert_eq!(count(&host, "create a"), 0);
     let until = uptime_ms() + 3_600_000;
-    agent.handle.renew(until).await;
+    agent.handle.renew(until);
     agent.until_state("a", TaskState::Running).await;
     let leased = |until: u64| {
         let host = Arc::clone(&host);
@@ -232,8 +232,8 @@ async fn a_leased_task_runs_only_with_a_valid_lease() {
         }
     };
     leased(until).await;
-    agent.handle.renew(until + 5).await;
-    agent.handle.renew(until).await;
+    agent.handle.renew(until + 5);
+    agent.handle.renew(until);
     leased(until + 5).await;
     assert!(!host.with(|state| state.leases.contains_key(&TaskId::new("b"))));
 
