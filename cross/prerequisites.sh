@@ -118,6 +118,7 @@ test-full)
     need npm npm "installs a third-party client for the tests"
     need_pip "installs a third-party client for the tests"
     need chromium chromium "a browser for the web UI tests"
+    need qemu-storage-daemon qemu-system-common "emulates a slow SD card"
     need buildah buildah "builds the image of a Compose service"
     need sqlite3 sqlite3 "a database that writes to a replicated volume"
     need pg_ctlcluster postgresql "a database that writes to a replicated volume"

@@ -31,6 +31,7 @@ mod scaling;
 mod service_faults;
 mod services;
 mod setup;
+mod slow_hardware;
 mod stateful;
 mod traffic;
 mod upgrade;

@@ -5,6 +5,7 @@
 mod capture;
 mod register;
 mod router;
+mod sd_card;
 mod switch;
 
 use crate::{Node, NodeBuilder, require_programs};
@@ -12,6 +13,7 @@ pub use capture::Capture;
 use nix::sys::signal::Signal;
 pub use register::{Clients, INITIAL, Register};
 use router::Router;
+pub use sd_card::SdCard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use switch::Switch;
@@ -65,6 +67,12 @@ impl Host {
     pub fn behind_router(mut self) -> Self {
         self.has_router = true;
         self.arg("--join").arg(&format!("{}:7443", address(0, 0)))
+    }
+
+    /// Puts the host's data directory on a card, which must outlive the lab.
+    pub fn on_card(mut self, card: &SdCard) -> Self {
+        self.builder = self.builder.data_dir(&card.mount_point().join("data"));
+        self
     }
 
     /// Adds a NAT interface as the first interface. It has the same address on every such host.
