@@ -1,8 +1,9 @@
-//! Local resources of a node: durable files, encryption at rest, the safeguards around sled stores,
-//! heap trimming, and timers that tests can shorten.
+//! Local resources of a node: durable files, paced writes, encryption at rest, the safeguards around
+//! sled stores, heap trimming, and timers that tests can shorten.
 
 mod durable;
 mod memory;
+mod pacer;
 mod prepare_store;
 mod reserve;
 mod seal;
@@ -14,6 +15,7 @@ mod watermark;
 
 pub use durable::{DurableError, write_private};
 pub use memory::trim_memory;
+pub use pacer::Pacer;
 pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, set_aside};
 pub use reserve::Reserve;
 pub use seal::{SealError, SealingKey};

@@ -4,6 +4,7 @@
 //! under `files` when complete, so partial files are never visible. Artifacts are local to this
 //! node and are not replicated to other masters.
 
+use bramble_host::Pacer;
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
@@ -123,8 +124,14 @@ impl Artifacts {
         self.reserve(FILE_BYTES_MIN)?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let path = self.incoming.join(number.to_string());
-        let mut incoming =
-            Incoming { store: self.clone(), path, file: None, bytes: 0, committed: false };
+        let mut incoming = Incoming {
+            store: self.clone(),
+            path,
+            file: None,
+            bytes: 0,
+            committed: false,
+            pacer: Pacer::default(),
+        };
         let file = tokio::fs::File::create(&incoming.path).await;
         incoming.file = Some(file.map_err(io_error("create"))?);
         Ok(incoming)
@@ -214,6 +221,7 @@ pub struct Incoming {
     file: Option<tokio::fs::File>,
     bytes: u64,
     committed: bool,
+    pacer: Pacer,
 }
 
 impl Incoming {
@@ -229,7 +237,8 @@ impl Incoming {
         self.store.reserve(charged_bytes(after) - charged_bytes(self.bytes))?;
         self.bytes = after;
         let Some(file) = &mut self.file else { return Ok(()) };
-        file.write_all(chunk).await.map_err(io_error("write"))
+        file.write_all(chunk).await.map_err(io_error("write"))?;
+        self.pacer.wrote(chunk.len(), file.sync_data()).await.map_err(io_error("write"))
     }
 
     /// Stores the file as an artifact. Returns whether it replaced an existing artifact.

@@ -81,7 +81,7 @@ async fn copy(
     limit_bytes: u64,
     on_progress: impl Fn(u64),
 ) -> Result<(), HttpError> {
-    let mut bytes = 0;
+    let (mut bytes, mut pacer) = (0, bramble_host::Pacer::default());
     loop {
         let chunk = response
             .chunk()
@@ -94,6 +94,7 @@ async fn copy(
             return Err(HttpError::TooLarge);
         }
         file.write_all(&chunk).await.map_err(HttpError::Write)?;
+        pacer.wrote(chunk.len(), file.get_ref().sync_data()).await.map_err(HttpError::Write)?;
         if bytes / MIB > before {
             on_progress(bytes);
         }

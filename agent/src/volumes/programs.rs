@@ -1,6 +1,7 @@
 //! Runs GNU tar and btrfs-progs, and connects them to streams.
 
 use super::VolumeError;
+use bramble_host::Pacer;
 use bramble_net::{end_data, read_data, write_data};
 use bramble_protocol::volume::CHUNK_BYTES_MAX;
 use std::path::{Path, PathBuf};
@@ -121,17 +122,18 @@ impl Program {
         unless_stalled(end_data(send)).await
     }
 
-    /// Feeds chunks to the program. The program sees the end of its input only if the data is
-    /// complete; otherwise it is killed.
+    /// Feeds chunks to the program, which writes to `destination`. The program sees the end of its
+    /// input only if the data is complete; otherwise it is killed.
     pub async fn receive_input(
         mut self,
         receive: &mut (impl AsyncRead + Unpin),
+        destination: &Path,
     ) -> Result<(), VolumeError> {
         self.command.stdin(Stdio::piped());
         let end_bytes = self.end_bytes;
         let mut running = self.spawn()?;
         let mut stdin = running.child.stdin.take();
-        let fed = feed(receive, &mut stdin, &mut running).await;
+        let fed = feed(receive, &mut stdin, &mut running, destination).await;
         match fed {
             Ok(trailing_zeros) => {
                 drop(stdin);
@@ -152,8 +154,10 @@ async fn feed(
     receive: &mut (impl AsyncRead + Unpin),
     stdin: &mut Option<ChildStdin>,
     running: &mut Running,
+    destination: &Path,
 ) -> Result<usize, VolumeError> {
     let (mut buffer, mut trailing_zeros) = (Vec::new(), 0_usize);
+    let mut pacer = Pacer::default();
     while unless_stalled(read_data(receive, &mut buffer)).await? {
         let zeros = buffer.iter().rev().take_while(|byte| **byte == 0).count();
         trailing_zeros =
@@ -165,6 +169,7 @@ async fn feed(
             *stdin = None;
             running.wait().await?;
         }
+        pacer.wrote(buffer.len(), sync(destination)).await?;
     }
     Ok(trailing_zeros)
 }
@@ -196,7 +201,7 @@ pub(super) async fn copy_tree(
 ) -> Result<(), VolumeError> {
     let (mut send, mut receive) = tokio::io::duplex(CHUNK_BYTES_MAX);
     let sending = Program::archive(from)?.send_output(&mut send, progress);
-    tokio::try_join!(sending, Program::extract(to)?.receive_input(&mut receive)).map(drop)
+    tokio::try_join!(sending, Program::extract(to)?.receive_input(&mut receive, to)).map(drop)
 }
 
 /// Runs file system calls that may take long on a blocking thread.

@@ -87,7 +87,7 @@ async fn import(
 ) -> Result<Snapshot, VolumeError> {
     let (store, epoch) = (&volume.store, volume.owned_epoch()?);
     let directory = temporary.insert(store.create_temporary().await?);
-    Program::extract(directory)?.receive_input(receive).await?;
+    Program::extract(directory)?.receive_input(receive, directory).await?;
     sync(directory).await?;
     let _exclusive = volume.snapshot_lock.lock().await;
     let snapshot = store.new_snapshot(epoch, SnapshotKind::Imported);

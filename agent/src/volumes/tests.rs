@@ -53,7 +53,9 @@ async fn receive(
         end_data(&mut chunks).await.unwrap();
     }
     replica.begin_receive(snapshot).await?;
-    btrfs::receive(&replica.mount_point)?.receive_input(&mut &chunks[..]).await?;
+    btrfs::receive(&replica.mount_point)?
+        .receive_input(&mut &chunks[..], &replica.mount_point)
+        .await?;
     replica.finish_receive(snapshot).await
 }
 

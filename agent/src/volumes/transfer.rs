@@ -169,7 +169,7 @@ async fn store(
     match transfer {
         Transfer::Snapshot(snapshot) if store.is_btrfs() && snapshot.is_scheduled() => {
             store.begin_receive(&snapshot).await?;
-            btrfs::receive(&store.mount_point)?.receive_input(receive).await?;
+            btrfs::receive(&store.mount_point)?.receive_input(receive, &store.mount_point).await?;
             store.finish_receive(&snapshot).await?;
             // Snapshots are deleted only between transfers, which need them as parents.
             volume.prune().await
@@ -177,7 +177,7 @@ async fn store(
         Transfer::Directory if store.format().is_none() => {
             store.delete(&store.next()).await?;
             let directory = store.create_temporary().await?;
-            Program::extract(&directory)?.receive_input(receive).await?;
+            Program::extract(&directory)?.receive_input(receive, &directory).await?;
             sync(&directory).await?;
             rename(&directory, &store.next()).await
         }

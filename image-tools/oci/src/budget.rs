@@ -3,6 +3,7 @@
 //!
 //! A budget reads the free disk space once, when it is created, and then only counts bytes.
 
+use crate::writeback::Writeback;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -31,11 +32,14 @@ pub(crate) struct Budget {
     remaining: AtomicU64,
     limit: u64,
     dir: PathBuf,
+    /// Paces all writes of this load, pull or fetch.
+    pub writeback: Writeback,
 }
 
 impl Budget {
     pub(crate) fn new(limit: u64, dir: &Path) -> Budget {
-        Budget { remaining: AtomicU64::new(limit), limit, dir: dir.to_owned() }
+        let writeback = Writeback::default();
+        Budget { remaining: AtomicU64::new(limit), limit, dir: dir.to_owned(), writeback }
     }
 
     /// Creates a budget from the free space on the disk of `dir`, minus the reserve.

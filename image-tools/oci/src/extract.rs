@@ -10,6 +10,7 @@ use crate::decompress::decompressed_any;
 use crate::rootdir::{self, RootDir, clean};
 use crate::tarstream::{Entry, EntryKind, TarStream};
 use crate::unpack::{Purpose, UnpackError, Unpacker};
+use crate::writeback::Submitted;
 use rustix::fs::{CWD, Mode, OFlags};
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -29,6 +30,9 @@ const MODE_MASK: u32 = 0o777;
 const MODE_DIRECTORY_MIN: u32 = 0o700;
 /// Default mode for entries that specify no permissions.
 const MODE_DEFAULT: u32 = 0o644;
+
+/// A file is copied in parts of this size.
+const COPY_BYTES: u64 = 512 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExtractError {
@@ -139,12 +143,19 @@ pub fn place(
     }
     let mut from = open(file)?;
     let size = from.metadata().map_err(failed)?.len();
-    budget(dir)?.take(size)?;
+    let budget = budget(dir)?;
+    budget.take(size)?;
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let fd = rustix::fs::openat(&*parent, last, flags, Mode::RUSR | Mode::WUSR)
         .map_err(|error| failed(error.into()))?;
     let mut to = File::from(fd);
-    io::copy(&mut from, &mut to).map_err(failed)?;
+    let (mut submitted, mut length) = (Submitted::default(), 0);
+    while let count @ 1.. =
+        io::copy(&mut io::Read::take(&mut from, COPY_BYTES), &mut to).map_err(failed)?
+    {
+        length += count;
+        budget.writeback.finish(&to, &mut submitted, length);
+    }
     rustix::fs::fchmod(&to, Mode::from_raw_mode(mode)).map_err(|error| failed(error.into()))
 }
 

@@ -20,6 +20,7 @@ pub(crate) mod rootdir;
 mod store;
 pub(crate) mod tarstream;
 pub(crate) mod unpack;
+mod writeback;
 
 #[cfg(test)]
 mod testing;

@@ -8,6 +8,7 @@
 use super::budget::{Budget, BudgetError};
 use super::rootdir::{self, RootDir, clean, join};
 use super::tarstream::{Entry, EntryKind, TarError, TarStream};
+use super::writeback::Submitted;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -273,7 +274,7 @@ impl<'a> Unpacker<'a> {
             OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(parent, name, flags, Mode::RUSR | Mode::WUSR)
             .map_err(|error| applying("create a file for", entry)(error.into()))?;
-        let mut file = File::from(fd);
+        let (mut file, mut submitted, mut length) = (File::from(fd), Submitted::default(), 0);
         loop {
             let count = match tar.read(&mut self.buffer) {
                 Ok(count) => count,
@@ -284,7 +285,10 @@ impl<'a> Unpacker<'a> {
                 break;
             }
             file.write_all(&self.buffer[..count]).map_err(applying("write", entry))?;
+            length += count as u64;
+            self.budget.writeback.grew(&file, &mut submitted, length);
         }
+        self.budget.writeback.finish(&file, &mut submitted, length);
         self.summary.bytes += entry.size;
         self.metadata(entry, file.as_fd())?;
         rustix::fs::futimens(&file, &times(entry.mtime))

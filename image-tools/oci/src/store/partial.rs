@@ -5,6 +5,7 @@
 
 use super::{BlobWriter, Object, Staged, Store, StoreError, children, failed, remove_any};
 use crate::digest::Digest;
+use crate::writeback::Submitted;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use sha2::{Digest as _, Sha256};
@@ -29,16 +30,18 @@ pub(crate) struct Partial {
     writer: BlobWriter,
     /// Whether the file already had content, from any peer, when it was opened.
     resumed: bool,
+    /// Opened separately, because copies of the writer's descriptor outlive it while the disk is busy.
+    lock: File,
 }
 
 impl Partial {
     /// Opens or creates a blob's partial file, and hashes any existing content.
     pub(crate) fn open(store: &Store, blob: &Digest) -> Result<Partial, StoreError> {
         let path = store.partial_path(blob);
-        let mut file = lock(&path)?;
+        let (lock, mut file) = (lock(&path)?, open(&path)?);
         let (hasher, size) = hash(&mut file).map_err(failed("failed to read", &path))?;
-        let writer = BlobWriter { file, path, hasher, size };
-        Ok(Partial { writer, resumed: size > 0 })
+        let writer = BlobWriter { file, path, hasher, size, submitted: Submitted(size) };
+        Ok(Partial { writer, resumed: size > 0, lock })
     }
 
     pub(crate) fn writer(&mut self) -> &mut BlobWriter {
@@ -58,8 +61,9 @@ impl Partial {
         let BlobWriter { mut file, path, .. } = self.writer;
         let emptied = file.set_len(0).and_then(|()| io::Seek::rewind(&mut file));
         emptied.map_err(failed("failed to truncate", &path))?;
-        let writer = BlobWriter { file, path, hasher: Sha256::new(), size: 0 };
-        Ok(Partial { writer, resumed: false })
+        let writer =
+            BlobWriter { file, path, hasher: Sha256::new(), size: 0, submitted: Submitted(0) };
+        Ok(Partial { writer, resumed: false, lock: self.lock })
     }
 
     /// Returns the digest of the content written so far.
@@ -73,13 +77,16 @@ impl Partial {
     }
 }
 
+fn open(path: &Path) -> Result<File, StoreError> {
+    let file = File::options().create(true).truncate(false).read(true).write(true).open(path);
+    file.map_err(failed("failed to open", path))
+}
+
 /// Opens and locks the file. A cancelled transfer may still be writing its last chunk.
 fn lock(path: &Path) -> Result<File, StoreError> {
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
-        let mut options = File::options();
-        let file = options.create(true).truncate(false).read(true).write(true).open(path);
-        let file = file.map_err(failed("failed to open", path))?;
+        let file = open(path)?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => return Ok(file),
             Err(Errno::WOULDBLOCK) if Instant::now() < deadline => {

@@ -9,6 +9,7 @@ use crate::decompress::decompressed;
 use crate::digest::{Digest, HashingReader};
 use crate::tarstream::TarStream;
 use crate::unpack::{UnpackError, Unpacked, unpack_layer};
+use crate::writeback::Submitted;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -68,7 +69,7 @@ impl Session {
     pub(crate) fn stage(&self) -> Result<BlobWriter, StoreError> {
         let path = self.new_path("blob");
         let file = File::create_new(&path).map_err(failed("failed to create", &path))?;
-        Ok(BlobWriter { file, path, hasher: Sha256::new(), size: 0 })
+        Ok(BlobWriter { file, path, hasher: Sha256::new(), size: 0, submitted: Submitted(0) })
     }
 
     pub(crate) fn stage_bytes(&self, bytes: &[u8]) -> Result<Staged, StoreError> {
@@ -190,6 +191,7 @@ pub(crate) struct BlobWriter {
     pub(super) path: PathBuf,
     pub(super) hasher: Sha256,
     pub(super) size: u64,
+    pub(super) submitted: Submitted,
 }
 
 impl BlobWriter {
@@ -198,6 +200,7 @@ impl BlobWriter {
         self.file.write_all(bytes).map_err(failed("failed to write", &self.path))?;
         self.hasher.update(bytes);
         self.size += bytes.len() as u64;
+        budget.writeback.grew(&self.file, &mut self.submitted, self.size);
         Ok(())
     }
 
