@@ -270,3 +270,23 @@ fn output_is_bounded() {
     });
     assert!(largest < 64 << 20, "{largest} bytes of output are kept");
 }
+
+#[e2e]
+fn files_and_volumes_are_mounted_over_dangling_symlinks() {
+    let node = Node::start();
+    let mut image = BusyboxImage::new("links", &["true"]);
+    let links = [
+        ("etc/resolv.conf", "../run/systemd/resolve/stub-resolv.conf"),
+        ("etc/hosts", "/missing/hosts"),
+        ("etc/hostname", "hostname.real"),
+        ("data", "var/lib/data"),
+    ];
+    image.links = links.map(|(path, target)| (path.into(), target.into())).into();
+    node.load(&image);
+    let script = "cat /etc/resolv.conf /etc/hostname /etc/hosts && echo written > /data/sub/file";
+    for network in ["host", "bridge"] {
+        let run = ["run", "--rm", "--network", network, "-v", "data:/data/sub", "links"];
+        let output = node.succeeds(&[&run[..], &["sh", "-c", script]].concat());
+        assert!(output.contains("localhost"), "{network}: {output}");
+    }
+}

@@ -17,6 +17,8 @@ pub struct BusyboxImage {
     pub architecture: String,
     /// More files: path in the image, and content.
     pub files: Vec<(String, Vec<u8>)>,
+    /// Symbolic links: path in the image, and target.
+    pub links: Vec<(String, String)>,
 }
 
 impl BusyboxImage {
@@ -32,6 +34,7 @@ impl BusyboxImage {
             health: Vec::new(),
             architecture: host_architecture().into(),
             files: Vec::new(),
+            links: Vec::new(),
         }
     }
 
@@ -57,14 +60,14 @@ impl BusyboxImage {
             tar::EntryType::Regular,
         );
         append(&mut layer, "etc/group", b"root:x:0:\nweb:x:102:\n", 0o644, tar::EntryType::Regular);
-        for applet in ["sh", "sleep", "httpd", "cat", "echo", "ls", "id", "env", "nc", "wget"] {
+        let applets = ["sh", "sleep", "httpd", "cat", "echo", "ls", "id", "env", "nc", "wget"];
+        let applets = applets.map(|applet| (format!("bin/{applet}"), "busybox".to_string()));
+        for (path, target) in applets.iter().chain(&self.links) {
             let mut header = tar::Header::new_gnu();
             header.set_entry_type(tar::EntryType::Symlink);
             header.set_size(0);
             header.set_mode(0o777);
-            layer
-                .append_link(&mut header, format!("bin/{applet}"), "busybox")
-                .expect("a link is appended");
+            layer.append_link(&mut header, path, target).expect("a link is appended");
         }
         for (path, content) in &self.files {
             append(&mut layer, path, content, 0o644, tar::EntryType::Regular);

@@ -72,8 +72,7 @@ pub fn create(
     for volume in spec.volumes.iter().filter(|volume| !keeps_ownership(volume)) {
         chown_to_user(Path::new(volume), &identity);
     }
-    rootfs::create_symlink_targets(&root, &config)
-        .map_err(|source| ExecutorError::Write { path: root.clone(), source })?;
+    rootfs::create_symlink_targets(&root, &config)?;
     let workload = Workload::new(read_filter(spec.seccomp_bpf.as_deref())?, secrets.env);
     let workload = workload.with_init(spec.init);
     let state = task_dir.join(STATE_DIR);

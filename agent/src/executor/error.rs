@@ -17,6 +17,14 @@ pub enum ExecutorError {
         #[source]
         source: io::Error,
     },
+    #[error(
+        "cannot mount over {path} in the container: failed to create the target of its symlink"
+    )]
+    LinkTarget {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
     #[error("failed to write {path}")]
     Write {
         path: PathBuf,

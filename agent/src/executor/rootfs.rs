@@ -11,10 +11,12 @@ use std::io::{self, Read};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 /// Largest `passwd` or `group` file that is read, in bytes.
 const ACCOUNTS_BYTES_MAX: u64 = 1024 * 1024;
+/// Maximum number of dangling symlinks in one chain, as in the kernel.
+const LINKS_MAX: u32 = 40;
 
 /// Mounts the root and returns its path.
 ///
@@ -110,23 +112,49 @@ pub fn read_account_file(root: &Path, path: &str) -> String {
 /// # Errors
 /// A path component is not a directory, or an I/O error occurs.
 pub fn create_dir_in_root(root: &Path, path: &Path, uid: u32, gid: u32) -> io::Result<()> {
-    let flags = libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC;
-    let mut current_path = PathBuf::from("/");
-    let mut parent = open_in_root(root, &current_path, flags)?;
-    for part in path.components() {
-        let Component::Normal(name) = part else { continue };
-        let existing = open_in_root(root, &current_path.join(name), flags);
-        current_path.push(name);
-        parent = match existing {
-            Ok(dir) => dir,
-            Err(e) if e.raw_os_error() == Some(libc::ENOENT) => {
-                make_dir(&parent, name, uid, gid)?;
-                open_in_root(root, &current_path, flags)?
-            }
-            Err(e) => return Err(e),
-        };
+    create_in_root(root, &Path::new("/").join(path), Kind::Directory, (uid, gid), LINKS_MAX)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    File,
+    Directory,
+}
+
+/// Creates what is missing of a path, including the targets of dangling symlinks in it.
+fn create_in_root(
+    root: &Path,
+    path: &Path,
+    kind: Kind,
+    owner: (u32, u32),
+    links_left: u32,
+) -> io::Result<()> {
+    let flags = libc::O_PATH | libc::O_CLOEXEC;
+    match open_in_root(
+        root,
+        path,
+        flags | if kind == Kind::Directory { libc::O_DIRECTORY } else { 0 },
+    ) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        opened => return opened.map(drop),
     }
-    Ok(())
+    let directory = path.parent().ok_or(io::ErrorKind::NotFound)?;
+    create_in_root(root, directory, Kind::Directory, owner, links_left)?;
+    // The path ends in `..`, or leads back into what has just been created.
+    let Some(name) = path.file_name().filter(|_| open_in_root(root, path, flags).is_err()) else {
+        return Ok(());
+    };
+    let parent = open_in_root(root, directory, flags)?;
+    match (nix::fcntl::readlinkat(Some(parent.as_raw_fd()), name), kind) {
+        (Ok(target), _) => {
+            let links_left = links_left.checked_sub(1).ok_or(nix::Error::ELOOP)?;
+            create_in_root(root, &directory.join(target), kind, owner, links_left)
+        }
+        (Err(_), Kind::Directory) => make_dir(&parent, name, owner.0, owner.1),
+        (Err(_), Kind::File) => {
+            open_in_root(root, path, libc::O_WRONLY | libc::O_CREAT | libc::O_CLOEXEC).map(drop)
+        }
+    }
 }
 
 /// Opens a directory as the container would see it.
@@ -148,29 +176,25 @@ pub fn restore_directory_owners(root: &Path, owners: &[(String, u32, u32, u32)])
     }
 }
 
-/// Creates the missing target of a dangling symlink that a host file is mounted over, such as
-/// `/etc/localtime` in an image without time zone data.
+/// Creates the missing targets of dangling symlinks in the paths of mount points, such as
+/// `/etc/localtime` in an image without time zone data, or systemd-resolved's `/etc/resolv.conf`.
 ///
 /// # Errors
-/// An I/O error occurs.
-pub fn create_symlink_targets(root: &Path, config: &Spec) -> io::Result<()> {
+/// A target cannot be created.
+pub fn create_symlink_targets(root: &Path, config: &Spec) -> Result<(), ExecutorError> {
+    let exists = |path: &Path, flags| {
+        open_in_root(root, path, libc::O_PATH | libc::O_CLOEXEC | flags).is_ok()
+    };
     for mount in config.mounts().iter().flatten() {
-        let is_file_bind = mount.source().as_ref().is_some_and(|source| source.is_file());
-        let target = mount.destination();
-        if !is_file_bind || open_in_root(root, target, libc::O_PATH | libc::O_CLOEXEC).is_ok() {
-            continue;
+        let path = mount.destination();
+        let mut missing = path.ancestors().take_while(|path| !exists(path, 0));
+        if missing.any(|path| exists(path, libc::O_NOFOLLOW)) {
+            let is_file =
+                mount.source().as_ref().is_some_and(|it| it.is_absolute() && !it.is_dir());
+            let kind = if is_file { Kind::File } else { Kind::Directory };
+            create_in_root(root, path, kind, (0, 0), LINKS_MAX)
+                .map_err(|source| ExecutorError::LinkTarget { path: path.clone(), source })?;
         }
-        let link = libc::O_PATH | libc::O_NOFOLLOW | libc::O_CLOEXEC;
-        let Ok(link) = open_in_root(root, target, link) else { continue };
-        let link_target = fs::read_link(format!("/proc/self/fd/{}", link.as_raw_fd()))?;
-        // Read the link's target, which is relative to the link's directory.
-        let link_target = fs::read_link(link_target)?;
-        let link_target = target.parent().unwrap_or(Path::new("/")).join(link_target);
-        if let Some(directory) = link_target.parent() {
-            create_dir_in_root(root, directory, 0, 0)?;
-        }
-        let create = libc::O_WRONLY | libc::O_CREAT | libc::O_CLOEXEC;
-        open_in_root(root, target, create)?;
     }
     Ok(())
 }
@@ -241,13 +265,48 @@ mod tests {
     }
 
     #[test]
+    fn the_targets_of_dangling_symlinks_are_created_inside_the_root() {
+        let owner = (nix::unistd::getuid().as_raw(), nix::unistd::getgid().as_raw());
+        for (links, path, kind, created) in [
+            (
+                &[("etc/a", "../run/systemd/stub")][..],
+                "/etc/a",
+                Kind::File,
+                Some("run/systemd/stub"),
+            ),
+            (
+                &[("etc/a", "b"), ("etc/b", "/usr/share/x")],
+                "/etc/a",
+                Kind::File,
+                Some("usr/share/x"),
+            ),
+            (&[("etc/a", "../../../run")], "/etc/a/x/y", Kind::Directory, Some("run/x/y")),
+            (&[("etc/a", "/new/../etc/b")], "/etc/a", Kind::Directory, Some("etc/b")),
+            (&[("etc/a", "b"), ("etc/b", "a")], "/etc/a", Kind::File, None),
+        ] {
+            let root = tempfile::tempdir().expect("temporary directory");
+            fs::create_dir(root.path().join("etc")).expect("etc");
+            for (link, target) in links {
+                symlink(target, root.path().join(link)).expect("symlink");
+            }
+            let result = create_in_root(root.path(), Path::new(path), kind, owner, LINKS_MAX);
+            assert_eq!(result.is_ok(), created.is_some(), "{links:?}: {result:?}");
+            let metadata = created.map(|it| root.path().join(it).symlink_metadata().expect(it));
+            assert!(
+                metadata.is_none_or(|it| it.is_dir() == (kind == Kind::Directory)),
+                "{links:?}"
+            );
+        }
+    }
+
+    #[test]
     fn working_directories_are_created_inside_the_root() {
         let root = tempfile::tempdir().expect("temporary directory");
         let (uid, gid) = (nix::unistd::getuid().as_raw(), nix::unistd::getgid().as_raw());
         fs::create_dir(root.path().join("data")).expect("data");
         symlink("/data", root.path().join("link")).expect("symlink");
         create_dir_in_root(root.path(), Path::new("/link/a/../b"), uid, gid).expect("creates");
-        assert!(root.path().join("data/b").is_dir() || root.path().join("data/a/b").is_dir());
+        assert!(root.path().join("data/b").is_dir());
         create_dir_in_root(root.path(), Path::new("/link/a"), uid, gid).expect("is idempotent");
         fs::write(root.path().join("file"), "").expect("file");
         assert!(create_dir_in_root(root.path(), Path::new("/file/x"), uid, gid).is_err());
