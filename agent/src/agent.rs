@@ -196,6 +196,7 @@ impl Agent {
             allow_host_volumes: config.allow_host_volumes,
             allow_privileged: config.allow_privileged,
             log_bytes_max: config.log_bytes_max,
+            memory_bytes: crate::runtime::tasks_limit(record.total.mem_bytes),
         })?;
         claim(&config.run_dir, node_id)?;
         let images = ImagesConfig {

@@ -4,9 +4,10 @@
 use crate::gateway::Gateway;
 use crate::network::Network;
 use crate::reconciler::Allocated;
-use crate::runtime::Runtime;
+use crate::runtime::cgroup::CgroupError;
+use crate::runtime::{Runtime, RuntimeError};
 use crate::volumes::Volumes;
-use bramble_core::model::{HostAlert, HostAlertKind};
+use bramble_core::model::{BYTES_PER_MIB, HostAlert, HostAlertKind};
 use bramble_protocol::{ALERTS_FILE, codec};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -40,14 +41,30 @@ impl HostMonitor {
         tokio::join!(self.runtime.follow_resolv_conf(), self.check_host());
     }
 
-    fn storage_alerts(&self) -> Vec<HostAlert> {
+    async fn memory_alert(&self) -> Option<HostAlert> {
+        let detail = match self.runtime.limit_memory().await.err()? {
+            // The amount in use is left out, because each change of an alert is logged.
+            RuntimeError::Cgroup(CgroupError::MemoryInUse { limit_bytes, .. }) => {
+                format!("they use too much to be limited to {} MiB", limit_bytes / BYTES_PER_MIB)
+            }
+            error => crate::error_chain::chain(&error),
+        };
+        Some(HostAlert { kind: HostAlertKind::MemoryUnprotected, detail, command: String::new() })
+    }
+
+    async fn storage_alerts(&self) -> Vec<HostAlert> {
         let alert = |kind, detail| HostAlert { kind, detail, command: String::new() };
-        let missing_ids = self.volumes.missing();
+        let (volumes, damaged_ledger) = (self.volumes.clone(), self.damaged_ledger.clone());
+        let read_disk = move || {
+            volumes.scan();
+            (volumes.missing(), damaged_ledger.exists())
+        };
+        let (missing_ids, is_damaged) =
+            tokio::task::spawn_blocking(read_disk).await.unwrap_or_default();
         let missing =
             missing_ids.iter().map(|id| alert(HostAlertKind::VolumeMissing, id.to_string()));
-        let ledger_lost = self.allocated.borrow().generation == 0 && self.damaged_ledger.exists();
+        let ledger_lost = self.allocated.borrow().generation == 0 && is_damaged;
         let path = self.damaged_ledger.display().to_string();
-        self.volumes.scan();
         let reports = self.volumes.reports().borrow().clone();
         let failed = reports.into_iter().filter_map(|(id, report)| {
             let error =
@@ -73,7 +90,8 @@ impl HostMonitor {
             }
             let mut alerts = self.network.alerts().await;
             alerts.extend(self.gateway.alerts().into_iter().chain(wifi.iter().cloned()));
-            alerts.extend(self.storage_alerts());
+            alerts.extend(self.storage_alerts().await);
+            alerts.extend(self.memory_alert().await);
             alerts.sort();
             alerts.dedup();
             let previous = self.alerts.send_replace(alerts.clone());

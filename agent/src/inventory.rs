@@ -24,14 +24,8 @@ pub const ATTRIBUTE_NO_MEMORY_CGROUP: (&str, &str) = ("memory_limits", "soft");
 
 #[derive(Debug, Error)]
 pub enum InventoryError {
-    #[error("failed to read {}", path.display())]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
-    #[error("{} has no MemTotal line", path.display())]
-    NoMemTotal { path: PathBuf },
+    #[error("failed to read MemTotal from /proc/meminfo")]
+    NoMemTotal,
     #[error("failed to get the size of the file system at {}", path.display())]
     FileSystem {
         path: PathBuf,
@@ -60,7 +54,10 @@ pub fn measure(
 ) -> Result<Inventory, InventoryError> {
     let mem_bytes = match overrides.mem_bytes {
         Some(bytes) => bytes,
-        None => allocatable(total_memory(Path::new("/proc/meminfo"))?, SYSTEM_MEM_BYTES_MAX),
+        None => allocatable(
+            bramble_host::total_memory().ok_or(InventoryError::NoMemTotal)?,
+            SYSTEM_MEM_BYTES_MAX,
+        ),
     };
     let disk_bytes = match overrides.disk_bytes {
         Some(bytes) => bytes,
@@ -86,17 +83,6 @@ fn allocatable(total: u64, reserved_max: u64) -> u64 {
 fn cores_milli() -> u64 {
     // Fails only if the CPU affinity cannot be read; every host has at least one core.
     std::thread::available_parallelism().map_or(1, |n| n.get() as u64) * 1000
-}
-
-fn total_memory(path: &Path) -> Result<u64, InventoryError> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|source| InventoryError::Read { path: path.to_path_buf(), source })?;
-    text.lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))
-        .and_then(|rest| rest.trim().strip_suffix("kB"))
-        .and_then(|kib| kib.trim().parse::<u64>().ok())
-        .map(|kib| kib * 1024)
-        .ok_or_else(|| InventoryError::NoMemTotal { path: path.to_path_buf() })
 }
 
 // The width of statvfs' fields differs between 32- and 64-bit targets.

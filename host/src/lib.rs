@@ -14,7 +14,7 @@ mod timer;
 mod watermark;
 
 pub use durable::{DurableError, write_private};
-pub use memory::trim_memory;
+pub use memory::{total_memory, trim_memory};
 pub use pacer::Pacer;
 pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, set_aside};
 pub use reserve::Reserve;

@@ -1,4 +1,17 @@
-//! Releases freed heap memory that the allocator still holds.
+//! The size of the host's memory, and the release of freed heap memory.
+
+use std::sync::LazyLock;
+
+/// Returns the host's usable memory in bytes.
+pub fn total_memory() -> Option<u64> {
+    static TOTAL: LazyLock<Option<u64>> = LazyLock::new(|| {
+        let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
+        let kib = total.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
+        kib.map(|kib| kib * 1024)
+    });
+    *TOTAL
+}
 
 /// Returns freed memory to the kernel.
 pub fn trim_memory() {

@@ -1,7 +1,7 @@
 //! Container limits, termination and isolation. `make test-vm` also runs these tests in a guest
 //! with only cgroup v2.
 
-use bramble_tests::{Node, alive, cgroup_processes, e2e, eventually};
+use bramble_tests::{BusyboxImage, Node, alive, cgroup_processes, e2e, eventually};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -289,4 +289,28 @@ fn files_and_volumes_are_mounted_over_dangling_symlinks() {
         let output = node.succeeds(&[&run[..], &["sh", "-c", script]].concat());
         assert!(output.contains("localhost"), "{network}: {output}");
     }
+}
+
+#[e2e(seconds = 25)]
+fn a_leak_cannot_exceed_the_offer_and_a_lower_offer_kills_nothing() {
+    let mut node = Node::builder().prepare();
+    node.set_env("BRAMBLE_RESOURCES", "cpus:2;mem:200");
+    node.up();
+    let unlimited = |mem: u32| json!({"mem": mem, "resourceLimits": {"mem": "unlimited"}});
+    let hold = "perl -e 'vec($x, 130 << 20, 8) = 1; $| = 1; print qq(full\\n); sleep 1000'";
+    bramble_tests::require_programs(&["perl"]);
+    node.api("POST", "/v2/apps", Some(&app("large", hold, unlimited(150)))).expect(201);
+    let large = node.running("large", 1);
+    eventually("the allocation", || node.succeeds(&["logs", "large"]).find("full"));
+
+    // The leak is smaller than the other app when they reach the limit.
+    let leak = "perl -e 'push @a, q(x) x 100_000 . $_ for 1..3000; sleep 1000'";
+    let failure = failure(&node, "leak", leak, unlimited(16));
+    assert!(failure["message"].as_str().unwrap().contains("out of memory"), "{failure}");
+
+    node.stop(nix::sys::signal::Signal::SIGTERM);
+    node.set_env("BRAMBLE_RESOURCES", "cpus:2;mem:100");
+    node.up();
+    node.doctor_reports("too much to be limited to 100 MiB");
+    assert_eq!(node.running("large", 1)[0]["id"], large[0]["id"]);
 }

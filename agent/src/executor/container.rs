@@ -2,6 +2,7 @@
 //! and the terminal. Must be called from a single-threaded process.
 
 use super::error::ExecutorError;
+use super::oom_score;
 use super::pod_network::Network;
 use super::rootfs;
 use super::secrets;
@@ -82,10 +83,12 @@ pub fn create(
         .with_executor(workload)
         .with_root_path(state)
         .map_err(|e| ExecutorError::Create(Box::new(e)))?;
+    let own_score = oom_score::Saved::read();
     let created = match spec.tty {
         true => create_with_terminal(builder, &bundle, task_dir)?,
         false => create_with_pipes(builder, &bundle, &identity)?,
     };
+    own_score.restore();
     if network.is_some() {
         // `exec-in` reads this file later. It joins init's network namespace and cannot use the
         // descriptor, so rewrite the file without it.
@@ -218,9 +221,7 @@ fn complete_config(
     process["user"]["gid"] = identity.gid.into();
     process["user"]["additionalGids"] = identity.groups.clone().into();
     process["terminal"] = spec.tty.into();
-    if needs_neutral_oom_score() {
-        process["oomScoreAdj"] = 0.into();
-    }
+    oom_score::set_for(process);
     let cwd = PathBuf::from(process["cwd"].as_str().unwrap_or("/"));
     let env = process["env"].as_array_mut().ok_or(ExecutorError::OciPart("process.env"))?;
     let has_home = env
@@ -238,15 +239,6 @@ fn complete_config(
             .map_err(|source| ExecutorError::WorkDir { path: cwd.display().to_string(), source })?;
     }
     serde_json::from_value(config).map_err(ExecutorError::OciConfig)
-}
-
-/// Returns whether this process inherited protection from the OOM killer (a service's
-/// `OOMScoreAdjust=`), which a container must not get.
-fn needs_neutral_oom_score() -> bool {
-    fs::read_to_string("/proc/self/oom_score_adj")
-        .ok()
-        .and_then(|text| text.trim().parse::<i32>().ok())
-        .is_some_and(|score| score < 0)
 }
 
 fn write_bundle(bundle: &Path, config: &Spec) -> Result<(), ExecutorError> {

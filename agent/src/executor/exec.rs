@@ -79,6 +79,7 @@ fn process_of(config: &Path, exec: &ExecSpec) -> Result<String, ExecutorError> {
         config.get_mut("process").map(Value::take).ok_or(ExecutorError::OciPart("process"))?;
     process["args"] = exec.command.clone().into();
     process["terminal"] = exec.tty.into();
+    super::oom_score::set_for(&mut process);
     if exec.tty
         && let Some(env) = process["env"].as_array_mut()
         && !env.iter().any(|e| e.as_str().is_some_and(|e| e.starts_with("TERM=")))

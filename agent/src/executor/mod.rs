@@ -8,6 +8,7 @@ mod error;
 mod exec;
 mod lease;
 mod logs;
+mod oom_score;
 mod output;
 mod peers;
 mod pod_network;

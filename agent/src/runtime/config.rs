@@ -76,6 +76,9 @@ pub fn oci_config(
     let may_gain_privileges = launch.image.is_some() && !parameters.no_new_privileges;
     let (devices, device_rules) = devices::device_config(launch, &parameters, privileged)?;
     let hostname = parameters.hostname.as_deref().unwrap_or(&launch.hostname);
+    let oom_score_adj = parameters
+        .oom_score_adj
+        .unwrap_or_else(|| super::node_memory::oom_score_adj(task, host.memory_bytes));
     let config = json!({
         "ociVersion": "1.0.2",
         "hostname": hostname,
@@ -91,7 +94,7 @@ pub fn oci_config(
             "noNewPrivileges": !may_gain_privileges && !privileged,
             "capabilities": capability_sets(&granted, confined && may_gain_privileges),
             "rlimits": parameters.ulimits.iter().map(rlimit).collect::<Vec<_>>(),
-            "oomScoreAdj": parameters.oom_score_adj,
+            "oomScoreAdj": oom_score_adj,
             "apparmorProfile": host.apparmor_profile.filter(|_| !privileged),
         },
         "mounts": mounts,

@@ -116,6 +116,8 @@ pub struct Host {
     pub capability_bound: u64,
     /// The AppArmor profile for unprivileged containers, if the host uses AppArmor.
     pub apparmor_profile: Option<&'static str>,
+    /// The memory that all tasks together may use.
+    pub memory_bytes: u64,
 }
 
 impl Host {
@@ -125,6 +127,7 @@ impl Host {
     /// No cgroup file system is mounted, or the parent cannot be created there.
     pub fn detect(
         cgroup_parent: &str,
+        memory_bytes: u64,
         visible: Vec<PathBuf>,
     ) -> Result<Self, super::cgroup::CgroupError> {
         let mut hierarchies = Hierarchies::detect()?;
@@ -136,6 +139,7 @@ impl Host {
             hierarchies,
             swap_accounting_v1,
             visible,
+            memory_bytes,
             capability_bound: capability_bound(),
             apparmor_profile: super::apparmor::load_profile(),
         })

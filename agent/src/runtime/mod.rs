@@ -15,6 +15,7 @@ mod handle;
 pub mod launch;
 mod limits;
 mod mounts;
+mod node_memory;
 pub mod process;
 mod resolv_conf;
 mod run_dir;
@@ -30,6 +31,7 @@ pub use launch::{
     ExternalMount, Host, Launch, LaunchDevice, LaunchImage, PodContext, SharedDirectory,
 };
 pub use mounts::SANDBOX;
+pub use node_memory::tasks_limit;
 pub use run_dir::tasks_in;
 pub use systemd::{executors_cgroup, stop_for_shutdown};
 pub use usage::CgroupUsage;
@@ -73,6 +75,8 @@ pub struct RuntimeConfig {
     pub allow_privileged: bool,
     /// Each log file is rotated at this size in bytes.
     pub log_bytes_max: u64,
+    /// The memory that all tasks together may use.
+    pub memory_bytes: u64,
 }
 
 /// The state in which a restarted agent finds a task.
@@ -109,7 +113,8 @@ impl Runtime {
     pub fn open(config: RuntimeConfig) -> Result<Self, RuntimeError> {
         let tasks = config.run_dir.join(TASKS_DIR);
         make_private(&tasks)?;
-        let host = Host::detect(&config.cgroup_parent, mounts::visible_on_host())?;
+        let host =
+            Host::detect(&config.cgroup_parent, config.memory_bytes, mounts::visible_on_host())?;
         // Precompile the default profile, so that typical container starts do not have to.
         seccomp::compiled(&config.run_dir, &[])?;
         if !host.hierarchies.has("memory") {
@@ -133,6 +138,19 @@ impl Runtime {
     /// Returns whether memory limits are enforced on this node.
     pub fn limits_memory(&self) -> bool {
         self.shared.host.hierarchies.has("memory")
+    }
+
+    /// Limits the memory of all tasks together, if that is not done yet.
+    ///
+    /// # Errors
+    /// The tasks are above the limit, or the kernel rejects it.
+    pub async fn limit_memory(&self) -> Result<(), RuntimeError> {
+        let shared = self.shared.clone();
+        run_blocking(move || match tasks_in(&shared.config.run_dir)?.is_empty() {
+            true => Ok(()),
+            false => Ok(shared.limit_memory()?),
+        })
+        .await
     }
 
     /// Creates a container without starting it. Leaves nothing behind on failure.
@@ -378,6 +396,16 @@ impl Shared {
         format!("{}/{name}", self.config.cgroup_parent.trim_end_matches('/'))
     }
 
+    fn limit_memory(&self) -> Result<(), cgroup::CgroupError> {
+        let RuntimeConfig { cgroup_parent, memory_bytes, run_dir, .. } = &self.config;
+        match self.host.hierarchies.has("memory") {
+            true => {
+                self.host.hierarchies.task(cgroup_parent).limit_all_tasks(*memory_bytes, run_dir)
+            }
+            false => Ok(()),
+        }
+    }
+
     fn prepare(&self, launch: &Launch, dir: &Path) -> Result<(), RuntimeError> {
         let cgroup = self.cgroup_of(dir);
         let mut launch = launch.clone();
@@ -399,6 +427,8 @@ impl Shared {
         make_private(dir)?;
         // Create the cgroup after the run directory, which is how a restarted agent finds it.
         task.make()?;
+        // The parent may be new. The host monitor retries, and raises an alert.
+        let _retried = self.limit_memory();
         task.restrict_devices(&configured)?;
         files::write_name_resolution_files(&launch, &configured.parameters, dir)
             .map_err(|source| RuntimeError::file(dir, source))?;

@@ -9,8 +9,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// A client that falls further behind is disconnected.
-const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// A client is disconnected if it falls behind by this share of the host's memory, within a range.
+const MEMORY_DIVISOR: u64 = 64;
+const QUEUED_BYTES_LIMITS: (u64, u64) = (8 << 20, 64 << 20);
 /// Beyond this, status updates wait in the replicated state instead.
 const BUSY_BYTES: usize = 256 * 1024;
 /// A client that reads nothing from a busy queue for this long is disconnected.
@@ -50,7 +51,7 @@ impl Outbox {
         let record = event::record(event);
         queue.bytes += record.len();
         queue.records.push_back(record.into());
-        if queue.bytes > QUEUED_BYTES_MAX {
+        if queue.bytes > queued_bytes_max() {
             self.abandon(&mut queue);
         }
         self.filled.notify_one();
@@ -99,6 +100,12 @@ impl Outbox {
     }
 }
 
+fn queued_bytes_max() -> usize {
+    let (min, max) = QUEUED_BYTES_LIMITS;
+    bramble_host::total_memory().map_or(min, |bytes| (bytes / MEMORY_DIVISOR).clamp(min, max))
+        as usize
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,7 +118,7 @@ mod tests {
         assert!(stalled.is_busy(Time(0)) && stalled.next().await.is_some());
         assert!(stalled.is_busy(Time(STALL_MS + 1)) && !stalled.hangup.is_cancelled());
         stalled.is_busy(Time(3 * STALL_MS));
-        flooded.queue().bytes = QUEUED_BYTES_MAX;
+        flooded.queue().bytes = queued_bytes_max();
         flooded.send(&event);
         for outbox in [stalled, flooded] {
             assert!(outbox.hangup.is_cancelled() && outbox.next().await.is_none());

@@ -161,6 +161,7 @@ fn open(dir: &Path, parent: &str) -> Outcome<Runtime> {
         allow_host_volumes: true,
         allow_privileged: false,
         log_bytes_max: 64 * 1024,
+        memory_bytes: 1 << 30,
     })
     .map_err(text)
 }

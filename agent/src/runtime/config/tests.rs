@@ -17,6 +17,7 @@ fn v1_host() -> Host {
     };
     Host {
         apparmor_profile: None,
+        memory_bytes: 1 << 30,
         hierarchies: Hierarchies {
             v1: ["cpu", "memory", "pids", "devices"].map(mount).to_vec(),
             ..Hierarchies::default()

@@ -47,6 +47,8 @@ pub enum HostAlertKind {
     ClusterAddressInUse,
     /// The node cannot hold the floating cluster address. The detail is the reason.
     ClusterAddressFailed,
+    /// The kernel does not limit the memory of all tasks together. The detail is the reason.
+    MemoryUnprotected,
     /// A kind introduced by a newer version.
     #[serde(other)]
     Unknown,
@@ -55,7 +57,8 @@ pub enum HostAlertKind {
 impl HostAlert {
     /// Returns whether the problem breaks container networking.
     pub fn breaks_networking(&self) -> bool {
-        !matches!(self.kind, HostAlertKind::WifiPowerSave | HostAlertKind::Unknown)
+        use HostAlertKind::{MemoryUnprotected, Unknown, WifiPowerSave};
+        !matches!(self.kind, WifiPowerSave | MemoryUnprotected | Unknown)
             && !self.concerns_storage()
     }
 
@@ -122,6 +125,9 @@ impl HostAlert {
             HostAlertKind::ClusterAddressFailed => {
                 format!("it cannot hold the cluster address: {detail}")
             }
+            HostAlertKind::MemoryUnprotected => {
+                format!("its tasks can use the memory that is reserved for the node: {detail}")
+            }
             HostAlertKind::VolumeFailed | HostAlertKind::Unknown => detail.clone(),
         }
     }
@@ -147,6 +153,9 @@ impl HostAlert {
             HostAlertKind::VolumeMissing => {
                 "mount the disk that holds it; to discard the data, run `bramble volume rm \
                  --force NAME`"
+            }
+            HostAlertKind::MemoryUnprotected => {
+                "find the largest app with `bramble top`, and restart it or move it to another node"
             }
             HostAlertKind::VolumeFailed => "see `bramble volume inspect NAME`",
             HostAlertKind::LedgerLost => "it recovers when it reaches a leader; check its disk",
