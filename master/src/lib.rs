@@ -31,6 +31,7 @@ pub mod peer_contacts;
 pub mod peers;
 pub mod proof;
 pub mod propose;
+mod pull_claims;
 pub mod raft_members;
 pub mod relay;
 pub mod server;

@@ -78,7 +78,17 @@ pub enum ToMaster {
         reference: String,
         /// The digest, if the reference contains one.
         digest: Option<String>,
+        /// Also acquires, renews or releases the right to pull the image from its registry.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        claim: Option<PullClaim>,
     },
+}
+
+/// An agent's claim to pull an image for all nodes of its platform.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PullClaim {
+    pub platform: String,
+    pub release: bool,
 }
 
 /// Messages from the leader on a session.
@@ -107,6 +117,9 @@ pub enum ToAgent {
         #[serde(rename = "inquiry")]
         request_id: u64,
         holders: Vec<NodeObservation>,
+        /// The name of the node that holds the requested claim, unless it was granted.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        puller: Option<String>,
     },
     /// Sent instead of a welcome if this master is not the leader. The stream then closes.
     NotLeading {

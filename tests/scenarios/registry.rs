@@ -95,6 +95,29 @@ fn a_cached_image_needs_no_registry() {
     runs(&node, "second", &image, "pulled");
 }
 
+#[e2e(full, slots = 3)]
+fn three_nodes_download_an_image_once_and_all_report_a_missing_image() {
+    require_registry();
+    let node = Node::start();
+    let _agents = ["b", "c"].map(|name| node.add_joined_agent(&node, name, "127.0.0.1:7443", &[]));
+    let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
+    push(&node, &speaker("once"), &registry.image("speaker:1"), &[]);
+    let on_every_node = |id: &str, image: &str| {
+        let mut app = app(id, &registry.image(image));
+        (app["instances"], app["constraints"]) = (3.into(), json!([["hostname", "UNIQUE"]]));
+        node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+    };
+    on_every_node("once", "speaker:1");
+    node.running("once", 3);
+    assert_eq!(registry.blob_downloads(), 2, "the configuration and one layer");
+
+    on_every_node("missing", "speaker:2");
+    let (failed, root) = (r#"state="TASK_FAILED""#, node.root());
+    for log in [root.join("log"), root.join("b/log"), root.join("c/log")] {
+        eventually("a failure", || std::fs::read_to_string(&log).ok()?.find(failed));
+    }
+}
+
 #[e2e(full, seconds = 30)]
 fn force_pull_downloads_a_manifest_only_when_the_tag_has_moved() {
     require_registry();

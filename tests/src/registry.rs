@@ -56,8 +56,17 @@ impl RunningRegistry {
 
     /// The number of manifest requests with this method that bramble has completed.
     pub fn manifest_requests(&self, method: &str) -> usize {
+        self.requests(method, "/manifests/")
+    }
+
+    /// The number of blobs that bramble has downloaded.
+    pub fn blob_downloads(&self) -> usize {
+        self.requests("GET", "/blobs/")
+    }
+
+    fn requests(&self, method: &str, path: &str) -> usize {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
-        let parts = ["response completed", &format!("method={method} "), "/manifests/", "bramble/"];
+        let parts = ["response completed", &format!("method={method} "), path, "bramble/"];
         log.lines().filter(|line| parts.iter().all(|part| line.contains(part))).count()
     }
 

@@ -4,7 +4,8 @@
 //! Owns the pending queries. A query is dropped with its caller, and a new session resends all
 //! pending queries.
 
-use bramble_protocol::message::{HeldImage, NodeObservation};
+use bramble_oci::ImageReference;
+use bramble_protocol::message::{HeldImage, NodeObservation, PullClaim};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,6 +21,15 @@ pub struct HolderQuery {
     /// The fully qualified image reference.
     pub reference: String,
     pub digest: Option<String>,
+    pub claim: Option<PullClaim>,
+}
+
+/// The leader's response to a [`HolderQuery`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holders {
+    pub nodes: Vec<NodeObservation>,
+    /// The name of the node that holds the requested claim, unless it was granted.
+    pub puller: Option<String>,
 }
 
 /// Connects the image store with the current session, if there is one.
@@ -35,7 +45,7 @@ struct PendingQueries {
     last: u64,
     /// Number of sessions connected to a leader.
     sessions: usize,
-    waiting: BTreeMap<u64, (HolderQuery, oneshot::Sender<Vec<NodeObservation>>)>,
+    waiting: BTreeMap<u64, (HolderQuery, oneshot::Sender<Holders>)>,
 }
 
 impl Exchange {
@@ -51,9 +61,11 @@ impl Exchange {
     /// Queries the leader for the nodes that have an image. Returns `None` if no leader responds.
     pub async fn find_holders(
         &self,
-        reference: String,
-        digest: Option<String>,
-    ) -> Option<Vec<NodeObservation>> {
+        reference: &ImageReference,
+        claim: Option<PullClaim>,
+    ) -> Option<Holders> {
+        let (digest, reference) =
+            (reference.digest().map(ToString::to_string), reference.to_string());
         let (sender, receiver) = oneshot::channel();
         let number = {
             let mut pending = self.pending();
@@ -62,7 +74,9 @@ impl Exchange {
             }
             pending.last += 1;
             let number = pending.last;
-            pending.waiting.insert(number, (HolderQuery { number, reference, digest }, sender));
+            pending
+                .waiting
+                .insert(number, (HolderQuery { number, reference, digest, claim }, sender));
             number
         };
         let _guard = QueryGuard(self, number);
@@ -82,7 +96,7 @@ impl Exchange {
     }
 
     /// Delivers the leader's response, or drops it if the caller is gone.
-    pub fn respond(&self, number: u64, holders: Vec<NodeObservation>) {
+    pub fn respond(&self, number: u64, holders: Holders) {
         let waiting = self.pending().waiting.remove(&number);
         if let Some((_, sender)) = waiting {
             let _ = sender.send(holders);
@@ -136,24 +150,26 @@ mod tests {
     #[tokio::test]
     async fn each_session_sends_the_pending_queries() {
         let exchange = Exchange::default();
-        assert_eq!(exchange.find_holders("x".into(), None).await, None, "no session, no leader");
+        let digest = format!("sha256:{}", "d".repeat(64));
+        let image: ImageReference = format!("x@{digest}").parse().unwrap();
+        assert_eq!(exchange.find_holders(&image, None).await, None, "no session, no leader");
         let mut first = exchange.register_session();
         assert!(first.take_unsent().is_empty());
         let mut changes = exchange.query_changes();
-        let mut query = Box::pin(exchange.find_holders("x".into(), Some("d".into())));
+        let mut query = Box::pin(exchange.find_holders(&image, None));
         assert!(poll!(query.as_mut()).is_pending());
         changes.changed().await.unwrap();
         let unsent = first.take_unsent().remove(0);
-        assert_eq!((unsent.reference.as_str(), unsent.digest.as_deref()), ("x", Some("d")));
+        assert_eq!((&unsent.reference, &unsent.digest), (&image.to_string(), &Some(digest)));
         assert!(first.take_unsent().is_empty(), "sent once per session");
         drop(first);
         let mut second = exchange.register_session();
         assert_eq!(second.take_unsent(), std::slice::from_ref(&unsent));
-        exchange.respond(unsent.number, vec![]);
-        assert_eq!(query.await, Some(vec![]));
-        exchange.respond(unsent.number, vec![]);
+        exchange.respond(unsent.number, Holders::default());
+        assert_eq!(query.await, Some(Holders::default()));
+        exchange.respond(unsent.number, Holders::default());
 
-        let mut dropped = Box::pin(exchange.find_holders("y".into(), None));
+        let mut dropped = Box::pin(exchange.find_holders(&image, None));
         assert!(poll!(dropped.as_mut()).is_pending());
         drop(dropped);
         assert!(second.take_unsent().is_empty(), "a dropped query is not sent");

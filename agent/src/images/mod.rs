@@ -4,6 +4,7 @@
 //! matter how many tasks wait for it. `bramble-oci` unpacks, verifies and stores images; blocking
 //! work runs on blocking threads. Never starts a container.
 
+mod claim;
 mod exchange;
 mod feed;
 mod peer_fetcher;
@@ -11,7 +12,7 @@ mod pulls;
 mod source;
 
 pub use bramble_oci::{Login, Naming, RunConfig};
-pub use exchange::{Exchange, HolderQuery, QuerySession};
+pub use exchange::{Exchange, HolderQuery, Holders, QuerySession};
 
 use crate::clock_sync::wait_for_clock;
 use bramble_core::model::NodeId;
@@ -23,6 +24,7 @@ use bramble_oci::{
 };
 use bramble_protocol::message::{HELD_IMAGES_MAX, HeldImage, ImageSummary};
 use bramble_protocol::peer::PeerImage;
+use claim::{Claim, Turn};
 use peer_fetcher::{FetchAttempts, PeerFetcher};
 use pulls::Pulls;
 use std::collections::BTreeSet;
@@ -34,6 +36,9 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncRead;
 
 const INDEX_FILE: &str = "images.json";
+
+/// How often a node may turn to new holders of an image before it pulls the image itself.
+const PEER_ROUNDS_MAX: usize = 4;
 
 /// Interval between progress messages during a pull. The message assumes one minute.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
@@ -377,13 +382,24 @@ impl Images {
             return Ok(());
         }
         let mut attempts = FetchAttempts::default();
-        if !force_pull
-            && let Some(peers) = self.peers.get()
-            && peers.fetch(&self.store, reference, &[], &mut attempts, progress).await?
-        {
-            return Ok(());
+        let mut claim = Claim::new(&self.exchange, reference);
+        if let Some(peers) = self.peers.get().filter(|_| !force_pull) {
+            for _ in 0..PEER_ROUNDS_MAX {
+                if peers.fetch(&self.store, reference, &[], &mut attempts, progress).await? {
+                    return Ok(());
+                }
+                if claim.wait_for_turn(&attempts.nodes, progress).await == Turn::Pull {
+                    break;
+                }
+            }
         }
-        let pulled = self.registry.pull(&self.store, reference, login, progress).await;
+        let pulled = tokio::select! {
+            pulled = self.registry.pull(&self.store, reference, login, progress) => pulled,
+            never = claim.renew(&self.store) => match never {},
+        };
+        // The leader must know of this node's copy before the next node gets the claim.
+        self.publish_held().await;
+        claim.release().await;
         let Err(error) = pulled else { return Ok(()) };
         let error = ImageError::from(error);
         if is_local {

@@ -4,7 +4,7 @@
 //! which nodes have an image; without a leader, the known nodes are queried directly. Blobs come
 //! from one node at a time. If that node fails, the next node sends only what is still missing.
 
-use super::exchange::Exchange;
+use super::exchange::{Exchange, Holders};
 use super::source::{PeerOffer, PeerSource, query_image};
 use super::{ImageError, Progress};
 use bramble_core::model::{NodeId, NodeRole};
@@ -46,7 +46,7 @@ pub(super) struct PeerFetcher {
 pub(super) struct FetchAttempts {
     /// Whether any node was queried, even if only the leader.
     pub queried: bool,
-    nodes: BTreeSet<NodeId>,
+    pub nodes: BTreeSet<NodeId>,
     /// Number of nodes that did not respond.
     unresponsive: usize,
     failures: Vec<String>,
@@ -218,8 +218,9 @@ impl PeerFetcher {
         reference: &ImageReference,
         attempts: &mut FetchAttempts,
     ) -> Vec<NodeId> {
-        let digest = reference.digest().map(ToString::to_string);
-        let Some(holders) = self.exchange.find_holders(reference.to_string(), digest).await else {
+        let Some(Holders { nodes: holders, .. }) =
+            self.exchange.find_holders(reference, None).await
+        else {
             return self.known_nodes();
         };
         attempts.queried = true;
@@ -247,12 +248,12 @@ impl PeerFetcher {
         reference: &ImageReference,
         attempts: &mut FetchAttempts,
     ) -> Vec<PeerOffer> {
+        attempts.nodes.extend(candidates.iter().cloned());
         let candidates: Vec<NodeId> = candidates
             .into_iter()
             .filter(|node| *node != self.node_id && !self.is_banned(node, reference))
             .collect();
         attempts.queried |= !candidates.is_empty();
-        attempts.nodes.extend(candidates.iter().cloned());
         let reference = &reference.to_string();
         // Collect the futures first, because the compiler cannot prove that a closure inside the
         // stream is `Send`.

@@ -234,7 +234,10 @@ async fn the_leader_provides_holders_and_their_addresses() {
                 assert_eq!(query.reference, reference);
                 let (node_id, role) = (node_id.clone(), NodeRole::Agent);
                 let holder = NodeObservation { node_id, role, addresses: vec![address] };
-                exchange.respond(query.number, vec![holder]);
+                exchange.respond(
+                    query.number,
+                    crate::images::Holders { nodes: vec![holder], puller: None },
+                );
             }
             changes.changed().await.unwrap();
         }

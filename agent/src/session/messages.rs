@@ -5,7 +5,7 @@ use super::volume_reporter::VolumeReporter;
 use crate::clock::uptime_ms;
 use crate::gateway::Gateway;
 use crate::hardware::Hardware;
-use crate::images::{Exchange, HolderQuery, QuerySession};
+use crate::images::{Exchange, HolderQuery, Holders, QuerySession};
 use crate::offers::{Offers, Withheld};
 use crate::reconciler::{ApplyOutcome, ReconcilerHandle};
 use crate::volumes::Volumes;
@@ -123,7 +123,9 @@ async fn read_ahead(
             ToAgent::Lease { requested_ms, ttl_ms } if context.reconciling.has_lease() => {
                 context.reconciling.renew(lease_deadline(requested_ms, ttl_ms));
             }
-            ToAgent::Holders { request_id, holders } => context.images.respond(request_id, holders),
+            ToAgent::Holders { request_id, holders, puller } => {
+                context.images.respond(request_id, Holders { nodes: holders, puller });
+            }
             _ => ahead.send(message).await.map_err(|_| SessionError::Ended)?,
         }
     }
@@ -144,7 +146,7 @@ async fn receive_loop(
     resync: mpsc::Sender<()>,
     volumes_assigned: watch::Sender<bool>,
 ) -> Result<(), SessionError> {
-    let MessageContext { reconciling, directory, images, endpoint, gateway, .. } = context;
+    let MessageContext { reconciling, directory, endpoint, gateway, .. } = context;
     while let Some(message) = messages.recv().await {
         match *message {
             ToAgent::Welcome | ToAgent::NotLeading { .. } => {
@@ -192,7 +194,8 @@ async fn receive_loop(
                 }
                 volumes_assigned.send_replace(true);
             }
-            ToAgent::Holders { request_id, holders } => images.respond(request_id, holders),
+            // Handled by `read_ahead`.
+            ToAgent::Holders { .. } => {}
             ToAgent::Assignments(set) => {
                 let generation = set.generation;
                 match reconciling.apply_assignments(set).await? {
@@ -353,8 +356,8 @@ impl<'a> ImageReporter<'a> {
             self.reported = local_images;
         }
         self.requests.mark_unchanged();
-        for HolderQuery { number, reference, digest } in self.queries.take_unsent() {
-            let query = ToMaster::FindHolders { request_id: number, reference, digest };
+        for HolderQuery { number, reference, digest, claim } in self.queries.take_unsent() {
+            let query = ToMaster::FindHolders { request_id: number, reference, digest, claim };
             write_frame(send, &query).await?;
         }
         Ok(())

@@ -5,6 +5,7 @@
 
 use crate::writeback::Writeback;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Maximum bytes that one load or pull may write, however large the disk is.
@@ -34,12 +35,14 @@ pub(crate) struct Budget {
     dir: PathBuf,
     /// Paces all writes of this load, pull or fetch.
     pub writeback: Writeback,
+    /// Counts the bytes that are written, together with other budgets.
+    pub written: Arc<AtomicU64>,
 }
 
 impl Budget {
     pub(crate) fn new(limit: u64, dir: &Path) -> Budget {
-        let writeback = Writeback::default();
-        Budget { remaining: AtomicU64::new(limit), limit, dir: dir.to_owned(), writeback }
+        let (writeback, written) = Default::default();
+        Budget { remaining: AtomicU64::new(limit), limit, dir: dir.to_owned(), writeback, written }
     }
 
     /// Creates a budget from the free space on the disk of `dir`, minus the reserve.
@@ -62,6 +65,11 @@ impl Budget {
             })
             .map(drop)
             .map_err(|_| BudgetError { limit_bytes: self.limit, dir: self.dir.clone() })
+    }
+
+    /// Reports bytes that have just been written.
+    pub(crate) fn record_progress(&self, bytes: usize) {
+        self.written.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     pub(crate) fn take_entry(&self, size: u64) -> Result<(), BudgetError> {

@@ -286,6 +286,7 @@ impl<'a> Unpacker<'a> {
             }
             file.write_all(&self.buffer[..count]).map_err(applying("write", entry))?;
             length += count as u64;
+            self.budget.record_progress(count);
             self.budget.writeback.grew(&file, &mut submitted, length);
         }
         self.budget.writeback.finish(&file, &mut submitted, length);

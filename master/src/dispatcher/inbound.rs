@@ -126,9 +126,16 @@ async fn handle_frame(
         }
         ToMaster::Volumes(update) => dispatcher.offers.volumes.apply(agent_id, update),
         ToMaster::Images(images) => dispatcher.holders.put(agent_id, images),
-        ToMaster::FindHolders { request_id, reference, digest } => {
+        ToMaster::FindHolders { request_id, reference, digest, claim } => {
+            let puller =
+                claim.and_then(|it| dispatcher.pull_claims.update(agent_id, &reference, it));
+            let puller = puller.and_then(|id| {
+                dispatcher.store.read(|state| Some(state.agents.get(&id)?.name.clone()))
+            });
             let holders = holders::of(dispatcher, agent_id, &reference, digest.as_deref());
-            return Ok(Some(Outbound::Frame(ToAgent::Holders { request_id, holders }.into())));
+            return Ok(Some(Outbound::Frame(
+                ToAgent::Holders { request_id, holders, puller }.into(),
+            )));
         }
         ToMaster::Resync => return Ok(Some(Outbound::Resync)),
     }

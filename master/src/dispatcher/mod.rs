@@ -30,6 +30,7 @@ use crate::membership::authority::Authority;
 use crate::offers::OfferBook;
 use crate::proof::ReadGate;
 use crate::propose::{Propose, ProposeError};
+use crate::pull_claims::PullClaims;
 use crate::store::Store;
 use crate::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
 use crate::vault::Vault;
@@ -96,6 +97,7 @@ pub struct Dispatcher {
     propose: Arc<dyn Propose>,
     offers: Arc<OfferBook>,
     holders: ImageLocations,
+    pull_claims: PullClaims,
     /// Images that could not be copied to a second node, with the reason.
     single_copies: Mutex<Vec<(String, String)>>,
     vault: Arc<Vault>,
@@ -160,6 +162,7 @@ impl Dispatcher {
             offers,
             single_copies: Mutex::default(),
             holders: ImageLocations::default(),
+            pull_claims: PullClaims::default(),
             vault,
             gate,
             services: ServiceFeed::default(),
@@ -418,6 +421,7 @@ impl Dispatcher {
         }
         self.offers.close(agent_id);
         self.holders.close(agent_id);
+        self.pull_claims.close(agent_id);
         // `liveness` decides whether the agent is unreachable, because it may reconnect shortly.
         self.changed.send_modify(|n| *n += 1);
     }

@@ -139,7 +139,7 @@ impl LeaderSession {
             }
             Some(ToMaster::Images(_)) => Ok(None),
             Some(ToMaster::FindHolders { request_id, .. }) => {
-                let no_holders = ToAgent::Holders { request_id, holders: Vec::new() };
+                let no_holders = ToAgent::Holders { request_id, holders: Vec::new(), puller: None };
                 write_frame(&mut self.send, &no_holders).await.map_err(text)?;
                 Ok(None)
             }

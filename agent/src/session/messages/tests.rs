@@ -263,19 +263,20 @@ async fn image_queries_use_the_session_and_responses_reach_the_caller() {
     let images: Arc<Exchange> = Arc::default();
     let mut leader = Leader::of_images(&agent, Arc::clone(&images));
     leader.offer_at(0).await;
-    let query = images.find_holders("x:1".into(), None);
+    let image = "x:1".parse().unwrap();
+    let query = images.find_holders(&image, None);
     let responder = async {
         let request_id = leader.receive_until(|message| match message {
-            ToMaster::FindHolders { request_id, reference, .. } if reference == "x:1" => {
+            ToMaster::FindHolders { request_id, reference, .. } if reference.ends_with("/x:1") => {
                 Some(request_id)
             }
             _ => None,
         });
         let request_id = request_id.await;
-        leader.send_frame(ToAgent::Holders { request_id, holders: vec![] }).await;
+        leader.send_frame(ToAgent::Holders { request_id, holders: vec![], puller: None }).await;
     };
     let (response, ()) = tokio::join!(query, responder);
-    assert_eq!(response, Some(vec![]));
+    assert_eq!(response, Some(Holders::default()));
     agent.leave().await;
 }
 

@@ -126,6 +126,7 @@ pub struct Store {
     /// One lock per layer being added, so that concurrent loads do not unpack the same layer twice.
     layer_locks: Mutex<HashMap<Digest, Weak<LayerLock>>>,
     next_session: AtomicU64,
+    written: Arc<AtomicU64>,
     limit_bytes: Option<u64>,
     _lock: File,
 }
@@ -173,11 +174,17 @@ impl Store {
             state: Mutex::new(State { index, claims: HashMap::new() }),
             layer_locks: Mutex::new(HashMap::new()),
             next_session: AtomicU64::new(0),
+            written: Arc::default(),
             limit_bytes,
             _lock: lock,
         };
         store.recover()?;
         Ok(Arc::new(store))
+    }
+
+    /// Returns the number of bytes that were downloaded or unpacked since the store was opened.
+    pub fn written_bytes(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
     }
 
     /// All images, sorted by reference.

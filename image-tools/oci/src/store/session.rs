@@ -37,7 +37,8 @@ impl Session {
     pub(crate) fn begin(store: &Arc<Store>) -> Result<Session, StoreError> {
         let number = store.next_session.fetch_add(1, Ordering::Relaxed);
         let dir = store.root().join("tmp").join(number.to_string());
-        let budget = store.budget()?;
+        let mut budget = store.budget()?;
+        budget.written = Arc::clone(&store.written);
         std::fs::create_dir(&dir).map_err(failed("failed to create directory", &dir))?;
         Ok(Session {
             store: Arc::clone(store),
@@ -200,6 +201,7 @@ impl BlobWriter {
         self.file.write_all(bytes).map_err(failed("failed to write", &self.path))?;
         self.hasher.update(bytes);
         self.size += bytes.len() as u64;
+        budget.record_progress(bytes.len());
         budget.writeback.grew(&self.file, &mut self.submitted, self.size);
         Ok(())
     }

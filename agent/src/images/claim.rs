@@ -1,0 +1,89 @@
+//! Takes turns with other nodes to pull an image, so that its registry sends it only once. Without
+//! a leader, or with one of version 0.2, every node has its turn at once.
+
+use super::Progress;
+use super::exchange::{Exchange, Holders};
+use bramble_core::model::NodeId;
+use bramble_oci::{ImageReference, Platform, Store};
+use bramble_protocol::message::PullClaim;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The delay between two attempts to acquire a claim. It grows within this range.
+const POLL_DELAY: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
+const RENEW_INTERVAL: Duration = Duration::from_secs(2);
+/// A claim is renewed only after this much progress, so that another node replaces a stalled one.
+const RENEW_AFTER_BYTES: u64 = 512 * 1024;
+/// A node waits for at most this many others. If they all fail, the registry is the likely cause,
+/// and its error should not take longer in a larger cluster.
+const PULLERS_AWAITED_MAX: usize = 2;
+
+/// One node's attempt to get one image.
+pub(super) struct Claim<'a> {
+    exchange: &'a Exchange,
+    reference: &'a ImageReference,
+    /// The names of the nodes that this node has waited for.
+    awaited: BTreeSet<String>,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Turn {
+    Pull,
+    /// Another node has the image now.
+    FetchFromPeers,
+}
+
+impl<'a> Claim<'a> {
+    pub fn new(exchange: &'a Exchange, reference: &'a ImageReference) -> Self {
+        Self { exchange, reference, awaited: BTreeSet::new() }
+    }
+
+    /// Waits while another node pulls the image. `tried` are the holders that are of no use.
+    pub async fn wait_for_turn(
+        &mut self,
+        tried: &BTreeSet<NodeId>,
+        progress: Progress<'_>,
+    ) -> Turn {
+        let mut delay = *POLL_DELAY.start();
+        while let Some(Holders { nodes, puller }) = self.send(false).await {
+            if nodes.iter().any(|holder| !tried.contains(&holder.node_id)) {
+                self.send(true).await;
+                return Turn::FetchFromPeers;
+            }
+            let Some(puller) = puller else { break };
+            if self.awaited.insert(puller.clone()) {
+                progress(format!("{}: waiting for {puller}, which is pulling it", self.reference));
+            }
+            if self.awaited.len() > PULLERS_AWAITED_MAX {
+                break;
+            }
+            sleep(delay).await;
+            delay = (delay * 5 / 4).min(*POLL_DELAY.end());
+        }
+        Turn::Pull
+    }
+
+    /// Renews the claim for as long as `store` receives data. Never returns.
+    pub async fn renew(&self, store: &Store) -> std::convert::Infallible {
+        let mut renewed_at_bytes = store.written_bytes();
+        loop {
+            sleep(RENEW_INTERVAL).await;
+            if store.written_bytes() >= renewed_at_bytes + RENEW_AFTER_BYTES {
+                renewed_at_bytes = store.written_bytes();
+                self.send(false).await;
+            }
+        }
+    }
+
+    /// Lets the other nodes continue. A claim that is only dropped expires.
+    pub async fn release(self) {
+        self.send(true).await;
+    }
+
+    async fn send(&self, release: bool) -> Option<Holders> {
+        let claim = PullClaim { platform: Platform::host().to_string(), release };
+        self.exchange.find_holders(self.reference, Some(claim)).await
+    }
+}
