@@ -146,6 +146,10 @@ bench)
     need btrfs btrfs-progs "stores replicated volumes"
     need rsync rsync "a file transfer to compare with"
     need etcd etcd-server "a key-value store to compare with"
+    need qemu-storage-daemon qemu-system-common "emulates a slow SD card"
+    need mke2fs e2fsprogs "formats the emulated SD card"
+    need docker-registry docker-registry "a registry to pull from"
+    need skopeo skopeo "pushes an image to the registry"
     ;;
 fresh)
     need mmdebstrap mmdebstrap "creates a fresh Debian root"

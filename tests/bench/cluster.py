@@ -127,7 +127,7 @@ def idle_traffic(lab, rows, seconds):
     lab.masters[0].call("DELETE", "/v2/apps/idle?force=true")
 
 
-def leader_power_offs(lab, rows, rounds):
+def leader_power_offs(lab, rows, rounds, targets=(0.7, 3.5)):
     lab.masters[0].call("POST", "/v2/apps", {"id": "written", **APP})
     writes, moves = [], []
     for round_number in range(rounds):
@@ -146,7 +146,8 @@ def leader_power_offs(lab, rows, rounds):
         leader.boot()
         lab.start(leader)
         lab.wait("all in one cluster again", lab.is_formed)
-    for name, times, target in (("write accepted", writes, 0.7), ("its tasks run elsewhere", moves, 3.5)):
+    names = ("write accepted", "its tasks run elsewhere")
+    for name, times, target in zip(names, (writes, moves), targets, strict=True):
         rows.append((f"leader power-off to {name}, median of {rounds}",
                      f"{statistics.median(times):.2f} s", f"<= {target} s; slowest {max(times):.2f}"))
 

@@ -7,8 +7,8 @@ import os
 import tarfile
 
 
-def busybox_image(path, names=("bench:1",)):
-    """A docker-save archive around /bin/busybox."""
+def busybox_image(path, names=("bench:1",), files=()):
+    """A docker-save archive around /bin/busybox, with `files` as pairs of path and content."""
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w") as tar:
         tar.add("/bin/busybox", "bin/busybox")
@@ -16,6 +16,10 @@ def busybox_image(path, names=("bench:1",)):
             link = tarfile.TarInfo(f"bin/{name}")
             link.type, link.linkname = tarfile.SYMTYPE, "busybox"
             tar.addfile(link)
+        for name, content in files:
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            tar.addfile(entry, io.BytesIO(content))
     layer = layer.getvalue()
     digest = hashlib.sha256(layer).hexdigest()
     arch = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}[os.uname().machine]

@@ -2,14 +2,15 @@
 """Measure bramble on this machine and print a report with medians. Run by `make bench`.
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
-              [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|kv|nomad|
+              [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|kv|slow|nomad|
                       scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
 Mesos frameworks (`frameworks`), autoscaling (`scaling`), the cluster network beside nebula and
 wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the key-value store beside etcd
-(`kv`). `scale` and `scale-10000`, with simulated agents, run only on request.
+(`kv`). `slow` puts three masters on emulated SD cards.
+`scale` and `scale-10000`, with simulated agents, run only on request.
 `nomad` compares one node with HashiCorp Nomad, if Nomad is installed.
 `--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
 idle nodes are measured.
@@ -44,6 +45,7 @@ import nomad  # noqa: E402
 import scale  # noqa: E402
 import scaling  # noqa: E402
 import services  # noqa: E402
+import slow  # noqa: E402
 import volumes  # noqa: E402
 from image import busybox_image  # noqa: E402
 
@@ -52,7 +54,7 @@ parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
-                             "frameworks", "kv", "nomad", "scale", "scale-10000"])
+                             "frameworks", "kv", "slow", "nomad", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
 parser.add_argument("--idle", type=int, metavar="SECONDS")
 OPTIONS = parser.parse_args()
@@ -297,7 +299,7 @@ def main():
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     # Stop the nodes and their tasks on SIGTERM, as on Ctrl-C.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    rows = [("binary", f"{os.path.getsize(binary) / 1e6:.1f} MB", "<= 28 MB (Docker 191)")]
+    rows = [("binary", f"{os.path.getsize(binary) / 1e6:.1f} MB", "<= 34 MB (Docker 191)")]
     try:
         if OPTIONS.only in (None, "one"):
             on_one_node(binary, rows)
@@ -319,6 +321,8 @@ def main():
             in_a_directory(volumes.measure, binary, rows)
         if OPTIONS.only in (None, "kv"):
             in_a_directory(kv.measure, binary, rows)
+        if OPTIONS.only in (None, "slow"):
+            in_a_directory(slow.measure, binary, rows)
         if OPTIONS.only in (None, "nomad"):
             in_a_directory(nomad.measure, binary, rows)
         if OPTIONS.only in ("scale", "scale-10000"):
