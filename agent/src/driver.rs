@@ -14,6 +14,7 @@ mod recover;
 
 pub use kv::KvSockets;
 
+use crate::disk_bound;
 use crate::error_chain::chain;
 use crate::fetch::Fetcher;
 use crate::gateway::Gateway;
@@ -169,7 +170,9 @@ impl Driver for ContainerDriver {
     }
 
     async fn wait_for_volumes(&self, assignment: &Assignment, progress: Progress<'_>) {
-        self.volumes.wait_for(&assignment.spec, progress).await;
+        if assignment.spec.mounted_volumes().next().is_some() {
+            disk_bound::run(self.volumes.wait_for(&assignment.spec, progress)).await;
+        }
         external::wait_for_servers(&assignment.spec, progress).await;
     }
 
@@ -257,7 +260,7 @@ impl Driver for ContainerDriver {
     }
 
     async fn remove_volumes(&self, ids: BTreeSet<VolumeId>) -> BTreeSet<VolumeId> {
-        self.volumes.remove_all(ids).await
+        disk_bound::run(self.volumes.remove_all(ids)).await
     }
 }
 
@@ -303,9 +306,9 @@ impl ContainerDriver {
         if files.is_empty() {
             return Ok(());
         }
-        let created = self.sandboxes.create(&assignment.task_id);
+        let created = disk_bound::call(|| self.sandboxes.create(&assignment.task_id));
         let (sandbox, _) = created.map_err(|error| TerminalStatus::failed(chain(&error)))?;
-        let fetched = self.fetcher.fetch(files, &sandbox, progress).await;
+        let fetched = disk_bound::run(self.fetcher.fetch(files, &sandbox, progress)).await;
         fetched.map_err(|error| TerminalStatus::failed(chain(&error)))
     }
 
@@ -373,7 +376,7 @@ impl ContainerDriver {
         let spec = &assignment.spec;
         let check =
             image.as_ref().and_then(|i| image_check::from_image(&i.config.healthcheck, spec));
-        let created = match self.launch(assignment, image, pod).await {
+        let created = match disk_bound::run(self.launch(assignment, image, pod)).await {
             Ok(launch) => {
                 self.runtime.create(launch).await.map_err(|error| runtime_failure(&error))
             }
@@ -409,7 +412,7 @@ impl ContainerDriver {
     }
 
     fn remove_work(&self, task_id: &TaskId) {
-        if let Err(error) = self.sandboxes.remove_work(task_id) {
+        if let Err(error) = disk_bound::call(|| self.sandboxes.remove_work(task_id)) {
             let error: &dyn Error = &error;
             tracing::warn!(%task_id, error, "failed to remove work directory");
         }

@@ -9,6 +9,7 @@ pub mod checks;
 pub mod clock;
 mod clock_sync;
 pub mod config;
+mod disk_bound;
 pub mod driver;
 mod error_chain;
 pub mod executor;

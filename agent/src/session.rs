@@ -206,7 +206,7 @@ async fn dial(
 
 /// Runs one session, from connecting until it closes.
 async fn session(
-    endpoint: &Endpoint,
+    endpoint: &Arc<Endpoint>,
     session_context: &SessionContext,
     preferred: Option<&NodeId>,
     rejecting: &RejectingMasters,

@@ -169,8 +169,9 @@ impl Streams {
                 Ok(write_frame(send, &reply).await?)
             }
             StreamRequest::ListImages => {
+                let images = crate::disk_bound::call(|| self.images.list());
                 write_frame(send, &StreamReply::Ready).await?;
-                Ok(write_frame(send, &self.images.list()).await?)
+                Ok(write_frame(send, &images).await?)
             }
             StreamRequest::ListVolumes => {
                 let volumes = self.volumes.clone();

@@ -82,7 +82,9 @@ fn create_shared_dirs<'a>(
     let mut directories = BTreeMap::new();
     for mount in pod.spec.pod.iter().flat_map(|task| &task.shared) {
         if !directories.contains_key(mount.volume.as_str()) {
-            let path = driver.sandboxes.create_shared(&pod.task_id, &mount.volume)?;
+            let path = crate::disk_bound::call(|| {
+                driver.sandboxes.create_shared(&pod.task_id, &mount.volume)
+            })?;
             directories.insert(mount.volume.as_str(), path);
         }
     }

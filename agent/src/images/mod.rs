@@ -439,7 +439,7 @@ impl Images {
         }
     }
 
-    /// Lists local images by reference.
+    /// Lists local images by reference. Blocks while the index is written.
     pub fn list(&self) -> Vec<ImageSummary> {
         self.store.images().iter().map(summary).collect()
     }

@@ -63,7 +63,7 @@ pub(super) struct MessageContext<'a> {
     pub directory: &'a Directory,
     pub images: &'a Exchange,
     /// Stores certificate and key updates from the leader. `None` in tests.
-    pub endpoint: Option<&'a Endpoint>,
+    pub endpoint: Option<&'a Arc<Endpoint>>,
     pub hardware: &'a watch::Receiver<Arc<Hardware>>,
     /// The agent's record without the attributes of its hardware.
     pub base_agent: &'a Agent,
@@ -157,7 +157,10 @@ async fn receive_loop(
             }
             ToAgent::Members { masters, removed, heartbeat } => {
                 directory.set_removed(removed.into_iter().collect());
-                if let Some(Err(error)) = endpoint.map(|e| e.pin(masters.into_iter().collect())) {
+                if let Some(endpoint) = endpoint
+                    && let Err(error) =
+                        endpoint.update(|it| it.pin(masters.into_iter().collect())).await
+                {
                     tracing::error!(%error, "failed to pin the masters' keys");
                 }
                 if endpoint.is_some_and(|endpoint| endpoint.set_heartbeat(heartbeat)) {
@@ -165,7 +168,9 @@ async fn receive_loop(
                 }
             }
             ToAgent::Identity { certificate, ca } => {
-                if let Some(Err(error)) = endpoint.map(|e| e.renew(certificate, ca)) {
+                if let Some(endpoint) = endpoint
+                    && let Err(error) = endpoint.update(|it| it.renew(certificate, ca)).await
+                {
                     let error: &dyn std::error::Error = &error;
                     tracing::error!(error, "failed to renew this node's certificate");
                 }

@@ -20,6 +20,7 @@ mod volume;
 
 pub use error::VolumeError;
 
+use crate::disk_bound;
 use crate::images::Images;
 use bramble_core::model::{
     NodeId, StorageSupport, TaskSpec, VolumeAssignment, VolumeId, VolumeReport, VolumeRole,
@@ -162,8 +163,8 @@ impl Volumes {
             let volume = Arc::new(Volume::new(id.clone(), self.node.clone(), store));
             volume.assignment.send_replace(assignment);
             self.workers.send_modify(|workers| {
-                workers
-                    .insert(id, Worker { task: tokio::spawn(roles::run(volume.clone())), volume });
+                let task = tokio::spawn(disk_bound::run(roles::run(volume.clone())));
+                workers.insert(id, Worker { task, volume });
             });
         }
     }
@@ -188,7 +189,8 @@ impl Volumes {
             volume.store.unmount().await;
         }
         if has_stopped {
-            self.scan();
+            let volumes = self.clone();
+            let _shutting_down = tokio::task::spawn_blocking(move || volumes.scan()).await;
         }
     }
 
@@ -338,7 +340,7 @@ impl Volumes {
             let reply = StreamReply::Failed(error.unwrap_or("the volume is being set up".into()));
             return unless_stalled(write_frame(send, &reply)).await;
         }
-        Box::pin(requests::serve(&volume, request, send, receive)).await
+        disk_bound::run(requests::serve(&volume, request, send, receive)).await
     }
 
     /// Receives data from a volume's owner.
@@ -356,7 +358,7 @@ impl Volumes {
             let offer: TransferOffer = Err(VolumeError::UnexpectedSender.describe());
             return unless_stalled(write_frame(send, &offer)).await;
         };
-        Box::pin(transfer::receive(&volume, epoch, peer, send, receive)).await
+        disk_bound::run(transfer::receive(&volume, epoch, peer, send, receive)).await
     }
 }
 

@@ -234,7 +234,7 @@ async fn persist_addresses(
             continue;
         }
         // No fsync is needed, because one round of mDNS rebuilds the file if it is lost.
-        match std::fs::write(&file, &lines) {
+        match tokio::fs::write(&file, &lines).await {
             Ok(()) => persisted = lines,
             Err(error) => tracing::debug!(%error, "failed to save master addresses"),
         }

@@ -49,6 +49,23 @@ impl Endpoint {
         self.pin(pinned.lines().map(NodeId::new).collect())
     }
 
+    /// Runs a change that writes to the disk, such as [`Endpoint::pin`], on a blocking thread.
+    ///
+    /// # Errors
+    /// The change fails.
+    pub async fn update(
+        self: &std::sync::Arc<Self>,
+        change: impl FnOnce(&Self) -> Result<(), EndpointError> + Send + 'static,
+    ) -> Result<(), EndpointError> {
+        let endpoint = self.clone();
+        match tokio::task::spawn_blocking(move || change(&endpoint)).await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
     /// Trusts these masters by their keys, regardless of which CA certified them.
     ///
     /// # Errors

@@ -20,6 +20,7 @@ use super::store::{
 use futures_util::stream::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::AsyncRead;
 use transfer::ProgressMeter;
@@ -245,10 +246,11 @@ impl Import {
         source: &S,
         meter: &ProgressMeter<'_>,
     ) -> Result<Layer, ImportError> {
-        let session = self.session.session();
-        session.claim(&Object::Layer(part.diff_id.clone()));
-        session.claim(&Object::Blob(part.blob.digest.clone()));
-        let guard = session.store().layer_lock(&part.diff_id).lock_owned().await;
+        let (diff_id, blob) = (part.diff_id.clone(), part.blob.digest.clone());
+        let claim =
+            move |session: &Session| Ok::<_, ImportError>(session.claim_layer(&diff_id, &blob));
+        let stored_blob = self.session.run_blocking(claim).await?;
+        let guard = self.session.session().store().layer_lock(&part.diff_id).lock_owned().await;
         let layer = |blob: &Digest, unpacked_bytes| Layer {
             diff_id: part.diff_id.clone(),
             blob: blob.clone(),
@@ -267,7 +269,7 @@ impl Import {
                 bytes,
             ));
         }
-        let staged = self.blob(&part.blob, source, meter).await?;
+        let staged = self.blob(&part.blob, stored_blob, source, meter).await?;
         let (diff_id, archive) = (part.diff_id.clone(), staged.clone());
         let unpacked = self.session.run_blocking(move |session| {
             // The closure holds the lock, so that unpacking can finish even if the import is
@@ -291,11 +293,11 @@ impl Import {
     async fn blob<S: BlobSource>(
         &self,
         blob: &Blob,
+        stored: Option<PathBuf>,
         source: &S,
         meter: &ProgressMeter<'_>,
     ) -> Result<Staged, ImportError> {
-        let path = self.session.session().store().path(&Object::Blob(blob.digest.clone()));
-        if path.exists() {
+        if let Some(path) = stored {
             meter.skip(blob.size);
             return Ok(Staged { path, digest: blob.digest.clone(), size: blob.size });
         }

@@ -20,7 +20,7 @@ use super::model::{
 use super::platform::Platform;
 use super::reference::ImageReference;
 use super::store::{
-    AsyncSession, Image, Layer, Object, Session, Staged, Store, StoreError, blocking, failed,
+    AsyncSession, Image, Layer, Session, Staged, Store, StoreError, blocking, failed,
 };
 use client::Client;
 use futures_util::stream::{StreamExt, TryStreamExt};
@@ -314,9 +314,9 @@ impl Pull {
         step: String,
         progress: Progress<'_>,
     ) -> Result<Layer, PullError> {
-        let blob = Object::Blob(descriptor.digest.clone());
-        self.session.session().claim(&Object::Layer(diff_id.clone()));
-        self.session.session().claim(&blob);
+        let (layer_id, blob) = (diff_id.clone(), descriptor.digest.clone());
+        let stored_blob =
+            self.work(move |session| Ok(session.claim_layer(&layer_id, &blob))).await?;
         let guard = self.session.session().store().layer_lock(diff_id).lock_owned().await;
         let layer = |unpacked_bytes| Layer {
             diff_id: diff_id.clone(),
@@ -330,8 +330,7 @@ impl Pull {
             progress(format!("{step} already exists"));
             return Ok(layer(bytes));
         }
-        let path = self.session.session().store().path(&blob);
-        let staged = if path.exists() {
+        let staged = if let Some(path) = stored_blob {
             Staged { path, digest: descriptor.digest.clone(), size: descriptor.size }
         } else {
             progress(format!("{step}: pulling {:.1} MB", descriptor.size as f64 / 1e6));

@@ -66,6 +66,14 @@ impl Session {
         }
     }
 
+    /// Claims a layer and the blob that it arrives in. Returns the blob's path, if it exists.
+    pub(crate) fn claim_layer(&self, diff_id: &Digest, blob: &Digest) -> Option<PathBuf> {
+        let blob = Object::Blob(blob.clone());
+        self.claim(&Object::Layer(diff_id.clone()));
+        self.claim(&blob);
+        Some(self.store.path(&blob)).filter(|path| path.exists())
+    }
+
     /// Opens a file that hashes and counts what is written to it.
     pub(crate) fn stage(&self) -> Result<BlobWriter, StoreError> {
         let path = self.new_path("blob");
