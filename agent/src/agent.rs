@@ -330,7 +330,9 @@ impl Agent {
             damaged_ledger: streams.meter.data_dir.join("agent").join(DAMAGED_DIR),
             sysfs: streams.meter.sysfs.clone(),
             run_dir: streams.meter.run_dir.clone(),
+            data_dir: streams.meter.data_dir.clone(),
             alerts: watcher.alerts(),
+            pressure: watcher.pressure(),
         };
         let monitor_task = tokio::spawn(monitor.run());
         let hardware_task = tokio::spawn(watcher.run());

@@ -1,13 +1,15 @@
 //! Watches for changes that other software makes to the host. Repairs them where possible and
 //! raises alerts for the rest.
 
+mod pressure;
+
 use crate::gateway::Gateway;
 use crate::network::Network;
 use crate::reconciler::Allocated;
 use crate::runtime::cgroup::CgroupError;
 use crate::runtime::{Runtime, RuntimeError};
 use crate::volumes::Volumes;
-use bramble_core::model::{BYTES_PER_MIB, HostAlert, HostAlertKind};
+use bramble_core::model::{BYTES_PER_MIB, HostAlert, HostAlertKind, Pressure};
 use bramble_protocol::{ALERTS_FILE, codec};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,6 +34,8 @@ pub(crate) struct HostMonitor {
     pub damaged_ledger: PathBuf,
     pub sysfs: PathBuf,
     pub run_dir: PathBuf,
+    pub data_dir: PathBuf,
+    pub pressure: watch::Sender<Option<Pressure>>,
     pub alerts: watch::Sender<Vec<HostAlert>>,
 }
 
@@ -79,6 +83,7 @@ impl HostMonitor {
 
     async fn check_host(&self) {
         let mut wifi = Vec::new();
+        let disk = pressure::describe_disk(&self.sysfs, &self.data_dir);
         for pass in 0_u64.. {
             if pass % WIFI_PASSES == 0 {
                 wifi = wifi_alerts(&self.sysfs).await;
@@ -92,6 +97,9 @@ impl HostMonitor {
             alerts.extend(self.gateway.alerts().into_iter().chain(wifi.iter().cloned()));
             alerts.extend(self.storage_alerts().await);
             alerts.extend(self.memory_alert().await);
+            let reading = pressure::read();
+            alerts.extend(pressure::alerts(reading, &disk));
+            self.pressure.send_replace(Some(reading));
             alerts.sort();
             alerts.dedup();
             let previous = self.alerts.send_replace(alerts.clone());

@@ -1,8 +1,8 @@
 //! Alerts: the affected node, app, job or volume, the problem, and the remedy.
 
 use crate::model::{
-    AgentId, AppId, AppRecord, Instance, JobName, JobRecord, Occurrence, ReplicaState, State, Time,
-    Trigger, Vitals, VolumeFormat, VolumeRecord,
+    AgentId, AppId, AppRecord, HostAlert, Instance, JobName, JobRecord, Occurrence, ReplicaState,
+    State, Time, Trigger, Vitals, VolumeFormat, VolumeRecord,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +15,9 @@ const RUN_PENDING_ALERT_MS: u64 = 60_000;
 
 /// The window in which repeated failures count.
 const FAILURE_WINDOW_MS: u64 = 5 * 60_000;
+
+/// This many leader changes within an hour raise an alert. A rolling upgrade causes fewer.
+const LEADER_CHANGES_ALERT: u32 = 6;
 
 /// The problem that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +46,13 @@ pub enum AlertKind {
     JobPending,
     /// A replicated volume has fewer current copies than it should.
     VolumeDegraded,
+    SlowDisk,
+    /// The node is short of memory, or cannot keep its tasks from taking all of it.
+    Memory,
+    /// The subject is the master that has seen the most leader changes.
+    FrequentElections {
+        count: u32,
+    },
 }
 
 /// The subject of an alert.
@@ -75,7 +85,7 @@ impl AlertSubject {
 
 impl AlertKind {
     /// Every value of [`Self::kind`], for metrics.
-    pub const KINDS: [&'static str; 12] = [
+    pub const KINDS: [&'static str; 15] = [
         "machine-away",
         "undervoltage",
         "throttled",
@@ -88,6 +98,9 @@ impl AlertKind {
         "job-failed",
         "job-waits",
         "volume-degraded",
+        "slow-disk",
+        "memory",
+        "elections",
     ];
 
     /// Returns the machine-readable name.
@@ -105,6 +118,9 @@ impl AlertKind {
             AlertKind::JobFailed => "job-failed",
             AlertKind::JobPending => "job-waits",
             AlertKind::VolumeDegraded => "volume-degraded",
+            AlertKind::SlowDisk => "slow-disk",
+            AlertKind::Memory => "memory",
+            AlertKind::FrequentElections { .. } => "elections",
         }
     }
 }
@@ -138,6 +154,11 @@ impl Alert {
             AlertKind::JobFailed => format!("the last run of this job failed: {}", self.detail),
             AlertKind::JobPending => "job run is waiting for a node with enough capacity".into(),
             AlertKind::VolumeDegraded => format!("volume is degraded: {}", self.detail),
+            AlertKind::SlowDisk => "disk is slow".into(),
+            AlertKind::Memory => "node is short of memory".into(),
+            AlertKind::FrequentElections { count } => {
+                format!("the leader changed {count} times in the last hour")
+            }
         }
     }
 
@@ -154,7 +175,14 @@ impl Alert {
             AlertKind::Undervoltage => "use a stronger power supply and a short cable".into(),
             AlertKind::Throttled => "improve cooling, or use a stronger power supply".into(),
             AlertKind::DiskFull => "bramble images prune; bramble volume ls".into(),
-            AlertKind::HostNetwork | AlertKind::Storage => "bramble doctor".into(),
+            AlertKind::HostNetwork
+            | AlertKind::Storage
+            | AlertKind::SlowDisk
+            | AlertKind::Memory => "bramble doctor".into(),
+            AlertKind::FrequentElections { .. } => {
+                "check the power and network of the masters, and connect them by cable if possible"
+                    .into()
+            }
             AlertKind::AppFails { .. } | AlertKind::AppPending { .. } | AlertKind::JobPending => {
                 format!("bramble why {name}")
             }
@@ -200,7 +228,16 @@ pub fn active_alerts(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Tim
             (AlertSubject::Volume(volume.name.clone()), AlertKind::VolumeDegraded);
         Some(Alert { subject, kind, detail: degradation(state, volume)? })
     });
-    agent_alerts.chain(apps).chain(jobs).chain(waiting).chain(volumes).collect()
+    let elections = election_alert(state, vitals);
+    agent_alerts.chain(elections).chain(apps).chain(jobs).chain(waiting).chain(volumes).collect()
+}
+
+/// All masters see the same elections, so they raise one alert together.
+fn election_alert(state: &State, vitals: &BTreeMap<AgentId, Vitals>) -> Option<Alert> {
+    let counts = vitals.iter().filter_map(|(id, it)| Some((it.pressure?.leader_changes, id)));
+    let (count, id) = counts.max().filter(|(count, _)| *count >= LEADER_CHANGES_ALERT)?;
+    let subject = AlertSubject::Node { id: id.clone(), name: state.agent_name(id) };
+    Some(Alert::new(subject, AlertKind::FrequentElections { count }))
 }
 
 /// Describes why a volume lacks current copies. A first copy in progress raises no alert.
@@ -262,10 +299,18 @@ fn node_alerts(vitals: &Vitals) -> Vec<AlertKind> {
         _ => None,
     };
     let disk = vitals.disk_left_mib.map(|_| AlertKind::DiskFull);
-    let network = vitals.alerts.iter().any(|alert| alert.breaks_networking());
-    let storage = vitals.alerts.iter().any(|alert| alert.concerns_storage());
-    let alerts = [network.then_some(AlertKind::HostNetwork), storage.then_some(AlertKind::Storage)];
-    power.into_iter().chain(disk).chain(alerts.into_iter().flatten()).collect()
+    let from_host = |concerns: fn(&HostAlert) -> bool, kind: AlertKind| {
+        vitals.alerts.iter().any(concerns).then_some(kind)
+    };
+    let alerts = [
+        power,
+        disk,
+        from_host(HostAlert::breaks_networking, AlertKind::HostNetwork),
+        from_host(HostAlert::concerns_storage, AlertKind::Storage),
+        from_host(HostAlert::is_slow_disk, AlertKind::SlowDisk),
+        from_host(HostAlert::concerns_memory, AlertKind::Memory),
+    ];
+    alerts.into_iter().flatten().collect()
 }
 
 /// Returns the app's alert, if any.
@@ -291,7 +336,7 @@ pub fn app_alert(state: &State, record: &AppRecord, now: Time) -> Option<AlertKi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Agent, App, Instance, InstanceId, Resources};
+    use crate::model::{Agent, App, HostAlertKind, Instance, InstanceId, Pressure, Resources};
 
     #[test]
     fn each_alert_has_a_subject_and_a_remedy() {
@@ -320,7 +365,14 @@ mod tests {
             disk_left_mib: Some(100),
             ..Vitals::default()
         };
-        let vitals = [(AgentId::new("pi-2"), unhealthy_vitals)].into();
+        let pressure = |leader_changes| Some(Pressure { leader_changes, ..Pressure::default() });
+        let alert = |kind| HostAlert { kind, detail: String::new(), command: String::new() };
+        let alerts = [HostAlertKind::SlowDisk, HostAlertKind::MemoryPressure].map(alert).to_vec();
+        let vitals = [
+            (AgentId::new("pi-2"), Vitals { pressure: pressure(7), ..unhealthy_vitals }),
+            (AgentId::new("pi-3"), Vitals { pressure: pressure(6), alerts, ..Vitals::default() }),
+        ]
+        .into();
         let alerts_at = |now: u64| {
             let all = active_alerts(&state, &vitals, Time(now));
             let line = |alert: &Alert| {
@@ -330,7 +382,14 @@ mod tests {
             };
             all.iter().map(line).collect::<Vec<_>>()
         };
-        let node_alerts = ["pi-1 machine-away", "pi-2 undervoltage", "pi-2 disk-full"];
+        let node_alerts = [
+            "pi-1 machine-away",
+            "pi-2 undervoltage",
+            "pi-2 disk-full",
+            "pi-3 slow-disk",
+            "pi-3 memory",
+            "pi-2 elections",
+        ];
         assert_eq!(alerts_at(5_000), node_alerts);
         assert_eq!(alerts_at(20_000), [&node_alerts[..], &["/shop/web app-waits"]].concat());
     }

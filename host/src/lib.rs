@@ -1,5 +1,5 @@
 //! Local resources of a node: durable files, paced writes, encryption at rest, the safeguards around
-//! sled stores, heap trimming, and timers that tests can shorten.
+//! sled stores, heap trimming, sync statistics, and timers that tests can shorten.
 
 mod durable;
 mod memory;
@@ -9,6 +9,7 @@ mod reserve;
 mod seal;
 mod shadow_dir;
 mod spare_copy;
+mod statistics;
 mod store_panic;
 mod timer;
 mod watermark;
@@ -20,6 +21,7 @@ pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, se
 pub use reserve::Reserve;
 pub use seal::{SealError, SealingKey};
 pub use spare_copy::BackupCopy;
+pub use statistics::{SYNC_BUCKETS_MS, Statistics, SyncTimer, record_leader_change};
 pub use store_panic::{OpeningStore, restart_on_unreadable_store};
 pub use timer::Timer;
 pub use watermark::{WatermarkFile, record_checksum};

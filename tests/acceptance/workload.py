@@ -154,8 +154,13 @@ def check_key(client: Client) -> None:
     step("the container still reads its key")
 
 
-def check_doctor(client):
-    until("doctor to find nothing", lambda: client.attempt("doctor"), lambda done: done.returncode == 0)
+def check_doctor(client: Client) -> None:
+    def findings() -> list[str]:
+        # An emulated machine on a busy host may really be slow.
+        emulation = ("its disk is slow", "it is short of memory")
+        found = json.loads(client.attempt("--json", "doctor").stdout or '[{"what": "no response"}]')
+        return [it["what"] for it in found if not it["what"].startswith(emulation)]
+    until("doctor to find nothing", findings, lambda found: not found)
 
 
 def smoke_test(node, client):

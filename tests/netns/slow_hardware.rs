@@ -10,6 +10,8 @@ const MARK: &str = "77501";
 const KILOBITS: u32 = 10_000;
 /// Longer than a lease, and than the time after which a leader considers its disk stuck.
 const LONG_PAUSE: Duration = Duration::from_secs(12);
+/// The product's default, which the harness raises.
+const SLOW_SYNC: Duration = Duration::from_secs(3);
 
 /// A single-instance app that keeps writing to its log.
 fn leased_app(host: &str) -> String {
@@ -42,7 +44,9 @@ fn serves_current_reads(cluster: &Cluster, host: usize) -> bool {
 fn slow_disks_and_links_only_cause_delays_and_a_stuck_disk_causes_a_handover() {
     let cards = [(); 3].map(|()| SdCard::mount());
     let on_cards = hosts(3, 0).into_iter().zip(&cards).map(|(host, card)| host.on_card(card));
-    let cluster = Cluster::form_with_hosts(on_cards.collect(), 3);
+    let mut cluster = Cluster::of(on_cards.collect(), 3);
+    (0..3).for_each(|host| cluster.lab.node_mut(host).set_timer("slow-sync", SLOW_SYNC));
+    cluster.start_all();
     let leader = cluster.leader();
     let others: Vec<usize> = (0..3).filter(|host| *host != leader).collect();
     post(&cluster, leader, "/v2/apps", &leased_app(&cluster.lab.node(leader).name));
@@ -68,6 +72,10 @@ fn slow_disks_and_links_only_cause_delays_and_a_stuck_disk_causes_a_handover() {
         });
     }
     assert_eq!((cluster.term(), cluster.sleepers(MARK)), (term, tasks.clone()));
+    let node = cluster.lab.node(leader);
+    let report = node.doctor_reports(&format!("a sync of {} on loop", node.data_dir().display()));
+    assert!(report.contains("vm.dirty_bytes"), "{report}");
+    assert!(node.get("/v1/bramble/status")["attention"].to_string().contains("slow-disk"));
 
     let pause = cards[leader].pause();
     let _stuck =
@@ -76,6 +84,8 @@ fn slow_disks_and_links_only_cause_delays_and_a_stuck_disk_causes_a_handover() {
     cluster.wait_for("the old leader to follow", || {
         (cluster.leader_seen_by(leader) == Some(successor)).then_some(())
     });
+    let metrics = cluster.lab.node(successor).api("GET", "/metrics/prometheus", None).body;
+    assert!(metrics.contains("\nbramble_raft_leader_changes_total 1\n"), "{metrics}");
     post(&cluster, leader, "/v2/apps", &sleep_app("after", "77503", 0));
     throughout(LONG_PAUSE, "the lease is renewed", || cluster.sleepers(MARK) == tasks);
 

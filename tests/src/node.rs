@@ -22,6 +22,8 @@ use tempfile::TempDir;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The resources that nodes offer unless a test sets others, so that placement is the same on all hosts.
 pub(crate) const RESOURCES: &str = "cpus:2;mem:16384;disk:20000";
+/// Other tests share the disk, so a slow sync must not raise an alert.
+const TIMERS: &str = "slow-sync=3600000";
 /// Distinguishes the nodes of one test process.
 static NUMBER: AtomicU32 = AtomicU32::new(1);
 
@@ -49,6 +51,7 @@ pub struct Node {
     root: TempDir,
     arguments: Vec<String>,
     environment: Vec<(String, PathBuf)>,
+    timers: String,
     data_dir: PathBuf,
     /// Holds the network namespace, even while bramble does not run.
     anchor: Child,
@@ -117,6 +120,7 @@ impl NodeBuilder {
             root,
             arguments: self.arguments,
             environment: self.environment,
+            timers: TIMERS.into(),
             anchor,
             process: None,
         }
@@ -198,7 +202,7 @@ impl Node {
         command.arg("--data-dir").arg(self.data_dir()).arg("--run-dir").arg(self.run_dir());
         command.arg("--cgroup-parent").arg(&self.cgroup_parent);
         command.args(&self.arguments).stdin(Stdio::null());
-        command.env("BRAMBLE_RESOURCES", RESOURCES);
+        command.env("BRAMBLE_RESOURCES", RESOURCES).env("BRAMBLE_TEST_TIMERS", &self.timers);
         command.envs(self.environment.iter().map(|(name, path)| (name, path)));
         command
     }
@@ -248,12 +252,9 @@ impl Node {
         self.environment.push((name.into(), value.into()));
     }
 
-    /// Shortens a timer of the product (`bramble_host::Timer`) for later starts.
+    /// Changes a timer of the product (`bramble_host::Timer`) for later starts.
     pub fn set_timer(&mut self, name: &str, duration: Duration) {
-        let variable = "BRAMBLE_TEST_TIMERS";
-        let earlier = self.environment.iter().find(|(key, _)| key == variable);
-        let earlier = earlier.map(|(_, value)| value.display().to_string()).unwrap_or_default();
-        self.set_env(variable, &format!("{name}={},{earlier}", duration.as_millis()));
+        self.timers = format!("{name}={},{}", duration.as_millis(), self.timers);
     }
 
     /// Pid of the running `bramble up`.

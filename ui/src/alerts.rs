@@ -240,6 +240,15 @@ fn of_other(context: &Context<'_>, alert: &Alert) -> Message {
         AlertKind::Storage => {
             (Tone::Bad, t.has_damaged_data(name), from_host(HostAlert::concerns_storage))
         }
+        AlertKind::SlowDisk => {
+            (Tone::Warn, t.has_slow_disk(name), from_host(HostAlert::is_slow_disk))
+        }
+        AlertKind::Memory => {
+            (Tone::Warn, t.lacks_memory(name), from_host(HostAlert::concerns_memory))
+        }
+        AlertKind::FrequentElections { count } => {
+            (Tone::Warn, t.leader_changes_often(count), html! { (t.leader_changes_remedy()) })
+        }
         AlertKind::VolumeDegraded => (
             Tone::Warn,
             t.lacks_copy(name),

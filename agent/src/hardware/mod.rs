@@ -11,7 +11,7 @@ mod vitals;
 pub use claims::{Claims, InUse};
 pub use scan::{Device, DeviceNode};
 
-use bramble_core::model::{HostAlert, Occurrence, OfferedDevice, Vitals, WIFI_ATTRIBUTE};
+use bramble_core::model::{HostAlert, Occurrence, OfferedDevice, Pressure, Vitals, WIFI_ATTRIBUTE};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -122,19 +122,32 @@ pub struct HardwareWatcher {
     memory_limits: bool,
     latest: watch::Sender<Arc<Hardware>>,
     alerts: watch::Sender<Vec<HostAlert>>,
+    pressure: watch::Sender<Option<Pressure>>,
 }
 
 impl HardwareWatcher {
     /// Reads the hardware for the first time.
     pub fn new(root: &Path, data: &Path, memory_limits: bool) -> Self {
         let latest = watch::Sender::new(Arc::new(Hardware::read(root, data, memory_limits)));
-        let alerts = watch::Sender::default();
-        Self { root: root.to_path_buf(), data: data.to_path_buf(), memory_limits, latest, alerts }
+        let (alerts, pressure) = Default::default();
+        Self {
+            root: root.to_path_buf(),
+            data: data.to_path_buf(),
+            memory_limits,
+            latest,
+            alerts,
+            pressure,
+        }
     }
 
     /// Returns the sender for host alerts, which are included in subsequent readings.
     pub fn alerts(&self) -> watch::Sender<Vec<HostAlert>> {
         self.alerts.clone()
+    }
+
+    /// Like [`HardwareWatcher::alerts`], for the host's pressure.
+    pub fn pressure(&self) -> watch::Sender<Option<Pressure>> {
+        self.pressure.clone()
     }
 
     pub fn watch(&self) -> watch::Receiver<Arc<Hardware>> {
@@ -172,6 +185,7 @@ impl HardwareWatcher {
             }
         }
         reading.vitals.alerts = self.alerts.borrow().clone();
+        reading.vitals.pressure = *self.pressure.borrow();
         let reading = reading.merged_with(&self.latest.borrow().clone());
         self.latest.send_if_modified(|latest| {
             let changed = **latest != reading;

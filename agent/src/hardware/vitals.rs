@@ -50,6 +50,7 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
         memory_limits,
         disk_left_mib: disk_left(data),
         alerts: Vec::new(),
+        pressure: None,
     }
 }
 

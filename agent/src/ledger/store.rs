@@ -107,6 +107,7 @@ impl Store {
         &mut self,
         changes: impl Iterator<Item = &'a Change>,
     ) -> Result<(), LedgerError> {
+        let _timer = bramble_host::SyncTimer::start();
         let writes = self.build_batch(changes)?;
         let Watermark { mut generation, checksums: [before, _] } = self.watermark;
         let (mut after, mut batch) = (before, sled::Batch::default());

@@ -10,6 +10,7 @@ pub mod control;
 pub mod layout;
 pub mod name;
 pub mod release;
+pub mod sysctl;
 pub mod update;
 
 pub use boot::Slot;

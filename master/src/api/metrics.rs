@@ -7,6 +7,7 @@ use super::transport::reply::{self, Reply};
 use crate::masters::LeaderRoute;
 use bramble_core::alerts::{AlertKind, active_alerts};
 use bramble_core::model::{AgentId, AppId, KeySpace, Occurrence, State, TaskState};
+use bramble_host::{SYNC_BUCKETS_MS, Statistics};
 use bramble_protocol::gateway::AppTraffic;
 use bramble_protocol::native::FrameworkView;
 use bramble_protocol::usage::UsageReport;
@@ -70,6 +71,27 @@ impl PrometheusText {
             self.value(name, &[], value);
         }
     }
+
+    /// Writes one histogram. `counts` has one more bucket than `limits_ms` has limits.
+    fn histogram(
+        &mut self,
+        name: &str,
+        labels: &[(&str, &str)],
+        limits_ms: impl Iterator<Item = u64>,
+        counts: &[u64],
+        total_ms: u64,
+    ) {
+        let limits =
+            limits_ms.take(counts.len().saturating_sub(1)).map(|ms| seconds(ms).to_string());
+        let mut cumulative = 0;
+        for (limit, count) in limits.chain(["+Inf".to_string()]).zip(counts) {
+            cumulative += count;
+            let labels = [labels, &[("le", limit.as_str())]].concat();
+            self.value(&format!("{name}_bucket"), &labels, cumulative);
+        }
+        self.value(&format!("{name}_sum"), labels, seconds(total_ms));
+        self.value(&format!("{name}_count"), labels, cumulative);
+    }
 }
 
 fn escaped(label: &str) -> String {
@@ -124,6 +146,10 @@ fn process_metrics(out: &mut PrometheusText, call: &RequestContext) {
         "Bytes written to disk by the bramble process.",
         bytes_written,
     );
+    const SYNCS: &str = "bramble_disk_sync_duration_seconds";
+    let Statistics { syncs, sync_time, .. } = Statistics::current();
+    out.head(SYNCS, "histogram", "Time to make a write of the Raft log or the ledger durable.");
+    out.histogram(SYNCS, &[], SYNC_BUCKETS_MS.into_iter(), &syncs, sync_time.as_millis() as u64);
 }
 
 /// Writes the metrics of this host and its apps.
@@ -157,6 +183,10 @@ fn node_metrics(out: &mut PrometheusText, report: &UsageReport) {
         host.written_bytes,
     );
     let vitals = &report.vitals;
+    let help = "Share of the last minute in which all active processes waited for memory.";
+    let stalled = vitals.pressure.and_then(|it| it.memory_stall_percent);
+    let stalled = stalled.map(|percent| f64::from(percent) / 100.0);
+    out.optional_metric("bramble_machine_memory_pressure_ratio", "gauge", help, stalled);
     let help = "Highest temperature sensor reading on this host.";
     out.optional_metric("bramble_machine_temperature_celsius", "gauge", help, vitals.temperature_c);
     for (name, help, occurrence) in [
@@ -207,18 +237,9 @@ fn traffic_metrics(out: &mut PrometheusText, traffic: &BTreeMap<AppId, AppTraffi
     const DURATION: &str = "bramble_http_request_duration_seconds";
     out.head(DURATION, "histogram", "Time until the app started to respond.");
     for (app, stats) in apps() {
-        let mut cumulative = 0;
-        for (bucket, count) in stats.latency.iter().enumerate() {
-            cumulative += count;
-            let limit = match bucket + 1 == stats.latency.len() {
-                true => "+Inf".to_string(),
-                false => seconds(1 << bucket).to_string(),
-            };
-            let labels = [("app", app.as_str()), ("le", limit.as_str())];
-            out.value(&format!("{DURATION}_bucket"), &labels, cumulative);
-        }
-        out.value(&format!("{DURATION}_sum"), &[("app", app.as_str())], seconds(stats.total_ms));
-        out.value(&format!("{DURATION}_count"), &[("app", app.as_str())], cumulative);
+        let (labels, limits_ms) =
+            ([("app", app.as_str())], (0..u64::BITS).map(|bucket| 1 << bucket));
+        out.histogram(DURATION, &labels, limits_ms, &stats.latency, stats.total_ms);
     }
 }
 
@@ -230,6 +251,9 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
         return;
     }
     out.metric("bramble_raft_leader", "gauge", "1 on the leader.", u8::from(is_leader));
+    let (help, changes) =
+        ("Leader changes that this master has seen.", Statistics::current().leader_changes);
+    out.metric("bramble_raft_leader_changes_total", "counter", help, changes);
     let applied = api.store.read(|state| state.applied_index);
     out.metric(
         "bramble_raft_applied_index",

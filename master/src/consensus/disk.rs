@@ -14,7 +14,7 @@
 
 use super::blocking;
 use super::watermark::Watermark;
-use bramble_host::{Reserve, WatermarkFile, is_read_failure, prepare_store};
+use bramble_host::{Reserve, SyncTimer, WatermarkFile, is_read_failure, prepare_store};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -322,6 +322,7 @@ impl Disk {
             return Ok(self.record(&mut lock(&self.recorded), watermark)?);
         }
         let work = move || {
+            let _timer = SyncTimer::start();
             write()?;
             disk.check()?;
             Ok(disk.flush_and_sync().map_err(|error| disk.fail(error))?)

@@ -46,6 +46,8 @@ struct SupervisorState {
     snapshot_requested: Option<LogId>,
     bytes_before: u64,
     purged: Option<u64>,
+    /// The last term in which this master knew a leader.
+    led_term: Option<u64>,
 }
 
 impl Supervisor {
@@ -67,6 +69,14 @@ impl Supervisor {
             // Set the clock first, because other modules may use its time as soon as they see that
             // this master is the leader.
             self.set_clock(&current, &leadership);
+            if leadership.leader.is_some()
+                && loop_state
+                    .led_term
+                    .replace(leadership.term)
+                    .is_some_and(|it| it < leadership.term)
+            {
+                bramble_host::record_leader_change();
+            }
             self.publish(leadership);
             self.compact(&current, &mut loop_state).await;
             let changed = tokio::select! {

@@ -1,7 +1,7 @@
 //! Agents: their resources, hardware, usage and draining.
 
 use crate::usage::UsageReport;
-use bramble_core::model::HostAlert;
+use bramble_core::model::{HostAlert, Pressure};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -87,6 +87,8 @@ pub struct HardwareView {
     /// Problems in the host's configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<HostAlert>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pressure: Option<Pressure>,
 }
 
 /// A device of an agent.

@@ -41,10 +41,12 @@ texts! {
     join_hint: "Run as root on the new node:", "새 노드에서 root로 실행하세요:", "在新节点上以 root 运行：", "新しいノードで root として実行します:";
     latency: "Latency (p99)", "지연 시간 (99 %)", "延迟（99 %）", "レイテンシー (99 %)";
     leader: "Leader", "리더", "领导者", "リーダー";
+    leader_changes: "Leader changes (1 h)", "리더 변경 (1시간)", "领导者变更（1 小时）", "リーダー交代 (1 時間)";
     learner: "Learner", "러너", "学习者", "ラーナー";
     limit: "Limit", "제한", "限制", "上限";
     members: "Members", "멤버", "成员", "メンバー";
     memory: "Memory", "메모리", "内存", "メモリ";
+    memory_pressure: "Memory pressure", "메모리 압박", "内存压力", "メモリプレッシャー";
     memory_used: "Memory used", "메모리 사용량", "内存使用量", "メモリ使用量";
     networks_hint: "The members of a network reach each other by name, on any node", "네트워크의 멤버는 어느 노드에서든 이름으로 서로 접근합니다", "同一网络的成员可在任意节点上通过名称互相访问", "ネットワークのメンバーは、どのノードからでも名前で通信できます";
     never: "Never", "없음", "从未", "なし";
@@ -73,6 +75,7 @@ texts! {
     second_node: "Add a second node", "두 번째 노드 추가", "添加第二个节点", "2 台目のノードを追加する";
     second_node_hint: "Apps spread across all nodes. With three, the cluster survives the loss of any one.", "앱은 모든 노드에 분산됩니다. 노드가 세 대이면 한 대가 고장 나도 클러스터가 유지됩니다.", "应用会分布到所有节点。有三个节点时，任何一个故障都不会影响集群。", "アプリはすべてのノードに分散されます。3 台あれば、どの 1 台が故障してもクラスターは動作を続けます。";
     set_attribute: "Set attribute", "속성 설정", "设置属性", "属性を設定";
+    slowest_sync: "Slowest disk sync (15 min)", "가장 느린 디스크 동기화 (15분)", "最慢的磁盘同步（15 分钟）", "最も遅いディスク同期 (15 分)";
     status: "Status", "상태", "状态", "状態";
     tasks: "Tasks", "태스크", "任务", "タスク";
     temperature: "Temperature", "온도", "温度", "温度";

@@ -62,6 +62,7 @@ fn hardware(context: &Context<'_>, agent: &Agent) -> Markup {
         }))
     };
     let devices = context.offer(&agent.id).into_iter().flat_map(|offer| &offer.devices);
+    let pressure = vitals.pressure.unwrap_or_default();
     facts([
         (t.address(), html! { code { (agent.reach.host) } }),
         (t.temperature(), text(vitals.temperature_c.map(|degrees| format!("{degrees}\u{a0}°C")))),
@@ -70,6 +71,15 @@ fn hardware(context: &Context<'_>, agent: &Agent) -> Markup {
         (t.wear(), text(vitals.wear_percent.map(|percent| format!("{percent}%")))),
         (t.written(), text(vitals.written_gib.map(|gib| format!("{gib}\u{a0}GiB")))),
         (t.disk_left(), text(vitals.disk_left_mib.map(|mib| format::size(mib << 20)))),
+        (t.slowest_sync(), text(pressure.slowest_sync_ms.map(|ms| format!("{ms}\u{a0}ms")))),
+        (
+            t.memory_pressure(),
+            text(pressure.memory_stall_percent.map(|percent| format!("{percent}%"))),
+        ),
+        (
+            t.leader_changes(),
+            text((pressure.leader_changes > 0).then(|| pressure.leader_changes.to_string())),
+        ),
         (t.devices(), links::list(devices.map(|device| html! { code { (device.ids.join(" ")) } }))),
     ])
 }

@@ -45,7 +45,9 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let alerts =
         alerts.into_iter().chain(certificates.iter().flatten().filter_map(|it| it.alert()));
     // Skip the alert kinds that concern apps or duplicate the findings of `examine`.
-    let alerts = alerts.filter(|alert| !AlertKind::KINDS.contains(&alert.kind.as_str()));
+    let elections = AlertKind::FrequentElections { count: 0 }.kind();
+    let alerts =
+        alerts.filter(|it| it.kind == elections || !AlertKind::KINDS.contains(&it.kind.as_str()));
     let alerts = alerts.map(|a| Finding { host: a.subject, problem: a.what, advice: a.remedy });
     let mut findings: Vec<Finding> = alerts.chain(agents.iter().flat_map(examine)).collect();
     if !agents.is_empty() {

@@ -49,6 +49,10 @@ pub enum HostAlertKind {
     ClusterAddressFailed,
     /// The kernel does not limit the memory of all tasks together. The detail is the reason.
     MemoryUnprotected,
+    /// Processes spend much of their time waiting for memory.
+    MemoryPressure,
+    /// A recent sync was slow. The detail names the disk and the duration.
+    SlowDisk,
     /// A kind introduced by a newer version.
     #[serde(other)]
     Unknown,
@@ -57,9 +61,17 @@ pub enum HostAlertKind {
 impl HostAlert {
     /// Returns whether the problem breaks container networking.
     pub fn breaks_networking(&self) -> bool {
-        use HostAlertKind::{MemoryUnprotected, Unknown, WifiPowerSave};
-        !matches!(self.kind, WifiPowerSave | MemoryUnprotected | Unknown)
-            && !self.concerns_storage()
+        use HostAlertKind::{Unknown, WifiPowerSave};
+        !matches!(self.kind, WifiPowerSave | Unknown)
+            && !(self.concerns_storage() || self.concerns_memory() || self.is_slow_disk())
+    }
+
+    pub fn concerns_memory(&self) -> bool {
+        matches!(self.kind, HostAlertKind::MemoryUnprotected | HostAlertKind::MemoryPressure)
+    }
+
+    pub fn is_slow_disk(&self) -> bool {
+        self.kind == HostAlertKind::SlowDisk
     }
 
     /// Whether data is missing or damaged.
@@ -128,6 +140,10 @@ impl HostAlert {
             HostAlertKind::MemoryUnprotected => {
                 format!("its tasks can use the memory that is reserved for the node: {detail}")
             }
+            HostAlertKind::MemoryPressure => format!("it is short of memory: {detail}"),
+            HostAlertKind::SlowDisk => {
+                format!("its disk is slow, which delays changes and task starts: {detail}")
+            }
             HostAlertKind::VolumeFailed | HostAlertKind::Unknown => detail.clone(),
         }
     }
@@ -156,6 +172,16 @@ impl HostAlert {
             }
             HostAlertKind::MemoryUnprotected => {
                 "find the largest app with `bramble top`, and restart it or move it to another node"
+            }
+            HostAlertKind::MemoryPressure => {
+                "compare the usage in `bramble top` with each app's `mem`; raise a limit that is too \
+                 low, or move apps to another node"
+            }
+            HostAlertKind::SlowDisk if self.command.is_empty() => {
+                "move apps that write much to another node, or use an SSD or an A2 card"
+            }
+            HostAlertKind::SlowDisk => {
+                "limit how much unwritten data the kernel may queue for the disk"
             }
             HostAlertKind::VolumeFailed => "see `bramble volume inspect NAME`",
             HostAlertKind::LedgerLost => "it recovers when it reaches a leader; check its disk",

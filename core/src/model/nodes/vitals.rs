@@ -25,6 +25,21 @@ pub struct Vitals {
     pub disk_left_mib: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<HostAlert>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pressure: Option<Pressure>,
+}
+
+/// Signs that a host is too slow or too small for its load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Pressure {
+    /// The slowest write of the Raft log or the ledger in the last 15 minutes.
+    pub slowest_sync_ms: Option<u64>,
+    /// The share of the last minute in which all active processes waited for memory. `None` if the
+    /// kernel has no pressure stall information.
+    pub memory_stall_percent: Option<u8>,
+    /// The leader changes that this master has seen in the last hour. 0 on an agent.
+    pub leader_changes: u32,
 }
 
 /// Whether a problem exists now, or existed earlier.

@@ -174,6 +174,7 @@ fn hardware(vitals: &Vitals) -> HardwareView {
         page_size: vitals.page_bytes,
         memory_limits: vitals.memory_limits,
         alerts: vitals.alerts.clone(),
+        pressure: vitals.pressure,
     }
 }
 
