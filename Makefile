@@ -17,7 +17,7 @@ TARGETS ?= x86_64 aarch64 armv7
 BASE_URL ?=
 # `make cross` and `make deb`: aarch64, armv7 or x86_64.
 TARGET ?=
-# `make acceptance`: any of image, network, volumes, package, package-docker, lab and arm (default: all).
+# `make acceptance`: any of image, network, volumes, package, package-docker, lab, slow and arm (default: all).
 JOURNEY ?=
 # `make test-vm`: the number of power cuts.
 CUTS ?= 20

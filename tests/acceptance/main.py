@@ -11,6 +11,7 @@ import image
 import lab
 import network
 import package
+import slow
 import timing
 import volumes
 from release import RESULTS
@@ -23,6 +24,7 @@ JOURNEYS = {
     "package-docker": functools.partial(package.run, docker=True),
     "lab": lab.run,
     "arm": arm.run,
+    "slow": slow.run,
     "boot": boot.run,
     "timing": timing.run,
 }

@@ -33,12 +33,12 @@ def x86(memory_mib):
 class Node:
     """A machine that boots from its disk and reboots by itself. It keeps its port across power cuts."""
 
-    def __init__(self, lan, disk, qemu):
+    def __init__(self, lan, disk, qemu, drive_options=""):
         self.lan, self.name, self.port, self.vm = lan, disk.stem, lan.port(), None
         self.console = disk.with_suffix(".console")
         netdev, device = self.port.options()
         self.command = [
-            *map(str, qemu), "-drive", f"file={disk},format=raw,if=virtio,cache=unsafe",
+            *map(str, qemu), "-drive", f"file={disk},format=raw,if=virtio,cache=unsafe{drive_options}",
             "-netdev", netdev, "-device", device, "-serial", f"file:{self.console}",
         ]
 

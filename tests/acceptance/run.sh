@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Run user journeys against the output of `make dist` or `make dist-fast`, under QEMU. Requires root.
 #
-#   tests/acceptance/run.sh [JOURNEY...]     image network volumes package package-docker lab arm; default: all
+#   tests/acceptance/run.sh [JOURNEY...]     image network volumes package package-docker lab slow arm; default: all
 #
 # Two more are not part of the default: `boot`, CI's short journey for a debug image, and `timing`.
 # Each journey has its own network, mount and PID namespaces, so nothing outlives it.
@@ -14,7 +14,7 @@ results=$TARGET_DIR/acceptance
 # Detects a hang: the longest journeys take about 20 minutes without KVM. Preparation does not count.
 journey_seconds_max=2400
 journeys=("$@")
-[[ $# -gt 0 ]] || journeys=(image network volumes package package-docker lab arm)
+[[ $# -gt 0 ]] || journeys=(image network volumes package package-docker lab slow arm)
 
 fail() {
     echo "make acceptance: $*" >&2
@@ -45,8 +45,8 @@ prepare() {
 }
 
 for journey in "${journeys[@]}"; do
-    [[ " image network volumes package package-docker lab arm boot timing " == *" $journey "* ]] ||
-        fail "there is no journey '$journey'; choose image, network, volumes, package, package-docker, lab or arm"
+    [[ " image network volumes package package-docker lab slow arm boot timing " == *" $journey "* ]] ||
+        fail "there is no journey '$journey'; choose image, network, volumes, package, package-docker, lab, slow or arm"
     [[ $journey == boot || -e $TARGET_DIR/dist/SHA256SUMS ]] || fail "there is no release; run 'make dist-fast' first"
     [[ $journey != timing || ! -e $TARGET_DIR/dist/FAST-BUILD ]] || fail "timings need the output of 'make dist'"
 done

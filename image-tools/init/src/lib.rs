@@ -30,6 +30,7 @@ mod sys;
 mod tree;
 mod update;
 mod watchdog;
+mod writeback;
 
 use console::log;
 use std::time::Duration;

@@ -43,6 +43,7 @@ impl Node {
         console::open();
         sys::catch_ctrl_alt_del();
         tree::mount_all();
+        crate::writeback::limit(&disk);
         bramble::read_ahead();
         let slots = Slots::open(disk, slot);
         let mut warnings = Vec::new();
