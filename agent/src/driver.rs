@@ -281,7 +281,7 @@ impl ContainerDriver {
         let ensuring =
             self.images.ensure(reference, digests, *force_pull, login.as_ref(), progress);
         let result = ensuring.await;
-        Ok(Some(result.map_err(|error| image_failure(&image.reference, error.reason()))?))
+        Ok(Some(result.map_err(|error| image_failure(&image.reference, &error))?))
     }
 
     /// Returns the registry credentials that a task fetched into its sandbox, in `docker login`
@@ -464,11 +464,8 @@ async fn clean_runtime(runtime: &Runtime, task_id: &TaskId) {
 
 /// Adds the image reference to an error that lacks it. Registry errors include it; disk errors do
 /// not.
-fn image_failure(reference: &str, reason: String) -> TerminalStatus {
-    let message = match reason.contains(reference) {
-        true => reason,
-        false => format!("image {reference}: {reason}"),
-    };
+fn image_failure(reference: &str, error: &crate::images::ImageError) -> TerminalStatus {
+    let message = error.reason_for(reference);
     TerminalStatus { reason: ExitReason::ImagePullFailed, ..TerminalStatus::failed(message) }
 }
 

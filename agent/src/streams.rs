@@ -13,7 +13,7 @@ mod os;
 use crate::sandboxes::{LogError, LogReader};
 pub use os::{InitClient, runs_from_image, serve_masters};
 
-use crate::images::{Images, Naming};
+use crate::images::{Images, Login, Naming};
 use crate::reconciler::TaskStates;
 use crate::runtime::Runtime;
 use crate::sandboxes::Sandboxes;
@@ -165,6 +165,28 @@ impl Streams {
                     Ok(true) => StreamReply::Ready,
                     Ok(false) => StreamReply::NotFound("no node could supply a usable copy".into()),
                     Err(error) => StreamReply::Failed(error.reason()),
+                };
+                Ok(write_frame(send, &reply).await?)
+            }
+            StreamRequest::PullImage { reference, digests, force_pull, login } => {
+                let login = login.map(|(name, value)| Login {
+                    name: format!("secret '{name}'"),
+                    docker_config: value.expose().to_vec(),
+                });
+                let pull = self.images.ensure(
+                    &reference,
+                    &digests,
+                    force_pull,
+                    login.as_ref(),
+                    &drop::<String>,
+                );
+                let reply = tokio::select! {
+                    pulled = Box::pin(pull) => match pulled {
+                        Ok(_) => StreamReply::Ready,
+                        Err(error) => StreamReply::NotFound(error.reason_for(&reference)),
+                    },
+                    // The update was cancelled.
+                    _ = send.stopped() => return Ok(()),
                 };
                 Ok(write_frame(send, &reply).await?)
             }

@@ -70,7 +70,9 @@ impl Changes {
             Command::ChangeApps { changes, .. } => {
                 changes.iter().for_each(|change| self.record_app(state, change.app_id()));
             }
-            Command::Scale { app_id, .. } => self.record_app(state, app_id),
+            Command::Scale { app_id, .. } | Command::FailPrefetch { app_id, .. } => {
+                self.record_app(state, app_id)
+            }
             Command::AdvanceDeployment { id, .. } | Command::ReviewRollouts { id } => {
                 state.deployments.get(id).into_iter().for_each(|it| self.record_deployment(it));
             }

@@ -59,6 +59,8 @@ pub const FRAMEWORKS: u32 = 9;
 pub const KV: u32 = 10;
 /// A leader whose disk is stuck checks the disks of the other masters.
 pub const DISK_CHECKS: u32 = 11;
+/// An update that stops old tasks first pulls its images before it begins.
+pub const PREFETCH: u32 = 11;
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
 /// it could not read the log.

@@ -1,6 +1,6 @@
 //! Diagnostics about apps that the leader's control loops provide to the API. Never replicated.
 
-use bramble_core::model::{AgentId, AppId, Offer, Time};
+use bramble_core::model::{AgentId, AppId, Offer, TaskId, Time};
 use bramble_core::scheduler::{Reason, Unplaced};
 use std::collections::BTreeMap;
 
@@ -12,6 +12,11 @@ pub trait AppDiagnostics: Send + Sync + 'static {
 
     /// Returns the error from reading an autoscaled app's custom metric.
     fn metric_error(&self, app_id: &AppId) -> Option<String>;
+
+    /// Returns an old task that keeps running while an update pulls its images, and a message.
+    fn prefetch(&self, _app_id: &AppId) -> Option<(TaskId, String)> {
+        None
+    }
 }
 
 /// The offers that an app has declined since it became pending.

@@ -223,6 +223,7 @@ impl Master {
             offers: offers.clone(),
             diagnostics: diagnostics.clone(),
             streams: dispatcher.clone(),
+            vault: vault.clone(),
             node_id: local_id.clone(),
             membership,
             contacts: peers.clone(),

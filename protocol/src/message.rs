@@ -414,6 +414,15 @@ pub enum StreamRequest {
     /// Read a file or a directory in a task's sandbox. The response is one
     /// [`crate::mesos::files::FileReply`].
     File { task_id: TaskId, path: String, request: crate::mesos::files::FileRequest },
+    /// Gets an image as a task would, and replies when that has finished. A failure is
+    /// [`StreamReply::NotFound`]. `login` is a secret's name and value. Older agents do not support
+    /// this request.
+    PullImage {
+        reference: String,
+        digests: Vec<String>,
+        force_pull: bool,
+        login: Option<(String, Secret)>,
+    },
 }
 
 /// Requests to a node that runs from a system image.

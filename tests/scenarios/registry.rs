@@ -95,6 +95,31 @@ fn a_cached_image_needs_no_registry() {
     runs(&node, "second", &image, "pulled");
 }
 
+#[e2e(full)]
+fn a_stop_first_update_keeps_the_old_task_until_its_image_is_pulled() {
+    require_registry();
+    let node = Node::start();
+    let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
+    let deploy = |tag: &str| {
+        let mut app = app("db", &registry.image(&format!("speaker:{tag}")));
+        app["upgradeStrategy"] = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0});
+        node.bramble_with_input(&["deploy", "-", "--wait"], app.to_string().as_bytes())
+    };
+    push(&node, &speaker("one"), &registry.image("speaker:1"), &[]);
+    assert!(deploy("1").status.success());
+    let old = node.running("db", 1)[0]["id"].clone();
+
+    let missing = deploy("2");
+    let error = String::from_utf8_lossy(&missing.stderr);
+    assert!(!missing.status.success() && error.contains("speaker:2 does not exist"), "{error}");
+    assert!(node.succeeds(&["why", "db"]).contains("speaker:2 does not exist"));
+    let task = &node.get("/v2/apps/db/tasks")["tasks"][0];
+    assert_eq!((&task["id"], task["state"].as_str()), (&old, Some("TASK_RUNNING")));
+
+    push(&node, &speaker("two"), &registry.image("speaker:2"), &[]);
+    says(&node, "db", "two");
+}
+
 #[e2e(full, slots = 3)]
 fn three_nodes_download_an_image_once_and_all_report_a_missing_image() {
     require_registry();

@@ -68,7 +68,7 @@ async fn files_layer(
     progress: Progress<'_>,
 ) -> Result<PathBuf, TerminalStatus> {
     let fetched = driver.images.ensure(reference, &[], false, None, progress).await;
-    let image = fetched.map_err(|error| image_failure(reference, error.reason()))?;
+    let image = fetched.map_err(|error| image_failure(reference, &error))?;
     // A symlink would be resolved on the host.
     let is_mountable = |layer: &PathBuf| {
         let metadata = layer.join(FILES_IMAGE_ENTRY).symlink_metadata();

@@ -85,6 +85,14 @@ impl ImageError {
         crate::error_chain::chain(self)
     }
 
+    /// Like [`ImageError::reason`], and names the image if the error does not.
+    pub fn reason_for(&self, reference: &str) -> String {
+        match self.reason() {
+            reason if reason.contains(reference) => reason,
+            reason => format!("image {reference}: {reason}"),
+        }
+    }
+
     /// If the pull failed because this node's clock is behind, returns the time at which the
     /// registry's certificate becomes valid.
     fn certificate_valid_from(&self) -> Option<u64> {

@@ -221,6 +221,15 @@ pub enum Command {
     PutRole { name: String, settings: RoleSettings },
     /// Requires [`crate::level::KV`].
     Kv(KvCommand),
+    /// Record that an agent failed to pull an image of an app's `version` before an update, as if
+    /// a task had failed to. Requires [`crate::level::PREFETCH`].
+    FailPrefetch {
+        app_id: AppId,
+        version: Time,
+        task_id: TaskId,
+        agent_id: AgentId,
+        message: String,
+    },
 }
 
 /// How a command is treated while the leader's disk is full.
@@ -282,6 +291,7 @@ impl Command {
             Command::ChangeFramework { change: FrameworkChange::Launch { .. }, .. }
             | Command::Assign { .. }
             | Command::StartRuns { .. }
+            | Command::FailPrefetch { .. }
             | Command::Scale { .. } => DiskPriority::Launches,
             _ => DiskPriority::Essential,
         }

@@ -12,6 +12,7 @@ mod layers;
 mod migration;
 mod overlap;
 mod plan;
+mod prefetch;
 mod progress;
 mod rebalance;
 mod reconcile;
@@ -30,6 +31,7 @@ pub use expired::{expired, next_expiry};
 pub use global::{global_instances, scale_global};
 pub use layers::is_cyclic;
 pub use plan::{plan, plan_with_restarts};
+pub use prefetch::{ImagePull, image_pulls, needs_prefetch, prefetch_agents};
 pub use progress::{Progress, Stage, VersionProgress, progress};
 pub use rebalance::{
     REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_TIMEOUT_MS, REBALANCE_MOVES_MAX,

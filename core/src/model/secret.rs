@@ -166,7 +166,7 @@ impl App {
 
     /// Resolves a secret reference. A name that the app does not define (which validation rejects)
     /// refers to the secret with that name.
-    fn secret(&self, name: &str, usage: SecretUse) -> TaskSecret {
+    pub(crate) fn secret(&self, name: &str, usage: SecretUse) -> TaskSecret {
         let source = self.secrets.get(name).map_or(name, String::as_str);
         TaskSecret { source: secret_name(source).unwrap_or(source).to_string(), usage, value: None }
     }

@@ -189,6 +189,10 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
             Ok(frameworks::put_role(state, name, settings.clone())?)
         }
         Command::Kv(command) => Ok(crate::kv::apply(&mut state.kv, command, state.now)?),
+        Command::FailPrefetch { app_id, version, task_id, agent_id, message } => {
+            status::fail_prefetch(state, (app_id, *version), task_id, agent_id, message);
+            Ok(Vec::new())
+        }
         Command::RecordDropout { agent_id } => {
             if state.agents.contains_key(agent_id) {
                 state.dropouts.insert(agent_id.clone(), state.now);

@@ -5,8 +5,9 @@ use crate::event::Event;
 use crate::labels::runs_to_completion;
 use crate::level;
 use crate::model::{
-    App, AppId, BackoffStrategy, ExitReason, Goal, HealthCheck, HealthResult, Instance, InstanceId,
-    State, Task, TaskContainer, TaskExit, TaskFailure, TaskState, TaskStatus, Time,
+    AgentId, App, AppId, BackoffStrategy, ExitReason, Goal, HealthCheck, HealthResult, Instance,
+    InstanceId, State, Task, TaskContainer, TaskExit, TaskFailure, TaskId, TaskState, TaskStatus,
+    Time,
 };
 
 pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
@@ -240,6 +241,38 @@ fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Task
         at: now,
         version: instance.version,
     });
+}
+
+/// Records a failed pull like the failure of a task that never ran, and delays the next attempt.
+pub(super) fn fail_prefetch(
+    state: &mut State,
+    (app_id, version): (&AppId, Time),
+    task_id: &TaskId,
+    agent_id: &AgentId,
+    message: &str,
+) {
+    let (now, host) = (state.now, state.agent_name(agent_id));
+    let Some(record) = state.apps.get_mut(app_id).filter(|it| it.is_current(version)) else {
+        return;
+    };
+    let exit = TaskExit {
+        task_id: task_id.clone(),
+        agent_id: agent_id.clone(),
+        host,
+        state: TaskState::Failed,
+        message: message.into(),
+        exit_code: None,
+        started_at: None,
+        at: now,
+        restarts: 0,
+        last_output: String::new(),
+        reason: Some(ExitReason::ImagePullFailed),
+    };
+    record.record_exit(exit.clone());
+    let TaskExit { task_id, agent_id, host, state: task_state, message, at, .. } = exit;
+    record.last_failure =
+        Some(TaskFailure { task_id, agent_id, host, state: task_state, message, at, version });
+    record.delay = backoff::after_failure(record.delay, &record.app.backoff, now);
 }
 
 /// Marathon's text for an unhealthy task, with the cause that the check found.

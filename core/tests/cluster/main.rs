@@ -15,6 +15,7 @@ mod jobs;
 mod networks;
 mod overlap;
 mod pods;
+mod prefetch;
 mod rebalance;
 mod resident;
 mod resizing;

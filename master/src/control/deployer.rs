@@ -1,5 +1,6 @@
 //! The deployer loop. It is the only loop that changes instance goals and advances deployments.
 
+use super::prefetch::Prefetches;
 use super::{Control, RETRY_MS, sleep_or_never};
 use crate::debounce::Debounce;
 use crate::store::Subscription;
@@ -48,6 +49,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         scope: Scope::default(),
         unreachable: UnreachableSince::default(),
         rebalancing: Debounce::new(REBALANCE_DELAY_FACTOR, REBALANCE_DELAY_MAX),
+        prefetches: Prefetches::default(),
     };
     loop {
         changes.mark_unchanged();
@@ -57,6 +59,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 () = stop.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
                 () = sleep_or_never(pass.pause) => {}
+                () = deployer.prefetches.wait() => {}
             }
             continue;
         }
@@ -77,6 +80,7 @@ struct Deployer {
     scope: Scope<AppId>,
     unreachable: UnreachableSince,
     rebalancing: Debounce,
+    prefetches: Prefetches,
 }
 
 struct DeployPass {
@@ -125,7 +129,7 @@ impl UnreachableSince {
 fn reconcile(
     control: &Control,
     grace_ends_at: Instant,
-    Deployer { subscription, scope, unreachable, rebalancing }: &mut Deployer,
+    Deployer { subscription, scope, unreachable, rebalancing, prefetches }: &mut Deployer,
 ) -> DeployPass {
     let grace_remaining = grace_ends_at.saturating_duration_since(Instant::now());
     control.store.read_changes(subscription, |state, changes| {
@@ -135,6 +139,8 @@ fn reconcile(
         unreachable.update(state);
         let checked_at = Instant::now();
         let mut commands = deploy::unreachable_commands(state, now, &|id| unreachable.leases_expired(id, checked_at));
+        let mut pulls = prefetches.update(control, state, now);
+        commands.append(&mut pulls.failures);
         for deployment in state.deployments.values() {
             let grace_elapsed = grace_remaining.is_zero();
             let rollback = grace_elapsed.then(|| deploy::roll_back_overdue(deployment, state, now, &mut RandomIds));
@@ -145,7 +151,7 @@ fn reconcile(
                 }
                 None => {
                     let advance = deploy::advance(deployment, state, now, &mut RandomIds);
-                    commands.extend(advance.commands);
+                    commands.extend(advance.commands.into_iter().filter(|it| !pulls.delays(state, it)));
                 }
             }
         }
@@ -189,6 +195,7 @@ fn reconcile(
             .chain(until_unreachable)
             .chain(unreachable.next_expiry(checked_at))
             .chain(until_rebalance)
+            .chain(pulls.retry_at.map(|at| Duration::from_millis(at.since_ms(now))))
             .min();
         DeployPass { commands, pause }
     })

@@ -1,7 +1,7 @@
 //! Diagnostics that the control loops collect for the API.
 
 use crate::findings::{AppDiagnostics, QueueEntry};
-use bramble_core::model::{AppId, Offer, Time};
+use bramble_core::model::{AppId, Offer, TaskId, Time};
 use bramble_core::scheduler::Placement;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,6 +11,7 @@ pub struct LoopDiagnostics {
     /// Results of the last scheduling pass for apps that are still pending. Read by `/v2/queue`.
     pending_apps: Mutex<BTreeMap<AppId, QueueEntry>>,
     metric_errors: Mutex<BTreeMap<AppId, String>>,
+    prefetches: Mutex<BTreeMap<AppId, (TaskId, String)>>,
 }
 
 impl AppDiagnostics for LoopDiagnostics {
@@ -21,9 +22,17 @@ impl AppDiagnostics for LoopDiagnostics {
     fn metric_error(&self, app_id: &AppId) -> Option<String> {
         self.metric_errors.lock().unwrap_or_else(PoisonError::into_inner).get(app_id).cloned()
     }
+
+    fn prefetch(&self, app_id: &AppId) -> Option<(TaskId, String)> {
+        self.prefetches.lock().unwrap_or_else(PoisonError::into_inner).get(app_id).cloned()
+    }
 }
 
 impl LoopDiagnostics {
+    pub(super) fn record_prefetches(&self, progress: BTreeMap<AppId, (TaskId, String)>) {
+        *self.prefetches.lock().unwrap_or_else(PoisonError::into_inner) = progress;
+    }
+
     /// Records the declined offers of this pass, and drops apps that are no longer pending.
     pub(super) fn record_placement(&self, placement: &Placement, offers: &[Offer], now: Time) {
         let mut entries = self.pending_apps.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,6 +13,7 @@ mod level;
 mod load;
 mod metric;
 mod offer_cache;
+mod prefetch;
 mod scheduler;
 mod volumes;
 
@@ -25,6 +26,7 @@ use crate::propose::Propose;
 use crate::raft_members::Membership;
 use crate::store::Store;
 use crate::streams::OpenStream;
+use crate::vault::Vault;
 use bramble_core::model::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +40,9 @@ pub struct Control {
     pub offers: Arc<OfferBook>,
     pub frameworks: Arc<Frameworks>,
     pub diagnostics: Arc<LoopDiagnostics>,
-    /// Used to query agents for the resource usage of apps.
+    /// Used to query agents for the resource usage of apps, and to make them pull images.
     pub streams: Arc<dyn OpenStream>,
+    pub vault: Arc<Vault>,
     /// Whether to rebalance tasks onto recently joined agents.
     pub rebalance: bool,
     /// This master's id.

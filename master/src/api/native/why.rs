@@ -42,6 +42,9 @@ pub(in crate::api) async fn why(call: &RequestContext, id: &AppId) -> Result<Rep
     let response = store.read(|state| explain(state, (offers, &lacking), id, store.now()));
     let mut response = response.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
     response.outage = super::outage::outage(call).await;
+    if let Some((task_id, message)) = call.api().queue.prefetch(id) {
+        response.progress.insert(0, (task_id.to_string(), message));
+    }
     response.unread_metric = call.api().queue.metric_error(id);
     Ok(reply::json(StatusCode::OK, &response))
 }

@@ -183,6 +183,7 @@ async fn handle_stream(
         StreamRequest::Probe(_)
         | StreamRequest::File { .. }
         | StreamRequest::FetchImage { .. }
+        | StreamRequest::PullImage { .. }
         | StreamRequest::Volume { .. } => {
             unreachable!("only the leader's loops send these")
         }

@@ -1,0 +1,79 @@
+//! Tests of the image pulls that precede an update.
+
+use crate::harness::{TestCluster, agent, app};
+use bramble_core::command::Command;
+use bramble_core::deploy::{needs_prefetch, prefetch_agents};
+use bramble_core::model::*;
+
+fn version(image: &str, force_pull: bool, min_health_ppm: u64) -> App {
+    let mut app = app("/a", 1);
+    app.upgrade = UpgradeStrategy { min_health_ppm, max_over_ppm: 0 };
+    let docker = DockerImage {
+        image: image.into(),
+        privileged: false,
+        force_pull,
+        parameters: Vec::new(),
+        pull_config_secret: None,
+    };
+    app.container = Some(Container {
+        kind: ContainerKind::Docker,
+        docker: Some(docker),
+        port_mappings: None,
+        volumes: Vec::new(),
+        linux_info: None,
+    });
+    app
+}
+
+fn updating_to(mut app: App) -> TestCluster {
+    let mut cluster = TestCluster::with(vec![agent("n1", 1000, 512), agent("n2", 1000, 512)]);
+    cluster.create(version("web:1", false, 0));
+    cluster.finish();
+    app.cmd = Some("changed".into());
+    cluster.update(app);
+    cluster
+}
+
+#[test]
+fn only_an_update_that_stops_first_and_may_change_the_image_needs_a_prefetch() {
+    for (app, expected) in [
+        (version("web:2", false, 0), 1),
+        (version("web:1", true, 0), 1),
+        (version("docker.io/library/web:1", false, 0), 0),
+        (version("web:2", false, PPM), 0),
+    ] {
+        let state = updating_to(app.clone()).state;
+        let needed = state.deployments.values().flat_map(|it| needs_prefetch(it, &state));
+        assert_eq!(needed.count(), expected, "{:?} {:?}", app.container, app.upgrade);
+    }
+}
+
+#[test]
+fn failures_delay_the_next_attempt_and_move_it_to_another_agent() {
+    let mut cluster = updating_to(version("web:2", false, 0));
+    let target = |cluster: &TestCluster| {
+        prefetch_agents(&cluster.state, cluster.offers(), cluster.stored("/a"), cluster.state.now)
+    };
+    let fail = |cluster: &mut TestCluster, agent_id: &AgentId, version: Time| {
+        let (app_id, task_id, agent_id) = (AppId::new("/a"), TaskId::new("t"), agent_id.clone());
+        cluster.must(Command::FailPrefetch {
+            app_id,
+            version,
+            task_id,
+            agent_id,
+            message: "404".into(),
+        });
+    };
+    let (current, first) = (cluster.stored("/a").app.version, target(&cluster).remove(0));
+    fail(&mut cluster, &first, Time(1));
+    assert_eq!(cluster.stored("/a").last_failure, None, "the failure of an earlier version counts");
+
+    (0..5).for_each(|_| fail(&mut cluster, &first, current));
+    let record = cluster.stored("/a");
+    assert_eq!(record.last_failure.as_ref().map(|it| it.version), Some(current));
+    assert!(record.delay.until > cluster.state.now);
+    let second = target(&cluster).remove(0);
+    assert_ne!(second, first);
+    (0..5).for_each(|_| fail(&mut cluster, &second, current));
+    assert_eq!(target(&cluster).len(), 1, "an image that no agent can pull must keep the old task");
+}
