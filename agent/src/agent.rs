@@ -7,7 +7,7 @@ use crate::fetch::{Fetcher, OpenError};
 use crate::gateway::{Gateway, HostState};
 use crate::hardware::{Claims, Hardware, HardwareWatcher};
 use crate::host_monitor::HostMonitor;
-use crate::images::{ImageError, Images, ImagesConfig};
+use crate::images::{ImageError, Images, ImagesConfig, InUse};
 use crate::inventory::{self, ATTRIBUTE_NO_MEMORY_CGROUP, InventoryError};
 use crate::ledger::{DAMAGED_DIR, Ledger, LedgerError};
 use crate::network::{Network, NetworkConfig, NetworkError};
@@ -28,16 +28,12 @@ use bramble_protocol::secret::Secret;
 use bramble_protocol::usage::UsageReport;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Name of the file in the run directory that holds the ID of the node that owns the directory.
 const OWNER_FILE: &str = "node";
-
-/// Maximum interval between garbage collections of unused image content.
-const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Debug, Error)]
 pub enum AgentError {
@@ -338,7 +334,7 @@ impl Agent {
         let hardware_task = tokio::spawn(watcher.run());
         let meter_task = tokio::spawn(streams.meter.clone().record_history());
         let image_gc_task =
-            tokio::spawn(garbage_collect_images(streams.images.clone(), streams.runtime.clone()));
+            tokio::spawn(garbage_collect_images(&streams, &reconciling, hardware.clone()));
         let directory = Arc::clone(links.directory());
         let volumes = streams.volumes.clone();
         volumes.connect(Arc::clone(&links));
@@ -397,22 +393,20 @@ impl Agent {
     }
 }
 
-/// Garbage-collects unreferenced layers. Runs when the set of images changes, and also
-/// periodically, because a layer is only released when its last container exits.
-async fn garbage_collect_images(images: Arc<Images>, runtime: Runtime) {
-    let mut local_images = images.exchange().held();
-    loop {
-        local_images.mark_unchanged();
-        let (images, runtime) = (images.clone(), runtime.clone());
-        let sweep = move || images.sweep(runtime.layers_in_use());
-        if let Err(error) = tokio::task::spawn_blocking(sweep).await {
-            tracing::error!(%error, "image garbage collection failed");
-        }
-        tokio::select! {
-            changed = local_images.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(IMAGE_GC_INTERVAL) => {}
-        }
-    }
+/// Runs the image store's garbage collection with what this node's tasks use.
+fn garbage_collect_images(
+    streams: &Streams,
+    reconciling: &ReconcilerHandle,
+    hardware: watch::Receiver<Arc<Hardware>>,
+) -> impl Future<Output = ()> + use<> {
+    let (runtime, allocated) = (streams.runtime.clone(), reconciling.allocated.clone());
+    let usage = move || {
+        let references = allocated.borrow().images.clone();
+        InUse { layers: runtime.layers_in_use(), references }
+    };
+    let data_dir = streams.meter.data_dir.clone();
+    let is_full = move || crate::hardware::is_disk_nearly_full(&data_dir);
+    streams.images.clone().collect_garbage(Box::new(usage), is_full, hardware)
 }
 
 /// Stops tasks whose devices were unplugged, including devices removed while the agent was down.

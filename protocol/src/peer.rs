@@ -51,7 +51,7 @@ pub enum PeerReply {
     NotUnderstood,
 }
 
-/// An image that the responding node has in full. Only the digests can be trusted.
+/// An image that the responding node can serve. Only the digests can be trusted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerImage {
     /// The responding node's display name.
@@ -68,6 +68,9 @@ pub struct PeerImage {
     /// When the image was added to the cluster, in Unix seconds. If a reference matches two images,
     /// the newer image wins.
     pub created_unix_s: u64,
+    /// Whether the image came from a registry. If so, a layer of size 0 is one that the node lacks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pulled: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

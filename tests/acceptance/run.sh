@@ -38,7 +38,7 @@ prepare() {
         ;;
     esac
     case $1 in
-    image | volumes) python3 tests/acceptance/release.py x86 ;;
+    image | volumes | slow) python3 tests/acceptance/release.py x86 ;;
     arm) python3 tests/acceptance/release.py pi ;;
     esac
     export PREVIOUS

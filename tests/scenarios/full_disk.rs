@@ -8,10 +8,10 @@ use std::io::Write;
 use std::path::Path;
 
 /// A file system for one test, unmounted at its end.
-struct Disk(tempfile::TempDir);
+pub struct Disk(pub tempfile::TempDir);
 
 impl Disk {
-    fn of_megabytes(size: usize) -> Self {
+    pub fn of_megabytes(size: usize) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let options = format!("size={size}m,mode=755");
         let (kind, flags) = (Some("tmpfs"), MsFlags::empty());

@@ -3,12 +3,14 @@
 mod access;
 mod formats;
 
+use crate::scenarios::full_disk::Disk;
 use bramble_tests::{
     BusyboxImage, Node, Protection, RunningRegistry, e2e, eventually, require_registry,
     skopeo_copy, succeed,
 };
 use serde_json::{Value, json};
 use std::process::Output;
+use std::time::Duration;
 
 const PLAIN: [&str; 1] = ["--dest-tls-verify=false"];
 
@@ -120,10 +122,39 @@ fn a_stop_first_update_keeps_the_old_task_until_its_image_is_pulled() {
     says(&node, "db", "two");
 }
 
+#[e2e(full, seconds = 20)]
+fn a_full_disk_loses_only_unused_images_that_can_be_pulled_again() {
+    require_registry();
+    // A disk of this size always counts as nearly full.
+    let disk = Disk::of_megabytes(200);
+    let mut node = Node::builder().data_dir(&disk.0.path().join("data")).prepare();
+    node.set_timer("image-pin", Duration::ZERO);
+    node.up();
+    let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
+    node.succeeds(&["load", &speaker("loaded").save(node.root()).display().to_string()]);
+    // Two of the large images do not fit, because 64 MiB are reserved.
+    for (name, megabytes) in [("used", 0), ("first", 70), ("second", 70)] {
+        let image = speaker(name).file(name, &vec![0; megabytes << 20]);
+        push(&node, &image, &registry.image(name), &[]);
+    }
+    runs(&node, "used", &registry.image("used"), "used");
+    for name in ["first", "second"] {
+        runs(&node, name, &registry.image(name), name);
+        node.succeeds(&["rm", name, "--wait"]);
+    }
+    node.stop(nix::sys::signal::Signal::SIGTERM);
+    node.up();
+    let left =
+        eventually("the removal", || Some(listed(&node)).filter(|it| !it.contains("second")));
+    assert!(left.contains("used") && left.contains("loaded") && !left.contains("first"), "{left}");
+}
+
 #[e2e(full, slots = 3)]
 fn three_nodes_download_an_image_once_and_all_report_a_missing_image() {
     require_registry();
-    let node = Node::start();
+    let mut node = Node::builder().prepare();
+    node.set_timer("image-gc", Duration::from_secs(5));
+    node.up();
     let _agents = ["b", "c"].map(|name| node.add_joined_agent(&node, name, "127.0.0.1:7443", &[]));
     let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
     push(&node, &speaker("once"), &registry.image("speaker:1"), &[]);
@@ -135,12 +166,21 @@ fn three_nodes_download_an_image_once_and_all_report_a_missing_image() {
     on_every_node("once", "speaker:1");
     node.running("once", 3);
     assert_eq!(registry.blob_downloads(), 2, "the configuration and one layer");
+    let keeps_layer = |data_dir: &std::path::PathBuf| {
+        let blobs = std::fs::read_dir(data_dir.join("images/blobs/sha256")).unwrap().flatten();
+        blobs.filter_map(|blob| blob.metadata().ok()).any(|blob| blob.len() > 100_000)
+    };
+    let data_dirs =
+        [node.data_dir().to_path_buf(), node.root().join("b/data"), node.root().join("c/data")];
+    let compressed_copies = || data_dirs.iter().filter(|it| keeps_layer(it)).count();
+    eventually("two compressed copies", || (compressed_copies() == 2).then_some(()));
 
     on_every_node("missing", "speaker:2");
     let (failed, root) = (r#"state="TASK_FAILED""#, node.root());
     for log in [root.join("log"), root.join("b/log"), root.join("c/log")] {
         eventually("a failure", || std::fs::read_to_string(&log).ok()?.find(failed));
     }
+    assert_eq!(compressed_copies(), 2);
 }
 
 #[e2e(full, seconds = 30)]

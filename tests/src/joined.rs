@@ -50,7 +50,9 @@ impl Node {
                 command.args([flag, any_port]);
             }
         }
-        command.env("BRAMBLE_RESOURCES", crate::node::RESOURCES);
+        command
+            .env("BRAMBLE_RESOURCES", crate::node::RESOURCES)
+            .env("BRAMBLE_TEST_TIMERS", &host.timers);
         directories(&mut command);
         command.args(extra).stdin(Stdio::null()).stdout(Stdio::null());
         let log = std::fs::OpenOptions::new().create(true).append(true).open(root.join("log"));

@@ -51,7 +51,7 @@ pub struct Node {
     root: TempDir,
     arguments: Vec<String>,
     environment: Vec<(String, PathBuf)>,
-    timers: String,
+    pub(crate) timers: String,
     data_dir: PathBuf,
     /// Holds the network namespace, even while bramble does not run.
     anchor: Child,

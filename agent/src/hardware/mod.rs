@@ -35,6 +35,11 @@ pub fn written_bytes(root: &Path) -> Option<u64> {
     vitals::written(&Sysfs::new(root))
 }
 
+/// Returns whether the disk that holds `path` is full enough to raise an alert.
+pub fn is_disk_nearly_full(path: &Path) -> bool {
+    vitals::disk_left(path).is_some()
+}
+
 /// One reading of the hardware.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hardware {

@@ -56,7 +56,7 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
 
 /// Returns the free space in MiB if the disk is nearly full.
 #[allow(clippy::unnecessary_cast, reason = "the counters are 32 bits wide on 32-bit machines")]
-fn disk_left(data: &Path) -> Option<u64> {
+pub(super) fn disk_left(data: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(data).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size() as u64);
     let (available, total) = (bytes(disk.blocks_available() as u64), bytes(disk.blocks() as u64));

@@ -7,16 +7,18 @@
 mod claim;
 mod exchange;
 mod feed;
+mod gc;
 mod peer_fetcher;
 mod pulls;
 mod source;
 
 pub use bramble_oci::{Login, Naming, RunConfig};
 pub use exchange::{Exchange, HolderQuery, Holders, QuerySession};
+pub use gc::InUse;
 
 use crate::clock_sync::wait_for_clock;
 use bramble_core::model::NodeId;
-use bramble_host::BackupCopy;
+use bramble_host::{BackupCopy, Timer};
 use bramble_net::{Links, Trust, certificate_valid_from, http_client};
 use bramble_oci::{
     ArchiveError, Digest, DigestError, DirectoryOwner, Image, ImageReference, ImportError,
@@ -27,8 +29,6 @@ use bramble_protocol::peer::PeerImage;
 use claim::{Claim, Turn};
 use peer_fetcher::{FetchAttempts, PeerFetcher};
 use pulls::Pulls;
-use std::collections::BTreeSet;
-use std::error::Error;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -44,7 +44,7 @@ const PEER_ROUNDS_MAX: usize = 4;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long layers returned to a caller stay pinned, even if no container uses them yet.
-const PIN_DURATION: Duration = Duration::from_secs(10 * 60);
+const PIN_DURATION: Timer = Timer::new("image-pin", Duration::from_secs(10 * 60));
 
 /// Registry settings.
 #[derive(Clone, Debug, Default)]
@@ -131,6 +131,7 @@ pub struct Images {
     pinned: Mutex<Vec<(Instant, Vec<PathBuf>)>>,
     /// Unset on a node that has no links to other nodes.
     peers: OnceLock<PeerFetcher>,
+    collector: gc::Collector,
 }
 
 /// Callback that receives one progress line per step.
@@ -154,8 +155,17 @@ impl Images {
         });
         let exchange = Arc::new(Exchange::default());
         exchange.set_held(held(&store));
-        let (pulls, peers) = (Pulls::default(), OnceLock::new());
-        Ok(Images { store, index_copy, registry, pulls, exchange, pinned: Mutex::default(), peers })
+        let (pulls, peers, collector) = Default::default();
+        Ok(Images {
+            store,
+            index_copy,
+            registry,
+            pulls,
+            exchange,
+            pinned: Mutex::default(),
+            peers,
+            collector,
+        })
     }
 
     /// Enables fetching missing images from other nodes.
@@ -220,7 +230,17 @@ impl Images {
             return Ok(image);
         }
         let pull = || async {
-            let result = self.fetch(&reference, force_pull, login, progress).await;
+            let fetch = || Box::pin(self.fetch(&reference, force_pull, login, progress));
+            let removed_before = self.collector.removed();
+            let mut result = fetch().await;
+            if result.as_ref().is_err_and(ImageError::is_out_of_space) {
+                self.collect(&|| true).await;
+                // The periodic collection may have freed the space during the pull.
+                if self.collector.removed() > removed_before {
+                    progress(format!("{reference}: retrying after removing unused images"));
+                    result = fetch().await;
+                }
+            }
             self.publish_held().await;
             result
         };
@@ -307,23 +327,10 @@ impl Images {
         removed
     }
 
-    /// Garbage-collects content that is neither referenced by an image nor listed in `in_use`.
-    /// Blocks.
-    pub fn sweep(&self, mut in_use: BTreeSet<PathBuf>) {
-        in_use.extend(self.pinned().iter().flat_map(|(_, layers)| layers.iter().cloned()));
-        match self.store.sweep(&in_use) {
-            Ok(0) => {}
-            Ok(removed) => tracing::info!(removed, "garbage-collected unreferenced image content"),
-            Err(error) => {
-                let error: &dyn Error = &error;
-                tracing::warn!(error, "failed to remove unused image content");
-            }
-        }
-    }
-
     fn pinned(&self) -> MutexGuard<'_, Vec<(Instant, Vec<PathBuf>)>> {
         let mut pins = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
-        pins.retain(|(since, _)| since.elapsed() < PIN_DURATION);
+        let duration = PIN_DURATION.duration();
+        pins.retain(|(since, _)| since.elapsed() < duration);
         pins
     }
 
@@ -507,7 +514,7 @@ fn held(store: &Store) -> Vec<HeldImage> {
         created_unix_s: image.created_unix_s,
     };
     let mut images: Vec<HeldImage> =
-        store.complete_images().into_iter().map(to_held_image).collect();
+        store.servable_images().into_iter().map(to_held_image).collect();
     images.sort_by_key(|image| std::cmp::Reverse(image.created_unix_s));
     images.truncate(HELD_IMAGES_MAX);
     images

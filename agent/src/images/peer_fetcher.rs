@@ -9,7 +9,7 @@ use super::source::{PeerOffer, PeerSource, query_image};
 use super::{ImageError, Progress};
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::Links;
-use bramble_oci::{ImageReference, Import, ImportError, Parts, Store};
+use bramble_oci::{Digest, ImageReference, Import, ImportError, Parts, Store};
 use futures_util::stream::{self, StreamExt};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,6 +123,16 @@ impl PeerFetcher {
         let untried = self.known_nodes().into_iter().filter(|node| !attempts.nodes.contains(node));
         let untried = Candidates::Fixed(untried.collect());
         self.fetch_from(untried, store, (reference, &[]), attempts, progress).await
+    }
+
+    /// Counts the nodes with a lower ID that can serve all of an image. The nodes with the lowest IDs
+    /// thus never rely on the others.
+    pub(super) async fn lower_copies(&self, reference: &ImageReference, digest: &Digest) -> usize {
+        let mut attempts = FetchAttempts::default();
+        let mut holders = self.holders_from_leader(reference, &mut attempts).await;
+        holders.retain(|node| *node < self.node_id);
+        let offers = self.offers(holders, reference, &mut attempts).await;
+        offers.iter().filter(|it| it.parts.digest() == digest && it.parts.is_complete()).count()
     }
 
     async fn fetch_from(

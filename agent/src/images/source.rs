@@ -116,6 +116,7 @@ fn parts(image: PeerImage) -> Result<Parts, DigestError> {
         index: image.index.map(blob).transpose()?,
         layers: image.layers.into_iter().map(layer).collect::<Result<_, DigestError>>()?,
         created_unix_s: image.created_unix_s,
+        pulled: image.pulled,
     })
 }
 
@@ -132,5 +133,6 @@ pub(super) fn to_peer_image(parts: Parts, node_name: &str) -> PeerImage {
         index: parts.index.map(blob),
         layers: parts.layers.into_iter().map(layer).collect(),
         created_unix_s: parts.created_unix_s,
+        pulled: parts.pulled,
     }
 }

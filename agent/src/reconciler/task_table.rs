@@ -5,7 +5,7 @@ use super::pod::{self, merge_container_statuses};
 use crate::ledger::{Change, Contents, StopReason, TaskRecord};
 use bramble_core::model::{
     Assignment, ContainerStatus, HeldDevice, ProbeReport, Resources, SizeReport, TaskId, TaskState,
-    TaskStatus,
+    TaskStatus, qualified_name,
 };
 use bramble_protocol::message::StatusKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +49,8 @@ pub struct Allocated {
     pub leased: bool,
     /// Devices, in no particular order.
     pub devices: Vec<HeldDevice>,
+    /// The fully qualified names of the tasks' images.
+    pub images: BTreeSet<String>,
 }
 
 pub(super) struct TaskTable {
@@ -91,7 +93,11 @@ impl TaskTable {
         let leased = self.assignments.values().any(|a| a.spec.disconnect.needs_lease());
         let devices = self.assignments.values().flat_map(|a| &a.spec.devices);
         let devices = devices.map(|device| device.held.clone()).collect();
-        Allocated { generation: self.generation, used, ports, leased, devices }
+        let specs = self.assignments.values().map(|a| &a.spec);
+        let specs = specs.flat_map(|spec| spec.pod.iter().map(|it| &it.spec).chain([spec]));
+        let images = specs.filter_map(|spec| Some(qualified_name(&spec.image.as_ref()?.reference)));
+        let images = images.collect();
+        Allocated { generation: self.generation, used, ports, leased, devices, images }
     }
 
     /// Returns the ledger changes for a new assignment set. They must be written before `apply`.

@@ -368,6 +368,7 @@ impl Archive {
             layers: layers.clone(),
             config: config.config.clone(),
             created_unix_s: now_unix_s(),
+            pulled: false,
         };
         Ok(archive_image.names.iter().map(image).collect())
     }

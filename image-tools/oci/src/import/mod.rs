@@ -77,6 +77,7 @@ impl From<Stopped> for ImportError {
 impl From<StoreError> for ImportError {
     fn from(error: StoreError) -> ImportError {
         match error {
+            error if error.is_out_of_space() => ImportError::Store(error),
             StoreError::DigestMismatch { .. }
             | StoreError::SizeMismatch { .. }
             | StoreError::Unpack { .. }
@@ -178,8 +179,11 @@ impl Import {
         let meter = ProgressMeter::new(&self.name, source.name(), parts.layer_bytes(), progress);
         // Collect the futures first, as a pull does. The compiler cannot prove that a closure
         // inside the stream is `Send`.
-        let layers: Vec<_> =
-            parts.layers.iter().map(|layer| self.layer(layer, source, &meter)).collect();
+        let layers: Vec<_> = parts
+            .layers
+            .iter()
+            .map(|layer| self.layer(layer, parts.pulled, source, &meter))
+            .collect();
         let layers: Vec<Layer> =
             futures_util::stream::iter(layers).buffered(CONCURRENT_LAYERS).try_collect().await?;
         let image = Image {
@@ -192,6 +196,7 @@ impl Import {
             layers,
             config: verified.config.config,
             created_unix_s: parts.created_unix_s.min(now_unix_s()),
+            pulled: parts.pulled,
         };
         self.commit(image, verified.documents).await
     }
@@ -243,6 +248,7 @@ impl Import {
     async fn layer<S: BlobSource>(
         &self,
         part: &LayerPart,
+        is_pulled: bool,
         source: &S,
         meter: &ProgressMeter<'_>,
     ) -> Result<Layer, ImportError> {
@@ -262,8 +268,14 @@ impl Import {
             Ok::<_, ImportError>(bytes.map(|bytes| (bytes, session.store().other_blob(&diff_id))))
         });
         if let Some((bytes, existing_blob)) = existing.await? {
-            meter.skip(part.blob.size);
             let was_received = self.received().contains_key(&part.blob.digest);
+            if is_pulled || was_received || existing_blob.is_some() {
+                meter.skip(part.blob.size);
+            } else {
+                // No registry has this image, so this node must be able to serve all of it.
+                let staged = self.blob(&part.blob, stored_blob, source, meter).await?;
+                self.received().insert(staged.digest.clone(), staged);
+            }
             return Ok(layer(
                 existing_blob.as_ref().filter(|_| !was_received).unwrap_or(&part.blob.digest),
                 bytes,
@@ -297,6 +309,10 @@ impl Import {
         source: &S,
         meter: &ProgressMeter<'_>,
     ) -> Result<Staged, ImportError> {
+        if blob.is_absent() {
+            let what = format!("layer {}", blob.digest);
+            return Err(ImportError::Transfer { what, source: io::ErrorKind::NotFound.into() });
+        }
         if let Some(path) = stored {
             meter.skip(blob.size);
             return Ok(Staged { path, digest: blob.digest.clone(), size: blob.size });

@@ -115,6 +115,41 @@ async fn images_of_every_format_are_imported_and_can_be_served() {
     }
 }
 
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_node_without_layer_blobs_serves_newer_layers_and_all_of_a_loaded_image() {
+    require_root();
+    let (registry, thin, has_base, empty) = (node(), node(), node(), node());
+    let image = |top: u8| {
+        let lower = Tar::new().file("lower", vec![b'a'; 100_000]).done();
+        let upper = Tar::new().file("upper", vec![top; 40_000]).done();
+        TestImage::new(super::Platform::host().architecture.as_str(), vec![lower, upper])
+    };
+    for (name, top) in [("x:1", 1), ("x:2", 2), ("loaded", 3)] {
+        registry.load(&docker_save_old(&image(top), &[name]));
+    }
+    let pull = async |to: &Node, name: &str| {
+        let import = Import::begin(&to.store, &name.parse().unwrap()).await.unwrap();
+        let parts = Parts { pulled: true, ..registry.parts(name) };
+        let image = import.from(&parts, &registry, &|_| {}).await.unwrap();
+        import.finish().await.unwrap();
+        image.digest
+    };
+    pull(&has_base, "x:1").await;
+    let first = pull(&thin, "x:1").await;
+    assert_eq!(thin.store.remove_layer_blobs(&[first.clone()].into()), 2);
+    assert!(thin.store.servable_images().is_empty());
+
+    let second = pull(&thin, "x:2").await;
+    assert!(import_from(&has_base, &thin, "x:2").await.unwrap().pulled);
+    let error = import_from(&empty, &thin, "x:2").await.unwrap_err();
+    assert!(!error.is_corrupt() && !error.is_local(), "{error:?}");
+
+    let loaded = import_from(&thin, &registry, "loaded").await.unwrap().digest;
+    assert_eq!(thin.store.remove_layer_blobs(&[first, second, loaded].into()), 1);
+    import_from(&empty, &thin, "loaded").await.unwrap();
+}
+
 fn children(node: &Node, dir: &str) -> usize {
     std::fs::read_dir(node._dir.path().join(dir)).unwrap().count()
 }

@@ -219,6 +219,7 @@ impl Pull {
             layers,
             config: config.config,
             created_unix_s: now_unix_s(),
+            pulled: true,
         };
         self.commit(image, resolved.documents, config_staged).await
     }

@@ -27,6 +27,25 @@ impl Store {
         Ok(true)
     }
 
+    /// Removes the layer blobs of the pulled images in `redundant`, and keeps their unpacked layers.
+    /// The blobs of a layer that any other image uses remain. Returns the number removed. Blocks.
+    pub fn remove_layer_blobs(&self, redundant: &BTreeSet<Digest>) -> usize {
+        let state = self.state();
+        let images = state.index.images.values();
+        let (redundant, others): (Vec<_>, Vec<_>) =
+            images.partition(|image| image.pulled && redundant.contains(&image.digest));
+        let needed: BTreeSet<&Digest> =
+            others.iter().flat_map(|image| &image.layers).map(|layer| &layer.diff_id).collect();
+        let layers = redundant.iter().flat_map(|image| &image.layers);
+        layers
+            .filter(|layer| !needed.contains(&layer.diff_id))
+            .filter(|layer| !state.claims.contains_key(&Object::Layer(layer.diff_id.clone())))
+            .filter(|layer| {
+                std::fs::remove_file(self.path(&Object::Blob(layer.blob.clone()))).is_ok()
+            })
+            .count()
+    }
+
     /// Removes blobs and layers that no image references, no load has claimed and `in_use` does not
     /// list. Returns the number removed. Blocks.
     ///

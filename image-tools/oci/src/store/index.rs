@@ -35,6 +35,9 @@ pub struct Image {
     pub size_bytes: u64,
     /// When the image was added to this store, in Unix seconds.
     pub created_unix_s: u64,
+    /// Whether the image came from a registry, directly or through a peer, and can be pulled again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pulled: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

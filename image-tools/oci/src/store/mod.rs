@@ -101,6 +101,18 @@ pub enum StoreError {
     },
 }
 
+impl StoreError {
+    pub fn is_out_of_space(&self) -> bool {
+        use super::unpack::UnpackError::{Budget, DiskFull};
+        matches!(
+            self,
+            Self::DiskFull(_)
+                | Self::Budget(_)
+                | Self::Unpack { source: Budget(_) | DiskFull { .. }, .. }
+        )
+    }
+}
+
 /// Adds the failed operation and path to an I/O error. A full disk has its own variant.
 pub(crate) fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.to_owned();

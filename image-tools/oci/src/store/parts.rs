@@ -17,6 +17,13 @@ pub struct Blob {
     pub size: u64,
 }
 
+impl Blob {
+    /// Whether the source lacks the blob. Only a store that already has its layer can do without.
+    pub fn is_absent(&self) -> bool {
+        self.size == 0 && self.digest != Digest::of(&[])
+    }
+}
+
 /// A layer, and a blob that unpacks to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LayerPart {
@@ -38,12 +45,18 @@ pub struct Parts {
     pub layers: Vec<LayerPart>,
     /// When the image was added to the cluster, in Unix seconds.
     pub created_unix_s: u64,
+    /// See [`Image::pulled`]. Such an image may have [absent](Blob::is_absent) layers.
+    pub pulled: bool,
 }
 
 impl Parts {
     /// Returns the digest that identifies the image.
     pub fn digest(&self) -> &Digest {
         &self.manifest.as_ref().unwrap_or(&self.config).digest
+    }
+
+    pub fn is_complete(&self) -> bool {
+        !self.layers.iter().any(|layer| layer.blob.is_absent())
     }
 
     /// Returns the total transfer size of all layers in bytes.
@@ -53,13 +66,14 @@ impl Parts {
 }
 
 impl Store {
-    /// Returns the parts of an image if all its blobs exist locally. Blocks briefly.
+    /// Returns the parts of an image that this store can serve. A pulled image needs only one of its
+    /// layers, because peers with an earlier version may have the others. Blocks briefly.
     pub fn parts(&self, reference: &ImageReference) -> Option<Parts> {
         self.parts_of(&self.find(reference)?)
     }
 
-    /// Returns the images that peers can fetch in full from this store. Blocks briefly.
-    pub fn complete_images(&self) -> Vec<Image> {
+    /// Returns the images that peers can fetch from this store. Blocks briefly.
+    pub fn servable_images(&self) -> Vec<Image> {
         self.images().into_iter().filter(|image| self.parts_of(image).is_some()).collect()
     }
 
@@ -86,16 +100,23 @@ impl Store {
         };
         let layers = image.layers.iter().map(|layer| {
             let primary = self.blob(&layer.blob);
-            let blob = primary.or_else(|| self.blob(&self.other_blob(&layer.diff_id)?))?;
+            let blob = primary.or_else(|| self.blob(&self.other_blob(&layer.diff_id)?));
+            let blob = blob
+                .or_else(|| image.pulled.then(|| Blob { digest: layer.blob.clone(), size: 0 }))?;
             Some(LayerPart { diff_id: layer.diff_id.clone(), blob })
         });
+        let layers: Vec<LayerPart> = layers.collect::<Option<_>>()?;
+        if !layers.is_empty() && layers.iter().all(|layer| layer.blob.is_absent()) {
+            return None;
+        }
         Some(Parts {
             host: Platform::host().to_string(),
             config: self.blob(&image.config_digest)?,
             manifest,
             index: image.index_digest.as_ref().and_then(|digest| self.blob(digest)),
-            layers: layers.collect::<Option<_>>()?,
+            layers,
             created_unix_s: image.created_unix_s,
+            pulled: image.pulled,
         })
     }
 
