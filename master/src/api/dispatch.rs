@@ -12,7 +12,7 @@ use super::relay::{self, Forwarded, LeaderlessSince, Origin};
 use super::transport::query::Query;
 use super::transport::reply::{self, Reply};
 use super::transport::{accept, compress, cors};
-use super::{Api, ApiConfig, authorization, web_ui};
+use super::{Api, ApiConfig, authorization, native, web_ui};
 use crate::api::call::Content;
 use crate::api::call::Counts;
 use crate::api::call::Hangup;
@@ -21,6 +21,7 @@ use crate::api::call::Shared;
 use axum::Router;
 use axum::body::Body;
 use axum::extract;
+use bramble_net::CloseReason;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -168,7 +169,14 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         headers: parts.headers,
     };
     revocation::watch(&call);
-    let reply = relay::route_request(target, &call, Content { body, upgrade }).await?;
+    let own_removal = native::own_removal(&call, &target);
+    let reply = relay::route_request(target, &call, Content { body, upgrade }).await;
+    let reply = match own_removal {
+        Some(node) if reply.is_err() && call.api().dismissal() == Some(CloseReason::Removed) => {
+            reply::json(StatusCode::OK, &node)
+        }
+        _ => reply?,
+    };
     Ok(call.access.attach(reply))
 }
 

@@ -3,16 +3,18 @@
 use super::agents::LiveAgents;
 use crate::api::call::RequestContext;
 use crate::api::change::with_propose_timeout;
+use crate::api::endpoint::RouteMatch;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use crate::membership::administration::Administration;
 use bramble_core::model::AgentId;
-use bramble_protocol::native::{MasterView, Token};
-use http::StatusCode;
+use bramble_protocol::native::{MasterView, RemovedNode, Token};
+use http::{Method, StatusCode};
 use std::sync::Arc;
 
 /// A master counts as reachable if it sent a message within this time.
 const REACHABLE_SECONDS: u64 = 5;
+const NODE_PATH: &str = "/v1/bramble/nodes/{node+}";
 
 /// `GET masters`.
 pub(in crate::api) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
@@ -55,6 +57,23 @@ pub(in crate::api) async fn remove_node(
         }
         Err(error) => Err(error),
     }
+}
+
+/// Returns this node, if the request is to remove it and it is still a member. The cluster closes a
+/// node's connections when it removes the node, so the leader's response may never arrive.
+pub(in crate::api) fn own_removal(
+    call: &RequestContext,
+    target: &RouteMatch,
+) -> Option<RemovedNode> {
+    let (api, name) = (call.api(), target.params.text(0));
+    let is_removal = call.method == Method::DELETE && target.resource.path == NODE_PATH;
+    let is_own = || name == call.shared.hostname || api.node_id.as_str().starts_with(name);
+    (is_removal && is_own() && api.dismissal().is_none()).then(|| RemovedNode {
+        id: api.node_id.to_string(),
+        name: call.shared.hostname.clone(),
+        master: api.has_state,
+        tasks: api.store.read(|state| state.tasks_on(&api.node_id.agent()).count() as u64),
+    })
 }
 
 /// Returns the nodes that have no session with this leader and no recent contact as masters.

@@ -46,7 +46,7 @@ pub(super) use images::{
     remove as remove_image,
 };
 pub(super) use logs::logs;
-pub(super) use members::{masters, remove_node, rotate_token, views as master_views};
+pub(super) use members::{masters, own_removal, remove_node, rotate_token, views as master_views};
 pub(super) use os::{
     confirm as confirm_os, list as os, one as os_of, stage as stage_os, try_spare as try_os,
 };

@@ -41,6 +41,10 @@ impl FakeMasters {
         self.leader_route.send_replace(route);
     }
 
+    pub(crate) fn route_watchers(&self) -> usize {
+        self.leader_route.receiver_count()
+    }
+
     /// Makes the node `name` reachable through the channel `sender`.
     pub(crate) fn join(&self, name: &str, sender: &Sender<Relayed>) {
         self.nodes.lock().unwrap().insert(NodeId::new(name), sender.clone());

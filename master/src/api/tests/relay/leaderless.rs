@@ -54,6 +54,24 @@ async fn a_removed_node_does_not_forward_and_reports_no_changes() {
 }
 
 #[tokio::test]
+async fn a_node_that_is_removed_before_the_response_arrives_reports_its_own_removal() {
+    let node = follower("leaving").await;
+    let removal = async |name: &str| {
+        node.request("DELETE", &["/v1/bramble/nodes/", name].concat(), "").await.status
+    };
+    let dismissal = async {
+        // Each request that waits for a leader watches the route.
+        while node.masters.route_watchers() < 2 {
+            tokio::task::yield_now().await;
+        }
+        node.verdict.send_replace(Some(CloseReason::Removed));
+    };
+    let (own, other, ()) = tokio::join!(removal("leaving"), removal("other"), dismissal);
+    assert_eq!((own, other), (200, 503));
+    assert_eq!(removal("leaving").await, 503, "another node may have this name by now");
+}
+
+#[tokio::test]
 async fn a_write_during_an_election_is_slow_and_succeeds() {
     let node = Arc::new(follower("candidate").await);
     let pending = {
