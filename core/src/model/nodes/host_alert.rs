@@ -62,8 +62,8 @@ impl HostAlert {
     /// Returns whether the problem breaks container networking.
     pub fn breaks_networking(&self) -> bool {
         use HostAlertKind::{Unknown, WifiPowerSave};
-        !matches!(self.kind, WifiPowerSave | Unknown)
-            && !(self.concerns_storage() || self.concerns_memory() || self.is_slow_disk())
+        let is_other = self.concerns_storage() || self.concerns_memory() || self.is_slow_disk();
+        !(is_other || matches!(self.kind, WifiPowerSave | Unknown))
     }
 
     pub fn concerns_memory(&self) -> bool {
