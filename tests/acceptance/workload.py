@@ -119,8 +119,10 @@ def check_stop(client: Client) -> None:
              ("/no-handler", "echo ready; exec sleep 3600", "false", "ready\n"))
     for name, command, init, output in cases:
         # The grace period outlasts the wait for the stop.
-        client.deploy(app(name, cmd=command, taskKillGracePeriodSeconds=3600,
-                          docker={"parameters": [{"key": "init", "value": init}]}))
+        definition = app(name, cmd=command, taskKillGracePeriodSeconds=3600)
+        # Docker parameters exclude `pullConfig`, so the node must already have the image.
+        docker = {"image": lan.IMAGE, "parameters": [{"key": "init", "value": init}]}
+        client.deploy({**definition, "container": {"type": "DOCKER", "docker": docker}})
         logs = functools.partial(client, "logs", name)
         until(f"the first line of {name}", logs)
         client("stop", name, "--wait", "--timeout", "280")
