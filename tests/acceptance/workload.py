@@ -3,7 +3,9 @@
 import functools
 import json
 import os
+import subprocess
 import sys
+import tempfile
 
 import containers
 import lan
@@ -123,10 +125,17 @@ def check_stop(client: Client) -> None:
         # Docker parameters exclude `pullConfig`, so the node must already have the image.
         docker = {"image": lan.IMAGE, "parameters": [{"key": "init", "value": init}]}
         client.deploy({**definition, "container": {"type": "DOCKER", "docker": docker}})
-        logs = functools.partial(client, "logs", name)
-        until(f"the first line of {name}", logs)
-        client("stop", name, "--wait", "--timeout", "280")
-        assert logs() == output, logs()
+        # A stopped app has no task whose logs could be requested, so follow them through the stop.
+        with tempfile.TemporaryFile("w+") as file:
+            follower = subprocess.Popen([*client.command, "logs", "-f", name], stdout=file)
+            logs = functools.partial(os.pread, file.fileno(), 1000, 0)
+            try:
+                until(f"the first line of {name}", logs)
+                client("stop", name, "--wait", "--timeout", "280")
+                until(f"the output {output!r}", logs, output.encode().__eq__, seconds=60)
+            finally:
+                follower.kill()
+                follower.wait()
         client("rm", name, "--wait")
     step("a task behind an init process got its stop signal, and one without a handler stopped at once")
 
