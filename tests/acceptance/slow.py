@@ -18,7 +18,7 @@ SD_CARD = (",throttling.bps-write=10000000,throttling.iops-write=500"
 PROBE_INTERVAL_S = 0.2
 UNLIMITED = {"mem": "unlimited", "cpus": "unlimited"}
 # `tail` keeps the endless line in memory.
-LEAK = "while :; do head -c 1000000 /dev/zero; sleep 0.2; done | tail"
+LEAK = "while head -c 1000000 /dev/zero; do sleep 0.2; done | tail"
 COPY = "dd if=/dev/zero of=/copy bs=1M count=300 conv=fsync && echo done; exec sleep 3600"
 
 
