@@ -11,6 +11,7 @@ from lab import run
 SIZE_BYTES = 6 << 30
 LIMITS = "x-bps-write=10000000,x-iops-write=500,x-bps-read=40000000,x-iops-read=1500"
 START_SECONDS_MAX = 30
+DIRTY_BYTES = 8 << 20
 
 
 @contextmanager
@@ -43,6 +44,15 @@ def mounted(mount_point: str) -> Iterator[str]:
         subprocess.run(["umount", "--lazy", mount_point, export], check=False)
         daemon.kill()
         daemon.wait()
+
+
+@contextmanager
+def dirty_limit(sysfs: str) -> Iterator[None]:
+    """Limits the unwritten data of one card, as `vm.dirty_bytes` does for a whole host."""
+    with setting(f"{sysfs}/bdi/strict_limit", "1", "0"), setting(f"{sysfs}/bdi/max_ratio", "100", "100"):
+        with open(f"{sysfs}/bdi/max_bytes", "w") as file:
+            file.write(str(DIRTY_BYTES))
+        yield
 
 
 @contextmanager

@@ -31,8 +31,8 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
     megabytes = 100 if quick else 1000
     with ExitStack() as stack:
         lab = Lab(binary, root, masters=3, agents=0)
+        cards = [stack.enter_context(sd_card.mounted(f"{host.root}/data")) for host in lab.hosts]
         for host in lab.hosts:
-            stack.enter_context(sd_card.mounted(f"{host.root}/data"))
             os.symlink(f"{host.root}/data", f"{root}/etcd-{host.name}")
         stack.callback(lab.close)
         lab.resources += ["--insecure-registries", REGISTRY]
@@ -41,7 +41,13 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
         lab.wait("the single-instance app", lambda: cluster.places(lab.masters[0], "leased"))
         with kv.etcd(lab, root) as etcd:
             pull(lab, etcd, root, megabytes, rows)
-            copy(lab, etcd, megabytes, rows)
+            # The limit that `doctor` recommends, for the cards only. It needs Linux 6.2.
+            if os.path.exists(f"{cards[0]}/bdi/max_bytes"):
+                with ExitStack() as limits:
+                    for card in cards:
+                        limits.enter_context(sd_card.dirty_limit(card))
+                    copy(lab, etcd, megabytes, "limited", rows)
+            copy(lab, etcd, megabytes, "unlimited", rows)
         largest_write(lab, rows)
         failovers: Rows = []
         cluster.leader_power_offs(lab, failovers, 1 if quick else 5, targets=(1.5, 5))
@@ -61,14 +67,14 @@ def pull(lab: Lab, etcd: Host, root: str, megabytes: int, rows: Rows) -> None:
     lab.masters[0].call("DELETE", "/v2/apps/pulled?force=true")
 
 
-def copy(lab: Lab, etcd: Host, megabytes: int, rows: Rows) -> None:
+def copy(lab: Lab, etcd: Host, megabytes: int, name: str, rows: Rows) -> None:
     command = f"dd if=/dev/zero of=copy bs=1M count={megabytes} conv=fsync && echo done && sleep 100000"
-    app = {**ON_EVERY_NODE, "id": "copied", "cmd": command, "mem": 256}
-    with observed(lab, etcd, f"a {megabytes} MB copy on all nodes", rows):
+    app = {**ON_EVERY_NODE, "id": name, "cmd": command, "mem": 256}
+    with observed(lab, etcd, f"a {megabytes} MB copy on all nodes, {name} dirty pages", rows):
         lab.masters[0].call("POST", "/v2/apps", app)
-        lab.wait("three copies", lambda: lab.masters[0].verb_output("logs", "copied").count("done") == 3,
+        lab.wait("three copies", lambda: lab.masters[0].verb_output("logs", name).count("done") == 3,
                  1, PATIENCE_S)
-    lab.masters[0].call("DELETE", "/v2/apps/copied?force=true")
+    lab.masters[0].call("DELETE", f"/v2/apps/{name}?force=true")
 
 
 def largest_write(lab: Lab, rows: Rows) -> None:
