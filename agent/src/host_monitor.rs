@@ -105,7 +105,7 @@ impl HostMonitor {
             let previous = self.alerts.send_replace(alerts.clone());
             if pass == 0 || alerts != previous {
                 let encoded = codec::to_bytes(&alerts).unwrap_or_default();
-                let _also_logged = std::fs::write(self.run_dir.join(ALERTS_FILE), encoded);
+                let _also_logged = tokio::fs::write(self.run_dir.join(ALERTS_FILE), encoded).await;
             }
             for alert in alerts.iter().filter(|alert| !previous.contains(alert)) {
                 tracing::warn!(fix = alert.remedy(), "{}", alert.describe());

@@ -110,7 +110,7 @@ impl Changes {
 }
 
 /// Returns whether registering an agent would neither change its record nor allocate a subnet.
-fn is_registered(state: &State, agent: &Agent) -> bool {
+pub fn is_registered(state: &State, agent: &Agent) -> bool {
     let has_tunnel = |agent: &&Agent| agent.tunnel.is_some();
     let tunnels = || state.agents.values().filter(has_tunnel).count();
     state.agents.get(&agent.id).is_some_and(|record| record == agent && record.reachable)

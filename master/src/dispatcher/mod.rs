@@ -15,6 +15,7 @@ mod inbound;
 mod lease;
 mod liveness;
 mod reachability;
+mod registration;
 mod services;
 mod session;
 #[cfg(feature = "simulation")]
@@ -170,7 +171,7 @@ impl Dispatcher {
             gateways: Gateways::default(),
             facts: watch::Sender::default(),
             table_turns: Semaphore::new(table_sender::TURNS_MAX),
-            registrations: Semaphore::new(session::REGISTRATIONS_MAX),
+            registrations: Semaphore::new(registration::CONCURRENT_MAX),
             acme_challenge: watch::Sender::default(),
             leadership,
             directory,

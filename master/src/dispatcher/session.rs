@@ -4,9 +4,7 @@
 use super::agent_link::AgentLink;
 use super::inbound::listen;
 use super::updates::{GatewayKind, Updates};
-use super::{DispatchError, Dispatcher, lease, table_sender};
-use bramble_core::changes::Scope;
-use bramble_core::command::Command;
+use super::{DispatchError, Dispatcher, lease, registration, table_sender};
 use bramble_core::model::{Agent, AgentId, NodeId};
 use bramble_net as frame;
 use bramble_protocol::message::{ToAgent, ToMaster};
@@ -26,9 +24,6 @@ const LAST_FRAME_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of queued lease requests. Excess requests are dropped, because the agent will
 /// soon send another.
 const LEASES_MAX: usize = 1;
-/// Maximum number of agents that are registered at a time. All sessions of one commit then compute
-/// their assignments at once, which must not delay Raft's heartbeats.
-pub(super) const REGISTRATIONS_MAX: usize = 32;
 
 /// A session whose hello message has been received.
 pub(super) struct Opened<S, R> {
@@ -89,10 +84,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     }
     let level = dispatcher.store.read(|state| state.level);
     tracing::info!(%agent_id, name = %agent.name, "agent connected");
-    let register = Command::RegisterAgent { agent: agent.clone() };
-    let permit = dispatcher.registrations.acquire().await;
-    let floor = dispatcher.propose.propose(register).await?.index;
-    drop(permit);
+    let floor = registration::register(dispatcher, &agent).await?;
     dispatcher.offers.open(agent_id, floor);
     frame::write_chunked(&mut send, &ToAgent::Welcome).await?;
     let issuer = issuer(dispatcher, link);
@@ -106,28 +98,8 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
         result = listen(dispatcher, (agent_id, proxy.as_ref()), receive, outbox, lease_tx) => result,
         result = updates.run(inbox, wake, &cancel) => result,
         closed = link.closed() => Err(closed),
-        error = register_again(dispatcher, agent, level) => Err(error),
+        error = registration::register_again(dispatcher, agent, level) => Err(error),
         () = wait_for_last_frame(&cancel) => Ok(()),
-    }
-}
-
-/// Registers the agent again whenever the feature level changes, because a higher level may store
-/// more of its data.
-async fn register_again(dispatcher: &Dispatcher, agent: Agent, mut level: u32) -> DispatchError {
-    let mut changes = dispatcher.facts.subscribe();
-    loop {
-        let current_level = dispatcher.store.read(|state| state.level);
-        if current_level != level {
-            level = current_level;
-            let register = Command::RegisterAgent { agent: agent.clone() };
-            if let Err(error) = dispatcher.propose.propose(register).await {
-                return error.into();
-            }
-            dispatcher.wake(&Scope::Only([agent.id.clone()].into()));
-        }
-        if changes.changed().await.is_err() {
-            std::future::pending::<()>().await;
-        }
     }
 }
 

@@ -20,6 +20,8 @@ const BETWEEN_PAUSES_MS: Range<u64> = 500..4_000;
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause of a disk that is stuck. The other masters must take over before it ends.
 const STUCK_FOR: Duration = Duration::from_secs(30);
+/// A stall of all disks that outlasts a lease.
+const STALL_FOR: Duration = Duration::from_secs(13);
 /// Each of the two remaining masters may campaign once.
 const FAILOVER_TERMS_MAX: u64 = 2;
 
@@ -69,12 +71,26 @@ impl Run {
             }
             self.tick()?;
         }
+        if rng.random_bool(0.3) {
+            self.reconnect_during_stall()?;
+        }
         let after = Symptoms::of(&self.world);
         if after != before {
             return Err(self.failed(NAME, &format!("{before:?} became {after:?}")));
         }
         self.world.client.timeout = timeout;
         self.replace_leader(rng.random_bool(0.5), &before)
+    }
+
+    /// Stalls the disks of all masters, and breaks the agents' connections meanwhile.
+    fn reconnect_during_stall(&mut self) -> Result<(), String> {
+        (0..MASTERS).for_each(|master| self.world.inject(Fault::PauseDisk(master, STALL_FOR)));
+        (MASTERS..NODES).for_each(|agent| self.world.net.reset(agent));
+        let end = self.world.now + STALL_FOR + ms(PAUSE_MS.end);
+        while self.world.now < end {
+            self.tick()?;
+        }
+        Ok(())
     }
 
     fn replace_leader(&mut self, is_stuck: bool, before: &Symptoms) -> Result<(), String> {
