@@ -1,5 +1,6 @@
 //! The log levels of this process, which are set at startup and can be changed through the API.
 
+use super::log_writer::LogWriter;
 use crate::output::escape_line;
 use anyhow::{Context, Result};
 use bramble_master::log_levels::{LOGGERS_MAX, LogLevel, LogLevels, LogLevelsError, ROOT_LOGGER};
@@ -65,7 +66,7 @@ impl Levels {
         let (filter, handle) = reload::Layer::new(targets.clone());
         let lines = tracing_subscriber::fmt::layer()
             .fmt_fields(EscapedFields)
-            .with_writer(std::io::stderr)
+            .with_writer(LogWriter::spawn(std::io::stderr()).context("failed to start logging")?)
             .with_ansi(std::io::stderr().is_terminal());
         tracing_subscriber::registry().with(lines.with_filter(filter)).init();
         Ok(Levels::new(&targets, handle))

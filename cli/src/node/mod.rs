@@ -11,6 +11,7 @@ mod key_files;
 mod kv;
 mod local_state;
 mod log_levels;
+mod log_writer;
 mod offline;
 mod peer_finder;
 mod reset_identity;
@@ -57,8 +58,9 @@ where
     F: Future<Output = Result<u8>>,
 {
     share_heap();
-    let levels = Levels::init()?;
+    // Threads inherit the priority.
     crate::priority::raise();
+    let levels = Levels::init()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKER_THREADS)
         .enable_all()
