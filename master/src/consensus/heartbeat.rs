@@ -144,13 +144,14 @@ impl Voter {
             matches!(reply, Ok(Ok(RaftReply::DiskWorks | RaftReply::PreVote(_))))
         };
         loop {
-            self.disk.wait_until_writing_for(STUCK_AFTER).await;
+            self.disk.wait_until_writing_for(STUCK_AFTER - DISK_CHECK_TIMEOUT).await;
             let has_successor =
                 quorum::poll(&self.membership(), self.id, BTreeSet::new(), disk_works).await;
+            // If all disks have stalled, this one may recover a moment after the others.
+            sleep(DISK_CHECK_TIMEOUT).await;
             if has_successor && self.disk.writing_for() >= STUCK_AFTER {
                 return;
             }
-            sleep(DISK_CHECK_TIMEOUT).await;
         }
     }
 
