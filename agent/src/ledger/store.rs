@@ -7,7 +7,8 @@ use super::mirror::Mirror;
 use super::record::{Change, Contents, EncodedChange, KEY_GENERATION, Reader, encode, part_key};
 use super::{DAMAGED_DIR, LedgerError};
 use bramble_host::{
-    Reserve, WatermarkFile, is_read_failure, record_checksum, remove_derived_files, set_aside,
+    Reserve, StoreFile, WatermarkFile, is_read_failure, record_checksum, remove_derived_files,
+    set_aside,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -68,8 +69,7 @@ impl Location {
 
 pub(super) struct Store {
     db: sled::Db,
-    /// A second descriptor for sled's data file, used for fsync.
-    data: File,
+    data: StoreFile,
     watermark_file: WatermarkFile,
     watermark: Watermark,
     mirror: Mirror,
@@ -93,7 +93,7 @@ impl Store {
         let mut reader = Reader::default();
         records.iter().try_for_each(|(key, value)| reader.take(key, value))?;
         let contents = reader.finish()?;
-        let data = File::open(directory.join("db")).map_err(io_error(&directory))?;
+        let data = StoreFile::open(&directory).map_err(io_error(&directory))?;
         // The file's directory entry must be durable too.
         File::open(&directory).and_then(|dir| dir.sync_all()).map_err(io_error(&directory))?;
         let (watermark, reserve) = (Watermark::of(&records), location.reserve());
@@ -140,8 +140,7 @@ impl Store {
     fn sync(&mut self) -> Result<(), LedgerError> {
         self.db.flush().map_err(LedgerError::Write)?;
         self.reserve.refill();
-        // sled's flush only calls sync_file_range, which does not protect against a power cut.
-        self.data.sync_data().map_err(LedgerError::Sync)?;
+        self.data.sync().map_err(LedgerError::Sync)?;
         self.watermark_file.write(&self.watermark).map_err(LedgerError::Sync)
     }
 

@@ -1,7 +1,7 @@
 //! An ordered, atomic, durable map of small values. This is the only module in this crate that uses
 //! sled.
 //!
-//! Two properties of sled 0.34 determine the design:
+//! Three properties of sled 0.34 determine the design:
 //!
 //! - Its `flush` only calls `sync_file_range`, which protects against a process crash but not
 //!   against power loss. Each flush is therefore followed by `fdatasync` on a second file
@@ -14,7 +14,7 @@
 
 use super::blocking;
 use super::watermark::Watermark;
-use bramble_host::{Reserve, SyncTimer, WatermarkFile, is_read_failure, prepare_store};
+use bramble_host::{Reserve, StoreFile, SyncTimer, WatermarkFile, is_read_failure, prepare_store};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -142,8 +142,7 @@ type Recorded = Option<(WatermarkFile, Watermark)>;
 enum DiskBackend {
     Sled {
         db: sled::Db,
-        /// A second descriptor for sled's file, used for `fdatasync`.
-        file: File,
+        file: StoreFile,
         reserve: Option<Reserve>,
     },
     #[cfg(feature = "simulation")]
@@ -192,12 +191,13 @@ impl Disk {
         let opened = |path: PathBuf| {
             File::open(&path).map_err(|source| DiskError::OpenToSync { path, source })
         };
-        let file = opened(dir.join("db"))?;
+        let file = StoreFile::open(dir)
+            .map_err(|source| DiskError::OpenToSync { path: dir.to_path_buf(), source })?;
         // The directory entries of sled's files must survive power loss too.
         for path in [dir.join("conf"), dir.to_path_buf()] {
             opened(path)?.sync_all().map_err(DiskError::Sync)?;
         }
-        file.sync_data().map_err(DiskError::Sync)?;
+        file.sync().map_err(DiskError::Sync)?;
         Ok(Self::with_backend(DiskBackend::Sled { db, file, reserve }))
     }
 
@@ -391,7 +391,7 @@ impl Disk {
                 let watermark = self.watermark();
                 db.flush().map_err(DiskError::Flush)?;
                 reserve.iter().for_each(Reserve::refill);
-                file.sync_data().map_err(DiskError::Sync)?;
+                file.sync().map_err(DiskError::Sync)?;
                 self.record(&mut recorded, watermark)
             }
             #[cfg(feature = "simulation")]
