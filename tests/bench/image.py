@@ -1,10 +1,16 @@
-"""The container image of the benchmarks."""
+"""The container images of the benchmarks, and a registry for them."""
 
+import contextlib
 import hashlib
 import io
 import json
 import os
+import subprocess
 import tarfile
+import time
+from collections.abc import Iterable, Iterator
+
+PUSH_TIMEOUT_S = 60
 
 
 def busybox_image(path, names=("bench:1",), files=()):
@@ -20,7 +26,11 @@ def busybox_image(path, names=("bench:1",), files=()):
             entry = tarfile.TarInfo(name)
             entry.size = len(content)
             tar.addfile(entry, io.BytesIO(content))
-    layer = layer.getvalue()
+    save_image(path, layer.getvalue(), names)
+
+
+def save_image(path: str, layer: bytes, names: Iterable[str]) -> None:
+    """Writes a docker-save archive of one layer, whose default command sleeps."""
     digest = hashlib.sha256(layer).hexdigest()
     arch = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}[os.uname().machine]
     config = json.dumps({
@@ -38,3 +48,27 @@ def busybox_image(path, names=("bench:1",), files=()):
             entry = tarfile.TarInfo(member)
             entry.size = len(content)
             tar.addfile(entry, io.BytesIO(content))
+
+
+@contextlib.contextmanager
+def registry(address: str, root: str, archive: str, name: str) -> Iterator[str]:
+    """Serves the image in `archive` as `name`. Yields the path of the access log."""
+    config, log = f"{root}/registry.yml", f"{root}/registry.log"
+    with open(config, "w") as file:
+        file.write(f"version: 0.1\nstorage: {{filesystem: {{rootdirectory: {root}/registry}}}}\n"
+                   f"http: {{addr: '{address}'}}\n")
+    with open(log, "w") as file:
+        server = subprocess.Popen(["docker-registry", "serve", config], stdout=file,
+                                  stderr=subprocess.DEVNULL)
+    try:
+        push = ["skopeo", "copy", "--dest-tls-verify=false", f"docker-archive:{archive}",
+                f"docker://{address}/{name}"]
+        deadline = time.monotonic() + PUSH_TIMEOUT_S
+        # The push fails until the registry listens.
+        while (pushed := subprocess.run(push, capture_output=True, text=True, check=False)).returncode:
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"cannot push {name}: {pushed.stderr}")
+        yield log
+    finally:
+        server.kill()
+        server.wait()

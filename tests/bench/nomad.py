@@ -8,176 +8,18 @@ Nomad's memory depends on its build. conda-forge's is position-independent, so e
 """
 
 import contextlib
-import ctypes
-import http.client
 import json
 import os
 import pathlib
-import shlex
 import shutil
 import statistics
 import subprocess
 import time
-from collections.abc import Callable, Iterator
-from typing import Any
 
-import lab
-from image import busybox_image
+from sandbox import TASK_MB, Bramble, loopback_only, members, request, sandbox, wait, wait_until_ready
 
 Rows = list[tuple[str, str, str]]
 INSTALLED = pathlib.Path(__file__).resolve().parents[2] / "target/conformance/nomad/nomad"
-CGROUPS = pathlib.Path("/sys/fs/cgroup")
-CLONE_NEWNET = 0x40000000
-TASK_MB = 64
-TIMEOUT_S = 300
-
-
-def wait(what: str, done: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not done():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out after {TIMEOUT_S} s waiting for {what}")
-        time.sleep(0.002)
-
-
-@contextlib.contextmanager
-def loopback_only() -> Iterator[None]:
-    """Moves this thread to a new network namespace, without the links of earlier benchmarks."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    with open("/proc/thread-self/ns/net") as previous:
-        if libc.unshare(CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), "cannot create a network namespace")
-        try:
-            lab.run("ip", "link", "set", "lo", "up")
-            yield
-        finally:
-            if libc.setns(previous.fileno(), CLONE_NEWNET):
-                raise OSError(ctypes.get_errno(), "cannot return to the benchmark's network namespace")
-
-
-def cgroup_layout(name: str) -> tuple[list[pathlib.Path], list[str]]:
-    """Returns the cgroups of a sandbox, and the commands that mount them inside its cgroup namespace."""
-    if (CGROUPS / "cgroup.controllers").exists():
-        # On cgroup v2, a cgroup with processes cannot delegate controllers. The sandbox therefore cannot
-        # be a child of this process's cgroup, and its own processes must move to a leaf.
-        return [CGROUPS / name], [
-            f"umount --lazy {CGROUPS}", f"mount -t cgroup2 cgroup2 {CGROUPS}", f"mkdir {CGROUPS}/agent",
-            f"echo $$ > {CGROUPS}/agent/cgroup.procs"]
-    mounts = [line.split() for line in pathlib.Path("/proc/self/mounts").read_text().splitlines()]
-    cgroups, commands = [], []
-    for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines():
-        _, controllers, own = line.split(":", 2)
-        for _, point, kind, options, *_ in mounts:
-            matches = kind == "cgroup" and set(controllers.split(",")) <= set(options.split(","))
-            if matches or (kind == "cgroup2" and not controllers):
-                cgroups.append(pathlib.Path(point + own, name))
-                commands += [f"umount {point}", f"mount -t {kind} -o rw,{controllers} {kind} {point}"]
-                break
-    return cgroups, commands
-
-
-def members(cgroups: list[pathlib.Path]) -> set[int]:
-    found: set[int] = set()
-    for cgroup in cgroups:
-        for directory, _, _ in os.walk(cgroup):
-            with contextlib.suppress(OSError):
-                found.update(map(int, pathlib.Path(directory, "cgroup.procs").read_text().split()))
-    return found
-
-
-def remove_cgroup(cgroup: pathlib.Path) -> bool:
-    """Returns False while the cgroup is still busy with exiting processes."""
-    for directory, _, _ in os.walk(cgroup, topdown=False):
-        with contextlib.suppress(OSError):
-            os.rmdir(directory)
-    return not cgroup.exists()
-
-
-@contextlib.contextmanager
-def sandbox(command: list[str], log: pathlib.Path) -> Iterator[tuple[subprocess.Popen, list[pathlib.Path]]]:
-    """Runs a command in its own cgroup, mount and PID namespaces, and removes all that it leaves behind.
-
-    Nomad ignores `cgroup_parent` and always creates its cgroups at the root of each hierarchy, so only a
-    cgroup namespace keeps it apart from the host and from another Nomad.
-    """
-    cgroups, mounts = cgroup_layout(f"bramble-bench-{os.getpid()}-sandbox")
-    with contextlib.ExitStack() as cleanup:
-        for cgroup in cgroups:
-            cgroup.mkdir()
-            cleanup.callback(wait, f"the removal of {cgroup}", lambda path=cgroup: remove_cgroup(path))
-            # A new cgroup v1 cpuset accepts no processes until it has CPUs and memory nodes.
-            if (cgroup / "cpuset.mem_exclusive").exists():
-                for setting in ("cpuset.cpus", "cpuset.mems"):
-                    (cgroup / setting).write_text((cgroup.parent / setting).read_text())
-        # The last shell is PID 1. It reaps orphans, and the kernel kills all other processes when it exits.
-        init = ["setpriv", "--pdeathsig", "KILL", "unshare", "--pid", "--kill-child", "--mount-proc",
-                "sh", "-c", '"$@"; exit', "sh", *command]
-        inside = "\n".join([*mounts, f"exec {shlex.join(init)}"])
-        join = [f"echo $$ > {shlex.quote(str(cgroup))}/cgroup.procs" for cgroup in cgroups]
-        script = "\n".join([*join, f"exec unshare --cgroup --mount sh -ec {shlex.quote(inside)}"])
-        # The environment is dropped because it may name a real Nomad, Consul or Vault.
-        process = subprocess.Popen(["sh", "-ec", script], env={"PATH": os.environ["PATH"]},
-                                   stdin=subprocess.DEVNULL, stdout=cleanup.enter_context(log.open("wb")),
-                                   stderr=subprocess.STDOUT, start_new_session=True)
-        cleanup.callback(process.wait)
-        cleanup.callback(process.kill)
-        try:
-            yield process, cgroups
-        except Exception as error:
-            tail = "\n".join(log.read_text(errors="replace").splitlines()[-20:])
-            raise RuntimeError(f"{command[0]}: {error}\nIts log ends with:\n{tail}") from error
-
-
-def request(port: int, method: str, path: str, body: object = None) -> Any:
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)) as connection:
-        connection.request(method, path, None if body is None else json.dumps(body),
-                           {"Content-Type": "application/json"})
-        response = connection.getresponse()
-        content = response.read()
-    if response.status >= 300:
-        raise http.client.HTTPException(f"{method} {path}: {response.status} {content.decode()}")
-    return json.loads(content) if content else None
-
-
-class Bramble:
-    """One `bramble up`, with a local image that contains only busybox."""
-
-    PORT = 8080
-
-    def __init__(self, binary: str, root: pathlib.Path) -> None:
-        self.binary, self.root = binary, root
-        self.command = [binary, "up", "--name", "bench", "--data-dir", f"{root}/data", "--run-dir",
-                        f"{root}/run", "--resources", "cpus:64;mem:16000;disk:16000;ports:[31000-32000]"]
-
-    def is_ready(self) -> bool:
-        return any(agent["connected"] for agent in request(self.PORT, "GET", "/v1/bramble/agents"))
-
-    def prepare(self) -> None:
-        busybox_image(f"{self.root}/image.tar")
-        subprocess.run([self.binary, "load", f"{self.root}/image.tar", "--run-dir", f"{self.root}/run"],
-                       check=True, capture_output=True)
-
-    def submit(self, name: str) -> None:
-        container = {"type": "DOCKER", "docker": {"image": "bench:1", "network": "HOST"}}
-        request(self.PORT, "POST", "/v2/apps",
-                {"id": name, "cpus": 0.1, "mem": TASK_MB, "instances": 1, "container": container})
-
-    def scale(self, name: str, count: int) -> None:
-        request(self.PORT, "PUT", f"/v2/apps/{name}", {"instances": count})
-
-    def wait_running(self, name: str, count: int) -> None:
-        def running() -> int:
-            tasks = request(self.PORT, "GET", f"/v2/apps/{name}/tasks")["tasks"]
-            return sum(task["state"] == "TASK_RUNNING" for task in tasks)
-
-        wait(f"{count} running tasks of {name}", lambda: running() == count)
-
-    def wait_deployed(self, name: str) -> None:
-        wait(f"the deployment of {name}", lambda: not request(self.PORT, "GET", "/v2/deployments"))
-
-    def remove(self, name: str) -> None:
-        request(self.PORT, "DELETE", f"/v2/apps/{name}")
-        wait(f"the removal of {name}", lambda: not request(self.PORT, "GET", "/v2/tasks")["tasks"])
 
 
 class Nomad:
@@ -281,18 +123,10 @@ def measure_system(system: "Bramble | Nomad", log: pathlib.Path, quick: bool) ->
     rounds, count, idle_s = (3, 10, 1) if quick else (20, 100, 30)
     results = {"binary": f"{os.path.getsize(system.binary) / 1e6:.1f} MB"}
     with loopback_only(), sandbox(system.command, log) as (process, cgroups):
-        def is_ready() -> bool:
-            if process.poll() is not None:
-                raise RuntimeError(f"exited with status {process.returncode}")
-            try:
-                return system.is_ready()
-            except (OSError, http.client.HTTPException):
-                return False
-
         def helpers() -> list[int]:
             return processes(system.binary, cgroups, "executor", "logmon")
 
-        wait("the node to become ready", is_ready)
+        wait_until_ready(process, system.is_ready)
         # This pause is the idle period that the figure refers to.
         time.sleep(idle_s)
         idle = memory_mb(processes(system.binary, cgroups), "Pss")

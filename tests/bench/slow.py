@@ -3,7 +3,6 @@
 import http.client
 import os
 import re
-import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -12,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 import cluster
 import kv
 import sd_card
-from image import busybox_image
+from image import busybox_image, registry
 from lab import NETWORK, Host, Lab, run
 
 Rows = list[tuple[str, str, str]]
@@ -55,7 +54,8 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
 
 
 def pull(lab: Lab, etcd: Host, root: str, megabytes: int, rows: Rows) -> None:
-    with registry(lab, root, megabytes) as log:
+    large_image(f"{root}/large.tar", megabytes)
+    with registry(REGISTRY, root, f"{root}/large.tar", "large:1") as log:
         app = {**ON_EVERY_NODE, "id": "pulled",
                "container": {"type": "MESOS", "docker": {"image": f"{REGISTRY}/large:1"}}}
         with observed(lab, etcd, f"a {megabytes} MB pull on all nodes", rows):
@@ -141,28 +141,12 @@ def observed(lab: Lab, etcd: Host, load: str, rows: Rows) -> Iterator[None]:
                  f"<= 2 s (etcd {max(peer)[0]:.1f} s; {peer_failed} of {len(peer)} failed)"))
 
 
-@contextmanager
-def registry(lab: Lab, root: str, megabytes: int) -> Iterator[str]:
-    """Serves an image that compresses to a third, as Debian's do. Yields the path of the access log."""
-    archive, config, log = (f"{root}/{name}" for name in ("large.tar", "registry.yml", "registry.log"))
+def large_image(archive: str, megabytes: int) -> None:
+    """An image that compresses to a third, as Debian's do."""
     count = megabytes * 1_000_000 // FILE_BYTES
     files = ((f"data/{n // 100}/{n}", os.urandom(FILE_BYTES // 3).ljust(FILE_BYTES, b"0"))
              for n in range(count))
     busybox_image(archive, files=files)
-    with open(config, "w") as file:
-        file.write(f"version: 0.1\nstorage: {{filesystem: {{rootdirectory: {root}/registry}}}}\n"
-                   f"http: {{addr: '{REGISTRY}'}}\n")
-    with open(log, "w") as file:
-        server = subprocess.Popen(["docker-registry", "serve", config], stdout=file,
-                                  stderr=subprocess.DEVNULL)
-    try:
-        push = ["skopeo", "copy", "--dest-tls-verify=false", f"docker-archive:{archive}",
-                f"docker://{REGISTRY}/large:1"]
-        lab.wait("the push", lambda: subprocess.run(push, capture_output=True, check=False).returncode == 0)
-        yield log
-    finally:
-        server.kill()
-        server.wait()
 
 
 def term(lab: Lab) -> int:
