@@ -74,6 +74,8 @@ bench: release ## Measure speed and memory
 	@# Nomad is optional, and conda-forge does not have it for every CPU.
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *nomad* ]] || ! command -v micromamba >/dev/null || \
 		tests/conformance/install.sh nomad target/conformance || echo "Nomad could not be installed."
+	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *docker* ]] || ! command -v apt-get >/dev/null || \
+		$(ROOT) tests/bench/install-docker.sh target/conformance/docker || echo "Docker could not be unpacked."
 	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) \
 		--generator "$$(cross/build.sh "" bramble-load)" $(ARGS)
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *jobs* ]] || \

@@ -150,6 +150,7 @@ bench)
     need mke2fs e2fsprogs "formats the emulated SD card"
     need docker-registry docker-registry "a registry to pull from"
     need skopeo skopeo "pushes an image to the registry"
+    need mmdebstrap mmdebstrap "builds a Debian image to deploy"
     ;;
 fresh)
     need mmdebstrap mmdebstrap "creates a fresh Debian root"

@@ -127,7 +127,7 @@ def rates(at, server, rows, quick):
             found[2].append(per_second(f"http://{server}/", seconds, *headers))
         bramble, haproxy, direct = (statistics.median(some) for some in found)
         rows.append((f"gateway: {name}", f"{bramble:,.0f} ({bramble / haproxy:.2f} x HAProxy)",
-                     f">= 1.0 x HAProxy ({haproxy:,.0f}); without either {direct:,.0f}"))
+                     f">= 1.1 x HAProxy ({haproxy:,.0f}); without either {direct:,.0f}"))
 
 
 def paced(place, port, seconds):

@@ -49,8 +49,8 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
             leaders, written = ((leader, PORT), (etcd_leader, ETCD_PORT)), "needs a block device"
             if os.path.exists(device_counters(root)):
                 own, peer = (disk_writes(host, port, 200 if quick else 12_000) for host, port in leaders)
-                written = f"{own:.0f} MB, etcd {peer:.0f} MB"
-            rows.append(("kv: daily disk writes of each master for three Patroni members", written, ""))
+                written = f"{own:.0f} MB, {own / peer:.2f} x etcd's {peer:.0f} MB"
+            rows.append(("kv: daily disk writes of each master for three Patroni members", written, "<= 1.2 x"))
             for role, offset in (("leader", 0), ("follower", 1)):
                 pair = [
                     (lab.masters[(lab.masters.index(host) + offset) % 3], port)

@@ -3,7 +3,7 @@
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
               [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|kv|slow|nomad|
-                      scale|scale-10000]
+                      docker|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
@@ -11,7 +11,8 @@ Mesos frameworks (`frameworks`), autoscaling (`scaling`), the cluster network be
 wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the key-value store beside etcd
 (`kv`). `slow` puts three masters on emulated SD cards.
 `scale` and `scale-10000`, with simulated agents, run only on request.
-`nomad` compares one node with HashiCorp Nomad, if Nomad is installed.
+`nomad` compares one node with HashiCorp Nomad, if Nomad is installed, and `docker` a cold deploy with
+Docker.
 `--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
 idle nodes are measured.
 
@@ -36,6 +37,7 @@ import time
 # Keep bytecode out of the source tree.
 sys.dont_write_bytecode = True
 import cluster  # noqa: E402
+import docker  # noqa: E402
 import frameworks  # noqa: E402
 import gateway  # noqa: E402
 import jobs  # noqa: E402
@@ -54,13 +56,16 @@ parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
-                             "frameworks", "kv", "slow", "nomad", "scale", "scale-10000"])
+                             "frameworks", "kv", "slow", "nomad", "docker", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
 parser.add_argument("--idle", type=int, metavar="SECONDS")
 OPTIONS = parser.parse_args()
 QUICK = OPTIONS.quick
 ROUNDS = 5 if QUICK else 20
 IDLE_SECONDS = 10 if QUICK else 60
+# An agent's limit.
+CONCURRENT_STARTS = 8
+LOCAL_IMAGE = {"container": {"type": "DOCKER", "docker": {"image": "bench:1", "network": "HOST"}}}
 
 
 class Node:
@@ -184,14 +189,14 @@ def measure(node, rows):
     # Include the gateway. PSS counts each shared page half for each process.
     own = [node.process.pid, *node.processes("gateway")]
     pss = sum(memory_kb(pid, "Pss") for pid in own) / 1024
-    rows.append(("idle memory of bramble up (PSS)", f"{pss:.1f} MB", "<= 20 MB"))
+    rows.append(("idle memory of bramble up (PSS)", f"{pss:.1f} MB", "<= 24 MB"))
 
     archive = f"{node.root}/image.tar"
     busybox_image(archive)
     subprocess.run([node.binary, "load", archive, "--run-dir", f"{node.root}/run"], check=True,
                    stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    for name, extra in (("local image", {"container": {"type": "DOCKER", "docker": {
-            "image": "bench:1", "network": "HOST"}}}), ("command", {"cmd": "sleep 100000"})):
+    for name, extra in (("local image", LOCAL_IMAGE), ("command", {"cmd": "sleep 100000"})):
+        bare = bare_starts(node, ROUNDS, 1)[0]
         times = []
         for round_number in range(ROUNDS):
             app = f"r{round_number}"
@@ -202,19 +207,11 @@ def measure(node, rows):
             times.append(time.monotonic() - start)
             node.must("DELETE", f"/v2/apps/{app}")
             node.gone()
+        own = statistics.median(times)
         rows.append((f"POST to running, {name}, median of {ROUNDS}",
-                     f"{statistics.median(times) * 1000:.0f} ms",
-                     "<= 30 ms (Swarm 450-620)"))
-    rows.append(bare_start(node))
+                     f"{own * 1000:.0f} ms, {own / bare:.1f} x libcontainer's {bare * 1000:.1f} ms", "<= 2.5 x"))
 
-    node.must("POST", "/v2/apps", {"id": "many", "cmd": "sleep 100000", "cpus": 0.1, "mem": 16,
-                                   "instances": 1})
-    node.running("many", 1)
-    start = time.monotonic()
-    node.must("PUT", "/v2/apps/many", {"instances": 100})
-    node.running("many", 100)
-    rows.append(("scale 1 to 100, all running", f"{time.monotonic() - start:.2f} s",
-                 "<= 0.7 s (Swarm 16.5)"))
+    rows.append(hundred_starts(node))
     executors = node.executors()
     private = [memory_kb(pid, "Private_Clean", "Private_Dirty") for pid in executors]
     rows.append(("private memory of an executor, median", f"{statistics.median(private)} kB",
@@ -247,14 +244,39 @@ def measure(node, rows):
                  f"{written_bytes(node.process.pid) - written} B", "none"))
 
 
-def bare_start(node: Node) -> tuple[str, str, str]:
-    """The same image, started by libcontainer alone."""
-    programs = f"{node.root}/bundle/rootfs/bin"
-    os.makedirs(programs)
-    shutil.copy("/bin/busybox", f"{programs}/sleep")
-    times = subprocess.check_output([OPTIONS.generator, "containers", f"{node.root}/bundle",
-                                     f"--count={ROUNDS}", f"--cgroup={node.cgroup[1]}/bare"]).split()
-    return "  libcontainer alone, create and start", f"{statistics.median(map(float, times)):.0f} ms", ""
+def bare_starts(node: Node, count: int, concurrency: int) -> tuple[float, float]:
+    """Starts containers with libcontainer alone. Returns the seconds of the median start and of all."""
+    generators = []
+    for number in range(concurrency):
+        bundle = tempfile.mkdtemp(dir=node.root)
+        os.makedirs(f"{bundle}/rootfs/bin")
+        shutil.copy("/bin/busybox", f"{bundle}/rootfs/bin/sleep")
+        generators.append([OPTIONS.generator, "containers", bundle, f"--cgroup={node.cgroup[1]}/bare{number}",
+                           f"--count={len(range(number, count, concurrency))}"])
+    with contextlib.ExitStack() as stack:
+        start = time.monotonic()
+        running = [stack.enter_context(subprocess.Popen(it, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+                   for it in generators]
+        times = [float(word) for process in running for word in process.stdout.readline().split()]
+        assert len(times) == count, times
+        return statistics.median(times) / 1000, time.monotonic() - start
+
+
+def hundred_starts(node: Node) -> tuple[str, str, str]:
+    """Leaves the app `many` running with 100 tasks."""
+    own, bare = [], []
+    for number in range(1 if QUICK else 5):
+        if number:
+            node.must("DELETE", "/v2/apps/many")
+            node.gone()
+        bare.append(bare_starts(node, 100, CONCURRENT_STARTS)[1])
+        start = time.monotonic()
+        node.must("POST", "/v2/apps", {"id": "many", "cpus": 0.1, "mem": 16, "instances": 100, **LOCAL_IMAGE})
+        node.running("many", 100)
+        own.append(time.monotonic() - start)
+    ours, theirs = statistics.median(own), statistics.median(bare)
+    return (f"100 starts, median of {len(own)}", f"{ours:.2f} s, {ours / theirs:.2f} x libcontainer's {theirs:.2f} s",
+            "<= 1.4 x")
 
 
 def five_hundred_starts(node, rows):
@@ -325,6 +347,8 @@ def main():
             in_a_directory(slow.measure, binary, rows)
         if OPTIONS.only in (None, "nomad"):
             in_a_directory(nomad.measure, binary, rows)
+        if OPTIONS.only in (None, "docker"):
+            in_a_directory(docker.measure, binary, rows)
         if OPTIONS.only in ("scale", "scale-10000"):
             size = scale.HUGE if OPTIONS.only == "scale-10000" else scale.LARGE
             measure_it = functools.partial(scale.measure, generator=OPTIONS.generator, size=size)

@@ -26,10 +26,12 @@ enum Command {
         gateways: Option<u32>,
     },
     /// Start containers with libcontainer alone, and print the milliseconds that each start took.
+    ///
+    /// The containers are removed when standard input is closed.
     Containers {
         /// A directory whose `rootfs` contains /bin/sleep
         bundle: PathBuf,
-        /// The cgroup of the containers
+        /// The prefix of the containers' cgroups
         #[arg(long)]
         cgroup: PathBuf,
         #[arg(long)]

@@ -1,0 +1,75 @@
+"""bramble beside Docker: the first deployment of a Debian image from a local registry.
+
+Each round starts with an empty data directory. `install-docker.sh` provides Docker and the image.
+"""
+
+import json
+import os
+import pathlib
+import shutil
+import statistics
+import subprocess
+import time
+
+from image import registry, save_image
+from sandbox import Bramble, loopback_only, sandbox, wait_until_ready
+
+Rows = list[tuple[str, str, str]]
+INSTALLED = pathlib.Path(__file__).resolve().parents[2] / "target/conformance/docker"
+REGISTRY, NAME = "127.0.0.1:5000", "debian:1"
+IMAGE = f"{REGISTRY}/{NAME}"
+
+
+def deploy_with_bramble(binary: str, root: pathlib.Path) -> float:
+    node = Bramble(binary, root)
+    with sandbox([*node.command, "--insecure-registries", REGISTRY], root / "log") as (process, _):
+        wait_until_ready(process, node.is_ready)
+        os.sync()
+        start = time.monotonic()
+        node.submit("debian", IMAGE)
+        node.wait_running("debian", 1)
+        return time.monotonic() - start
+
+
+def deploy_with_docker(root: pathlib.Path) -> float:
+    host = f"unix://{root}/docker.sock"
+    settings = {"data-root": f"{root}/data", "deprecated-key-path": f"{root}/key.json", "hosts": [host],
+                "bridge": "none", "iptables": False, "storage-driver": "overlay2",
+                "exec-opts": ["native.cgroupdriver=cgroupfs"], "insecure-registries": [REGISTRY]}
+    (root / "daemon.json").write_text(json.dumps(settings))
+    # containerd writes to /run and /opt.
+    script = ('mount -t tmpfs none /run; mount -t tmpfs none /opt; '
+              'PATH="$0/usr/sbin:$0/usr/bin:$PATH" exec dockerd --config-file "$1/daemon.json"')
+
+    def docker(*words: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([INSTALLED / "usr/bin/docker", "--config", root, "--host", host, *words],
+                              capture_output=True, text=True, check=False)
+
+    with sandbox(["sh", "-ec", script, str(INSTALLED), str(root)], root / "log") as (process, _):
+        wait_until_ready(process, lambda: docker("version").returncode == 0)
+        os.sync()
+        start = time.monotonic()
+        if (started := docker("run", "--detach", "--network=host", IMAGE)).returncode:
+            raise RuntimeError(started.stderr)
+        return time.monotonic() - start
+
+
+def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
+    if not INSTALLED.exists():
+        rows.append(("Docker", "not installed", "run `make bench` on Debian"))
+        return
+    layer = (INSTALLED / "debian.tar").read_bytes()
+    save_image(f"{root}/image.tar", layer, [NAME])
+    own: list[float] = []
+    peer: list[float] = []
+    with loopback_only(), registry(REGISTRY, root, f"{root}/image.tar", NAME):
+        directory = pathlib.Path(root, "node")
+        for _ in range(1 if quick else 5):
+            for times in (own, peer):
+                directory.mkdir()
+                times.append(deploy_with_bramble(binary, directory) if times is own
+                             else deploy_with_docker(directory))
+                shutil.rmtree(directory)
+    ours, theirs = statistics.median(own), statistics.median(peer)
+    rows.append((f"cold deploy of a {len(layer) / 1e6:.0f} MB Debian image, median of {len(own)}",
+                 f"{ours:.1f} s, {theirs / ours:.1f} x as fast as Docker's {theirs:.1f} s", ">= 2 x"))
