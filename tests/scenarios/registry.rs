@@ -181,6 +181,18 @@ fn three_nodes_download_an_image_once_and_all_report_a_missing_image() {
         eventually("a failure", || std::fs::read_to_string(&log).ok()?.find(failed));
     }
     assert_eq!(compressed_copies(), 2);
+
+    // Every node holds the old version of a tag that has moved.
+    push(&node, &speaker("moved"), &registry.image("speaker:1"), &[]);
+    let mut forced = app("forced", &registry.image("speaker:1"));
+    forced["container"]["docker"]["forcePullImage"] = true.into();
+    (forced["instances"], forced["constraints"]) = (3.into(), json!([["hostname", "UNIQUE"]]));
+    node.api("POST", "/v2/apps", Some(&forced.to_string())).expect(201);
+    for task in node.running("forced", 3) {
+        let logs = || node.succeeds(&["logs", task["id"].as_str().unwrap()]);
+        assert_eq!(eventually("output", || Some(logs()).filter(|it| !it.is_empty())), "moved\n");
+    }
+    assert!(registry.blob_downloads() <= 4, "the new configuration, and at most one layer");
 }
 
 #[e2e(full, seconds = 30)]

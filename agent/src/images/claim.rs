@@ -46,9 +46,11 @@ impl<'a> Claim<'a> {
         tried: &BTreeSet<NodeId>,
         progress: Progress<'_>,
     ) -> Turn {
-        let mut delay = *POLL_DELAY.start();
+        let (mut delay, mut has_waited) = (*POLL_DELAY.start(), false);
         while let Some(Holders { nodes, puller }) = self.send(false).await {
-            if nodes.iter().any(|holder| !tried.contains(&holder.node_id)) {
+            // A node that held an older version may have just pulled the current one.
+            let pull_ended = has_waited && puller.is_none();
+            if nodes.iter().any(|holder| pull_ended || !tried.contains(&holder.node_id)) {
                 self.send(true).await;
                 return Turn::FetchFromPeers;
             }
@@ -60,6 +62,7 @@ impl<'a> Claim<'a> {
                 break;
             }
             sleep(delay).await;
+            has_waited = true;
             delay = (delay * 5 / 4).min(*POLL_DELAY.end());
         }
         Turn::Pull

@@ -7,6 +7,7 @@
 mod claim;
 mod exchange;
 mod feed;
+mod fetch;
 mod gc;
 mod peer_fetcher;
 mod pulls;
@@ -26,7 +27,6 @@ use bramble_oci::{
 };
 use bramble_protocol::message::{HELD_IMAGES_MAX, HeldImage, ImageSummary};
 use bramble_protocol::peer::PeerImage;
-use claim::{Claim, Turn};
 use peer_fetcher::{FetchAttempts, PeerFetcher};
 use pulls::Pulls;
 use std::fs::File;
@@ -36,9 +36,6 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncRead;
 
 const INDEX_FILE: &str = "images.json";
-
-/// How often a node may turn to new holders of an image before it pulls the image itself.
-const PEER_ROUNDS_MAX: usize = 4;
 
 /// Interval between progress messages during a pull. The message assumes one minute.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
@@ -381,65 +378,6 @@ impl Images {
         let store = Arc::clone(&self.store);
         let open = tokio::task::spawn_blocking(move || store.open_blob(&digest));
         Ok(open.await.map_err(|_| ImageError::Stopped)??)
-    }
-
-    /// Fetches an image, from other nodes first unless `force_pull` is set, then from the registry.
-    async fn fetch(
-        &self,
-        reference: &ImageReference,
-        force_pull: bool,
-        login: Option<&Login>,
-        progress: Progress<'_>,
-    ) -> Result<(), ImageError> {
-        // Another pull may have fetched the image since the first check.
-        let is_local = self.local(reference).await?.is_some();
-        if is_local && !force_pull {
-            return Ok(());
-        }
-        let mut attempts = FetchAttempts::default();
-        let mut claim = Claim::new(&self.exchange, reference);
-        if let Some(peers) = self.peers.get().filter(|_| !force_pull) {
-            for _ in 0..PEER_ROUNDS_MAX {
-                if peers.fetch(&self.store, reference, &[], &mut attempts, progress).await? {
-                    return Ok(());
-                }
-                if claim.wait_for_turn(&attempts.nodes, progress).await == Turn::Pull {
-                    break;
-                }
-            }
-        }
-        let pulled = tokio::select! {
-            pulled = self.registry.pull(&self.store, reference, login, progress) => pulled,
-            never = claim.renew(&self.store) => match never {},
-        };
-        // The leader must know of this node's copy before the next node gets the claim.
-        self.publish_held().await;
-        claim.release().await;
-        let Err(error) = pulled else { return Ok(()) };
-        let error = ImageError::from(error);
-        if is_local {
-            return Err(error);
-        }
-        let Some(peers) = self.peers.get() else { return Err(error) };
-        let fetched = match force_pull {
-            true => peers.fetch(&self.store, reference, &[], &mut attempts, progress).await?,
-            false => {
-                peers.fetch_from_untried(&self.store, reference, &mut attempts, progress).await?
-            }
-        };
-        if fetched {
-            if force_pull {
-                let reason = error.reason();
-                progress(format!("warning: {reason}; using the image from another node"));
-            }
-            return Ok(());
-        }
-        match attempts.summary() {
-            Some(peer_failures) => {
-                Err(ImageError::Unavailable { registry: Box::new(error), others: peer_failures })
-            }
-            None => Err(error),
-        }
     }
 
     /// Updates the spare copy of the index, and the list that the session reports to the leader.

@@ -42,7 +42,7 @@ fn needs_leases(state: &State, agent_id: &AgentId) -> bool {
     let tasks = state.tasks_on(agent_id);
     tasks
         .filter_map(|(instance, _)| taskenv::assignment(state.assigned_app(instance)?, instance))
-        .any(|assignment| assignment.disconnect.needs_lease())
+        .any(|assignment| assignment.spec.disconnect.needs_lease())
 }
 
 /// Registers the agent again whenever the feature level changes, because a higher level may store

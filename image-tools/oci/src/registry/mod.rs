@@ -110,6 +110,22 @@ impl Registry {
         result
     }
 
+    /// Returns the digest that a reference has at its registry, if the registry reports it.
+    ///
+    /// # Errors
+    /// The registry is unreachable, or the credentials cannot be read.
+    pub async fn digest(
+        &self,
+        store: &Arc<Store>,
+        reference: &ImageReference,
+        login: Option<&Login>,
+    ) -> Result<Option<Digest>, PullError> {
+        let pull = self.begin(store, reference, login).await?;
+        let digest = head_digest(&pull, &pull.version()).await;
+        pull.session.close().await?;
+        digest
+    }
+
     async fn begin(
         &self,
         store: &Arc<Store>,

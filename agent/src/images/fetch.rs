@@ -1,0 +1,98 @@
+//! Chooses between other nodes and the registry as the source of an image.
+
+use super::claim::{Claim, Turn};
+use super::peer_fetcher::FetchAttempts;
+use super::{ImageError, Images, Progress, matches_digests};
+use bramble_oci::{ImageReference, Login, PullError};
+
+/// How often a node may turn to new holders of an image before it pulls the image itself.
+const PEER_ROUNDS_MAX: usize = 4;
+
+impl Images {
+    /// Fetches an image from other nodes, or else from the registry. With `force_pull`, only the
+    /// version that the registry has now will do, unless the registry fails.
+    pub(super) async fn fetch(
+        &self,
+        reference: &ImageReference,
+        force_pull: bool,
+        login: Option<&Login>,
+        progress: Progress<'_>,
+    ) -> Result<(), ImageError> {
+        // Another pull may have fetched the image since the first check.
+        let local = self.local(reference).await?;
+        let is_local = local.is_some();
+        if is_local && !force_pull {
+            return Ok(());
+        }
+        // The digests to accept from other nodes. An empty list accepts any, and `None` none.
+        let digests = match force_pull {
+            true => (self.registry.digest(&self.store, reference, login).await)
+                .map(|digest| digest.map(|digest| vec![digest.to_string()])),
+            false => Ok(Some(Vec::new())),
+        };
+        if let (Some(image), Ok(Some(digests))) = (&local, &digests)
+            && matches_digests(image, digests)
+        {
+            progress(format!("{reference} is up to date"));
+            return Ok(());
+        }
+        let mut attempts = FetchAttempts::default();
+        let mut claim = Claim::new(&self.exchange, reference);
+        if let (Some(peers), Ok(Some(digests))) = (self.peers.get(), &digests) {
+            for _ in 0..PEER_ROUNDS_MAX {
+                if peers.fetch(&self.store, reference, digests, &mut attempts, progress).await? {
+                    return Ok(());
+                }
+                if claim.wait_for_turn(&attempts.nodes, progress).await == Turn::Pull {
+                    break;
+                }
+            }
+        }
+        let pulled = match digests {
+            Ok(_) => self.pull(claim, reference, login, progress).await,
+            Err(error) => Err(error),
+        };
+        let Err(error) = pulled else { return Ok(()) };
+        let error = ImageError::from(error);
+        if is_local {
+            return Err(error);
+        }
+        let Some(peers) = self.peers.get() else { return Err(error) };
+        let fetched = match force_pull {
+            true => peers.fetch(&self.store, reference, &[], &mut attempts, progress).await?,
+            false => {
+                peers.fetch_from_untried(&self.store, reference, &mut attempts, progress).await?
+            }
+        };
+        if fetched {
+            if force_pull {
+                let reason = error.reason();
+                progress(format!("warning: {reason}; using the image from another node"));
+            }
+            return Ok(());
+        }
+        match attempts.summary() {
+            Some(peer_failures) => {
+                Err(ImageError::Unavailable { registry: Box::new(error), others: peer_failures })
+            }
+            None => Err(error),
+        }
+    }
+
+    async fn pull(
+        &self,
+        claim: Claim<'_>,
+        reference: &ImageReference,
+        login: Option<&Login>,
+        progress: Progress<'_>,
+    ) -> Result<(), PullError> {
+        let pulled = tokio::select! {
+            pulled = self.registry.pull(&self.store, reference, login, progress) => pulled,
+            never = claim.renew(&self.store) => match never {},
+        };
+        // The leader must know of this node's copy before the next node gets the claim.
+        self.publish_held().await;
+        claim.release().await;
+        pulled.map(drop)
+    }
+}
