@@ -5,7 +5,7 @@ use bramble_core::model::AppId;
 use bramble_core::services::Balance;
 use rand::seq::SliceRandom;
 use std::collections::hash_map::DefaultHasher;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +16,7 @@ pub(super) struct Connections(Arc<Mutex<ConnectionCounts>>);
 
 #[derive(Default)]
 struct ConnectionCounts {
-    servers: HashMap<SocketAddr, usize>,
+    servers: BTreeMap<SocketAddr, usize>,
     apps: HashMap<AppId, AppUsage>,
     /// The apps that local clients reach at a VIP. They may have neither a port nor a route.
     vip_apps: HashSet<AppId>,

@@ -1,6 +1,7 @@
 //! The stream of an HTTP/1 client, as hyper reads and writes it.
 
 use super::request_line::RequestLine;
+use super::small_writes;
 use bytes::{Buf, Bytes};
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -196,7 +197,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        let written = small_writes::poll_write(&mut self.stream, context, parts);
         self.track_write(written)
     }
 

@@ -1,4 +1,6 @@
 //! Proxies a request to a task and returns its response.
+//!
+//! Rare steps are boxed, because every request pays for copying the whole future.
 
 use super::body::{InFlightRequest, ResponseBody};
 use super::forwarded::Origin;
@@ -105,7 +107,8 @@ impl HttpProxy {
                 }
                 sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(current) = self.wake_target((host, path), origin.connection).await else {
+                let waking = Box::pin(self.wake_target((host, path), origin.connection));
+                let Some(current) = waking.await else {
                     break;
                 };
                 target = current;
@@ -171,7 +174,7 @@ impl HttpProxy {
         let guard = self.connections.count(attempt.target, address);
         let request = |body| Request::from_parts(attempt.parts.clone(), body);
         let (response, lease) = if attempt.parts.version == Version::HTTP_2 {
-            let mut sender = match self.pool.connect_http2(address).await {
+            let mut sender = match Box::pin(self.pool.connect_http2(address)).await {
                 Ok(sender) => sender,
                 Err(error) => return Err((connect_failure(&error), Some(body))),
             };

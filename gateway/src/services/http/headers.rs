@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Version};
 use hyper::body::Body;
 
 /// Hop-by-hop headers, in addition to those listed in `Connection`.
-const HOP_BY_HOP: [HeaderName; 4] = [
+static HOP_BY_HOP: [HeaderName; 4] = [
     CONNECTION,
     TRANSFER_ENCODING,
     HeaderName::from_static("keep-alive"),
@@ -58,7 +58,9 @@ pub(super) fn rewrite_request(
     let path: PathAndQuery =
         match route.strip.as_deref().and_then(|strip| request_path.strip_prefix(strip)) {
             Some(rest) => format!("/{}", rest.trim_start_matches('/')).parse().ok()?,
-            None => request_path.parse().ok()?,
+            // The path of an absolute URI may be empty.
+            None if request_path == "/" => PathAndQuery::from_static("/"),
+            None => parts.uri.path_and_query()?.clone(),
         };
     let upgrade = parts.headers.get(UPGRADE).cloned().filter(|_| parts.version < Version::HTTP_2);
     drop_connection_headers(&mut parts.headers);
@@ -98,6 +100,10 @@ pub(super) fn rewrite_request(
 }
 
 fn drop_connection_headers(headers: &mut HeaderMap) {
+    // Most messages have none of them, and one pass is cheaper than hashing each name.
+    if !headers.keys().any(|name| HOP_BY_HOP.contains(name) || name == UPGRADE || name == TE) {
+        return;
+    }
     let listed: Vec<HeaderName> = headers
         .get_all(CONNECTION)
         .iter()

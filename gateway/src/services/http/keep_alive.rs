@@ -65,8 +65,9 @@ where
     let activity = Arc::new(Activity::default());
     let service = service_fn(|request: Request<Incoming>| {
         let guard = RequestGuard::begin(&activity, !request.body().is_end_stream());
-        let response = respond(request);
-        async move { Ok::<_, Infallible>(guard.attach(response.await)) }
+        // A future that is created outside would be stored twice, and hyper copies this one.
+        let respond = &respond;
+        async move { Ok::<_, Infallible>(guard.attach(respond(request).await)) }
     });
     let stream = ClientStream::new(stream, prefix, activity.clone());
     let mut connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();

@@ -13,6 +13,7 @@ mod pages;
 mod pool;
 mod request_line;
 mod route;
+mod small_writes;
 mod sticky;
 mod task_stream;
 mod tls;
@@ -156,9 +157,10 @@ impl HttpProxy {
         let host = headers::host(request.uri(), request.headers()).unwrap_or_default();
         let routing = self.state();
         let origin = Origin::of(request.headers(), client_info, &routing.plan.trusted_proxies);
-        let mut response = self.handle_request(routing, request, &host, &origin).await;
+        let mut app = None;
+        let response =
+            self.handle_request(routing, request, (&host, &path), &origin, &mut app).await;
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let app = response.extensions_mut().remove::<AppId>();
         self.counters.record(&CompletedRequest {
             unix_ms: since_epoch.as_millis() as u64,
             client: origin.client,

@@ -4,7 +4,7 @@ use super::task_stream::TaskStream;
 use super::upload::RequestBody;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,9 +25,9 @@ pub(super) struct Pool(Arc<Mutex<PoolState>>);
 
 #[derive(Default)]
 struct PoolState {
-    idle: HashMap<SocketAddr, Vec<(Sender, Instant)>>,
+    idle: BTreeMap<SocketAddr, Vec<(Sender, Instant)>>,
     /// One multiplexed connection per backend for all HTTP/2 requests.
-    shared: HashMap<SocketAddr, http2::SendRequest<RequestBody>>,
+    shared: BTreeMap<SocketAddr, http2::SendRequest<RequestBody>>,
 }
 
 /// A connection that is checked out of the pool for one request.
@@ -45,10 +45,10 @@ impl Lease {
         }
         let mut state = self.pool.state();
         let idle = state.idle.entry(self.server).or_default();
-        idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIMEOUT);
-        if idle.len() < IDLE_MAX {
-            idle.push((self.sender, Instant::now()));
+        if idle.len() == IDLE_MAX {
+            idle.remove(0);
         }
+        idle.push((self.sender, Instant::now()));
     }
 }
 
@@ -62,6 +62,10 @@ impl Pool {
         if !force_new && let Some(sender) = self.take_idle(server).await {
             return Ok(Lease { sender, server, pool: self.clone() });
         }
+        Box::pin(self.open(server)).await
+    }
+
+    async fn open(&self, server: SocketAddr) -> io::Result<Lease> {
         let stream = TokioIo::new(TaskStream::connect(server).await?);
         // A proxy must repair these two defects of a response (RFC 9112, sections 5.1 and 5.2).
         let handshake = http1::Builder::new()

@@ -5,6 +5,7 @@ use super::forwarded::Origin;
 use super::{ClientInfo, HttpProxy, headers, pages};
 use crate::services::plan::{Target, Transport};
 use crate::services::relay::RoutingState;
+use bramble_core::model::AppId;
 use bramble_core::services::{Cidr, HttpRoute};
 use http::header::ACCEPT;
 use http::request::Parts;
@@ -17,12 +18,14 @@ use std::sync::{Arc, LazyLock};
 static DEFAULT_ROUTE: LazyLock<Arc<HttpRoute>> = LazyLock::new(Arc::default);
 
 impl HttpProxy {
+    /// Sets `app` if the request is forwarded to one.
     pub(super) async fn handle_request(
         &self,
         routing: Arc<RoutingState>,
         request: Request<Incoming>,
-        host: &str,
+        (host, path): (&str, &str),
         origin: &Origin,
+        app: &mut Option<AppId>,
     ) -> Response<ResponseBody> {
         let ((parts, body), client_info) = (request.into_parts(), origin.connection);
         let reject = |problem| {
@@ -33,27 +36,25 @@ impl HttpProxy {
             return reject(problem);
         }
         let challenge = routing.plan.acme_challenge.as_ref();
-        if let Some(token) =
-            challenge.and_then(|challenge| challenge.respond(host, parts.uri.path()))
-        {
+        if let Some(token) = challenge.and_then(|challenge| challenge.respond(host, path)) {
             return pages::text(token);
         }
-        let Some((route, target)) = find(&routing, host, parts.uri.path(), client_info) else {
+        let Some((route, target)) = find(&routing, host, path, client_info) else {
             if host.is_empty() {
                 return reject("it has no Host header");
             }
-            let text = format!("no app is configured for {host}{}", parts.uri.path());
+            let text = format!("no app is configured for {host}{path}");
             return pages::page(StatusCode::NOT_FOUND, parts.headers.get(ACCEPT), &text);
         };
         if let Some(response) = intercept(&routing, route, target, &parts, host, origin) {
             return response;
         }
         if let Some(user) = &route.user
-            && !self.users.authenticate(&parts.headers, user).await
+            && !Box::pin(self.users.authenticate(&parts.headers, user)).await
         {
             return pages::unauthorized(&parts.headers, &user.realm);
         }
-        let start = route.start.as_deref().filter(|_| parts.uri.path() == "/");
+        let start = route.start.as_deref().filter(|_| path == "/");
         if let Some(response) = start.and_then(pages::redirect) {
             return response;
         }
@@ -61,21 +62,16 @@ impl HttpProxy {
         // Release the routing state, so that a long-running response does not keep an old version
         // in memory.
         drop(routing);
-        let app = target.app.clone();
-        let in_flight = app.as_ref().map(|app| self.counters.start_request(app));
-        let path = parts.uri.path().to_string();
+        *app = target.app.clone();
+        let _in_flight = app.as_ref().map(|app| self.counters.start_request(app));
         if target.options.wakes
             && target.servers.is_empty()
-            && let Some(woken_target) = self.wake_target((host, &path), client_info).await
+            && let Some(woken_target) = Box::pin(self.wake_target((host, path), client_info)).await
         {
             target = woken_target;
         }
         let request = Request::from_parts(parts, body);
-        let mut response = self.forward(&route, target, request, (host, &path), origin).await;
-        drop(in_flight);
-        // Attach the app ID for the metrics and the access log.
-        app.into_iter().for_each(|app| _ = response.extensions_mut().insert(app));
-        response
+        self.forward(&route, target, request, (host, path), origin).await
     }
 
     /// Wakes an app that may have scaled to zero, and returns the request's target once an instance

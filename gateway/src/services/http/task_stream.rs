@@ -3,6 +3,7 @@
 //! A task that refuses an upload responds and closes the connection, which resets it. hyper would
 //! report the write error and discard the response that has already arrived.
 
+use super::small_writes;
 use socket2::SockRef;
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
@@ -68,7 +69,7 @@ impl AsyncWrite for TaskStream {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, parts));
+        let written = ready!(small_writes::poll_write(&mut self.stream, context, parts));
         let total = || parts.iter().map(|part| part.len()).sum();
         Poll::Ready(if self.hides(&written) { Ok(total()) } else { written })
     }
