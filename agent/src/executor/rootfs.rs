@@ -185,8 +185,13 @@ pub fn create_symlink_targets(root: &Path, config: &Spec) -> Result<(), Executor
     let exists = |path: &Path, flags| {
         open_in_root(root, path, libc::O_PATH | libc::O_CLOEXEC | flags).is_ok()
     };
-    for mount in config.mounts().iter().flatten() {
+    let mounts = config.mounts().as_deref().unwrap_or_default();
+    for (position, mount) in mounts.iter().enumerate() {
         let path = mount.destination();
+        // An earlier mount hides the image's files.
+        if mounts[..position].iter().any(|earlier| path.starts_with(earlier.destination())) {
+            continue;
+        }
         let mut missing = path.ancestors().take_while(|path| !exists(path, 0));
         if missing.any(|path| exists(path, libc::O_NOFOLLOW)) {
             let is_file =
