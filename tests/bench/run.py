@@ -121,14 +121,20 @@ class Node:
             sys.exit(f"{method} {path}: {status} {answer}")
         return answer
 
-    def running(self, app, count):
-        # The node identifies the process behind each new loopback connection, so polls share one.
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", 8080, timeout=30)) as link:
-            while True:
-                link.request("GET", f"/v2/apps/{app}/tasks")
-                if link.getresponse().read().count(b'"TASK_RUNNING"') == count:
-                    return
-                time.sleep(0.001 if count == 1 else 0.02)
+    def start_app(self, app: dict[str, object]) -> float:
+        """Returns the seconds until all tasks run. Polling would take CPU time from the starts."""
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", 8080, timeout=60)) as link:
+            link.request("GET", "/v2/events?event_type=status_update_event",
+                         headers={"Accept": "text/event-stream"})
+            events, running = link.getresponse(), set()
+            start = time.monotonic()
+            self.must("POST", "/v2/apps", app)
+            for line in events:
+                if b'"TASK_RUNNING"' in line:
+                    running.add(json.loads(line.removeprefix(b"data:"))["taskId"])
+                if len(running) == app["instances"]:
+                    return time.monotonic() - start
+        sys.exit("the event stream ended")
 
     def gone(self):
         while self.must("GET", "/v2/tasks")["tasks"] or self.must("GET", "/v2/deployments"):
@@ -201,11 +207,8 @@ def measure(node, rows):
         for round_number in range(ROUNDS):
             app = f"r{round_number}"
             body = {"id": app, "cpus": 0.1, "mem": 16, "instances": 1, **extra}
-            start = time.monotonic()
-            node.must("POST", "/v2/apps", body)
-            node.running(app, 1)
-            times.append(time.monotonic() - start)
-            node.must("DELETE", f"/v2/apps/{app}")
+            times.append(node.start_app(body))
+            node.must("DELETE", f"/v2/apps/{app}?force=true")
             node.gone()
         own = statistics.median(times)
         rows.append((f"POST to running, {name}, median of {ROUNDS}",
@@ -219,7 +222,7 @@ def measure(node, rows):
     pss = memory_kb(node.process.pid, "Pss") / 1024
     rows.append(("memory of bramble up with 100 tasks (PSS)", f"{pss:.1f} MB", ""))
     start = time.monotonic()
-    node.must("DELETE", "/v2/apps/many")
+    node.must("DELETE", "/v2/apps/many?force=true")
     node.gone()
     rows.append(("remove 100", f"{time.monotonic() - start:.1f} s", "<= 2 s (Swarm 3.9)"))
 
@@ -227,10 +230,7 @@ def measure(node, rows):
     thousand_apps(node, rows)
 
     for number in range(10):
-        node.must("POST", "/v2/apps", {"id": f"idle{number}", "cmd": "sleep 100000",
-                                       "cpus": 0.1, "mem": 16, "instances": 1})
-    for number in range(10):
-        node.running(f"idle{number}", 1)
+        node.start_app({"id": f"idle{number}", "cmd": "sleep 100000", "cpus": 0.1, "mem": 16, "instances": 1})
     # The service table is written at most once a minute, so wait for its last write.
     time.sleep(3 if QUICK else 63)
     pids = [node.process.pid, *node.executors(), *node.processes("gateway")]
@@ -267,13 +267,10 @@ def hundred_starts(node: Node) -> tuple[str, str, str]:
     own, bare = [], []
     for number in range(1 if QUICK else 5):
         if number:
-            node.must("DELETE", "/v2/apps/many")
+            node.must("DELETE", "/v2/apps/many?force=true")
             node.gone()
         bare.append(bare_starts(node, 100, CONCURRENT_STARTS)[1])
-        start = time.monotonic()
-        node.must("POST", "/v2/apps", {"id": "many", "cpus": 0.1, "mem": 16, "instances": 100, **LOCAL_IMAGE})
-        node.running("many", 100)
-        own.append(time.monotonic() - start)
+        own.append(node.start_app({"id": "many", "cpus": 0.1, "mem": 16, "instances": 100, **LOCAL_IMAGE}))
     ours, theirs = statistics.median(own), statistics.median(bare)
     return (f"100 starts, median of {len(own)}", f"{ours:.2f} s, {ours / theirs:.2f} x libcontainer's {theirs:.2f} s",
             "<= 1.4 x")
@@ -282,14 +279,11 @@ def hundred_starts(node: Node) -> tuple[str, str, str]:
 def five_hundred_starts(node, rows):
     """One app, all its tasks at once."""
     count = 50 if QUICK else 500
-    start = time.monotonic()
-    node.must("POST", "/v2/apps", {"id": "crowd", "cmd": "sleep 100000", "cpus": 0.01, "mem": 16,
-                                   "instances": count})
-    node.running("crowd", count)
-    rate = count / (time.monotonic() - start)
+    app = {"id": "crowd", "cmd": "sleep 100000", "cpus": 0.01, "mem": 16, "instances": count}
+    rate = count / node.start_app(app)
     rows.append((f"{count} starts on one machine", f"{rate:.0f} tasks/s",
                  ">= 25 tasks/s (Marathon 0.15 on 189 nodes 35)"))
-    node.must("DELETE", "/v2/apps/crowd")
+    node.must("DELETE", "/v2/apps/crowd?force=true")
     node.gone()
 
 
