@@ -1,10 +1,11 @@
-//! Writes small private files so that they survive a power loss: write a temporary file, sync it,
+//! Writes private files so that they survive a power loss: write a temporary file, sync it,
 //! rename it, then sync the directory.
 //!
-//! Never use this for large or frequent writes: each call costs two syncs.
+//! Never use this for frequent writes: each call costs at least two syncs.
 
+use crate::pacer::write_and_sync;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
@@ -70,6 +71,5 @@ fn write_temporary(temp_path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
     let mut file =
         OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(temp_path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
+    write_and_sync(&mut file, bytes)
 }

@@ -3,6 +3,8 @@
 //! The kernel lets a fifth of the free memory become dirty. On an SD card, a sync of the Raft log or
 //! of a database can then wait for many seconds.
 
+use std::fs::File;
+use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
@@ -54,9 +56,38 @@ impl Pacer {
     }
 }
 
+/// Writes `bytes` at a pace that suits the disk, and syncs the file. Blocks.
+///
+/// # Errors
+/// A write or a sync fails.
+pub fn write_and_sync(file: &mut File, mut bytes: &[u8]) -> io::Result<()> {
+    let mut pacer = Pacer::default();
+    loop {
+        let part;
+        (part, bytes) = bytes.split_at(bytes.len().min(pacer.interval_bytes as usize));
+        file.write_all(part)?;
+        let began = Instant::now();
+        file.sync_all()?;
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        pacer.synced(began.elapsed());
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_paced_file_is_complete() {
+        let dir = tempfile::tempdir().unwrap();
+        for length in [0, 5 << 20] {
+            let (path, bytes) = (dir.path().join("file"), b"1234567".repeat(length / 7));
+            write_and_sync(&mut File::create(&path).unwrap(), &bytes).unwrap();
+            assert!(std::fs::read(&path).unwrap() == bytes, "{length}");
+        }
+    }
 
     #[test]
     fn the_interval_follows_the_speed_of_the_disk() {

@@ -13,7 +13,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use thiserror::Error;
@@ -234,8 +234,7 @@ impl Snapshots {
         let path = self.dir.join(format!("{index:0INDEX_DIGITS$}{SUFFIX}"));
         let unfinished = self.dir.join(format!("{index:0INDEX_DIGITS$}{UNFINISHED_SUFFIX}"));
         let mut file = File::create(&unfinished).map_err(file_error("create", &unfinished))?;
-        file.write_all(bytes).map_err(file_error("write", &unfinished))?;
-        file.sync_all().map_err(file_error("sync", &unfinished))?;
+        bramble_host::write_and_sync(&mut file, bytes).map_err(file_error("write", &unfinished))?;
         fs::rename(&unfinished, &path).map_err(file_error("rename the snapshot to", &path))?;
         sync_dir(&self.dir).map_err(file_error("sync", &self.dir))?;
         let mut obsolete = Vec::new();
