@@ -145,7 +145,7 @@ fuzz-check:
 # --workspace gives dependencies the same features as in tests/build.sh, which avoids a rebuild.
 soak-simulation:
 	@cross/prerequisites.sh check
-	cargo test --locked -j $(JOBS) --workspace --test simulation -- \
+	cargo test --locked -j $(JOBS) $(if $(SEED),--workspace,--profile soak -p bramble-simulation) --test simulation -- \
 		$(if $(SEED),--seed $(SEED) --trace,--seeds $(SEEDS) --from $(FROM))
 
 soak-properties:
