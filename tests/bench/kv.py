@@ -9,10 +9,10 @@ import statistics
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 from jobs import deploys
-from lab import Host, Lab
+from lab import Host, Lab, run
 from network import node_memory_mb
 
 Rows = list[tuple[str, str, str]]
@@ -37,6 +37,7 @@ PATRONI_VALUE_BYTES = 200
 def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
     rounds, seconds = (1, 2) if quick else (5, 5)
     rows.append(unused_memory(binary, f"{root}/unused", 1 if quick else 10))
+    rows.append(daily_writes(binary, f"{root}/ext4", 200 if quick else 6_000))
     lab = Lab(binary, root, masters=3, agents=0)
     lab.resources += ["--host-kv", "--kv-write-rate=0"]
     with open(f"{root}/put.lua", "w") as script:
@@ -46,11 +47,7 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
         leader = lab.leader()
         rows.append(deployment(lab, leader, root))
         with etcd(lab, root) as etcd_leader:
-            leaders, written = ((leader, PORT), (etcd_leader, ETCD_PORT)), "needs a block device"
-            if os.path.exists(device_counters(root)):
-                own, peer = (disk_writes(host, port, 200 if quick else 12_000) for host, port in leaders)
-                written = f"{own:.0f} MB, {own / peer:.2f} x etcd's {peer:.0f} MB"
-            rows.append(("kv: daily disk writes of each master for three Patroni members", written, "<= 1.2 x"))
+            leaders = ((leader, PORT), (etcd_leader, ETCD_PORT))
             for role, offset in (("leader", 0), ("follower", 1)):
                 pair = [
                     (lab.masters[(lab.masters.index(host) + offset) % 3], port)
@@ -230,6 +227,25 @@ def deployment(lab: Lab, leader: Host, root: str) -> tuple[str, str, str]:
 
 def index(host: Host) -> int:
     return sum(space["index"] for space in host.call("GET", "/v1/bramble/kv")[1])
+
+
+def daily_writes(binary: str, root: str, count: int) -> tuple[str, str, str]:
+    """Uses a new ext4, because the host's file system may have no journal, or other writers."""
+    with ExitStack() as stack:
+        os.mkdir(root)
+        with open(f"{root}.image", "wb") as image:
+            image.truncate(4 << 30)
+        run("mke2fs", "-qt", "ext4", "-E", "lazy_itable_init=0,lazy_journal_init=0", f"{root}.image")
+        run("mount", "-o", "loop", f"{root}.image", root)
+        stack.callback(run, "umount", "--lazy", root)
+        lab = Lab(binary, root, masters=3, agents=0)
+        stack.callback(lab.close)
+        lab.resources += ["--host-kv", "--kv-write-rate=0"]
+        lab.form()
+        own = disk_writes(lab.leader(), PORT, count)
+        peer = disk_writes(stack.enter_context(etcd(lab, root)), ETCD_PORT, count)
+    return ("kv: daily disk writes of each master for three Patroni members",
+            f"{own:.0f} MB, {own / peer:.2f} x etcd's {peer:.0f} MB", "<= 1.2 x")
 
 
 def disk_writes(leader: Host, port: int, count: int) -> float:
