@@ -97,7 +97,11 @@ impl Changes {
         self.changes.push((key.to_vec(), None));
     }
 
-    fn into_batch(self) -> sled::Batch {
+    fn apply(self, db: &sled::Db) -> sled::Result<()> {
+        // A batch costs an extra disk write for its header, and one change is atomic anyway.
+        if let [(key, Some(value))] = &self.changes[..] {
+            return db.insert(key, value.as_slice()).map(drop);
+        }
         let mut batch = sled::Batch::default();
         for (key, value) in self.changes {
             match value {
@@ -105,7 +109,7 @@ impl Changes {
                 None => batch.remove(key),
             }
         }
-        batch
+        db.apply_batch(batch)
     }
 }
 
@@ -261,7 +265,7 @@ impl Disk {
         }
         match &self.backend {
             DiskBackend::Sled { db, .. } => {
-                db.apply_batch(changes.into_batch()).map_err(|e| self.fail(DiskError::Write(e)))
+                changes.apply(db).map_err(|e| self.fail(DiskError::Write(e)))
             }
             #[cfg(feature = "simulation")]
             DiskBackend::Memory(fake_disk) => {

@@ -246,7 +246,9 @@ impl LogStore {
         let mut changes = Changes::default();
         let committed = self.committed.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(committed) = committed {
+            // The marker refers to earlier entries, so it need not share a batch with these.
             put_marker(&mut changes, COMMITTED_KEY, &committed)?;
+            self.disk.write(std::mem::take(&mut changes))?;
         }
         let (mut bytes, mut checksum) = (0, 0_u64);
         let mut written = Vec::new();
