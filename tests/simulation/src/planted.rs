@@ -82,13 +82,13 @@ impl Planted {
     /// Returns a seed that has caught the bug, to be tried first. Code changes can invalidate it.
     pub fn likely_seed(self) -> u64 {
         match self {
-            Planted::UnsyncedVote => 64,
-            Planted::StaleOffer => 43,
-            Planted::RunTwice => 19,
-            Planted::EarlyAcknowledgement => 22,
+            Planted::UnsyncedVote => 9,
+            Planted::StaleOffer => 5,
+            Planted::RunTwice => 7,
+            Planted::EarlyAcknowledgement => 5,
             Planted::DroppedUpdates => 2,
             Planted::UnconfirmedRead => 1,
-            Planted::LongLease => 1,
+            Planted::LongLease => 3,
         }
     }
 
