@@ -6,6 +6,7 @@ use bramble_core::command::{Command, FrameworkChange};
 use bramble_core::model::{Framework, Goal, InstanceId, State, TaskState, Time};
 use bramble_protocol::mesos::event::{self, event, id};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 /// The time after which an unacknowledged update is first sent again. It doubles, as in Mesos.
 const RESEND_MS: u64 = 10_000;
@@ -16,6 +17,25 @@ const BUSY_RETRY_MS: u64 = 100;
 pub(super) const LEADER_CHANGE_GRACE_MS: u64 = 120_000;
 /// How long a running executor may leave its tasks unclaimed.
 const REGISTRATION_MS: u64 = 60_000;
+
+/// A timeout on the monotonic clock. Cluster time jumps when a node's clock is set, which must not
+/// end any tasks.
+#[derive(Clone, Copy)]
+pub(super) struct Countdown {
+    started: Instant,
+    timeout_ms: u64,
+}
+
+impl Countdown {
+    pub fn start(timeout_ms: u64) -> Self {
+        Self { started: Instant::now(), timeout_ms }
+    }
+
+    fn remaining_ms(&self, now: Instant) -> u64 {
+        let elapsed_ms = u64::try_from((now - self.started).as_millis()).unwrap_or(u64::MAX);
+        self.timeout_ms.saturating_sub(elapsed_ms)
+    }
+}
 
 impl Frameworks {
     /// Returns the commands that are due, and when to call this again.
@@ -35,15 +55,17 @@ impl Frameworks {
             true
         });
         executors.retain(|id, executor| executor.deliver(state, id));
-        let commands = sessions.expire(state, now);
+        let instant = Instant::now();
+        let commands = sessions.expire(state, instant);
         let deadlines =
             sessions.failover_deadlines.values().chain(sessions.registration_deadlines.values());
-        (commands, wakes.iter().chain(deadlines).filter(|at| **at > now).min().copied())
+        wakes.extend(deadlines.map(|deadline| now.plus_ms(deadline.remaining_ms(instant))));
+        (commands, wakes.into_iter().filter(|at| *at > now).min())
     }
 }
 
 impl Sessions {
-    fn expire(&mut self, state: &State, now: Time) -> Vec<Command> {
+    fn expire(&mut self, state: &State, now: Instant) -> Vec<Command> {
         let (failovers, registrations) = (
             std::mem::take(&mut self.failover_deadlines),
             std::mem::take(&mut self.registration_deadlines),
@@ -54,18 +76,20 @@ impl Sessions {
                 |change| commands.push(Command::ChangeFramework { id: id.clone(), change });
             if !self.schedulers.contains_key(id) {
                 let timeout_ms = framework.info.failover_timeout_ms.max(LEADER_CHANGE_GRACE_MS);
-                let deadline = failovers.get(id).copied().unwrap_or(now.plus_ms(timeout_ms));
+                let deadline = failovers.get(id).copied().unwrap_or(Countdown::start(timeout_ms));
                 self.failover_deadlines.insert(id.clone(), deadline);
-                if deadline <= now {
+                if deadline.remaining_ms(now) == 0 {
                     propose(FrameworkChange::Remove);
                 }
             }
             let absent = framework.executors.keys().filter(|id| !self.executors.contains_key(*id));
             for executor in absent.filter(|id| keeps_tasks_waiting(state, framework, id)) {
-                let deadline =
-                    registrations.get(executor).copied().unwrap_or(now.plus_ms(REGISTRATION_MS));
+                let deadline = registrations
+                    .get(executor)
+                    .copied()
+                    .unwrap_or(Countdown::start(REGISTRATION_MS));
                 self.registration_deadlines.insert(executor.clone(), deadline);
-                if deadline <= now {
+                if deadline.remaining_ms(now) == 0 {
                     propose(FrameworkChange::Shutdown { executor: executor.clone() });
                 }
             }
@@ -151,5 +175,25 @@ impl ExecutorSession {
             }
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_core::model::FrameworkId;
+    use std::time::Duration;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_framework_is_removed_after_its_timeout_but_not_by_a_clock_jump() {
+        let (frameworks, mut state) = (Frameworks::default(), State::default());
+        state.frameworks.insert(FrameworkId::new("batch"), Framework::default());
+        frameworks.open("1".into());
+        for now in [Time(0), Time(1_000 * LEADER_CHANGE_GRACE_MS)] {
+            let deadline = now.plus_ms(LEADER_CHANGE_GRACE_MS);
+            assert_eq!(frameworks.deliver(&state, now), (Vec::new(), Some(deadline)));
+        }
+        tokio::time::advance(Duration::from_millis(LEADER_CHANGE_GRACE_MS)).await;
+        assert_eq!(frameworks.deliver(&state, Time(0)).0.len(), 1);
     }
 }

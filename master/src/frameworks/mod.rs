@@ -16,6 +16,7 @@ use bramble_core::model::{
 use bramble_core::scheduler::Placement;
 use bramble_core::sharing::Allocator;
 use bramble_protocol::mesos::event::{self, event, id};
+use delivery::Countdown;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,10 +37,10 @@ struct Sessions {
     allocator: Allocator,
     schedulers: BTreeMap<FrameworkId, Scheduler>,
     /// When frameworks without a scheduler are torn down.
-    failover_deadlines: BTreeMap<FrameworkId, Time>,
+    failover_deadlines: BTreeMap<FrameworkId, Countdown>,
     executors: BTreeMap<InstanceId, ExecutorSession>,
     /// When running executors without a session are stopped.
-    registration_deadlines: BTreeMap<InstanceId, Time>,
+    registration_deadlines: BTreeMap<InstanceId, Countdown>,
 }
 
 struct Scheduler {
@@ -173,7 +174,7 @@ impl Frameworks {
 
     /// Ends the session of a stream that has closed. A scheduler's tasks are kept for at least
     /// `grace_ms`, even if its failover timeout is shorter.
-    pub fn disconnect(&self, state: &State, outbox: &Arc<Outbox>, grace_ms: u64, now: Time) {
+    pub fn disconnect(&self, state: &State, outbox: &Arc<Outbox>, grace_ms: u64) {
         self.update(|sessions| {
             sessions.executors.retain(|_, executor| !Arc::ptr_eq(&executor.outbox, outbox));
             let owner = sessions.schedulers.iter().find(|it| Arc::ptr_eq(&it.1.outbox, outbox));
@@ -182,7 +183,7 @@ impl Frameworks {
             sessions.schedulers.remove(&id);
             sessions.allocator.disconnect(&id);
             let timeout_ms = state.framework(&id).map_or(0, |it| it.info.failover_timeout_ms);
-            sessions.failover_deadlines.insert(id, now.plus_ms(timeout_ms.max(grace_ms)));
+            sessions.failover_deadlines.insert(id, Countdown::start(timeout_ms.max(grace_ms)));
         });
     }
 }

@@ -77,7 +77,7 @@ impl Scheduler {
                 let outbox = Arc::new(Outbox::default());
                 let result = timeout(random(SESSION_MS), self.session(&outbox)).await;
                 tracing::debug!(self.name, ?result, "subscription ended");
-                store.read(|state| frameworks.disconnect(state, &outbox, 0, store.now()));
+                store.read(|state| frameworks.disconnect(state, &outbox, 0));
             }
         }
     }

@@ -60,8 +60,6 @@ impl Drop for Subscription {
             true => Calls::FAILOVER_GRACE_MS,
             false => call.forward_target.map_or(0, |_| FORWARDED_GRACE_MS),
         };
-        api.store.read(|state| {
-            api.frameworks.disconnect(state, &self.outbox, grace_ms, api.store.now())
-        });
+        api.store.read(|state| api.frameworks.disconnect(state, &self.outbox, grace_ms));
     }
 }
