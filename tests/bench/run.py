@@ -212,7 +212,8 @@ def measure(node, rows):
             node.gone()
         own = statistics.median(times)
         rows.append((f"POST to running, {name}, median of {ROUNDS}",
-                     f"{own * 1000:.0f} ms, {own / bare:.1f} x libcontainer's {bare * 1000:.1f} ms", "<= 2.5 x"))
+                     f"{own * 1000:.0f} ms, {own / bare:.1f} x libcontainer's {bare * 1000:.1f} ms",
+                     "<= 2.5 x"))
 
     rows.append(hundred_starts(node))
     executors = node.executors()
@@ -272,8 +273,8 @@ def hundred_starts(node: Node) -> tuple[str, str, str]:
         bare.append(bare_starts(node, 100, CONCURRENT_STARTS)[1])
         own.append(node.start_app({"id": "many", "cpus": 0.1, "mem": 16, "instances": 100, **LOCAL_IMAGE}))
     ours, theirs = statistics.median(own), statistics.median(bare)
-    return (f"100 starts, median of {len(own)}", f"{ours:.2f} s, {ours / theirs:.2f} x libcontainer's {theirs:.2f} s",
-            "<= 1.4 x")
+    return (f"100 starts, median of {len(own)}",
+            f"{ours:.2f} s, {ours / theirs:.2f} x libcontainer's {theirs:.2f} s", "<= 1.4 x")
 
 
 def five_hundred_starts(node, rows):
