@@ -22,6 +22,7 @@ TIMEOUT_S = 300
 
 
 def wait(what: str, done: Callable[[], object]) -> None:
+    """Polls for at most TIMEOUT_S. The pause between polls adds up to 2 ms to a measured time."""
     deadline = time.monotonic() + TIMEOUT_S
     while not done():
         if time.monotonic() > deadline:
