@@ -10,6 +10,7 @@ pub mod alerts;
 pub mod autopilot;
 pub mod changes;
 pub mod command;
+pub mod condition;
 pub mod converge;
 pub mod deploy;
 pub mod disconnected;

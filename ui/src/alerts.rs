@@ -2,10 +2,10 @@
 
 use crate::components::{Tone, icon, time};
 use crate::context::Context;
-use crate::health::{Condition, Health, Problem};
 use crate::reasons::{self, untranslated};
 use crate::{format, links};
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject, active_alerts};
+use bramble_core::condition::{Condition, Health, Problem};
 use bramble_core::model::{AgentId, ExitReason, HostAlert, Role, Task};
 use bramble_core::scheduler::forecast_pending;
 use maud::{Markup, html};

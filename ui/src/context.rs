@@ -1,9 +1,9 @@
 //! The inputs and the output of a view.
 
-use crate::health::{self, Health};
 use crate::links;
 use crate::texts::Language;
 use crate::transitions::Transition;
+use bramble_core::condition::{self, Health};
 use bramble_core::model::{
     Agent, AgentId, AppId, InstanceId, NodeId, Offer, Permissions, Role, State, Time, Vitals,
     role_at,
@@ -108,7 +108,7 @@ pub(crate) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub fn new(snapshot: ClusterSnapshot<'a>, request: Request<'a>) -> Self {
-        let apps = health::of_all(snapshot.state, snapshot.now);
+        let apps = condition::of_all(snapshot.state, snapshot.now);
         Self { snapshot, request, state: snapshot.state, t: request.language, apps }
     }
 

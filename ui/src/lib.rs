@@ -11,7 +11,6 @@ mod components;
 mod context;
 mod format;
 mod frame;
-mod health;
 mod links;
 mod login;
 pub mod parts;

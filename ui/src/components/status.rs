@@ -1,8 +1,8 @@
 //! A status is shown as a colour, a shape and a word.
 
 use super::document::icon;
-use crate::health::{Condition, Phase};
 use crate::texts::Language;
+use bramble_core::condition::{Condition, Phase};
 use maud::{Markup, html};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,9 +4,9 @@ use crate::components::{
     Action, Header, Table, Tone, badge, condition, empty, icon, menu, paginate, search, state, time,
 };
 use crate::context::{Context, View};
-use crate::health::Health;
 use crate::texts::Language;
 use crate::{format, links};
+use bramble_core::condition::Health;
 use bramble_core::labels::LABEL_PROJECT;
 use bramble_core::model::{App, Role};
 use maud::{Markup, html};

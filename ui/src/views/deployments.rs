@@ -2,9 +2,9 @@
 
 use crate::components::{Action, Header, Tone, empty, icon, paginate, state, time};
 use crate::context::{Context, View};
-use crate::health::{self, Phase};
 use crate::texts::Language;
 use crate::{format, links};
+use bramble_core::condition::{self, Phase};
 use bramble_core::model::{ActionKind, AppRecord, Deployment, Role};
 use maud::{Markup, html};
 use std::cmp::Ordering;
@@ -83,7 +83,7 @@ pub(super) fn progress(
     let (t, cluster, app) = (context.t, context.state, &record.app);
     let new = cluster.instances_of(&app.id).filter(|instance| cluster.is_current(instance));
     let phases =
-        new.map(|instance| (instance, health::phase(cluster, instance, context.snapshot.now)));
+        new.map(|instance| (instance, condition::phase(cluster, instance, context.snapshot.now)));
     let (ready, waiting): (Vec<_>, Vec<_>) = phases.partition(|(_, phase)| {
         matches!(phase, Phase::Healthy | Phase::Running | Phase::Completed)
     });

@@ -5,7 +5,8 @@ use crate::components::{
     self, Header, Input, Table, badge, empty, facts, log_viewer, menu, section, tabs, time,
 };
 use crate::context::{Context, View};
-use crate::{format, health, links, reasons};
+use crate::{format, links, reasons};
+use bramble_core::condition;
 use bramble_core::model::{Cause, InstanceId, JobName, JobRecord, Time, Trigger};
 use bramble_core::scheduler::run_pending_reason;
 use bramble_protocol::chronos::JobView;
@@ -112,7 +113,7 @@ fn runs(context: &Context<'_>, record: &JobRecord) -> Markup {
     {
         let task = instance.task.as_ref();
         let (tone, label) =
-            components::phase(t, health::phase(context.state, instance, snapshot.now));
+            components::phase(t, condition::phase(context.state, instance, snapshot.now));
         let pending =
             || run_pending_reason(context.state, snapshot.offers.to_vec(), instance, snapshot.now);
         let message = task.map_or_else(pending, |task| task.message.clone());

@@ -7,8 +7,9 @@ use crate::components::{
     section, time, usage_section,
 };
 use crate::context::{Context, View};
-use crate::{format, health, links};
+use crate::{format, links};
 use bramble_core::alerts::AlertSubject;
+use bramble_core::condition;
 use bramble_core::model::{Agent, AgentId, Occurrence, Role};
 use maud::{Markup, html};
 use serde_json::{Value, json};
@@ -89,7 +90,7 @@ fn tasks(context: &Context<'_>, id: &AgentId) -> Markup {
     let mut all: Vec<_> = state
         .tasks_on(id)
         .map(|(instance, task)| {
-            (health::phase(state, instance, context.snapshot.now), instance, task)
+            (condition::phase(state, instance, context.snapshot.now), instance, task)
         })
         .collect();
     all.sort_by_key(|(phase, ..)| components::phase(t, *phase).0);

@@ -3,8 +3,8 @@
 use super::nodes::{self, Load};
 use crate::components::{self, Amount, Header, Tone, icon, opener, section, segments, state, time};
 use crate::context::{Context, View};
-use crate::health::{self, Phase};
 use crate::{activity, alerts, links};
+use bramble_core::condition::{self, Phase};
 use bramble_core::model::{Agent, AgentId, AppId, Role};
 use maud::{Markup, html};
 use serde_json::Value;
@@ -140,7 +140,7 @@ fn placement(context: &Context<'_>, loads: &BTreeMap<&AgentId, Load>) -> Markup 
     let (t, cluster, now) = (context.t, context.state, context.snapshot.now);
     let mut chips: BTreeMap<&AgentId, Chips<'_>> = BTreeMap::new();
     for instance in cluster.instances.values() {
-        let phase = match health::phase(cluster, instance, now) {
+        let phase = match condition::phase(cluster, instance, now) {
             Phase::Healthy => Phase::Running,
             phase => phase,
         };

@@ -4,8 +4,8 @@ use crate::components::{
     self, Action, COLOURS, Table, badge, empty, menu, paginate, section, time,
 };
 use crate::context::Context;
-use crate::health::{self, Phase};
 use crate::{format, links, reasons};
+use bramble_core::condition::{self, Phase};
 use bramble_core::model::{AppRecord, Instance, Role, Task, TaskId};
 use maud::{Markup, html};
 
@@ -79,7 +79,7 @@ pub fn table(context: &Context<'_>, record: &AppRecord) -> Markup {
 
 fn status(context: &Context<'_>, instance: &Instance) -> Markup {
     let (t, task) = (context.t, instance.task.as_ref());
-    let phase = health::phase(context.state, instance, context.snapshot.now);
+    let phase = condition::phase(context.state, instance, context.snapshot.now);
     let (tone, label) = components::phase(t, phase);
     html! {
         (badge(tone, label))

@@ -10,9 +10,9 @@ use crate::components::{
     usage_section,
 };
 use crate::context::{Context, View};
-use crate::health::{Health, Problem};
 use crate::texts::Language;
 use crate::{activity, alerts, format, links};
+use bramble_core::condition::{Health, Problem};
 use bramble_core::model::{App, AppId, AppRecord, InstanceId, Protocol, Role};
 use bramble_core::services::{self, PortExposure};
 use maud::{Markup, html};

@@ -1,9 +1,7 @@
 //! Determines the condition of each app, and the cause if it is not healthy.
 
-use bramble_core::alerts::{AlertKind, app_alert};
-use bramble_core::model::{
-    AgentId, AppId, AppRecord, Goal, Instance, State, Task, TaskState, Time,
-};
+use crate::alerts::{AlertKind, app_alert};
+use crate::model::{AgentId, AppId, AppRecord, Goal, Instance, State, Task, TaskState, Time};
 use std::collections::BTreeSet;
 
 /// How long a task may run without passing its health check before that counts as a problem.
