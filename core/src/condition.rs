@@ -1,11 +1,14 @@
 //! Determines the condition of each app, and the cause if it is not healthy.
 
-use crate::alerts::{AlertKind, app_alert};
 use crate::model::{AgentId, AppId, AppRecord, Goal, Instance, State, Task, TaskState, Time};
 use std::collections::BTreeSet;
 
 /// How long a task may run without passing its health check before that counts as a problem.
 const FIRST_CHECK_MS: u64 = 30_000;
+/// How long an instance may stay unscheduled before that counts as a problem.
+const PENDING_MS: u64 = 10_000;
+/// The window in which repeated failures count.
+const FAILURE_WINDOW_MS: u64 = 5 * 60_000;
 
 /// The condition of an app, from the worst to the least important.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +44,7 @@ pub enum Phase {
     Stopped,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Problem<'a> {
     Crashing,
     NodeOffline { node: &'a AgentId, holds_data: bool },
@@ -108,15 +111,13 @@ fn of_app<'a>(state: &'a State, record: &'a AppRecord, deploying: bool, now: Tim
         }
     }
     let is_complete = ready + completed >= app.instances;
-    let problem = match (offline.filter(|_| !is_complete), app_alert(state, record, now), unhealthy)
-    {
+    let offline = offline.filter(|_| !is_complete);
+    let problem = match (offline, launch_problem(state, record, now), unhealthy) {
         _ if app.instances == 0 || completed >= app.instances => None,
         (Some(node), ..) => Some(Problem::NodeOffline { node, holds_data: app.has_local_data() }),
-        (_, Some(AlertKind::AppFails { .. }), _) => Some(Problem::Crashing),
+        (_, Some(Problem::Crashing), _) => Some(Problem::Crashing),
         (.., Some(task)) => Some(Problem::Unhealthy(task)),
-        (_, Some(AlertKind::AwaitingPromotion), _) => Some(Problem::AwaitingPromotion),
-        (_, Some(_), _) => Some(Problem::Unschedulable),
-        (None, None, None) => None,
+        (None, problem, None) => problem,
     };
     let condition = match problem {
         Some(Problem::Crashing) => Condition::Failing,
@@ -132,6 +133,27 @@ fn of_app<'a>(state: &'a State, record: &'a AppRecord, deploying: bool, now: Tim
         None => Condition::Starting,
     };
     Health { record, condition, problem, ready: ready + completed }
+}
+
+/// Returns what keeps an app from launching its instances.
+pub(crate) fn launch_problem(
+    state: &State,
+    record: &AppRecord,
+    now: Time,
+) -> Option<Problem<'static>> {
+    let (id, failures) = (&record.app.id, || record.failures.values());
+    // A crash-looping task may run briefly between two failures.
+    let crash_looping = failures().map(|failures| failures.count).sum::<u32>() > 1
+        && failures().any(|failures| now.since_ms(failures.last) < FAILURE_WINDOW_MS);
+    if crash_looping || (record.delay.until > now && record.last_failure.is_some()) {
+        return Some(Problem::Crashing);
+    }
+    if state.staged_rollout(id).is_some() {
+        return Some(Problem::AwaitingPromotion);
+    }
+    let is_overdue =
+        |instance: &Instance| instance.is_waiting() && now.since_ms(instance.since) > PENDING_MS;
+    state.instances_of(id).any(is_overdue).then_some(Problem::Unschedulable)
 }
 
 /// Returns the offline node that has the volumes of an instance without a task.

@@ -11,9 +11,11 @@ mod history;
 mod order;
 mod problems;
 
+use crate::alert_board::AlertBoard;
 use crate::dispatcher::{Dispatcher, Origin, ServedCertificate};
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
+use bramble_core::alerts::AlertKind;
 use bramble_core::model::{State, Time};
 use bramble_net::validity;
 use bramble_protocol::ACME_ORDERS;
@@ -25,13 +27,16 @@ use order::{ORDER_TIMEOUT, OrderError, Orderer};
 use problems::Orders;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Interval between checks for certificates that are due for renewal.
 const POLL_INTERVAL: Duration = Duration::from_secs(3600);
+/// Interval between checks for certificates that have expired.
+const ALERT_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause after a failure to store the history.
 const STORAGE_RETRY: Duration = Duration::from_secs(60);
 
@@ -62,7 +67,7 @@ pub struct Acme {
     store: Arc<Store>,
     vault: Arc<Vault>,
     /// Why the history cannot be stored. No order starts until it can.
-    storage_error: Mutex<Option<String>>,
+    storage_error: watch::Sender<Option<String>>,
 }
 
 impl Acme {
@@ -72,15 +77,14 @@ impl Acme {
         store: Arc<Store>,
         vault: Arc<Vault>,
     ) -> Acme {
-        Acme { server, dispatcher, store, vault, storage_error: Mutex::default() }
+        Acme { server, dispatcher, store, vault, storage_error: watch::Sender::default() }
     }
 
     /// Returns the certificates that gateways serve, with their problems.
     pub fn certificates(&self) -> Vec<HostCertificate> {
         let certificates = self.dispatcher.certificates().subscribe().borrow().clone();
         let history = self.store.read(|state| self.history(state));
-        let storage_error =
-            self.storage_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let storage_error = self.storage_error.borrow().clone();
         let (key, date) = (self.server.as_ref().map(AcmeServer::history_key), self.store.date());
         let to_view = |(host, served): (&String, &ServedCertificate)| {
             let (origin, secret) = match &served.origin {
@@ -111,7 +115,7 @@ impl Acme {
     }
 
     /// Orders missing certificates and renews expiring certificates until `stop` is cancelled.
-    pub async fn run(&self, stop: CancellationToken) {
+    pub async fn run(&self, board: &AlertBoard, stop: CancellationToken) {
         let renew_cluster_certificates = async {
             loop {
                 self.dispatcher.recheck_certificates();
@@ -128,19 +132,50 @@ impl Acme {
             () = stop.cancelled() => {}
             () = renew_cluster_certificates => {}
             () = order => {}
+            () = self.raise_alerts(board) => {}
         }
         self.dispatcher.clear_challenge();
         self.dispatcher.certificates().reset().await;
         self.set_storage_error(None);
     }
 
-    async fn order_loop(&self, server: &AcmeServer) {
-        let mut certificates = self.dispatcher.certificates().subscribe();
-        let mut changes = self.store.watch();
-        let history_version = |state: &State| Some(state.secrets.get(ACME_ORDERS)?.version);
+    /// Keeps the alerts current. Parsing all certificates for each reader would take too long.
+    async fn raise_alerts(&self, board: &AlertBoard) {
+        let mut storage_errors = self.storage_error.subscribe();
         loop {
-            let hosts = certificates.borrow_and_update().clone();
-            let version = self.store.read(history_version);
+            let changed = self.changed();
+            let alerts = self.certificates().iter().filter_map(HostCertificate::alert).collect();
+            board.set(AlertKind::Certificate, alerts);
+            tokio::select! {
+                () = changed => {}
+                _ = storage_errors.changed() => {}
+                () = sleep(ALERT_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Completes once the served certificates or the history differ from those at this call. Users
+    /// remove the history to retry at once.
+    fn changed(&self) -> impl Future<Output = ()> {
+        let (mut certificates, mut changes) =
+            (self.dispatcher.certificates().subscribe(), self.store.watch());
+        let history_version = |state: &State| Some(state.secrets.get(ACME_ORDERS)?.version);
+        let version = self.store.read(history_version);
+        // Neither wait can fail, because `self` owns the senders.
+        async move {
+            while self.store.read(history_version) == version {
+                tokio::select! {
+                    _ = certificates.changed() => return,
+                    _ = changes.changed() => {}
+                }
+            }
+        }
+    }
+
+    async fn order_loop(&self, server: &AcmeServer) {
+        loop {
+            let changed = self.changed();
+            let hosts = self.dispatcher.certificates().subscribe().borrow().clone();
             let wait = match self.next(server, &hosts) {
                 Some((Duration::ZERO, host, need)) => {
                     let error = self.attempt(server, host, need).await.err();
@@ -153,19 +188,7 @@ impl Acme {
                 Some((wait, ..)) => wait.min(POLL_INTERVAL),
                 None => POLL_INTERVAL,
             };
-            // Users remove the history to retry at once.
-            let history_changed = async {
-                while self.store.read(history_version) == version {
-                    if changes.changed().await.is_err() {
-                        std::future::pending::<()>().await;
-                    }
-                }
-            };
-            tokio::select! {
-                changed = certificates.changed() => if changed.is_err() { return },
-                () = history_changed => {}
-                () = sleep(wait) => {}
-            }
+            let _due = timeout(wait, changed).await;
         }
     }
 
@@ -221,7 +244,7 @@ impl Acme {
                 "ACME orders are paused, because the secret {ACME_ORDERS} cannot be stored: {error}"
             )
         });
-        *self.storage_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
+        self.storage_error.send_replace(error);
     }
 
     /// Orders and stores a certificate, and records the outcome in the history.

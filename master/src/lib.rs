@@ -6,6 +6,7 @@
 //! `core::state_machine::apply`.
 
 pub mod acme;
+pub mod alert_board;
 pub mod api;
 pub mod artifacts;
 pub mod backup;

@@ -57,6 +57,8 @@ impl Relay {
         let step_down: StepDown = Arc::new(|| {});
         let api = Api {
             node_id: config.key.node_id(),
+            name: config.api.hostname.clone(),
+            alert_board: Arc::default(),
             store: store.clone(),
             propose: no_master.clone(),
             streams: Arc::new(LocalAgent { node: config.key.node_id(), links: config.links }),

@@ -2,6 +2,7 @@
 //! everything down.
 
 use crate::acme::{Acme, AcmeServer};
+use crate::alert_board::AlertBoard;
 use crate::api::{self, Api, ApiConfig, Listeners, LocalStateSource, ServeError};
 use crate::backup::{AutomaticBackups, Backups};
 use crate::callers::Callers;
@@ -234,14 +235,14 @@ impl Master {
         let acme = Acme::new(config.acme, dispatcher.clone(), store.clone(), vault.clone());
         let acme = Arc::new(acme);
         let hub = Arc::new(Hub::new(store.clock().clone()));
-        let webhook = Webhook { url: config.webhook, store: store.clone(), offers: offers.clone() };
+        let alert_board = Arc::new(AlertBoard::default());
         let leader_loops = LeaderLoops {
             consensus: consensus.clone(),
             control,
             dispatcher: dispatcher.clone(),
             ca: authority.clone(),
             acme: acme.clone(),
-            webhook,
+            alert_board: alert_board.clone(),
             agent_timeout: config.agent_timeout,
             hub: hub.clone(),
             address: format!("{}:{}", config.api.hostname, config.listeners.http().port()),
@@ -260,7 +261,7 @@ impl Master {
             ca: authority.clone(),
         });
         let automatic_backups = AutomaticBackups::of(&config.data_dir, &key);
-        let tasks = vec![
+        let mut tasks = vec![
             tokio::spawn(automatic_backups.run(backups.clone(), store.clone(), stop.clone())),
             tokio::spawn(events::relay(hub.clone(), store.events(), stop.clone())),
             tokio::spawn(leader_loops.run(stop.clone())),
@@ -292,6 +293,8 @@ impl Master {
         };
         let api = Api {
             node_id: local_id,
+            name: config.api.hostname.clone(),
+            alert_board,
             store,
             propose,
             streams: dispatcher.clone(),
@@ -315,6 +318,13 @@ impl Master {
             callers: callers.clone(),
             dismissal,
         };
+        if let Some(url) = config.webhook {
+            let (api, webhook) = (api.clone(), Webhook { url, store: api.store.clone() });
+            let stop = stop.clone();
+            tasks.push(tokio::spawn(async move {
+                stop.run_until_cancelled(webhook.run(|| api.alerts_to_report())).await;
+            }));
+        }
         let api = api::serve(api, config.api, config.listeners, relayed, stop.clone());
         let api = tokio::spawn(api);
         let running = Mutex::new(Some(Running { api, tasks }));
@@ -520,7 +530,7 @@ struct LeaderLoops {
     dispatcher: Arc<Dispatcher>,
     ca: Arc<Authority>,
     acme: Arc<Acme>,
-    webhook: Webhook,
+    alert_board: Arc<AlertBoard>,
     agent_timeout: Duration,
     hub: Arc<Hub>,
     /// The `host:port` of this master's API, for the event that announces the leader.
@@ -554,18 +564,20 @@ impl LeaderLoops {
                     tracing::error!(%error, task, "leader task panicked");
                 }
             }
+            self.alert_board.clear();
             self.hub.publish(EventBody::SchedulerDisconnected {});
         }
     }
 
-    fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 7] {
+    fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 6] {
         let (dispatcher, timeout, liveness_stop) =
             (self.dispatcher.clone(), self.agent_timeout, term.clone());
-        let replication = self.dispatcher.clone().copy_images(term.clone());
+        let replication =
+            self.dispatcher.clone().copy_images(self.alert_board.clone(), term.clone());
         let (authority, keys_stop) = (self.ca.clone(), term.clone());
         let (hub, store) = (self.hub.clone(), self.control.store.clone());
         let (acme, acme_stop) = (self.acme.clone(), term.clone());
-        let webhook = self.webhook.clone().run(term.clone());
+        let board = self.alert_board.clone();
         [
             ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
             (
@@ -578,8 +590,7 @@ impl LeaderLoops {
                 tokio::spawn(async move { authority.maintain_keys(keys_stop).await }),
             ),
             ("image replication", tokio::spawn(replication)),
-            ("webhook", tokio::spawn(webhook)),
-            ("ACME orders", tokio::spawn(async move { acme.run(acme_stop).await })),
+            ("ACME orders", tokio::spawn(async move { acme.run(&board, acme_stop).await })),
         ]
     }
 }

@@ -81,10 +81,4 @@ pub trait OpenStream: Send + Sync + 'static {
 
     /// Returns the agents with an open session, ordered by id.
     fn connected(&self) -> Vec<AgentId>;
-
-    /// Returns the images in use that could not be copied to a second agent, each with its last
-    /// error.
-    fn single_copy_images(&self) -> Vec<(String, String)> {
-        Vec::new()
-    }
 }

@@ -1,9 +1,8 @@
 //! Delivers alerts to the operator's webhook. New alerts are sent in one POST request, in a format
 //! that chat and alerting services accept.
 
-use crate::offers::OfferBook;
 use crate::store::Store;
-use bramble_core::alerts::{Alert, AlertKind, active_alerts};
+use bramble_core::alerts::{Alert, AlertKind, AlertSubject, WebhookDelay};
 use bramble_host::Timer;
 use bramble_net::{Trust, http_client};
 use bramble_protocol::native::AlertView;
@@ -13,11 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 
 /// How long a problem must persist before it is reported, so that a reboot does not trigger an
 /// alert.
 const ALERT_DELAY: Timer = Timer::new("webhook-delay", Duration::from_secs(20));
+const LONG_ALERT_DELAY: Duration = Duration::from_secs(5 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for a single request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,12 +25,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Maximum text length per request in UTF-16 code units. Discord rejects longer messages.
 const TEXT_UNITS_MAX: usize = 2000;
 
-/// Delivers alerts. Runs only on the leader.
-#[derive(Clone)]
 pub struct Webhook {
-    pub url: Option<String>,
+    pub url: String,
     pub store: Arc<Store>,
-    pub offers: Arc<OfferBook>,
 }
 
 /// The body of a request.
@@ -45,65 +41,63 @@ struct WebhookPayload<'a> {
     problems: Vec<AlertView>,
 }
 
-/// When each alert was first seen, and whether it has been delivered.
-type TrackedAlerts = BTreeMap<Alert, (Instant, bool)>;
+/// When each alert was first seen, and whether it has been delivered. The text is not part of the
+/// key, because it may contain a reading.
+#[derive(Default)]
+pub(crate) struct Deliveries(BTreeMap<(AlertKind, AlertSubject), (Instant, bool)>);
+
+impl Deliveries {
+    /// Returns the active alerts that have persisted long enough and are not delivered yet.
+    pub fn due(&mut self, mut active: Vec<Alert>, now: Instant) -> Vec<Alert> {
+        let previous = std::mem::take(&mut self.0);
+        active.retain(|alert| {
+            let key = (alert.kind, alert.subject.clone());
+            let (since, is_delivered) = previous.get(&key).copied().unwrap_or((now, false));
+            self.0.insert(key, (since, is_delivered));
+            !is_delivered && now - since >= delay(alert.kind)
+        });
+        active
+    }
+
+    fn record(&mut self, delivered: Vec<Alert>) {
+        for Alert { kind, subject, .. } in delivered {
+            self.0.entry((kind, subject)).and_modify(|(_, is_delivered)| *is_delivered = true);
+        }
+    }
+}
 
 impl Webhook {
-    /// Delivers each alert once, until `stop` is cancelled. A new leader delivers the active alerts
-    /// again.
-    pub async fn run(self, stop: CancellationToken) {
-        let Some(url) = &self.url else { return };
+    /// Delivers each alert once. A new leader delivers the active alerts again.
+    pub async fn run<F: Future<Output = Option<Vec<Alert>>>>(self, alerts: impl Fn() -> F) {
         let client = match http_client(Trust::System).timeout(REQUEST_TIMEOUT).build() {
             Ok(client) => client,
             Err(error) => {
                 return tracing::error!(%error, "failed to create HTTP client for the webhook");
             }
         };
-        let mut tracked = TrackedAlerts::new();
+        let mut deliveries = Deliveries::default();
         loop {
-            let mut due = self.due(&mut tracked);
+            let mut due = deliveries.due(alerts().await.unwrap_or_default(), Instant::now());
             // The remaining alerts follow in the next passes.
             let (text, count) = join_lines(due.iter().map(format_alert));
             due.truncate(count);
-            let delay = match due.is_empty() || self.post(&client, url, text, &due).await {
-                true => {
-                    due.into_iter()
-                        .for_each(|alert| drop(tracked.entry(alert).and_modify(|k| k.1 = true)));
-                    POLL_INTERVAL
-                }
-                false => RETRY_DELAY,
-            };
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = sleep(delay) => {}
+            if due.is_empty() || self.post(&client, text, &due).await {
+                deliveries.record(due);
+                sleep(POLL_INTERVAL).await;
+            } else {
+                sleep(RETRY_DELAY).await;
             }
         }
     }
 
-    /// Returns the alerts that have persisted long enough and are not delivered yet.
-    fn due(&self, tracked: &mut TrackedAlerts) -> Vec<Alert> {
-        let offers = self.offers.current().into_iter();
-        let vitals = offers.map(|offer| (offer.agent_id, offer.vitals)).collect();
-        let now = self.store.now();
-        let active = self.store.read(|state| active_alerts(state, &vitals, now));
-        tracked.retain(|alert, _| active.contains(alert));
-        for alert in active {
-            tracked.entry(alert).or_insert((Instant::now(), false));
-        }
-        let due = tracked.iter().filter(|(alert, (since, delivered))| {
-            !delivered && is_due(alert.kind, since.elapsed())
-        });
-        due.map(|(alert, _)| alert.clone()).collect()
-    }
-
     /// Returns `false` if the request should be retried.
-    async fn post(&self, client: &Client, url: &str, text: String, due: &[Alert]) -> bool {
+    async fn post(&self, client: &Client, text: String, due: &[Alert]) -> bool {
         let cluster =
             self.store.read(|state| state.cluster.as_ref().map(|record| record.id.clone()));
-        let problems = due.iter().map(AlertView::from).collect();
+        let problems = due.iter().cloned().map(AlertView::from).collect();
         let payload = WebhookPayload { content: &text.clone(), text, cluster, problems };
         let Ok(body) = serde_json::to_vec(&payload) else { return true };
-        let request = client.post(url).header("Content-Type", "application/json").body(body);
+        let request = client.post(&self.url).header("Content-Type", "application/json").body(body);
         match request.send().await.and_then(reqwest::Response::error_for_status) {
             Ok(_) => true,
             Err(error) => {
@@ -117,9 +111,12 @@ impl Webhook {
     }
 }
 
-/// A failed job does not resolve itself, so it is reported immediately.
-fn is_due(kind: AlertKind, active_for: Duration) -> bool {
-    kind == AlertKind::JobFailed || active_for >= ALERT_DELAY.duration()
+pub(crate) fn delay(kind: AlertKind) -> Duration {
+    match kind.webhook_delay() {
+        WebhookDelay::Immediate => Duration::ZERO,
+        WebhookDelay::Short => ALERT_DELAY.duration(),
+        WebhookDelay::Long => LONG_ALERT_DELAY,
+    }
 }
 
 fn is_retryable(status: StatusCode) -> bool {
@@ -128,7 +125,7 @@ fn is_retryable(status: StatusCode) -> bool {
 }
 
 fn format_alert(alert: &Alert) -> String {
-    format!("{}: {} ({})", alert.subject.name(), alert.describe(), alert.remedy())
+    format!("{}: {} ({})", alert.subject.name(), alert.what, alert.remedy)
 }
 
 /// Joins as many lines as fit into one request, and returns their number. A first line that is too
@@ -160,10 +157,22 @@ mod tests {
     }
 
     #[test]
-    fn an_alert_is_due_after_twenty_seconds_and_a_failed_job_at_once() {
-        let due = |kind| [0, 19, 20].map(|seconds| is_due(kind, Duration::from_secs(seconds)));
-        assert_eq!(due(AlertKind::DiskFull), [false, false, true]);
-        assert_eq!(due(AlertKind::JobFailed), [true; 3]);
+    fn an_alert_is_delivered_once_after_its_delay_although_its_reading_changes() {
+        let (mut deliveries, start) = (Deliveries::default(), Instant::now());
+        let mut pass = |seconds: u64, kinds: &[AlertKind]| {
+            let alert =
+                |kind: &AlertKind| AlertSubject::Cluster.alert(*kind, seconds.to_string(), "");
+            let due = deliveries
+                .due(kinds.iter().map(alert).collect(), start + Duration::from_secs(seconds));
+            deliveries.record(due.clone());
+            due.iter().map(|alert| alert.kind).collect::<Vec<_>>()
+        };
+        let both = [AlertKind::DiskFull, AlertKind::JobFailed];
+        assert_eq!(pass(0, &both), [AlertKind::JobFailed]);
+        assert_eq!(pass(19, &both), []);
+        assert_eq!(pass(20, &both), [AlertKind::DiskFull]);
+        assert_eq!(pass(60, &both[..1]), []);
+        assert_eq!(pass(62, &both), [AlertKind::JobFailed]);
     }
 
     #[test]

@@ -170,6 +170,7 @@ def check_doctor(client: Client) -> None:
         # An emulated machine on a busy host may really be slow.
         emulation = ("its disk is slow", "it is short of memory")
         found = json.loads(client.attempt("--json", "doctor").stdout or '[{"what": "no response"}]')
+        found = [it for it in found if not it.get("kind", "").startswith(("app-", "job-"))]
         return [it["what"] for it in found if not it["what"].startswith(emulation)]
     until("doctor to find nothing", findings, lambda found: not found)
 

@@ -261,7 +261,7 @@ fn cloned_disks_and_duplicate_names_are_detected() {
     cluster.lab.start([second]);
     cluster.wait_for_log(second, "reset-identity");
     let status = cluster.status(0);
-    assert!(status.contains("another host is using the key of agent1"), "{status}");
+    assert!(status.contains("agent1: another host is using the key"), "{status}");
     // The original agent is unaffected, and the clone ran nothing.
     assert_eq!(cluster.agent_id(0, "agent1"), id);
     let sleepers = cluster.wait_for_sleepers("77103", 4);

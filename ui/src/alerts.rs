@@ -4,9 +4,9 @@ use crate::components::{Tone, icon, time};
 use crate::context::Context;
 use crate::reasons::{self, untranslated};
 use crate::{format, links};
-use bramble_core::alerts::{Alert, AlertKind, AlertSubject, active_alerts};
+use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
 use bramble_core::condition::{Condition, Health, Problem};
-use bramble_core::model::{AgentId, ExitReason, HostAlert, Role, Task};
+use bramble_core::model::{AgentId, ExitReason, Role, Task};
 use bramble_core::scheduler::forecast_pending;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
@@ -16,40 +16,33 @@ const REASONS_MAX: usize = 4;
 /// The number of nodes that are named for each reason.
 const NODES_MAX: usize = 3;
 
-/// The source of an alert. Its text is only computed if it is shown.
-pub enum Source<'a> {
-    App(&'a Health<'a>, Problem<'a>),
-    Other(Alert),
-}
-
-pub struct Message {
-    pub tone: Tone,
-    pub title: String,
-    pub detail: Markup,
+struct Message {
+    tone: Tone,
+    title: String,
+    detail: Markup,
     /// The label and the URL of the next step.
-    pub action: (&'static str, String),
+    action: (&'static str, String),
 }
 
-/// Returns all alerts: those of nodes, of apps from the worst condition, and then the others.
-pub fn all<'a>(context: &'a Context<'a>) -> Vec<Source<'a>> {
-    let offers = context.snapshot.offers.iter();
-    let vitals = offers.map(|offer| (offer.agent_id.clone(), offer.vitals.clone())).collect();
-    let alerts = active_alerts(context.state, &vitals, context.snapshot.now).into_iter();
-    let others = alerts.filter(|alert| !matches!(alert.subject, AlertSubject::App(_)));
-    let apps = context.apps.iter().filter_map(|health| Some(Source::App(health, health.problem?)));
-    let mut all: Vec<Source<'a>> = others.map(Source::Other).chain(apps).collect();
-    all.sort_by_key(|source| match source {
-        Source::Other(Alert { subject: AlertSubject::Node { .. }, .. }) => (0, None),
-        Source::App(health, _) => (1, Some(health.condition)),
-        Source::Other(_) => (2, None),
+/// Returns the alerts to show: those of the cluster and its nodes, of apps from the worst condition,
+/// and then the others. An app shows only its main alert.
+pub fn all<'a>(context: &Context<'a>) -> Vec<&'a Alert> {
+    let mut all: Vec<&Alert> = context.snapshot.alerts.iter().collect();
+    all.dedup_by(|next, main| {
+        next.subject == main.subject && matches!(main.subject, AlertSubject::App(_))
+    });
+    all.sort_by_key(|alert| match &alert.subject {
+        AlertSubject::Cluster | AlertSubject::Node { .. } => (0, None),
+        AlertSubject::App(id) => (1, context.health(id).map(|health| health.condition)),
+        _ => (2, None),
     });
     all
 }
 
-pub fn list(context: &Context<'_>, sources: &[Source<'_>]) -> Markup {
-    html! { ul.card.list { @for source in sources {
-        @let Message { tone, title, detail, action: (label, url) } = describe(context, source);
-        li.alert.(tone.class()) data-key=(url) {
+pub fn list(context: &Context<'_>, alerts: &[&Alert]) -> Markup {
+    html! { ul.card.list { @for alert in alerts {
+        @let Message { tone, title, detail, action: (label, url) } = describe(context, alert);
+        li.alert.(tone.class()) data-key=(url) data-kind=(alert.kind.name()) {
             (icon(tone.class()))
             div { h3 { (title) } p.muted { (detail) } }
             a.button href=(url) { (label) }
@@ -57,11 +50,13 @@ pub fn list(context: &Context<'_>, sources: &[Source<'_>]) -> Markup {
     } } }
 }
 
-pub fn describe(context: &Context<'_>, source: &Source<'_>) -> Message {
-    match source {
-        Source::App(health, problem) => of_app(context, health, *problem),
-        Source::Other(alert) => of_other(context, alert),
+fn describe(context: &Context<'_>, alert: &Alert) -> Message {
+    if let AlertSubject::App(id) = &alert.subject
+        && let Some(health @ Health { problem: Some(problem), .. }) = context.health(id)
+    {
+        return of_app(context, health, *problem);
     }
+    of_other(context, alert)
 }
 
 fn of_app(context: &Context<'_>, health: &Health<'_>, problem: Problem<'_>) -> Message {
@@ -194,79 +189,58 @@ fn obstacles(context: &Context<'_>, health: &Health<'_>) -> Markup {
 
 fn of_other(context: &Context<'_>, alert: &Alert) -> Message {
     let (t, state, name) = (context.t, context.state, alert.subject.name());
-    let (mut host_alerts, mut since, mut last_run): (&[HostAlert], _, _) = (&[], None, None);
+    let (mut since, mut last_run) = (None, None);
     let action = match &alert.subject {
-        AlertSubject::Node { id, .. } => {
-            host_alerts = context.vitals(id).map_or(&[], |vitals| &vitals.alerts);
+        AlertSubject::Node { id, .. } if state.agents.contains_key(id) => {
             since = state.unreachable_since.get(id);
             (t.view_node(), links::node_url(id.as_str()))
         }
+        AlertSubject::Node { .. } | AlertSubject::Cluster => (t.nodes(), "/ui/machines".into()),
         AlertSubject::App(id) => (t.view_app(), links::app_url(id.as_str())),
         AlertSubject::Job(job) => {
             last_run = state.jobs.get(job).and_then(|record| record.runs.back());
             (t.view_job(), links::job_url(name))
         }
         AlertSubject::Volume(_) => (t.view_volume(), links::volume_url(name)),
-    };
-    let from_host = |concerns: fn(&HostAlert) -> bool| {
-        html! {
-            (t.run_doctor_remedy())
-            @for alert in host_alerts.iter().filter(|it| concerns(it)) {
-                br; (untranslated(&alert.describe()))
-            }
+        AlertSubject::Image(_) | AlertSubject::Host(_) => {
+            let mut apps = context.apps.iter().map(|health| &health.record.app);
+            let user = apps.find(|app| alert.subject.concerns(state, app));
+            (t.view_app(), user.map_or("/ui/apps".into(), |app| links::app_url(app.id.as_str())))
         }
     };
-    let (tone, title, detail) = match alert.kind {
-        AlertKind::NodeUnreachable => (
-            Tone::Bad,
-            t.is_offline(name),
-            html! {
-                (t.node_unreachable_remedy())
-                @if let Some(since) = since { " " (t.last_seen()) " " (time::ago(*since)) }
-            },
-        ),
-        AlertKind::Undervoltage => {
-            (Tone::Warn, t.has_undervoltage(name), html! { (t.undervoltage_remedy()) })
-        }
-        AlertKind::Throttled => {
-            (Tone::Warn, t.is_throttled(name), html! { (t.throttled_remedy()) })
-        }
-        AlertKind::DiskFull => {
-            (Tone::Warn, t.has_full_disk(name), html! { (t.disk_full_remedy()) })
-        }
-        AlertKind::HostNetwork => {
-            (Tone::Warn, t.has_network_problem(name), from_host(HostAlert::breaks_networking))
-        }
-        AlertKind::Storage => {
-            (Tone::Bad, t.has_damaged_data(name), from_host(HostAlert::concerns_storage))
-        }
-        AlertKind::SlowDisk => {
-            (Tone::Warn, t.has_slow_disk(name), from_host(HostAlert::is_slow_disk))
-        }
-        AlertKind::Memory => {
-            (Tone::Warn, t.lacks_memory(name), from_host(HostAlert::concerns_memory))
-        }
-        AlertKind::FrequentElections { count } => {
-            (Tone::Warn, t.leader_changes_often(count), html! { (t.leader_changes_remedy()) })
-        }
-        AlertKind::VolumeDegraded => (
-            Tone::Warn,
-            t.lacks_copy(name),
-            html! { (t.lacks_copy_detail()) br; (untranslated(&alert.detail)) },
-        ),
-        AlertKind::JobFailed | AlertKind::AppFails { .. } => (
-            Tone::Bad,
-            t.last_run_failed(name),
-            html! {
-                @if let Some(run) = last_run {
-                    (reasons::exit_label(t, run.reason, run.exit_code)) " · " (time::ago(run.ended)) " "
-                    (reasons::exit_detail(run.reason, &run.message))
-                }
-            },
-        ),
-        AlertKind::JobPending | AlertKind::AppPending { .. } | AlertKind::AwaitingPromotion => {
-            (Tone::Warn, t.is_unschedulable(name), html! { (t.no_suitable_node()) })
-        }
+    let (tone, title) = match alert.kind {
+        AlertKind::NoQuorum => (Tone::Bad, t.has_no_leader().into()),
+        AlertKind::NodeUnreachable => (Tone::Bad, t.is_offline(name)),
+        AlertKind::Storage | AlertKind::LogDamaged => (Tone::Bad, t.has_damaged_data(name)),
+        AlertKind::JobFailed => (Tone::Bad, t.last_run_failed(name)),
+        AlertKind::Certificate => (Tone::Warn, t.has_certificate_problem(name)),
+        AlertKind::Undervoltage => (Tone::Warn, t.has_undervoltage(name)),
+        AlertKind::Throttled => (Tone::Warn, t.is_throttled(name)),
+        AlertKind::DiskFull => (Tone::Warn, t.has_full_disk(name)),
+        AlertKind::HostNetwork => (Tone::Warn, t.has_network_problem(name)),
+        AlertKind::SlowDisk => (Tone::Warn, t.has_slow_disk(name)),
+        AlertKind::FrequentElections => (Tone::Warn, t.leader_changes_often().into()),
+        AlertKind::VolumeDegraded => (Tone::Warn, t.lacks_copy(name)),
+        AlertKind::JobPending => (Tone::Warn, t.is_unschedulable(name)),
+        _ => (Tone::Warn, t.needs_attention(name)),
+    };
+    let what = untranslated(&alert.what);
+    let detail = match alert.kind {
+        AlertKind::NodeUnreachable => html! {
+            (t.node_unreachable_remedy())
+            @if let Some(since) = since { " " (t.last_seen()) " " (time::ago(*since)) }
+        },
+        AlertKind::JobFailed => html! { @if let Some(run) = last_run {
+            (reasons::exit_label(t, run.reason, run.exit_code)) " · " (time::ago(run.ended)) " "
+            (reasons::exit_detail(run.reason, &run.message))
+        } },
+        AlertKind::Undervoltage => html! { (t.undervoltage_remedy()) },
+        AlertKind::Throttled => html! { (t.throttled_remedy()) },
+        AlertKind::DiskFull => html! { (t.disk_full_remedy()) },
+        AlertKind::JobPending => html! { (t.no_suitable_node()) },
+        AlertKind::FrequentElections => html! { (t.leader_changes_remedy()) br; (what) },
+        AlertKind::VolumeDegraded => html! { (t.lacks_copy_detail()) br; (what) },
+        _ => html! { (what) br; (untranslated(&alert.remedy)) },
     };
     Message { tone, title, detail, action }
 }

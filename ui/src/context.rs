@@ -3,6 +3,7 @@
 use crate::links;
 use crate::texts::Language;
 use crate::transitions::Transition;
+use bramble_core::alerts::Alert;
 use bramble_core::condition::{self, Health};
 use bramble_core::model::{
     Agent, AgentId, AppId, InstanceId, NodeId, Offer, Permissions, Role, State, Time, Vitals,
@@ -23,6 +24,8 @@ pub struct ClusterSnapshot<'a> {
     pub leader: Option<&'a NodeId>,
     /// The offers of the connected nodes.
     pub offers: &'a [Offer],
+    /// The active alerts that the user may see.
+    pub alerts: &'a [Alert],
     pub usage: &'a Usage,
     /// Recent changes that the state does not record, oldest first.
     pub transitions: &'a VecDeque<Transition>,

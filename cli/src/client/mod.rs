@@ -1,5 +1,6 @@
 //! API client: HTTP/1.1 over the local Unix socket, or over TCP to any node.
 
+pub mod compat;
 mod error;
 mod failover;
 mod https;

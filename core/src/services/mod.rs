@@ -21,6 +21,7 @@ pub use dns::{DnsRecords, SrvTarget, ZONE, label_of, name_of};
 pub use exposure::{closed_host_ports, published_service_ports};
 pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
 pub use members::{Member, MemberGroup, Members};
+pub(crate) use ports::has_route_for;
 pub use ports::{Balance, PortExposure, PortOptions, VIP_RANGE, Vip};
 pub(crate) use ports::{can_be_woken, options, restricted_host_ports};
 pub use topology::{ServedPort, Topology};

@@ -309,6 +309,12 @@ pub(crate) fn restricted_host_ports(app: &App) -> impl Iterator<Item = bool> {
     ports(app, &[]).into_iter().map(|port| port.is_restricted())
 }
 
+/// Returns whether one of an app's HTTP routes names this host.
+pub(crate) fn has_route_for(app: &App, host: &str) -> bool {
+    let mut routes = (0..declared_ports(app).len()).filter_map(|at| HttpRoute::of(&app.labels, at));
+    routes.any(|route| route.hosts.iter().any(|own| own == host))
+}
+
 /// Returns whether any traffic to the app passes through a gateway, which can wake it.
 pub(crate) fn can_be_woken(app: &App) -> bool {
     let networks: Vec<String> = app.attachments().into_iter().map(|it| it.network).collect();

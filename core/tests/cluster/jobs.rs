@@ -1,7 +1,7 @@
 //! Tests of jobs: scheduling, run outcomes and dependencies.
 
 use crate::harness::{TestCluster, agent, app};
-use bramble_core::alerts::{AlertKind, AlertSubject, active_alerts};
+use bramble_core::alerts::{AlertKind, AlertSubject, derived_alerts};
 use bramble_core::command::{Command, Rejection, RunReport};
 use bramble_core::jobs;
 use bramble_core::model::*;
@@ -321,7 +321,11 @@ fn agents_without_job_support_get_no_runs() {
     assert!(placement.decisions.is_empty());
     assert!(placement.refused[0].per_agent[0].1[0].describe().contains("does not support jobs"));
 
-    let alerts_at = |now: u64| active_alerts(&cluster.state, &Default::default(), Time(now));
+    let alerts_at = |now: u64| {
+        let mut alerts = derived_alerts(&cluster.state, &offers, Time(now));
+        alerts.retain(|alert| !matches!(alert.subject, AlertSubject::Node { .. }));
+        alerts
+    };
     assert_eq!(alerts_at(cluster.clock + 59_000), []);
     let alerts = alerts_at(cluster.clock + 61_000);
     assert_eq!(alerts.len(), 1);

@@ -72,7 +72,7 @@ resources! {
     "/ui/logs/{app+}", Leader {
         GET Own Stream => |call, at, content| web_ui::logs(call, at.text(0), content.upgrade),
     }
-    "/ui/{path*}", Leader { GET Own Any => |call, at, _| web_ui::view(call, at.text(0)) }
+    "/ui/{path*}", Leader { GET Own Any => |call, at, _| web_ui::view(call, at.text(0)).await }
     "/help", Node { GET View Any => |_, _, _| Ok(static_pages::help()) }
     "/api-console", Node { GET View Any => |_, _, _| Ok(static_pages::help()) }
     "/ping", Node { GET View Any => |call, _, _| Ok(system::ping(call)) }

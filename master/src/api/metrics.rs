@@ -5,7 +5,7 @@ use super::native::frameworks;
 use super::transport::accept::TEXT;
 use super::transport::reply::{self, Reply};
 use crate::masters::LeaderRoute;
-use bramble_core::alerts::{AlertKind, active_alerts};
+use bramble_core::alerts::{Alert, AlertKind};
 use bramble_core::model::{AgentId, AppId, KeySpace, Occurrence, State, TaskState};
 use bramble_host::{SYNC_BUCKETS_MS, Statistics};
 use bramble_protocol::gateway::AppTraffic;
@@ -33,6 +33,9 @@ pub(crate) async fn metrics(call: &RequestContext, text: bool) -> Reply {
     process_metrics(&mut out, call);
     node_metrics(&mut out, &(call.shared.usage_source)().await);
     master_metrics(&mut out, call);
+    if let Some(alerts) = call.shared.api.alerts_to_report().await {
+        alert_metrics(&mut out, &alerts);
+    }
     reply::typed(StatusCode::OK, "text/plain; version=0.0.4", out.0)
 }
 
@@ -267,30 +270,26 @@ fn master_metrics(out: &mut PrometheusText, call: &RequestContext) {
     if let LeaderRoute::Local { term } = *api.masters.leader_route().borrow() {
         out.metric("bramble_raft_term", "gauge", "Current Raft term.", term);
     }
-    let offers = api.offers.current();
-    let vitals: BTreeMap<_, _> =
-        offers.iter().map(|offer| (offer.agent_id.clone(), offer.vitals.clone())).collect();
-    let now = api.store.now();
     framework_metrics(out, call);
     api.store.read(|state| {
         cluster_metrics(out, state);
         key_metrics(out, state);
-        let alerts = active_alerts(state, &vitals, now);
-        out.head("bramble_problems", "gauge", "Number of active alerts by kind.");
-        for kind in AlertKind::KINDS {
-            let count = alerts.iter().filter(|alert| alert.kind.kind() == kind).count();
-            out.value("bramble_problems", &[("kind", kind)], count);
-        }
-        out.head(
-            "bramble_problem",
-            "gauge",
-            "1 for each active alert, labeled with its node or app.",
-        );
-        for alert in alerts.iter().take(APPS_MAX) {
-            let labels = [("kind", alert.kind.kind()), ("subject", alert.subject.name())];
-            out.value("bramble_problem", &labels, 1);
-        }
     });
+}
+
+fn alert_metrics(out: &mut PrometheusText, alerts: &[Alert]) {
+    // Prometheus rejects a series that appears twice.
+    let series: BTreeSet<_> =
+        alerts.iter().map(|alert| (alert.kind, alert.subject.name())).collect();
+    out.head("bramble_problems", "gauge", "Number of active alerts by kind.");
+    for kind in AlertKind::ALL {
+        let count = series.iter().filter(|(other, _)| other == kind).count();
+        out.value("bramble_problems", &[("kind", kind.name())], count);
+    }
+    out.head("bramble_problem", "gauge", "1 for each active alert, labeled with its subject.");
+    for (kind, subject) in series.iter().take(APPS_MAX) {
+        out.value("bramble_problem", &[("kind", kind.name()), ("subject", subject)], 1);
+    }
 }
 
 fn key_metrics(out: &mut PrometheusText, state: &State) {

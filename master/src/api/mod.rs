@@ -6,6 +6,7 @@
 
 mod access;
 mod admission;
+mod alerts;
 mod authorization;
 mod call;
 mod change;
@@ -37,6 +38,7 @@ pub use relay::is_responsive;
 pub use transport::listen::{BindError, Listeners, bind};
 pub use waiting::while_waiting;
 
+use crate::alert_board::AlertBoard;
 use crate::artifacts::Artifacts;
 use crate::backup::BackupError;
 use crate::callers::Callers;
@@ -135,11 +137,13 @@ pub type StepDown = Arc<dyn Fn() + Send + Sync>;
 pub struct Api {
     /// This node's id.
     pub node_id: NodeId,
+    pub name: String,
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
     pub streams: Arc<dyn OpenStream>,
     pub queue: Arc<dyn AppDiagnostics>,
     pub offers: Arc<OfferBook>,
+    pub alert_board: Arc<AlertBoard>,
     pub frameworks: Arc<Frameworks>,
     pub events: Arc<Hub>,
     pub vault: Arc<Vault>,

@@ -2,11 +2,13 @@
 //! pulled from a registry.
 
 use super::Dispatcher;
+use crate::alert_board::AlertBoard;
 use crate::streams::{OpenStream, StreamError};
+use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
 use bramble_core::model::{AgentId, State};
 use bramble_protocol::message::StreamRequest;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -18,25 +20,23 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl Dispatcher {
     /// Copies images one at a time until `stop` is cancelled.
-    pub async fn copy_images(self: Arc<Self>, stop: CancellationToken) {
+    pub async fn copy_images(self: Arc<Self>, board: Arc<AlertBoard>, stop: CancellationToken) {
         let mut failures = BTreeMap::new();
         let passes = async {
             loop {
                 sleep(PASS_INTERVAL).await;
                 failures.retain(|_, (at, _): &mut (Instant, String)| at.elapsed() < RETRY_INTERVAL);
-                let unreplicated = self.copy_pass(&mut failures).await;
-                *self.single_copies.lock().unwrap_or_else(PoisonError::into_inner) = unreplicated;
+                board.set(AlertKind::ImageSingleCopy, self.copy_pass(&mut failures).await);
             }
         };
         stop.run_until_cancelled(passes).await;
     }
 
-    /// Copies under-replicated images. Returns the images that still have a single copy, each with
-    /// its last error.
+    /// Copies under-replicated images. Returns an alert for each that still has a single copy.
     async fn copy_pass(
         &self,
         failures: &mut BTreeMap<(String, AgentId), (Instant, String)>,
-    ) -> Vec<(String, String)> {
+    ) -> Vec<Alert> {
         let agents = self.connected();
         let mut unreplicated = Vec::new();
         for (reference, digests) in self.store.read(|state| loaded_images(state, agents.len())) {
@@ -54,7 +54,13 @@ impl Dispatcher {
                     break;
                 }
             }
-            unreplicated.extend(error.map(|error| (reference, error)));
+            unreplicated.extend(error.map(|error| {
+                AlertSubject::Image(reference).alert(
+                    AlertKind::ImageSingleCopy,
+                    format!("only one node has this image, and copying it failed: {error}"),
+                    "free disk space on another node, or load the image for its architecture",
+                )
+            }));
         }
         unreplicated
     }

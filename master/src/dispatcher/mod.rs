@@ -99,8 +99,6 @@ pub struct Dispatcher {
     offers: Arc<OfferBook>,
     holders: ImageLocations,
     pull_claims: PullClaims,
-    /// Images that could not be copied to a second node, with the reason.
-    single_copies: Mutex<Vec<(String, String)>>,
     vault: Arc<Vault>,
     gate: Arc<dyn ReadGate>,
     services: ServiceFeed,
@@ -161,7 +159,6 @@ impl Dispatcher {
             store,
             propose,
             offers,
-            single_copies: Mutex::default(),
             holders: ImageLocations::default(),
             pull_claims: PullClaims::default(),
             vault,
@@ -473,10 +470,6 @@ fn close_with_error(link: &AgentLink, error: &DispatchError) {
 }
 
 impl OpenStream for Dispatcher {
-    fn single_copy_images(&self) -> Vec<(String, String)> {
-        self.single_copies.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
     fn open(&self, agent: &AgentId, request: StreamRequest) -> StreamFuture<'_> {
         Box::pin(self.open_stream(agent.clone(), request))
     }

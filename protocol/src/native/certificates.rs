@@ -1,6 +1,6 @@
 //! HTTPS certificates and their CA.
 
-use super::AlertView;
+use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
 use serde::{Deserialize, Serialize};
 
 /// Response to `GET /v1/bramble/https-authority`.
@@ -39,12 +39,8 @@ pub struct HostCertificate {
 
 impl HostCertificate {
     /// Returns the alert for a problem that needs action.
-    pub fn alert(&self) -> Option<AlertView> {
-        Some(AlertView {
-            kind: "certificate".into(),
-            subject: self.host.clone(),
-            what: self.problem.clone()?,
-            remedy: self.remedy.clone()?,
-        })
+    pub fn alert(&self) -> Option<Alert> {
+        let (what, remedy) = (self.problem.as_ref()?, self.remedy.as_ref()?);
+        Some(AlertSubject::Host(self.host.clone()).alert(AlertKind::Certificate, what, remedy))
     }
 }

@@ -1,8 +1,9 @@
 //! Cluster status and alerts.
 
 use super::agents::AgentView;
-use bramble_core::alerts::Alert;
+use bramble_core::alerts::{Alert, AlertKind, AlertScope};
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// `GET /v1/bramble/status`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -48,7 +49,7 @@ pub struct Status {
 pub struct AlertView {
     /// For example `machine-away` or `app-fails`.
     pub kind: String,
-    /// The affected node, app or job.
+    /// The affected node, app, job, volume, image or hostname, or `cluster`.
     pub subject: String,
     pub what: String,
     /// The suggested fix.
@@ -56,36 +57,22 @@ pub struct AlertView {
 }
 
 impl AlertView {
-    /// The kind of [`AlertView::no_quorum`].
-    pub const NO_QUORUM: &str = "no-quorum";
-
-    /// Builds the alert for a cluster without a leader. `absence` describes which masters are
-    /// reachable.
-    pub fn no_quorum(absence: &str) -> Self {
-        Self {
-            kind: Self::NO_QUORUM.into(),
-            subject: "cluster".into(),
-            what: format!(
-                "no quorum ({absence}). Nothing can be deployed or rescheduled. Tasks keep running, \
-                 except those labelled MARATHON_SINGLE_INSTANCE_APP, which stop when their lease \
-                 expires"
-            ),
-            remedy: "bring a majority of the voting masters back; `bramble doctor` on a master \
-                     reports a damaged log. If they are lost for good, run `bramble recover` on a \
-                     remaining master, or `bramble restore` with a backup"
-                .into(),
-        }
+    /// Returns the scope of the alert's kind. An unknown kind counts as a problem of the cluster.
+    pub fn scope(&self) -> AlertScope {
+        AlertKind::named(&self.kind).map_or(AlertScope::Cluster, AlertKind::scope)
     }
 }
 
-impl From<&Alert> for AlertView {
-    fn from(alert: &Alert) -> Self {
-        Self {
-            kind: alert.kind.kind().into(),
-            subject: alert.subject.name().into(),
-            what: alert.describe(),
-            remedy: alert.remedy(),
-        }
+/// Writes the problem, and the remedy on an indented second line.
+impl fmt::Display for AlertView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}\n  {}", self.subject, self.what, self.remedy)
+    }
+}
+
+impl From<Alert> for AlertView {
+    fn from(Alert { subject, kind, what, remedy }: Alert) -> Self {
+        Self { kind: kind.name().into(), subject: subject.name().into(), what, remedy }
     }
 }
 

@@ -99,6 +99,9 @@ pub struct Why {
     /// One message for each node that cannot reach the app's tasks on other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached: Vec<String>,
+    /// The alerts about the app, and about the nodes, volumes, images and hostnames that it uses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<super::AlertView>,
 }
 
 /// A service port that belongs to another app, or to other processes on some nodes.

@@ -31,9 +31,11 @@ texts! {
     exit_start_failed: "Failed to start", "시작 실패", "启动失败", "起動に失敗";
     exit_time_limit_exceeded: "Time limit exceeded", "시간 제한 초과", "超出时间限制", "制限時間超過";
     failure_count(count): "Recent failures: {count}.", "최근 실패 {count}회.", "最近失败 {count} 次。", "最近の失敗: {count} 回。";
+    has_certificate_problem(host): "The certificate of {host} needs attention", "{host}의 인증서를 확인해야 합니다", "{host} 的证书需要处理", "{host} の証明書への対応が必要です";
     has_damaged_data(node): "Data on {node} is missing or damaged", "{node}의 데이터가 없거나 손상되었습니다", "{node} 上的数据丢失或损坏", "{node} のデータが失われたか破損しています";
     has_full_disk(node): "The disk of {node} is almost full", "{node}의 디스크가 거의 가득 찼습니다", "{node} 的磁盘即将写满", "{node} のディスクがほぼ満杯です";
     has_network_problem(node): "Container networking is degraded on {node}", "{node}의 컨테이너 네트워크에 문제가 있습니다", "{node} 的容器网络异常", "{node} のコンテナーネットワークに問題があります";
+    has_no_leader: "The cluster has no leader", "클러스터에 리더가 없습니다", "集群没有领导者", "クラスターにリーダーがいません";
     has_slow_disk(node): "The disk of {node} is slow", "{node}의 디스크가 느립니다", "{node} 的磁盘速度慢", "{node} のディスクが低速です";
     has_undervoltage(node): "{node} has undervoltage", "{node}의 전압이 부족합니다", "{node} 电压不足", "{node} の電圧が不足しています";
     insufficient(resource, need, free): "{resource}: needs {need}, {free} available", "{resource}: {need} 필요, {free} 남음", "{resource}：需要 {need}，剩余 {free}", "{resource}: {need} 必要、空き {free}";
@@ -44,13 +46,13 @@ texts! {
     keeps_failing(app): "{app} keeps failing", "{app}이(가) 계속 실패합니다", "{app} 反复失败", "{app} は失敗を繰り返しています";
     lacks_copy(name): "The volume {name} lacks a current copy", "볼륨 {name}에 최신 복제본이 없습니다", "卷 {name} 缺少最新副本", "ボリューム {name} に最新のコピーがありません";
     lacks_copy_detail: "Recent writes would be lost if its node failed.", "노드에 장애가 나면 최근 쓰기가 유실됩니다.", "如果其节点发生故障，最近的写入将会丢失。", "ノードに障害が起きると、最近の書き込みが失われます。";
-    lacks_memory(node): "{node} is short of memory", "{node}의 메모리가 부족합니다", "{node} 内存不足", "{node} のメモリが不足しています";
     last_exit_on(node, reason): "{reason} on {node}.", "{node}에서 {reason}.", "在 {node} 上：{reason}。", "{node} で{reason}。";
     last_run_failed(name): "The last run of {name} failed", "{name}의 마지막 실행이 실패했습니다", "{name} 的上次运行失败", "{name} の前回の実行が失敗しました";
     last_seen: "Last seen", "마지막 응답:", "最后在线：", "最終応答:";
-    leader_changes_often(count): "The leader changed {count} times in the last hour", "지난 1시간 동안 리더가 {count}번 바뀌었습니다", "过去一小时内领导者变更了 {count} 次", "過去 1 時間にリーダーが {count} 回交代しました";
+    leader_changes_often: "The leader changes often", "리더가 자주 바뀝니다", "领导者频繁变更", "リーダーが頻繁に交代しています";
     leader_changes_remedy: "Check the power and network of the masters, and connect them by cable if possible.", "마스터의 전원과 네트워크를 확인하고, 가능하면 유선으로 연결하세요.", "请检查主节点的电源和网络，并尽量使用有线连接。", "マスターの電源とネットワークを確認し、可能なら有線で接続してください。";
     more(count): "{count} more", "외 {count}개", "另外 {count} 个", "ほか {count} 件";
+    needs_attention(name): "{name} needs attention", "{name}을(를) 확인해야 합니다", "{name} 需要处理", "{name} への対応が必要です";
     next_restart: "Next restart", "다음 재시작:", "下次重启：", "次の再起動:";
     no_alerts: "No active alerts", "확인할 것이 없습니다", "一切正常", "対応が必要なことはありません";
     no_btrfs: "A replicated volume needs btrfs and btrfs-progs", "복제된 볼륨에는 btrfs와 btrfs-progs가 필요함", "复制卷需要 btrfs 和 btrfs-progs", "レプリケートされたボリュームには btrfs と btrfs-progs が必要です";
@@ -64,7 +66,6 @@ texts! {
     port_taken(name): "Port {name} unavailable", "사용 가능한 포트 {name} 없음", "没有空闲端口 {name}", "空いているポート {name} がありません";
     reserved_for_gpus: "The node is reserved for tasks that need GPUs", "GPU가 필요한 태스크 전용 노드", "节点保留给需要 GPU 的任务", "GPU を必要とするタスク専用のノードです";
     role_missing(name): "No resources for the role {name}", "역할 {name}의 리소스 없음", "没有角色 {name} 的资源", "ロール {name} のリソースがありません";
-    run_doctor_remedy: "Run bramble doctor for the fix.", "해결 방법은 bramble doctor로 확인하세요.", "请运行 bramble doctor 查看解决方法。", "対処方法は bramble doctor で確認してください。";
     runs_out_of_memory(app): "{app} keeps running out of memory", "{app}의 메모리가 계속 부족합니다", "{app} 反复内存不足", "{app} でメモリ不足が繰り返し発生しています";
     secret_missing(name): "Secret {name} does not exist", "시크릿 {name}이(가) 없음", "机密 {name} 不存在", "シークレット {name} がありません";
     setting_missing(name): "The node lacks the setting {name}", "노드에 {name} 설정이 없음", "节点未启用 {name} 设置", "ノードに設定 {name} がありません";

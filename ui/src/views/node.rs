@@ -1,7 +1,7 @@
 //! One node: its resources, tasks, hardware and attributes.
 
 use super::nodes;
-use crate::alerts::{self, Source};
+use crate::alerts;
 use crate::components::{
     self, Action, Form, Header, Input, Table, badge, empty, facts, menu, meter, opener, paginate,
     section, time, usage_section,
@@ -18,8 +18,9 @@ pub(crate) fn view(context: &Context<'_>, id: &AgentId) -> Option<View> {
     let (t, agent) = (context.t, context.state.agents.get(id)?);
     let load = nodes::loads(context).remove(id)?;
     let mut alerts = alerts::all(context);
-    alerts.retain(|it| matches!(it,
-        Source::Other(alert) if matches!(&alert.subject, AlertSubject::Node { id: node, .. } if node == id)));
+    alerts.retain(
+        |alert| matches!(&alert.subject, AlertSubject::Node { id: node, .. } if node == id),
+    );
     let header = Header {
         title: &agent.name,
         parents: vec![(t.nodes(), "/ui/machines".into())],

@@ -1,5 +1,6 @@
 //! Sample clusters, and helpers that render their pages.
 
+use bramble_core::alerts::{AlertKind, derived_alerts};
 use bramble_core::model::*;
 use bramble_protocol::native::{NetworkView, ReplicaView, SnapshotView, VolumeView};
 use bramble_ui::{ClusterSnapshot, Language, Page, Request, Usage, Used};
@@ -201,10 +202,14 @@ impl Sample {
         let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         let query = pairs.map(|(key, value)| (key.into(), value.into())).collect();
         let permissions = Permissions::from([(GroupId::new(group), role)]);
+        let state = self.state.filtered_for(&permissions);
+        let mut alerts = derived_alerts(&state, &[], NOW);
+        alerts.retain(|alert| alert.kind != AlertKind::NodeDisconnected);
         let snapshot = ClusterSnapshot {
+            alerts: &alerts,
             frameworks: &[],
             roles: &[],
-            state: &self.state.filtered_for(&permissions),
+            state: &state,
             unfiltered: &self.state,
             leader: None,
             offers: &[],

@@ -22,7 +22,8 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
     }
     table.sorted().print()?;
     if !alerts.is_empty() {
-        let remedies = alerts.iter().map(|alert| format!("{}: {}\n", alert.subject, alert.remedy));
+        let remedies =
+            alerts.iter().map(|alert| format!("{}: {}\n", alert.subject.name(), alert.remedy));
         print(&format!("\n{}", remedies.collect::<String>()))?;
     }
     Ok(0)

@@ -8,6 +8,7 @@ use crate::commands::wait;
 use crate::output::print;
 use crate::table::{Table, age};
 use anyhow::Result;
+use bramble_core::alerts::AlertKind;
 use bramble_protocol::native::{LocalNode, MasterView};
 
 /// Maximum number of apps listed; degraded apps come first.
@@ -66,26 +67,20 @@ pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
     if let Some(verdict) = &status.verdict {
         out += &format!("\n{verdict}\n");
     }
-    for clone in &status.clones {
-        out += &format!(
-            "\nanother host is using the key of {} ({}); connections from {} are rejected. \
-             Run `bramble reset-identity` on that host\n",
-            clone.name, clone.address, clone.refused
-        );
-    }
     let waiting: Vec<String> =
         client.rollouts().await?.parse()?.iter().flat_map(wait::promotion_prompts).collect();
     if !waiting.is_empty() {
         out += &format!("\nawaiting promotion\n  {}\n", waiting.join("\n  "));
     }
     // Deployments that await promotion are listed above in more detail.
-    let mut alerts =
-        status.attention.iter().filter(|alert| alert.kind != "waits-for-you").peekable();
+    let mut alerts = status
+        .attention
+        .iter()
+        .filter(|alert| alert.kind != AlertKind::AwaitingPromotion.name())
+        .peekable();
     if alerts.peek().is_some() {
         out += "\nalerts\n";
-        alerts.for_each(|alert| {
-            out += &format!("  {}: {}\n    {}\n", alert.subject, alert.what, alert.remedy)
-        });
+        out.extend(alerts.map(|alert| format!("  {}\n", alert.to_string().replace('\n', "\n  "))));
     }
     print(&summary)?;
     table.sorted().print()?;

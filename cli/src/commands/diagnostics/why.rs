@@ -7,6 +7,7 @@ use crate::commands::wait;
 use crate::output::print;
 use crate::table::age;
 use anyhow::Result;
+use bramble_core::alerts::AlertScope;
 use bramble_protocol::native::{ForecastView, ObstacleView, PortConflictView, TaskExitView, Why};
 use clap::Args;
 
@@ -82,6 +83,14 @@ fn render(why: &Why) -> String {
     lines.extend(why.lost_ports.iter().flat_map(port_conflict_lines));
     lines.extend(why.unreached.iter().cloned());
     lines.extend(forecast_lines(&why.outlook));
+    for alert in &why.alerts {
+        // The lines above explain the app's own alerts, and repeat problems of tunnels.
+        if alert.scope() == AlertScope::Workload {
+            lines.insert(1, alert.what.clone());
+        } else if !why.unreached.iter().any(|line| line.contains(&alert.what)) {
+            lines.push(alert.to_string());
+        }
+    }
     lines.push(String::new());
     lines.join("\n")
 }
@@ -90,7 +99,8 @@ fn has_no_problems(why: &Why) -> bool {
     let ready = why.running.saturating_sub(why.not_ready) + why.completed;
     let no_recent_exits = why.ends.iter().all(|exit| exit.seconds_ago >= RECENT_EXIT_S);
     let settled = why.deployments.is_empty() && why.taken_back.is_none();
-    why.lost_ports.is_empty()
+    why.alerts.is_empty()
+        && why.lost_ports.is_empty()
         && why.unreached.is_empty()
         && why.unread_metric.is_none()
         && why.waiting == 0
@@ -186,6 +196,7 @@ fn obstacle_lines(agent: &ObstacleView) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bramble_core::alerts::{AlertKind, AlertSubject};
     use bramble_protocol::native::{AvoidedView, PlacementView, ReasonView, RolledBackView};
 
     #[test]
@@ -228,6 +239,15 @@ mod tests {
             "  b: no resource offers; is the node running?",
         ] {
             assert!(text.lines().any(|l| l == line), "{line:?} in {text}");
+        }
+    }
+
+    #[test]
+    fn every_kind_of_alert_is_a_problem() {
+        for &kind in AlertKind::ALL {
+            let alerts = vec![AlertSubject::Cluster.alert(kind, "broken", "fix it").into()];
+            let text = render(&Why { alerts, ..Why::default() });
+            assert!(text.contains("broken") && !text.contains("no problems found"), "{text}");
         }
     }
 

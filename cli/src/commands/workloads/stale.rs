@@ -3,7 +3,7 @@
 use crate::client::{Client, ClientError};
 use crate::output::note;
 use anyhow::Error;
-use bramble_protocol::native::AlertView;
+use bramble_core::alerts::Alert;
 use http::header::WARNING;
 use http::{HeaderMap, StatusCode};
 
@@ -36,7 +36,7 @@ pub async fn with_hint(client: &Client, error: Error) -> Error {
     };
     match client.tasks().await {
         Ok(response) if reason(&response.headers).is_some() => {
-            let remedy = AlertView::no_quorum(&message).remedy;
+            let remedy = Alert::no_quorum(&message).remedy;
             let message = format!(
                 "{message}; `bramble ps` shows this node's local tasks\nIf the cluster has \
                  no quorum, {remedy}"

@@ -59,27 +59,6 @@ pub enum HostAlertKind {
 }
 
 impl HostAlert {
-    /// Returns whether the problem breaks container networking.
-    pub fn breaks_networking(&self) -> bool {
-        use HostAlertKind::{Unknown, WifiPowerSave};
-        let is_other = self.concerns_storage() || self.concerns_memory() || self.is_slow_disk();
-        !(is_other || matches!(self.kind, WifiPowerSave | Unknown))
-    }
-
-    pub fn concerns_memory(&self) -> bool {
-        matches!(self.kind, HostAlertKind::MemoryUnprotected | HostAlertKind::MemoryPressure)
-    }
-
-    pub fn is_slow_disk(&self) -> bool {
-        self.kind == HostAlertKind::SlowDisk
-    }
-
-    /// Whether data is missing or damaged.
-    pub fn concerns_storage(&self) -> bool {
-        use HostAlertKind::{LedgerLost, VolumeFailed, VolumeMissing};
-        matches!(self.kind, VolumeMissing | VolumeFailed | LedgerLost)
-    }
-
     /// Describes the problem and its effect.
     pub fn describe(&self) -> String {
         let detail = &self.detail;

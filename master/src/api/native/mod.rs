@@ -17,7 +17,6 @@ mod members;
 mod network_settings;
 pub(super) mod networks;
 mod os;
-mod outage;
 mod plan;
 mod secrets;
 pub(super) mod settings;

@@ -4,20 +4,17 @@ use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::marathon::tasks::active;
 use crate::api::transport::reply::{self, Reply};
-use bramble_core::alerts::active_alerts;
 use bramble_core::model::{NodeId, State};
 use bramble_protocol::native::{AlertView, LocalNode, Status, Token};
 use http::StatusCode;
 
 pub(in crate::api) async fn status(call: &RequestContext) -> Result<Reply, ApiError> {
-    let outage = super::outage::outage(call).await;
+    let attention = call.alerts().await.into_iter().map(AlertView::from).collect();
     let shared = &call.shared;
     let elected = shared.is_leader();
     let dismissal = call.api().dismissal();
     let live = super::agents::LiveAgents::of(call);
-    let vitals = live.offers.iter().map(|o| (o.agent_id.clone(), o.vitals.clone())).collect();
-    let now = call.shared.api.store.now();
-    let mut response = call.api().store.read(|state| Status {
+    let response = call.api().store.read(|state| Status {
         cluster: state.cluster.as_ref().map(|cluster| cluster.id.clone()),
         node: shared.hostname.clone(),
         version: env!("CARGO_PKG_VERSION").to_string(),
@@ -33,14 +30,8 @@ pub(in crate::api) async fn status(call: &RequestContext) -> Result<Reply, ApiEr
         deployments: state.deployments.len() as u64,
         verdict: dismissal.map(|rejection| rejection.message()),
         clones: call.api().callers.cloned(|id| name_of(state, id)),
-        attention: active_alerts(state, &vitals, now).iter().map(AlertView::from).collect(),
+        attention,
     });
-    response.attention.extend(super::outage::data_at_risk(call));
-    response.attention.extend(call.api().store.read(super::outage::unheld_address));
-    if let Some(outage) = outage {
-        // The other alerts are derived from a state that is out of date.
-        response.attention = vec![outage];
-    }
     Ok(reply::json(StatusCode::OK, &response))
 }
 

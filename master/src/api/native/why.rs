@@ -39,9 +39,17 @@ pub(in crate::api) async fn why(call: &RequestContext, id: &AppId) -> Result<Rep
         let reason = reasons.into_iter().find(|it| matches!(it, Reason::FairShare { .. }));
         lacking.extend(reason.map(|reason| (agent_id, reason)));
     }
-    let response = store.read(|state| explain(state, (offers, &lacking), id, store.now()));
+    let mut alerts = call.alerts().await;
+    let response = store.read(|state| {
+        let app = &state.apps.get(id)?.app;
+        if call.shared.is_leader() {
+            alerts.retain(|alert| alert.subject.concerns(state, app));
+        }
+        explain(state, (offers, &lacking), id, store.now())
+    });
     let mut response = response.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
-    response.outage = super::outage::outage(call).await;
+    response.alerts = alerts.into_iter().map(Into::into).collect();
+    response.outage = response.alerts.first().filter(|_| !call.shared.is_leader()).cloned();
     if let Some((task_id, message)) = call.api().queue.prefetch(id) {
         response.progress.insert(0, (task_id.to_string(), message));
     }

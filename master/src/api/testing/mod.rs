@@ -140,6 +140,7 @@ pub(crate) struct Setup {
 
 /// A running API server, which stops with the test's runtime.
 pub(crate) struct Node {
+    pub(crate) api: Api,
     pub(crate) name: &'static str,
     pub(crate) http: SocketAddr,
     pub(crate) socket: PathBuf,
@@ -221,6 +222,8 @@ impl Node {
         });
         let api = Api {
             node_id: NodeId::new("0a".repeat(32)),
+            name: config.hostname.clone(),
+            alert_board: Arc::default(),
             store: store.clone(),
             propose: memory.clone(),
             streams: agents.clone(),
@@ -250,11 +253,12 @@ impl Node {
         tokio::spawn(events::relay(hub.clone(), store.events(), stop.clone()));
         let socket = config.socket.clone();
         let server = tokio::spawn({
-            let stop = stop.clone();
+            let (api, stop) = (api.clone(), stop.clone());
             async move { serve(api, config, listeners, relayed, stop).await.unwrap() }
         });
         let _directory = directory;
         Node {
+            api,
             name: setup.name.unwrap_or("node1"),
             http,
             socket,

@@ -1,6 +1,7 @@
 //! Tests of the API over real sockets: endpoints, golden responses, access control, limits and
 //! streams.
 
+mod alerts;
 mod apps;
 mod drain;
 mod edges;

@@ -100,7 +100,7 @@ async fn current(call: &RequestContext, key: &Key, not_before: Instant) -> Optio
         return Some(page.clone());
     }
     let started = Instant::now();
-    let gzip = compress::encode(views::render(call, key).html.as_bytes()).ok()?.into();
+    let gzip = compress::encode(views::render(call, key).await.html.as_bytes()).ok()?.into();
     let page = Rendered { gzip, started, finished: Instant::now() };
     pages.retain(|(other, page)| other != key && started - page.started < PAGE_AGE_MAX);
     if pages.len() < CACHED_PAGES_MAX {

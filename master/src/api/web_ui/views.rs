@@ -13,14 +13,14 @@ use http::{HeaderValue, StatusCode};
 use std::sync::PoisonError;
 
 /// `GET /ui/...`.
-pub(crate) fn view(call: &RequestContext, path: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn view(call: &RequestContext, path: &str) -> Result<Reply, ApiError> {
     // A page of an earlier release polls with this parameter, and reloads when it is redirected.
     if let (Some(_), Ok(location)) = (call.query.get("after"), HeaderValue::from_str(&call.path)) {
         let mut response = reply::empty(StatusCode::SEE_OTHER);
         response.headers_mut().insert(LOCATION, location);
         return Ok(response);
     }
-    let Page { html, is_found, needs_inline_styles } = render(call, &key(call, path));
+    let Page { html, is_found, needs_inline_styles } = render(call, &key(call, path)).await;
     let accept = call.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     if !is_found && !accept.is_some_and(|accept| accept.contains("text/html")) {
         return Err(ApiError::NoRoute);
@@ -46,7 +46,7 @@ pub(super) fn key(call: &RequestContext, path: &str) -> Key {
     }
 }
 
-pub(super) fn render(call: &RequestContext, key: &Key) -> Page {
+pub(super) async fn render(call: &RequestContext, key: &Key) -> Page {
     let (request, shared) = (key.request(), &call.shared);
     let limited =
         request.user.filter(|(_, permissions)| !permissions.contains_key(&GroupId::root()));
@@ -55,6 +55,7 @@ pub(super) fn render(call: &RequestContext, key: &Key) -> Page {
     });
     let visible = filtered.as_ref().unwrap_or(call);
     usage::refresh(visible, request);
+    let alerts = visible.alerts().await;
     let (mut networks, mut volumes) = (Vec::new(), Vec::new());
     let (mut frameworks, mut roles) = (Vec::new(), Vec::new());
     match request.segments().0 {
@@ -74,6 +75,7 @@ pub(super) fn render(call: &RequestContext, key: &Key) -> Page {
             unfiltered,
             leader: is_leader.then_some(&shared.api.node_id),
             offers: &offers,
+            alerts: &alerts,
             usage: &shared.web_ui.usage.borrow(),
             transitions: &transitions,
             networks: &networks,

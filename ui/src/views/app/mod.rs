@@ -12,7 +12,8 @@ use crate::components::{
 use crate::context::{Context, View};
 use crate::texts::Language;
 use crate::{activity, alerts, format, links};
-use bramble_core::condition::{Health, Problem};
+use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
+use bramble_core::condition::Health;
 use bramble_core::model::{App, AppId, AppRecord, InstanceId, Protocol, Role};
 use bramble_core::services::{self, PortExposure};
 use maud::{Markup, html};
@@ -54,11 +55,14 @@ pub(crate) fn view(context: &Context<'_>, id: &AppId) -> Option<View> {
 fn overview(context: &Context<'_>, health: &Health<'_>) -> Markup {
     let (record, id) = (health.record, &health.record.app.id);
     // The deployment's own card offers the promotion.
-    let problem = health.problem.filter(|problem| !matches!(problem, Problem::AwaitingPromotion));
+    let is_shown = |alert: &&Alert| match &alert.subject {
+        AlertSubject::App(own) => own == id && alert.kind != AlertKind::AwaitingPromotion,
+        subject @ AlertSubject::Host(_) => subject.concerns(context.state, &record.app),
+        _ => false,
+    };
+    let alerts: Vec<&Alert> = alerts::all(context).into_iter().filter(is_shown).collect();
     html! {
-        @if let Some(problem) = problem {
-            (alerts::list(context, &[alerts::Source::App(health, problem)]))
-        }
+        @if !alerts.is_empty() { (alerts::list(context, &alerts)) }
         @for deployment in context.state.deployments_touching(id) {
             (deployments::progress(context, deployment, record))
         }

@@ -1,0 +1,132 @@
+//! The kinds of alerts. `docs/reference/alerts.md` is generated from this table.
+
+/// What an alert is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AlertScope {
+    Cluster,
+    /// Apps and jobs. Their alerts do not make `doctor` fail.
+    Workload,
+}
+
+/// How long an alert must be active before the webhook receives it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WebhookDelay {
+    /// The problem does not resolve itself.
+    Immediate,
+    /// Longer than a reboot.
+    Short,
+    /// Longer than a slow start or the replacement of a task.
+    Long,
+}
+
+macro_rules! alert_kinds {
+    ($($(#[doc = $condition:literal])+ $kind:ident: $name:literal, $scope:ident, $delay:ident;)+) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum AlertKind {
+            $($(#[doc = $condition])+ $kind),+
+        }
+
+        impl AlertKind {
+            pub const ALL: &[AlertKind] = &[$(Self::$kind),+];
+
+            /// Returns the name in the API and in metrics.
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$kind => $name),+ }
+            }
+
+            pub fn scope(self) -> AlertScope {
+                match self { $(Self::$kind => AlertScope::$scope),+ }
+            }
+
+            pub fn webhook_delay(self) -> WebhookDelay {
+                match self { $(Self::$kind => WebhookDelay::$delay),+ }
+            }
+
+            /// Returns when the alert is raised, in Markdown.
+            pub fn condition(self) -> &'static str {
+                match self { $(Self::$kind => concat!($($condition),+).trim_start()),+ }
+            }
+        }
+    };
+}
+
+alert_kinds! {
+    /// The cluster has no leader. It replaces all other alerts, which would be out of date.
+    NoQuorum: "no-quorum", Cluster, Short;
+    /// The cluster has removed the responding node, or another host runs with that node's key.
+    NodeRefused: "node-refused", Cluster, Short;
+    /// A master has seen 6 leader changes within an hour.
+    FrequentElections: "elections", Cluster, Short;
+    /// A master's Raft log is [damaged](../guides/backup-and-recovery.md#corrupt-storage), and the
+    /// master is rejoining.
+    LogDamaged: "log-damaged", Cluster, Short;
+    /// No reachable node is on the network of the cluster address.
+    ClusterAddress: "cluster-address", Cluster, Short;
+    /// A node is unreachable.
+    NodeUnreachable: "machine-away", Cluster, Short;
+    /// A node has no connection to the leader, but does not count as unreachable yet.
+    NodeDisconnected: "node-disconnected", Cluster, Long;
+    /// A second host tried to connect with a node's key.
+    NodeCloned: "node-cloned", Cluster, Short;
+    /// A node's power supply is too weak.
+    Undervoltage: "undervoltage", Cluster, Short;
+    /// A node's CPU is throttled.
+    Throttled: "throttled", Cluster, Short;
+    /// A node had undervoltage or was throttled at some time since it booted.
+    PowerHistory: "power-history", Cluster, Short;
+    /// A node's temperature is 75 °C or more.
+    Temperature: "temperature", Cluster, Long;
+    /// Less than 5% of a node's disk is free. The threshold is at least 512 MiB and at most 2 GiB.
+    DiskFull: "disk-full", Cluster, Short;
+    /// An SD card reports that at least 80% of its lifetime is used.
+    DiskWorn: "disk-worn", Cluster, Short;
+    /// A write of the Raft log or an agent's ledger took more than 3 seconds in the last 15
+    /// minutes. See [slow hardware](../guides/troubleshooting.md#slow-hardware).
+    SlowDisk: "slow-disk", Cluster, Short;
+    /// A volume is missing or cannot be set up, a replicated volume is almost full or cannot grow,
+    /// or an agent's ledger was [corrupted](../guides/backup-and-recovery.md#corrupt-storage).
+    Storage: "storage", Cluster, Short;
+    /// A node's processes waited for memory for 10% of the last minute, or the kernel does not
+    /// [limit](configuration.md#resources-and-containers) the memory of its tasks.
+    Memory: "memory", Cluster, Short;
+    /// A firewall, a missing `nft` or a rejected ruleset breaks container networking, tasks on
+    /// another node are unreachable, or a [tunnel](../guides/networks.md#troubleshooting) is down.
+    HostNetwork: "host-network", Cluster, Short;
+    /// Wi-Fi power saving is enabled. Detecting this requires `iw`. Problems that a node with a
+    /// newer version reports have this kind too.
+    HostConfiguration: "host-configuration", Cluster, Short;
+    /// Another process uses a service port on a node.
+    PortConflict: "port-conflict", Cluster, Short;
+    /// A node cannot run another task on a network, because it is too old or has no free address.
+    NetworksUnavailable: "networks-unavailable", Cluster, Short;
+    /// A [replica](../guides/volumes.md#replicate-a-volume) is stale or unreachable, no node can
+    /// hold a missing copy, or replication could not be enabled.
+    VolumeDegraded: "volume-degraded", Cluster, Short;
+    /// Only one node has a loaded image that is in use, and copying it failed.
+    ImageSingleCopy: "image-single-copy", Cluster, Short;
+    /// A [certificate](../guides/http.md#check-certificates) is missing, invalid or about to
+    /// expire, or an ACME order failed.
+    Certificate: "certificate", Cluster, Short;
+    /// An app's tasks exit repeatedly.
+    AppFails: "app-fails", Workload, Short;
+    /// A task fails its health check, or has not passed it within 30 seconds.
+    AppUnhealthy: "app-unhealthy", Workload, Long;
+    /// An app lacks instances, because a node with its tasks or its data is unreachable.
+    AppDegraded: "app-degraded", Workload, Long;
+    /// No node has had capacity for an app for 10 seconds, or a secret is missing.
+    AppPending: "app-waits", Workload, Short;
+    /// A [canary or blue/green deployment](../guides/deployments.md#canary-deployments) is waiting
+    /// for `promote` or `withdraw`.
+    AwaitingPromotion: "waits-for-you", Workload, Short;
+    /// The last run of a [job](../guides/jobs.md) failed, or its outcome is unknown.
+    JobFailed: "job-failed", Workload, Immediate;
+    /// No node has had capacity for a run for a minute.
+    JobPending: "job-waits", Workload, Short;
+}
+
+impl AlertKind {
+    /// Returns `None` for a kind from a newer version.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|kind| kind.name() == name)
+    }
+}

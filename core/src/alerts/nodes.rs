@@ -1,0 +1,143 @@
+//! Alerts about nodes and their hosts.
+
+use super::{Alert, AlertKind as Kind, AlertSubject};
+use crate::model::{
+    Agent, HostAlert, HostAlertKind, Ineligibility, Occurrence, Offer, State, Vitals,
+};
+use crate::scheduler::Reason;
+use std::collections::BTreeMap;
+
+/// This many leader changes within an hour raise an alert. A rolling upgrade causes fewer.
+const LEADER_CHANGES_ALERT: u32 = 6;
+/// A Raspberry Pi throttles at 80 degrees Celsius.
+const HOT_C: i32 = 75;
+const WORN_PERCENT: u8 = 80;
+
+pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
+    let mut alerts: Vec<Alert> = elections(state, offers).into_iter().collect();
+    alerts.extend(unheld_address(state));
+    let offers: BTreeMap<_, _> = offers.iter().map(|offer| (&offer.agent_id, offer)).collect();
+    let has_networks = !state.overlay.networks.is_empty();
+    let without_addresses = if has_networks { state.agents_without_addresses() } else { [].into() };
+    for (id, agent) in &state.agents {
+        let node = AlertSubject::node(state, id);
+        let remedy = "check its power and network";
+        match offers.get(id) {
+            _ if !agent.reachable => {
+                let remedy =
+                    format!("{remedy}; to remove it permanently: bramble rm-node {}", agent.name);
+                alerts.push(node.alert(Kind::NodeUnreachable, "node is unreachable", remedy));
+            }
+            None => {
+                let what = "node is not connected to the leader";
+                alerts.push(node.alert(Kind::NodeDisconnected, what, remedy));
+            }
+            Some(offer) => {
+                alerts.extend(vitals_alerts(&node, &offer.vitals, &offer.occupied_ports))
+            }
+        }
+        let reason = match without_addresses.get(id) {
+            Some(Ineligibility::NetworksUnsupported) => {
+                Reason::NetworksUnsupported { host: agent.name.clone() }
+            }
+            // No node has a subnet until the range is first needed.
+            Some(&Ineligibility::AddressesExhausted { subnet })
+                if state.overlay.range.is_some() =>
+            {
+                Reason::AddressesExhausted { subnet }
+            }
+            _ => continue,
+        };
+        alerts.push(node.alert(
+            Kind::NetworksUnavailable,
+            reason.describe(),
+            reason.suggested_fix(),
+        ));
+    }
+    alerts
+}
+
+/// Returns the alerts about one node's readings.
+pub fn vitals_alerts(node: &AlertSubject, vitals: &Vitals, occupied_ports: &[u16]) -> Vec<Alert> {
+    let mut alerts = Vec::new();
+    let mut raise = |kind, what: &str, remedy: &str| alerts.push(node.alert(kind, what, remedy));
+    let power =
+        "use a stronger power supply and a short, thick cable; undervoltage can corrupt files";
+    let cooling = "improve cooling, or use a stronger power supply";
+    for (reading, kind, name, remedy) in [
+        (vitals.undervoltage, Kind::Undervoltage, "undervoltage", power),
+        (vitals.throttled, Kind::Throttled, "CPU throttling", cooling),
+    ] {
+        match reading {
+            Some(Occurrence::Now) => raise(kind, &format!("{name} detected now"), remedy),
+            Some(Occurrence::Earlier) => {
+                raise(Kind::PowerHistory, &format!("{name} detected since boot"), remedy);
+            }
+            Some(Occurrence::Never) | None => {}
+        }
+    }
+    if let Some(degrees @ HOT_C..) = vitals.temperature_c {
+        let what = format!("temperature is {degrees} degrees Celsius");
+        raise(Kind::Temperature, &what, "improve cooling");
+    }
+    if let Some(percent @ WORN_PERCENT..) = vitals.wear_percent {
+        let remedy = "drain the node and replace the SD card before it loses writes";
+        raise(Kind::DiskWorn, &format!("SD card reports {percent}% of its lifetime used"), remedy);
+    }
+    if let Some(left) = vitals.disk_left_mib {
+        let remedy = "run `bramble images prune` to remove unused images and `bramble volume ls` to \
+            find data of removed apps; files outside bramble may also use space";
+        raise(Kind::DiskFull, &format!("disk is nearly full: {left} MiB free"), remedy);
+    }
+    if !vitals.memory_limits {
+        let remedy = "add cgroup_enable=memory cgroup_memory=1 to the kernel command line \
+            (cmdline.txt on a Raspberry Pi) and reboot";
+        raise(Kind::Memory, "kernel does not enforce memory limits", remedy);
+    }
+    for port in occupied_ports {
+        let what = format!("service port {port} is in use by another process or task");
+        let remedy = "choose another service port for the app, or connect through other nodes";
+        raise(Kind::PortConflict, &what, remedy);
+    }
+    alerts.extend(vitals.alerts.iter().map(|problem| host_alert(node, problem)));
+    alerts
+}
+
+/// Converts a problem that an agent has found on its host.
+pub fn host_alert(node: &AlertSubject, problem: &HostAlert) -> Alert {
+    use HostAlertKind as Host;
+    let kind = match problem.kind {
+        Host::VolumeMissing | Host::VolumeFailed | Host::LedgerLost => Kind::Storage,
+        Host::MemoryUnprotected | Host::MemoryPressure => Kind::Memory,
+        Host::SlowDisk => Kind::SlowDisk,
+        Host::WifiPowerSave | Host::Unknown => Kind::HostConfiguration,
+        _ => Kind::HostNetwork,
+    };
+    node.alert(kind, problem.describe(), problem.remedy())
+}
+
+/// All masters see the same elections, so only the one that has seen the most raises an alert.
+fn elections(state: &State, offers: &[Offer]) -> Option<Alert> {
+    let counts = offers
+        .iter()
+        .filter_map(|offer| Some((offer.vitals.pressure?.leader_changes, &offer.agent_id)));
+    let (count, id) = counts.max().filter(|(count, _)| *count >= LEADER_CHANGES_ALERT)?;
+    Some(AlertSubject::node(state, id).alert(
+        Kind::FrequentElections,
+        format!("the leader changed {count} times in the last hour"),
+        "check the power and network of the masters, and connect them by cable if possible",
+    ))
+}
+
+fn unheld_address(state: &State) -> Option<Alert> {
+    let address = state.settings.cluster_address?;
+    let can_hold = |agent: &Agent| {
+        let mut networks = agent.tunnel.iter().flat_map(|tunnel| &tunnel.host_networks);
+        agent.reachable && networks.any(|network| network.contains(address))
+    };
+    let what = format!("no reachable node is on the network of the cluster address {address}");
+    let remedy = "choose a free address of the nodes' LAN with `bramble settings \
+        cluster-address=ADDRESS`, or remove it with `cluster-address=none`";
+    let is_unheld = !state.agents.values().any(can_hold);
+    is_unheld.then(|| AlertSubject::Cluster.alert(Kind::ClusterAddress, what, remedy))
+}

@@ -1,0 +1,126 @@
+//! Alerts about apps, jobs and volumes.
+
+use super::{Alert, AlertKind as Kind, AlertSubject};
+use crate::condition::{self, Problem, launch_problem};
+use crate::model::{
+    AppRecord, Instance, JobName, JobRecord, ReplicaState, State, Time, Trigger, VolumeFormat,
+    VolumeRecord,
+};
+use std::collections::BTreeSet;
+
+/// How long a job run may stay unscheduled before it raises an alert. The limit is higher than for
+/// apps because hundreds of runs may be due at once and queue up.
+const RUN_PENDING_ALERT_MS: u64 = 60_000;
+
+pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
+    let mut alerts = Vec::new();
+    for volume in state.volumes.values() {
+        let Some(detail) = degradation(state, volume) else { continue };
+        alerts.push(AlertSubject::Volume(volume.name.clone()).alert(
+            Kind::VolumeDegraded,
+            format!("volume is degraded: {detail}"),
+            format!("bramble volume inspect {}", volume.name),
+        ));
+    }
+    for health in condition::of_all(state, now) {
+        let Some(main) = health.problem else { continue };
+        let other = launch_problem(state, health.record, now).filter(|other| *other != main);
+        let problems = [main].into_iter().chain(other);
+        alerts.extend(problems.map(|problem| app_alert(state, health.record, problem)));
+    }
+    for (name, record) in state.jobs.iter().filter(|(_, record)| has_failed(record)) {
+        let message = record.runs.back().map_or("", |run| &run.message);
+        let separator = if message.is_empty() { "" } else { ": " };
+        alerts.push(AlertSubject::Job(name.clone()).alert(
+            Kind::JobFailed,
+            format!("the last run of this job failed{separator}{message}"),
+            format!("bramble job logs {name}"),
+        ));
+    }
+    let instances = state.instances.values();
+    let pending = instances.filter_map(|instance| job_pending_too_long(state, instance, now));
+    alerts.extend(pending.collect::<BTreeSet<_>>().into_iter().map(|name| {
+        let what = "job run is waiting for a node with enough capacity";
+        AlertSubject::Job(name.clone()).alert(Kind::JobPending, what, format!("bramble why {name}"))
+    }));
+    alerts
+}
+
+fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
+    let name = record.app.id.as_str().trim_start_matches('/');
+    let mut remedy = format!("bramble why {name}");
+    let (kind, what) = match (problem, record.failures.len()) {
+        (Problem::Crashing, 0 | 1) => (Kind::AppFails, "tasks are failing".into()),
+        (Problem::Crashing, nodes) => {
+            (Kind::AppFails, format!("tasks are failing on {nodes} nodes"))
+        }
+        (Problem::Unhealthy(task), _) => {
+            (Kind::AppUnhealthy, format!("a task on {} is unhealthy", task.host))
+        }
+        (Problem::NodeOffline { node, .. }, _) => {
+            let node = state.agent_name(node);
+            (Kind::AppDegraded, format!("instances are missing, because {node} is unreachable"))
+        }
+        (Problem::Unschedulable, _) if state.missing_secrets(&record.app).is_empty() => {
+            (Kind::AppPending, "waiting for a node with enough capacity".into())
+        }
+        (Problem::Unschedulable, _) => (Kind::AppPending, "waiting for a missing secret".into()),
+        (Problem::AwaitingPromotion, _) => {
+            remedy = format!("bramble promote {name}, or bramble withdraw {name}");
+            (Kind::AwaitingPromotion, "new version is awaiting promotion".into())
+        }
+    };
+    AlertSubject::App(record.app.id.clone()).alert(kind, what, remedy)
+}
+
+/// Describes why a volume lacks current copies. A first copy in progress raises no alert.
+pub fn degradation(state: &State, volume: &VolumeRecord) -> Option<String> {
+    if let Some(failure) = volume.failure.as_ref().filter(|_| volume.replication.is_none())
+        && failure.concerns_replication
+    {
+        return Some(failure.message.clone());
+    }
+    if !volume.provisioned || volume.format != VolumeFormat::Btrfs {
+        return None;
+    }
+    let problem = volume.active_replicas().find_map(|(agent_id, replica)| {
+        let node = state.agent_name(agent_id);
+        match replica.state {
+            ReplicaState::Stale => Some(format!("the copy on {node} is stale")),
+            _ if state.is_reachable(agent_id) => None,
+            _ => Some(format!("the copy on {node} is unreachable")),
+        }
+    });
+    let (active, desired) = (volume.active_replicas().count(), volume.desired_replicas());
+    problem.or_else(|| {
+        let (copies, desired_copies) = (active + 1, desired + 1);
+        (active < desired).then(|| {
+            format!(
+                "it has {copies} of {desired_copies} copies, and no other node has btrfs and \
+                 enough disk space"
+            )
+        })
+    })
+}
+
+/// Returns the job of a run that has been unschedulable for too long. One-off runs are excluded,
+/// because the user who started one is informed directly.
+fn job_pending_too_long<'a>(
+    state: &'a State,
+    instance: &Instance,
+    now: Time,
+) -> Option<&'a JobName> {
+    let run = instance.owner.run().filter(|run| instance.is_waiting() && run.delay.until <= now)?;
+    let record = state.jobs.get(&run.job).filter(|entry| entry.job.trigger != Trigger::Single)?;
+    let since = instance.since.max(run.delay.until);
+    let overdue = now.since_ms(since) > RUN_PENDING_ALERT_MS && !state.waits_for_run(instance);
+    overdue.then_some(&record.job.name)
+}
+
+/// Returns whether a job's failure raises an alert. The user who started a one-off run has already
+/// seen its result.
+fn has_failed(record: &JobRecord) -> bool {
+    let job = &record.job;
+    let is_monitored = job.trigger != Trigger::Single && !job.disabled;
+    is_monitored && record.counts.last_succeeded() == Some(false)
+}
