@@ -5,10 +5,6 @@
 //! leader raises the level once every master supports it. Commands and values introduced by a level
 //! are used only from that level on.
 
-use crate::command::Rejection;
-use crate::event::Event;
-use crate::model::{AgentId, State};
-
 /// The highest level that this binary supports.
 pub const LEVEL: u32 = 11;
 
@@ -42,6 +38,8 @@ pub const SETTINGS: u32 = 5;
 /// Queued runs follow changes of their job, only a run uses up a repeat, skipped starts are listed,
 /// and a parent's new run cancels its earlier success.
 pub const JOB_QUEUE: u32 = 5;
+/// A killed run on an unreachable agent blocks the next one.
+pub(crate) const FENCED_RUNS: u32 = 5;
 /// Changing an app's Compose project label does not restart its tasks.
 pub(crate) const PROJECT_LABEL: u32 = 5;
 /// Task exits and job runs record their exit reason.
@@ -52,7 +50,7 @@ pub(crate) const WORKING_DIR_LABEL: u32 = 6;
 pub const NETWORKS: u32 = 7;
 /// Volumes are objects in the state. Apps can use external volumes, add persistent volumes, run to
 /// completion, and run on every node.
-pub const VOLUMES: u32 = crate::model::VOLUMES_LEVEL;
+pub const VOLUMES: u32 = 8;
 /// Mesos frameworks, and the weights and quotas of roles.
 pub const FRAMEWORKS: u32 = 9;
 /// The key-value store.
@@ -61,21 +59,3 @@ pub const KV: u32 = 10;
 pub const DISK_CHECKS: u32 = 11;
 /// An update that stops old tasks first pulls its images before it begins.
 pub const PREFETCH: u32 = 11;
-
-/// Records that every master supports `level`. The level is never lowered, because a master without
-/// it could not read the log.
-pub(crate) fn raise(state: &mut State, level: u32) -> Result<Vec<Event>, Rejection> {
-    let before = state.level;
-    state.level = before.max(level);
-    if before < SUBNETS && state.level >= SUBNETS {
-        let agents: Vec<AgentId> = state.agents.keys().cloned().collect();
-        agents.iter().for_each(|agent_id| state.allocate_subnet(agent_id));
-    }
-    if before < NETWORKS && state.level >= NETWORKS {
-        state.overlay.since = Some(state.now);
-    }
-    if before < VOLUMES && state.level >= VOLUMES {
-        state.record_all_reservations();
-    }
-    Ok(Vec::new())
-}

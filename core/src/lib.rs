@@ -9,6 +9,7 @@
 pub mod alerts;
 pub mod autopilot;
 pub mod changes;
+mod cidr;
 pub mod command;
 pub mod condition;
 pub mod converge;

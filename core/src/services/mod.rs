@@ -2,7 +2,6 @@
 //! it serves DNS. No IO happens here.
 
 mod builder;
-mod cidr;
 mod cluster_network;
 mod dns;
 mod exposure;
@@ -12,9 +11,9 @@ mod ports;
 mod topology;
 mod traffic_split;
 
+pub use crate::cidr::Cidr;
 pub use crate::fingerprint::fingerprint;
 pub use builder::TableBuilder;
-pub use cidr::Cidr;
 pub use cluster_network::{ClusterNetwork, OverlayNode, cluster_network};
 pub use dns::{DnsAnswer, DnsClient, DnsQuery, NAME_SERVER, NetworkTask};
 pub use dns::{DnsRecords, SrvTarget, ZONE, label_of, name_of};

@@ -9,6 +9,7 @@ mod assign;
 mod audit;
 mod backoff;
 mod callbacks;
+mod compat;
 mod deployments;
 mod draft;
 mod drain;
@@ -46,7 +47,6 @@ pub use volumes::check_volume_change;
 
 use crate::command::{AppChange, Command, Entry, Rejection};
 use crate::event::Event;
-use crate::level;
 use crate::model::{App, State};
 use apps::{ChangeRequest, Unlocks};
 use std::sync::Arc;
@@ -165,7 +165,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::Rebalance { task_id } => Ok(drain::rebalance(state, task_id)),
         Command::EndRebalance { task_ids } => Ok(drain::cancel_rebalance(state, task_ids)),
         Command::AddStable { app_id, ids } => instances::add_stable(state, app_id, ids),
-        Command::RaiseLevel { level } => level::raise(state, *level),
+        Command::RaiseLevel { level } => compat::raise_level(state, *level),
         Command::NameImages { images } => Ok(images::name(state, images)),
         Command::ChangeUser { name, change } => users::change(state, name, change),
         Command::PutJob { job, next, left: remaining, counts } => {

@@ -4,15 +4,13 @@
 //! so scaling and restarts lose no data. The data of a removed instance (its app was removed, or
 //! its agent was unreachable for too long) is retained for a while.
 
+use crate::level;
 use crate::model::{
     Agent, AgentId, App, AppId, BYTES_PER_MIB, Goal, Instance, InstanceId, Resources, State, Time,
     VOLUME_NAME_BYTES_MAX, Volume, VolumeId, VolumeRecord, VolumeSource,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// The feature level from which volumes have records.
-pub(crate) const VOLUMES_LEVEL: u32 = 8;
 
 /// Space on an agent that is reserved for one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,7 +145,7 @@ impl State {
     pub fn fits(&self, reservation: &Reservation, app: &App) -> bool {
         let mut reserved =
             reservation.volumes.iter().map(|v| (v.container_path.as_str(), v.size_bytes));
-        match self.level >= VOLUMES_LEVEL {
+        match self.level >= level::VOLUMES {
             true => reserved.any(|(path, _)| app.local_volumes().any(|(other, _)| other == path)),
             false => reserved.eq(app.local_volumes()),
         }
@@ -160,7 +158,7 @@ impl State {
         reservation: &Reservation,
     ) -> Vec<VolumeId> {
         let mut added = Vec::new();
-        for volume in reservation.volumes.iter().filter(|_| self.level >= VOLUMES_LEVEL) {
+        for volume in reservation.volumes.iter().filter(|_| self.level >= level::VOLUMES) {
             if self.volumes.contains_key(&volume.id) {
                 continue;
             }
@@ -178,7 +176,7 @@ impl State {
         ids
     }
 
-    /// Adds records for the volumes that existed before [`VOLUMES_LEVEL`].
+    /// Adds records for the volumes that existed before [`level::VOLUMES`].
     pub(crate) fn record_all_reservations(&mut self) {
         let active = self.instances.values().map(|it| (&it.app_id, it.reservation.as_ref()));
         let retained = self.retained_data.values().map(|it| (&it.app_id, Some(&it.reservation)));
@@ -191,7 +189,7 @@ impl State {
     /// Returns the reservations on each agent apart from tasks: all copies of volumes, and released
     /// volumes that the agent has not deleted yet.
     pub fn reserved(&self) -> BTreeMap<&AgentId, Resources> {
-        let unrecorded = (self.level < VOLUMES_LEVEL).then(|| self.reservations());
+        let unrecorded = (self.level < level::VOLUMES).then(|| self.reservations());
         let unrecorded = unrecorded.into_iter().flatten();
         let copies = self.volumes.values().flat_map(|volume| {
             let resources = disk([volume.reserved_bytes()].into_iter());

@@ -5,6 +5,7 @@
 //! same deadlines.
 
 use super::lease::certainly_expired_at;
+use crate::level;
 use crate::model::{AgentId, Goal, Instance, InstanceId, State, Task, Time, UnreachableStrategy};
 
 /// Mesos' name for the state of a task on an unreachable agent.
@@ -21,9 +22,6 @@ pub struct Toleration {
     /// When the instance is removed. If the agent returns later, the task is killed.
     pub expunge: Option<Time>,
 }
-
-/// The feature level from which a killed run on an unreachable agent blocks the next one.
-const FENCED_RUNS_LEVEL: u32 = 5;
 
 const FOREVER: Toleration = Toleration { inactive: None, expunge: None };
 
@@ -60,7 +58,7 @@ impl State {
         let is_singleton = app.is_fenced();
         let expunge_at = if is_singleton { certainly_expired_at(since) } else { since };
         // A fenced run blocks the job's next run, even after it was killed.
-        let fenced = self.level >= FENCED_RUNS_LEVEL
+        let fenced = self.level >= level::FENCED_RUNS
             && !instance.owner.is_app()
             && app.labels.contains_key(LABEL_ON_PARTITION);
         if instance.goal != Goal::Running && !fenced {
