@@ -25,9 +25,8 @@ use crate::reconciler::{
     Container, ContainerExit, Driver, Progress, RecoveredTask, TaskContainers, TerminalStatus,
     UNPLUGGED,
 };
-use crate::runtime::ConfigError;
 use crate::runtime::{
-    Launch, LaunchDevice, LaunchImage, PodContext, Runtime, RuntimeError, TaskHandle,
+    ConfigError, Launch, LaunchDevice, LaunchImage, PodContext, Runtime, RuntimeError, TaskHandle,
 };
 use crate::sandboxes::{LogError, LogReader, Sandboxes};
 use crate::secrets::{SecretStore, SecretsError};
@@ -42,7 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
 /// Maximum lines and bytes of stderr reported for a failed task. They are stored in the cluster
@@ -78,11 +77,12 @@ pub struct ManagedContainer {
     network: Arc<Network>,
     ip: Option<Ipv4Addr>,
     image_check: Option<HealthCheck>,
-    drain: Drain,
+    /// A new version of the app may change the timeout.
+    drain: Mutex<Drain>,
 }
 
 /// How a container's connections are drained before it is stopped.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Drain {
     /// Whether clients may connect to the container.
     has_clients: bool,
@@ -95,7 +95,7 @@ impl Drain {
     fn of(spec: &TaskSpec) -> Drain {
         let serves_network = spec.overlay.is_some() && !spec.check_ports.is_empty();
         Drain {
-            has_clients: !spec.host_ports.is_empty() || serves_network || spec.drain_ms.is_some(),
+            has_clients: !spec.host_ports.is_empty() || serves_network,
             host_ports: spec.host_ports.clone(),
             timeout_ms: spec.drain_ms,
         }
@@ -108,6 +108,7 @@ impl Container for ManagedContainer {
     }
 
     async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
+        self.drain.lock().unwrap_or_else(PoisonError::into_inner).timeout_ms = spec.drain_ms;
         let resized = self.runtime.resize(self.task_id.as_str(), spec).await;
         resized.map_err(|error| runtime_failure(&error))
     }
@@ -125,9 +126,10 @@ impl Container for ManagedContainer {
             let error: &dyn Error = &error;
             tracing::debug!(task_id = %self.task_id, error, "failed to unpublish the ports of a stopping task");
         }
-        if grace_ms > 0 && self.drain.has_clients {
-            let ports = self.ip.is_none().then_some(&self.drain.host_ports[..]);
-            drain_connections(self.handle.init().pid, ports, self.drain.timeout_ms).await;
+        let drain = self.drain.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if grace_ms > 0 && (drain.has_clients || drain.timeout_ms.is_some()) {
+            let ports = self.ip.is_none().then_some(&drain.host_ports[..]);
+            drain_connections(self.handle.init().pid, ports, drain.timeout_ms).await;
         }
         if let Err(error) = self.handle.stop(grace_ms).await {
             // An executor that rejects a request is already exiting; `wait` reports the exit.
@@ -407,7 +409,7 @@ impl ContainerDriver {
         let (runtime, network) = (self.runtime.clone(), Arc::clone(&self.network));
         let dir = self.runtime.task_dir(task_id.as_str()).ok();
         let image_check = dir.and_then(|dir| image_check::load(&dir));
-        let task_id = task_id.clone();
+        let (task_id, drain) = (task_id.clone(), Mutex::new(drain));
         ManagedContainer { task_id, runtime, handle, network, ip: None, image_check, drain }
     }
 

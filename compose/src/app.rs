@@ -7,8 +7,9 @@ use crate::ids;
 use crate::membership::{Alias, Membership, NetworkMode};
 use crate::notes::Notes;
 use crate::ports::Port;
-use bramble_core::labels::ReadyWhen;
-use bramble_core::labels::{LABEL_GLOBAL, LABEL_OMIT_ENV, LABEL_SERVICE, is_autoscale_label};
+use bramble_core::model::{
+    LABEL_GLOBAL, LABEL_OMIT_ENV, LABEL_SERVICE, Label, LabelTopic, ReadyWhen,
+};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -216,8 +217,10 @@ impl AppDraft {
             }
         }
         let count = deployed["instances"].as_u64().filter(|count| *count != 1)?;
-        let is_autoscaled =
-            self.labels.keys().any(|name| is_autoscale_label(name) || name == LABEL_GLOBAL);
+        let is_autoscaled = self.labels.keys().any(|name| {
+            name == LABEL_GLOBAL
+                || Label::named(name).is_some_and(|label| label.topic == LabelTopic::Autoscaling)
+        });
         (self.instances.is_none() && !is_autoscaled).then(|| {
             let id = self.id();
             format!(

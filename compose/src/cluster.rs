@@ -1,6 +1,6 @@
 //! The facts about a cluster that a translation depends on.
 
-use bramble_core::labels::LABEL_SERVICE;
+use bramble_core::model::LABEL_SERVICE;
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@ use crate::file::ComposeFile;
 use crate::mount::Mount;
 use crate::yaml::{Node, text};
 use bramble_core::docker::parse_size;
-use bramble_core::labels::ReplicationOptions;
+use bramble_core::model::ReplicationOptions;
 use std::collections::BTreeMap;
 
 /// The keys of a volume's `x-bramble`.

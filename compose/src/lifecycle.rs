@@ -2,9 +2,7 @@
 
 use crate::app::{AppDraft, Lifecycle};
 use crate::notes::Topic;
-use bramble_core::labels::{
-    LABEL_GLOBAL, LABEL_READY_WHEN, LABEL_RESTART, RESTART_ON_FAILURE, ReadyWhen,
-};
+use bramble_core::model::{LABEL_GLOBAL, LABEL_READY_WHEN, LABEL_RESTART, ReadyWhen};
 use std::collections::BTreeMap;
 
 /// Sets the labels if the cluster supports them, and adds notes otherwise.
@@ -31,7 +29,7 @@ pub(crate) fn apply(drafts: &mut [AppDraft], is_supported: bool, is_project: boo
         // Compose never restarts a service that has no policy.
         let completes = finishes.is_some() || (is_project && !always_restarts);
         let labels = [
-            completes.then_some((LABEL_RESTART, RESTART_ON_FAILURE)),
+            completes.then_some((LABEL_RESTART, "on-failure")),
             global.map(|_| (LABEL_GLOBAL, "true")),
             condition
                 .filter(|it| *it != ReadyWhen::Healthy)

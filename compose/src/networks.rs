@@ -9,8 +9,9 @@ use crate::mentions::{self, Ports, known_port};
 use crate::notes::Topic;
 use crate::ports::Port;
 use crate::published::PortSet;
-use bramble_core::labels::LABEL_AUTOSCALE_IDLE;
-use bramble_core::model::{ATTACHMENTS_MAX, check_network_alias, check_network_name};
+use bramble_core::model::{
+    ATTACHMENTS_MAX, LABEL_AUTOSCALE_IDLE, check_network_alias, check_network_name,
+};
 use std::collections::BTreeSet;
 
 /// Maximum number of aliases or links per container. More than this indicates a mistake.

@@ -8,7 +8,7 @@ use crate::file::ComposeFile;
 use crate::health;
 use crate::words;
 use crate::yaml::{Node, Value, pairs, text};
-use bramble_core::labels::ReadyWhen;
+use bramble_core::model::ReadyWhen;
 
 /// Compose keys whose `docker run` option has a different name.
 const RENAMED: [(&str, &str); 9] = [

@@ -5,11 +5,7 @@
 //! does not restart a task if the cluster has recorded its exit or must decide whether to replace
 //! it.
 
-use crate::labels::duration_ms;
-use crate::model::{
-    App, BackoffStrategy, DisconnectPolicy, ExitPolicy, LABEL_ON_PARTITION, LaunchDelay, TaskState,
-    Time,
-};
+use crate::model::{BackoffStrategy, DisconnectPolicy, ExitPolicy, LaunchDelay, TaskState, Time};
 use crate::state_machine::after_failure;
 
 /// How long a disconnected agent waits before it restarts an exited task itself. A new leader may
@@ -83,29 +79,9 @@ pub fn delay_after(
     }
 }
 
-/// Parses the label that sets after how many milliseconds without a master the app's tasks stop.
-/// `None` means that they keep running.
-///
-/// # Errors
-/// Returns a description of the valid format.
-pub fn on_partition(app: &App) -> Result<Option<u64>, String> {
-    let Some(value) = app.labels.get(LABEL_ON_PARTITION).map(|value| value.trim()) else {
-        return Ok(None);
-    };
-    if value == "keep" {
-        return Ok(None);
-    }
-    let after = value.strip_prefix("stop:").and_then(|time| duration_ms(time.trim()).ok());
-    after.map(Some).ok_or_else(|| {
-        "must be keep, or stop: followed by a duration from 1s to 7d, for example stop:60s"
-            .to_string()
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::AppId;
     use proptest::prelude::*;
 
     const EXITED: ExitedTask = ExitedTask {
@@ -191,22 +167,6 @@ mod tests {
         for (state, now, until) in exits {
             delay = delay_after(delay, state, &strategy, now);
             assert_eq!(delay.until, Time(until), "{state:?} at {now}");
-        }
-    }
-
-    #[test]
-    fn the_label_is_keep_or_a_stop_duration() {
-        let parse_label = |value: &str| {
-            let mut app = App::with_defaults(AppId::new("/a"));
-            app.labels.insert(LABEL_ON_PARTITION.into(), value.into());
-            on_partition(&app)
-        };
-        assert_eq!(on_partition(&App::with_defaults(AppId::new("/a"))), Ok(None));
-        assert_eq!(parse_label("keep"), Ok(None));
-        assert_eq!(parse_label("stop:60s"), Ok(Some(60_000)));
-        assert_eq!(parse_label(" stop: 5m "), Ok(Some(300_000)));
-        for bad in ["", "stop", "stop:", "stop:0s", "stop:60", "stop:8d", "Keep", "60s"] {
-            assert!(parse_label(bad).is_err_and(|error| error.contains("stop:60s")), "{bad}");
         }
     }
 

@@ -21,7 +21,6 @@ mod fingerprint;
 pub mod health;
 pub mod jobs;
 pub mod kv;
-pub mod labels;
 pub mod level;
 mod missing;
 pub mod model;

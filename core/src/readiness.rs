@@ -1,13 +1,26 @@
 //! Determines when a task counts as healthy for deployments and rollbacks.
 
-use crate::labels::ready_after_ms;
-use crate::model::{App, AppId, Instance, State, Task, Time};
+use crate::level;
+use crate::model::{App, AppId, Instance, ReadyWhen, State, Task, Time};
+
+/// How long a new instance without checks must run before it counts as healthy. Most broken apps
+/// exit within their first few seconds.
+const READY_AFTER_MS: u64 = 5000;
 
 impl State {
+    /// Returns when a deployment goes on to the apps that depend on `app`.
+    pub fn ready_when(&self, app: &App) -> ReadyWhen {
+        if self.level >= level::VOLUMES { app.policy().ready_when() } else { ReadyWhen::Healthy }
+    }
+
     /// Returns when a ready task counts as healthy: immediately if the app has checks, otherwise
     /// after a minimum run time.
     pub fn proven_at(&self, app: &App, task: &Task) -> Option<Time> {
-        let after_ms = if app.is_checked() { 0 } else { ready_after_ms(self, app) };
+        let after_ms = if app.is_checked() || self.level < level::READY_AFTER {
+            0
+        } else {
+            app.policy().ready_after_ms().unwrap_or(READY_AFTER_MS)
+        };
         task.started_at.map(|at| at.plus_ms(after_ms))
     }
 

@@ -1,7 +1,12 @@
 //! The autoscaler: computes an app's instance count from its load over the last minute.
 
+mod policy;
+
+pub(crate) use policy::conflicts;
+pub use policy::policy;
+
 use crate::level;
-use crate::model::{AppRecord, AuditEntry, DeploymentId, State, Time};
+use crate::model::{AppRecord, AuditEntry, CustomMetric, DeploymentId, State, Time};
 use std::collections::VecDeque;
 
 /// Load up to this multiple of the target is treated as noise.
@@ -21,21 +26,9 @@ pub struct Policy {
     pub min: u32,
     pub max: u32,
     pub targets: Vec<(Measure, f64)>,
-    pub metric: Option<Metric>,
+    pub metric: Option<CustomMetric>,
     /// Idle time after which the app scales to zero until the next request.
     pub idle_ms: Option<u64>,
-}
-
-/// A custom metric that the instances export in Prometheus format.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Metric {
-    /// The HTTP path on each instance's first port.
-    pub path: String,
-    pub name: String,
-    /// All instances report the same value, so it counts once.
-    pub shared: bool,
-    /// The target value per instance.
-    pub target: f64,
 }
 
 /// A built-in autoscaling metric.
@@ -219,7 +212,7 @@ fn need(policy: &Policy, load: &Load) -> (f64, String) {
             ),
         }
     });
-    let custom_metric = policy.metric.as_ref().map(|Metric { name, target, .. }| {
+    let custom_metric = policy.metric.as_ref().map(|CustomMetric { name, target, .. }| {
         let value = load.metric;
         let formatted = if value < 1e12 { format!("{value:.1}") } else { format!("{value:.1e}") };
         (value / target, format!("{name} is {formatted} (target {target} per instance)"))
@@ -388,7 +381,7 @@ mod tests {
     fn custom_metrics_scale_like_built_in_ones() {
         let mut sim = Simulation::new(&[]);
         let (path, name) = ("/metrics".to_string(), "queue".to_string());
-        sim.policy.metric = Some(Metric { path, name, shared: false, target: 10.0 });
+        sim.policy.metric = Some(CustomMetric { path, name, shared: false, target: 10.0 });
         let load = |metric, complete| Load { metric, complete, ..Load::default() };
         (0..3).for_each(|_| sim.second(load(45.0, true)));
         assert_eq!(sim.instances, 5);

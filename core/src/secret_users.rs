@@ -1,6 +1,5 @@
 //! Finds the definitions that reference a secret.
 
-use crate::labels::LABEL_CERTIFICATE;
 use crate::model::{App, AppId, JobName, State};
 
 impl State {
@@ -8,7 +7,7 @@ impl State {
     pub fn secret_users(&self, name: &str) -> (Vec<&AppId>, Vec<&JobName>) {
         let uses_secret = |app: &App| {
             app.task_secrets().iter().any(|secret| secret.source == name)
-                || app.labels.get(LABEL_CERTIFICATE).is_some_and(|secret| secret.trim() == name)
+                || app.policy().certificate() == Some(name)
         };
         let apps =
             self.apps.iter().filter(|(_, record)| uses_secret(&record.app)).map(|(id, _)| id);

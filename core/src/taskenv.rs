@@ -7,7 +7,6 @@
 mod job;
 mod pod;
 
-use crate::labels::{LABEL_DRAIN_TIMEOUT, LABEL_OMIT_ENV, duration_ms, runs_to_completion};
 use crate::model::{
     AgentId, App, AppId, Assignment, BYTES_PER_MIB, ContainerKind, DeviceRequest, DisconnectPolicy,
     EnvValue, ExitPolicy, FAILOVER_AFTER_MIN_MS, Goal, GroupId, HeldDevice, Instance, Limit,
@@ -40,10 +39,8 @@ pub fn environment(app: &App, instance: &Instance, task: &Task) -> Vec<(String, 
         Owner::Job(run) => job::environment(run, instance, task),
         Owner::Framework(_) => plain_variables(app).collect(),
     };
-    let omitted = app.labels.get(LABEL_OMIT_ENV).into_iter().flat_map(|names| names.split(','));
-    for name in omitted.map(str::trim).filter(|name| !app.env.contains_key(*name)) {
-        env.retain(|(other, _)| other != name);
-    }
+    let omitted = app.policy().omitted_variables();
+    env.retain(|(name, _)| !omitted.contains(&name.as_str()) || app.env.contains_key(name));
     env
 }
 
@@ -222,8 +219,7 @@ fn decimal(value: u64, unit: u64) -> String {
 /// from [`State::assigned_app`].
 pub fn assignment(app: &App, instance: &Instance) -> Option<Assignment> {
     let task = instance.task.as_ref()?;
-    let drain_ms =
-        app.labels.get(LABEL_DRAIN_TIMEOUT).and_then(|time| duration_ms(time.trim()).ok());
+    let drain_ms = app.policy().drain_timeout_ms();
     let key_space = crate::kv::task_space(app, instance.address.is_some());
     let mut spec =
         TaskSpec { overlay: instance.address, drain_ms, key_space, ..spec(app, instance, task) };
@@ -328,7 +324,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         },
         devices: devices(app, task),
         check_ports: ports(app, task).into_iter().map(|port| port.listen_port).collect(),
-        probe_early: crate::labels::policy(app).0.is_some(),
+        probe_early: crate::scaling::policy(app).is_some(),
         subnet: None,
         overlay: None,
         drain_ms: None,
@@ -345,15 +341,15 @@ fn devices(app: &App, task: &Task) -> Vec<TaskDevice> {
         held: allocated.clone(),
         path: request.path,
     };
-    app.devices().into_iter().zip(&task.devices).map(to_task_device).collect()
+    app.policy().devices().into_iter().zip(&task.devices).map(to_task_device).collect()
 }
 
 /// Returns how a disconnected agent treats a task of `app`. An invalid label, which validation
 /// rejects, is ignored.
 fn disconnect_policy(app: &App, task: &Task) -> DisconnectPolicy {
-    let stop_after_ms = crate::disconnected::on_partition(app).unwrap_or_default();
+    let stop_after_ms = app.policy().stop_on_partition_ms();
     let extension_ms = task.fenced_after_ms.map(|ms| ms.saturating_sub(FAILOVER_AFTER_MIN_MS));
-    let fenced = app.id.is_job() && app.labels.contains_key(crate::model::LABEL_ON_PARTITION);
+    let fenced = app.id.is_job() && app.policy().has(crate::model::LABEL_ON_PARTITION);
     // The cluster waits that long before it replaces a fenced run.
     let extension_ms =
         extension_ms.or(stop_after_ms.filter(|_| fenced && !app.is_singleton() && app.is_fenced()));
@@ -376,7 +372,7 @@ fn exit_policy(app: &App, instance: &Instance) -> ExitPolicy {
             times: run.retries.saturating_add(1).saturating_sub(instance.incarnation),
         },
         None if !instance.owner.is_app() => ExitPolicy::Retry { times: 0 },
-        None if runs_to_completion(app) => ExitPolicy::Retry { times: u32::MAX },
+        None if app.policy().runs_to_completion() => ExitPolicy::Retry { times: u32::MAX },
         None => ExitPolicy::Always,
     }
 }

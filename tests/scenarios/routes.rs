@@ -55,6 +55,40 @@ pub fn curl_output(node: &Node, arguments: &[&str]) -> String {
 }
 
 #[e2e]
+fn a_new_hostname_applies_without_a_restart() {
+    require_programs(&["python3"]);
+    let node = Node::start();
+    let mut task_ids = Vec::new();
+    for (host, status) in [("old.lan", 201), ("new.lan", 200)] {
+        let labels =
+            json!({"HAPROXY_0_VHOST": host, "BRAMBLE_READY_AFTER": "0s", "BRAMBLE_KV": "yes"});
+        let url = "http://127.0.0.1:8080/v2/apps/shop";
+        let response =
+            curl_output(&node, &["-XPUT", "--json", &app("/shop", 1, &labels).to_string(), url]);
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
+        // Only a new value gets a warning.
+        assert_eq!(
+            response.contains("299 - \"/shop: BRAMBLE_KV has no effect"),
+            status == 201,
+            "{response}"
+        );
+        eventually("the route and the end of the deployment", || {
+            let response =
+                curl_output(&node, &["-H", &format!("Host: {host}"), "http://127.0.0.1/"]);
+            let deployments = node.api("GET", "/v2/deployments", None).expect(200).json();
+            (response.starts_with("HTTP/1.1 200") && deployments == json!([])).then_some(())
+        });
+        task_ids
+            .push(node.api("GET", "/v2/tasks", None).expect(200).json()["tasks"][0]["id"].clone());
+    }
+    assert!(task_ids[0].is_string() && task_ids[0] == task_ids[1], "{task_ids:?}");
+    assert!(
+        !curl_output(&node, &["-H", "Host: old.lan", "http://127.0.0.1/"])
+            .starts_with("HTTP/1.1 200")
+    );
+}
+
+#[e2e]
 fn requests_are_routed_to_their_app() {
     require_programs(&["python3", "openssl"]);
     let node = Node::start();

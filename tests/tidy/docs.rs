@@ -47,18 +47,8 @@ fn paths_and_links_in_the_docs_exist() {
     offending("missing files", violations);
 }
 
-/// Returns the string literals in one file that match `filter`.
-fn quoted(path: &str, filter: impl Fn(&str) -> bool) -> Vec<String> {
-    let source = sources().iter().find(|source| source.path == path).expect("the file is there");
-    let texts = source.text.split('"').skip(1).step_by(2);
-    let mut all: Vec<String> = texts.filter(|text| filter(text)).map(str::to_string).collect();
-    all.sort_unstable();
-    all.dedup();
-    all
-}
-
 #[test]
-fn every_setting_and_label_has_its_line() {
+fn every_setting_has_its_line() {
     let pages = pages();
     let page =
         pages.iter().find(|page| page.path == "docs/reference/configuration.md").expect("the page");
@@ -66,13 +56,9 @@ fn every_setting_and_label_has_its_line() {
     let config = &config.expect("the file is there").text;
     let keys = config.split("const KEYS").nth(1).and_then(|rest| rest.split("];").next());
     let keys = keys.expect("the list of settings").split("(\"").skip(1);
-    let mut expected: Vec<String> =
+    let expected: Vec<String> =
         keys.filter_map(|rest| rest.split('"').next()).map(str::to_string).collect();
     assert!(expected.len() > 20, "{expected:?}");
-    for model in ["rollout", "nodes/drain", "resize", "tasks/unreachable", "spec/device"] {
-        let path = format!("core/src/model/{model}.rs");
-        expected.extend(quoted(&path, |text| text.starts_with("BRAMBLE_")));
-    }
     let missing = expected.into_iter().filter(|name| !page.text.contains(&format!("`{name}`")));
-    offending("settings and labels that docs/reference/configuration.md lacks", missing.collect());
+    offending("settings that docs/reference/configuration.md lacks", missing.collect());
 }

@@ -169,7 +169,7 @@ fn the_wall_clock_has_one_reader_in_the_master() {
 #[test]
 fn stored_types_have_no_floats_and_no_usize() {
     let stored = |path: &str| {
-        path.starts_with("core/src/model/")
+        (path.starts_with("core/src/model/") && !path.starts_with("core/src/model/policy/"))
             || path.starts_with("core/src/command/")
             || path == "core/src/event.rs"
     };

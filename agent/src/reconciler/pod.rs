@@ -133,7 +133,9 @@ impl<C: Container> Pod<C> {
         let exited: Vec<bool> = self.exits.borrow().exits.iter().map(Option::is_some).collect();
         for ((member, task), exited) in self.members.iter().zip(&spec.pod).zip(exited) {
             if let (Some(container), false) = (&member.container, exited) {
-                let resized = container.resize(&task.spec).await;
+                let resized = container
+                    .resize(&TaskSpec { drain_ms: spec.drain_ms, ..task.spec.clone() })
+                    .await;
                 resized.map_err(|failure| failure.of_container(&member.name))?;
             }
         }

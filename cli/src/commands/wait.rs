@@ -5,7 +5,7 @@ use crate::client::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::output::{escape_line, print, print_json};
 use anyhow::{Result, bail};
-use bramble_core::labels::LABEL_RESTART;
+use bramble_core::model::LABEL_RESTART;
 use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, RolloutView};
 use bramble_protocol::timestamp;
 use clap::Args;

@@ -3,7 +3,6 @@
 use super::IdSource;
 use crate::changes::Scope;
 use crate::command::Command;
-use crate::labels::is_global;
 use crate::level;
 use crate::model::{Agent, App, AppId, DeploymentId, State};
 use crate::scaling::was_autoscaled;
@@ -24,7 +23,7 @@ pub fn global_instances(state: &State, app: &App) -> u32 {
 pub fn scale_global(state: &State, scope: &Scope<AppId>, ids: &mut dyn IdSource) -> Vec<Command> {
     let apps = scope.keys(state.apps.keys()).into_iter().filter_map(|id| state.apps.get(id));
     let apps = apps.filter(|_| state.level >= level::VOLUMES);
-    let global = apps.filter(|record| record.app.instances > 0 && is_global(&record.app));
+    let global = apps.filter(|record| record.app.instances > 0 && record.app.policy().is_global());
     let unlocked = global
         .filter(|it| was_autoscaled(it) || state.deployments_touching(&it.app.id).next().is_none());
     let commands = unlocked.filter_map(|record| {

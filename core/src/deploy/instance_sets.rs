@@ -2,8 +2,7 @@
 
 use super::Moves;
 use super::select::has_valid_placement;
-use crate::labels::{ReadyWhen, ready_when};
-use crate::model::{App, AppId, Goal, Instance, InstanceId, State, Time};
+use crate::model::{App, AppId, Goal, Instance, InstanceId, ReadyWhen, State, Time};
 
 #[derive(Clone)]
 pub(super) struct InstanceSets<'a> {
@@ -61,7 +60,7 @@ impl<'a> InstanceSets<'a> {
             let serves = instance_app.zip(instance.task.as_ref()).is_some_and(|(app, task)| {
                 app.is_ready(task)
                     && !state.is_unreachable(task)
-                    && ready_when(state, app) != ReadyWhen::Completed
+                    && state.ready_when(app) != ReadyWhen::Completed
             });
             if serves || instance.completed {
                 sets.serving.push(&instance.id);

@@ -12,9 +12,7 @@ use super::migration::allows_surge;
 use super::reconcile::held_by;
 use super::select::age_order;
 use crate::command::Command;
-use crate::model::{
-    AgentId, App, Goal, Instance, LABEL_REBALANCE, PPM, Resources, State, Task, TaskId, Time,
-};
+use crate::model::{AgentId, App, Goal, Instance, PPM, Resources, State, Task, TaskId, Time};
 use crate::scheduler::CapacityPlan;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -229,7 +227,7 @@ impl<'a> ClusterView<'a> {
 /// Returns the app if its tasks may be rebalanced and it has no change in progress.
 fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<SettledApp<'a>> {
     let app = sets.app?;
-    let opted_out = app.labels.get(LABEL_REBALANCE).is_some_and(|value| value == "never");
+    let opted_out = app.policy().never_rebalances();
     // The state does not record whether another node grants the permissions that the app needs.
     let is_pinned = opted_out
         || app.is_single_instance()

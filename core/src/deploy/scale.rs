@@ -4,15 +4,14 @@ use super::Moves;
 use super::instance_sets::InstanceSets;
 use super::select::choose_to_stop;
 use super::upgrade::Bounds;
-use crate::labels::{ReadyWhen, ready_when};
-use crate::model::{App, State};
+use crate::model::{App, ReadyWhen, State};
 
 /// Returns the next moves of a Scale action. Scaling up waits until all instances are ready.
 /// Scaling down does not wait, because it must also work for an app whose tasks keep failing.
 pub(super) fn moves(state: &State, app: &App, sets: &InstanceSets<'_>, scaling_up: bool) -> Moves {
     let Moves { add, stop, .. } = to_count(state, app, sets);
     let settled = sets.desired_count() == app.instances && sets.stopping == 0;
-    let ready = match ready_when(state, app) {
+    let ready = match state.ready_when(app) {
         ReadyWhen::Started => sets.started_count(),
         ReadyWhen::Healthy | ReadyWhen::Completed => sets.ready_count(),
     };

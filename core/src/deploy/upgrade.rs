@@ -1,6 +1,6 @@
 //! The bounds of a rolling update (Marathon's contract, section 8).
 
-use crate::model::{App, LABEL_SINGLE_INSTANCE, PPM};
+use crate::model::{App, PPM};
 
 /// The minimum and maximum instance counts during a rolling update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ impl Bounds {
     /// Equal bounds would block the update. In that case an ordinary app may temporarily have one
     /// extra instance, and an app with volumes or devices may have one fewer.
     pub fn of(app: &App) -> Bounds {
-        let is_singleton = app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true");
+        let is_singleton = app.is_singleton();
         let is_pinned = app.is_resident() || app.wants_devices() || app.stops_before_start();
         let (min_ppm, over_ppm) = match is_singleton {
             true => (0, 0),

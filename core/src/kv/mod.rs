@@ -12,8 +12,6 @@ use crate::model::{App, GroupId, KeySpace, KvStore, SpaceId, Time};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// `true`: the app's tasks get an etcd v2 endpoint on their loopback interface.
-pub const LABEL_KV: &str = "BRAMBLE_KV";
 /// The loopback ports of the endpoint: etcd's original port, and its registered one.
 pub const PORTS: [u16; 2] = [4001, 2379];
 
@@ -28,13 +26,9 @@ pub const SPACES_MAX: usize = 256;
 /// Every master holds all spaces and their history in memory.
 pub const STORE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-pub fn wants_endpoint(app: &App) -> bool {
-    app.labels.get(LABEL_KV).is_some_and(|value| value == "true")
-}
-
 /// Returns the key space that is served in the network namespace of an app's task.
 pub fn task_space(app: &App, is_on_networks: bool) -> Option<SpaceId> {
-    if !wants_endpoint(app) || app.is_host_network() {
+    if !app.policy().has_kv_endpoint() || app.is_host_network() {
         return None;
     }
     if let Some(first) = app.attachments().into_iter().next().filter(|_| is_on_networks) {

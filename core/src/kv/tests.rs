@@ -1,6 +1,6 @@
 use super::*;
 use crate::command::{KeyCondition, KvCommand};
-use crate::model::{AppId, KeyAction, Network};
+use crate::model::{AppId, KeyAction, LABEL_KV, Network};
 use proptest::prelude::*;
 
 fn write(key: &str, operation: KeyOperation) -> KvCommand {

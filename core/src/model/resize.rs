@@ -1,17 +1,12 @@
-//! In-place resizing: changes to only cpus, memory or disk, which can be applied to a running task.
+//! In-place changes: changes to only cpus, memory, disk or some labels, which a running task can get.
 //!
 //! This module decides which changes qualify, and which tasks can be resized on their agent. It
 //! never modifies the state: the deployer checks before it proposes a resize, and the state machine
 //! checks again.
 
-use super::{App, Instance, Resources, State, Task, Time};
+use super::{App, Instance, Label, Resources, State, Task, Time, VIP_PREFIX};
+use crate::level;
 use serde::{Deserialize, Serialize};
-
-/// Label that disables in-place resizing, for apps that read their limits only at startup (such as
-/// a JVM sizing its heap).
-pub const LABEL_RESIZE: &str = "BRAMBLE_RESIZE";
-/// The only value of [`LABEL_RESIZE`] that has an effect.
-pub const RESIZE_BY_RESTART: &str = "restart";
 
 /// A resize of a running task that the agent has not confirmed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,21 +59,43 @@ impl Unresizable {
 }
 
 impl App {
-    /// Returns whether a resize is enough to turn tasks of `previous` into tasks of this app.
-    /// Always false for a pod, whose containers each have their own size. Labels for which
-    /// `is_ignored_label` is true do not affect tasks.
-    pub fn only_resizes(&self, previous: &App, is_ignored_label: impl Fn(&str) -> bool) -> bool {
-        let without_size = |app: &App| {
-            let mut config = app.config();
-            config.labels.retain(|label, _| !is_ignored_label(label));
-            App {
-                resources: Resources { gpus: app.resources.gpus, ..Resources::default() },
-                resource_limits: None,
-                ..config
-            }
+    /// Returns whether the tasks of `previous` can become tasks of this app without a restart.
+    pub fn keeps_tasks_of(&self, previous: &App, level: u32) -> bool {
+        // The containers of a pod each have their own size.
+        let is_resizable = self.pod.is_none()
+            && [self, previous].iter().all(|app| !app.policy().resizes_by_restart());
+        let may_keep =
+            is_resizable || (level >= level::ROUTING_LABELS && self.has_size_of(previous));
+        may_keep && self.task_config(level) == previous.task_config(level)
+    }
+
+    pub fn has_size_of(&self, other: &App) -> bool {
+        self.resources == other.resources && self.resource_limits == other.resource_limits
+    }
+
+    /// Returns the configuration without the parts that can change in place.
+    fn task_config(&self, level: u32) -> App {
+        let mut app = App {
+            resources: Resources { gpus: self.resources.gpus, ..Resources::default() },
+            resource_limits: None,
+            ..self.config()
         };
-        let by_restart = self.labels.get(LABEL_RESIZE).is_some_and(|v| v == RESIZE_BY_RESTART);
-        !by_restart && self.pod.is_none() && without_size(self) == without_size(previous)
+        app.labels.retain(|name, _| !Label::changes_in_place(name, level));
+        if level >= level::ROUTING_LABELS {
+            let mappings =
+                app.container.iter_mut().flat_map(|container| &mut container.port_mappings);
+            let containers = app.pod.iter_mut().flat_map(|pod| &mut pod.containers);
+            let endpoints = containers.flat_map(|container| &mut container.endpoints);
+            let ports = (app.port_definitions.iter_mut().map(|port| &mut port.labels))
+                .chain(mappings.flatten().map(|port| &mut port.labels))
+                .chain(endpoints.map(|port| &mut port.labels));
+            for labels in ports {
+                labels.retain(|name, _| {
+                    !name.starts_with(VIP_PREFIX) && !Label::changes_in_place(name, level)
+                });
+            }
+        }
+        app
     }
 
     /// Returns the earliest version whose tasks differ from new tasks only in size.

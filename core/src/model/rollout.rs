@@ -1,19 +1,8 @@
-//! Rollouts: the progress of a new version, and its rollback target. `labels::rollout` parses the
-//! labels that request one.
+//! Rollouts: the progress of a new version, and its rollback target.
 
 use super::{AppId, DeploymentId, LaunchDelay, Time};
 use serde::{Deserialize, Serialize};
 use std::fmt;
-
-/// Label that rolls a change back automatically if not all instances are healthy after this time.
-pub const LABEL_ROLLBACK_AFTER: &str = "BRAMBLE_ROLLBACK_AFTER";
-/// Label that enables canary deployments.
-pub const LABEL_CANARY: &str = "BRAMBLE_CANARY";
-/// Label that enables blue/green deployments.
-pub const LABEL_BLUE_GREEN: &str = "BRAMBLE_BLUEGREEN";
-
-/// Label that sets how long a new instance without checks must run before it counts as healthy.
-pub const LABEL_READY_AFTER: &str = "BRAMBLE_READY_AFTER";
 
 /// How a new version is rolled out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -149,7 +149,7 @@ pub fn place_batch(
                     instance_id: demand.instance_id.clone(),
                     agent_id: chosen.offer.agent_id.clone(),
                     ports: chosen.take_ports(demand.app),
-                    devices: chosen.devices.take(&demand.app.devices()),
+                    devices: chosen.devices.take(&demand.app.policy().devices()),
                 });
             }
             Err(per_agent) => placement.refused.push(Unplaced {
@@ -277,7 +277,7 @@ fn rejection_reasons(
         reasons
             .extend(forbidden.map(|it| Reason::Forbidden { permission: *it, host: host.clone() }));
     }
-    if crate::kv::wants_endpoint(app) {
+    if app.policy().has_kv_endpoint() {
         let host = candidate.offer.hostname.clone();
         match candidate.offer.kv {
             KvSupport::None => reasons.push(Reason::KvUnsupported { host }),
@@ -336,7 +336,7 @@ fn rejection_reasons(
     if let Err(reason) = candidate.ports().check(&app.port_requests()) {
         reasons.push(reason);
     }
-    if let Err(missing) = candidate.devices.check(&app.devices()) {
+    if let Err(missing) = candidate.devices.check(&app.policy().devices()) {
         reasons.extend(missing);
     }
     reasons

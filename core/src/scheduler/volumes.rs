@@ -1,11 +1,10 @@
 //! Decides on which agents a task can use its volumes.
 
 use super::AgentFit;
-use crate::labels::replication_label;
 use crate::level;
 use crate::model::{
-    Agent, AgentId, App, Ineligibility, Reservation, Resources, State, VolumeConflict, VolumeId,
-    VolumeRecord, loop_file_bytes,
+    Agent, AgentId, App, Ineligibility, LABEL_REPLICATION, Reservation, Resources, State,
+    VolumeConflict, VolumeId, VolumeRecord, loop_file_bytes,
 };
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -93,7 +92,7 @@ impl<'a> VolumeNeeds<'a> {
             new_bytes: unbound.iter().map(|it| it.reserved_bytes()).fold(0, u64::saturating_add),
             sharers: Vec::new(),
         };
-        if reservation.is_none() && app.is_resident() && replication_label(app) != Ok(None) {
+        if reservation.is_none() && app.is_resident() && app.policy().has(LABEL_REPLICATION) {
             let sizes = app.local_volumes().map(|(_, bytes)| loop_file_bytes(bytes));
             needs.new_bytes = sizes.fold(needs.new_bytes, u64::saturating_add);
             (needs.needs_support, needs.needs_btrfs) = (true, true);

@@ -1,7 +1,6 @@
 //! HTTP routes, configured by marathon-lb labels.
 
-use crate::labels::{LABEL_CERTIFICATE, LABEL_HTTP_TIMEOUT, duration_ms};
-use crate::model::AppId;
+use crate::model::{AppId, AppPolicy};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -70,38 +69,28 @@ pub struct HttpUser {
 }
 
 impl HttpRoute {
-    /// Returns the route of the port with this index, if it has one.
-    pub fn of(labels: &BTreeMap<String, String>, index: usize) -> Option<HttpRoute> {
-        let get = |name| label(labels, index, name);
-        let is_enabled = |name| get(name).is_some_and(is_true);
-        let text = |name| get(name).map(str::to_string);
-        let hosts = get("VHOST")?.split(',').map(|host| ascii_host(host.trim()));
-        let hosts: Vec<String> = hosts.filter(|host| !host.is_empty()).collect();
-        if hosts.is_empty() || is_disabled(labels, index) {
-            return None;
-        }
-        let mut tokens = get("PATH").unwrap_or_default().split_whitespace().peekable();
-        let any_case = tokens.next_if_eq(&"-i").is_some();
-        let paths: Vec<String> = tokens.map(str::to_string).collect();
-        let weight = get("BACKEND_WEIGHT").and_then(|weight| weight.parse().ok()).unwrap_or(0);
+    /// Returns the route of a port, if it has one.
+    pub fn of(port: AppPolicy<'_>) -> Option<HttpRoute> {
+        let hosts = Some(port.hosts()).filter(|hosts| !hosts.is_empty() && !port.is_disabled())?;
+        let mut paths = port.paths().into_iter().peekable();
+        let any_case = paths.next_if(|word| word == "-i").is_some();
+        let paths: Vec<String> = paths.collect();
         Some(HttpRoute {
             hosts,
             // A route with a path takes precedence over a route for the whole host.
-            weight: if weight == 0 && !paths.is_empty() { 1 } else { weight },
+            weight: if port.weight() == 0 && !paths.is_empty() { 1 } else { port.weight() },
             paths,
             any_case,
-            to_https: is_enabled("REDIRECT_TO_HTTPS"),
-            sticky: is_enabled("STICKY"),
-            hsts: is_enabled("USE_HSTS"),
-            user: get("AUTH").map(user),
-            strip: text("HTTP_BACKEND_PROXYPASS_PATH"),
-            location: text("HTTP_BACKEND_REVPROXY_PATH"),
-            start: text("HTTP_BACKEND_REDIR"),
-            certificate: labels.get(LABEL_CERTIFICATE).map(|name| name.trim().to_string()),
-            clients: allowed_networks(labels, index),
-            timeout_ms: labels
-                .get(LABEL_HTTP_TIMEOUT)
-                .and_then(|time| duration_ms(time.trim()).ok()),
+            to_https: port.redirects_to_https(),
+            sticky: port.is_sticky(),
+            hsts: port.hsts(),
+            user: port.credentials().map(user),
+            strip: port.stripped_prefix().map(Into::into),
+            location: port.location_rewrite().map(Into::into),
+            start: port.root_redirect().map(Into::into),
+            certificate: port.certificate().map(Into::into),
+            clients: port.allowed_clients(),
+            timeout_ms: port.http_timeout_ms(),
         })
     }
 
@@ -118,36 +107,6 @@ impl HttpRoute {
             false => self.paths.iter().filter(has_prefix).map(String::len).max(),
         }
     }
-}
-
-fn label<'a>(labels: &'a BTreeMap<String, String>, index: usize, name: &str) -> Option<&'a str> {
-    Some(labels.get(&format!("HAPROXY_{index}_{name}"))?.trim()).filter(|value| !value.is_empty())
-}
-
-/// Whether the load balancer must not publish the port with this index.
-pub(super) fn is_disabled(labels: &BTreeMap<String, String>, index: usize) -> bool {
-    label(labels, index, "ENABLED").is_some_and(|value| !is_true(value))
-}
-
-/// The allow-list of the port with this index, as written.
-pub(super) fn allowed_networks(labels: &BTreeMap<String, String>, index: usize) -> Vec<String> {
-    let list = label(labels, index, "BACKEND_NETWORK_ALLOWED_ACL").unwrap_or_default();
-    list.split_whitespace().map(str::to_string).collect()
-}
-
-/// Normalizes a host name to the form that clients send: lowercase, with non-ASCII labels in
-/// Punycode.
-fn ascii_host(host: &str) -> String {
-    let encode = |label: &str| match idna::punycode::encode_str(label) {
-        Some(encoded) if !label.is_ascii() => format!("xn--{encoded}"),
-        _ => label.to_string(),
-    };
-    host.to_lowercase().split('.').map(encode).collect::<Vec<_>>().join(".")
-}
-
-/// Parses a boolean as marathon-lb does.
-fn is_true(value: &str) -> bool {
-    ["true", "t", "yes", "y"].iter().any(|yes| value.eq_ignore_ascii_case(yes))
 }
 
 /// Parses `realm:name:hash`. A malformed value denies everybody, because the label shows that the
@@ -246,7 +205,7 @@ mod tests {
     fn route(labels: &[(&str, &str)]) -> Option<HttpRoute> {
         let labels =
             labels.iter().map(|(name, value)| (format!("HAPROXY_0_{name}"), (*value).into()));
-        HttpRoute::of(&labels.collect(), 0)
+        HttpRoute::of(AppPolicy::of(&labels.collect()).for_port(0, &BTreeMap::new()))
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! The members of networks: the tasks that have an address in the cluster range, and their names.
 
 use super::{Readiness, Vip, label_of, readiness};
-use crate::labels::LABEL_AUTOSCALE_IDLE;
 use crate::model::{App, AppId, Attachment, Goal, State, TaskState, Time};
 use ::core::net::{IpAddr, Ipv4Addr};
 use serde::{Deserialize, Serialize};
@@ -64,7 +63,7 @@ impl MemberGroup {
         Some(MemberGroup {
             attachments,
             dns_servers: dns.iter().filter_map(|server| server.parse().ok()).collect(),
-            vip: app.labels.contains_key(LABEL_AUTOSCALE_IDLE).then(|| vip.address()),
+            vip: app.policy().idle_ms().is_some().then(|| vip.address()),
             tasks: Vec::new(),
         })
     }

@@ -13,6 +13,7 @@ mod traffic_split;
 
 pub use crate::cidr::Cidr;
 pub use crate::fingerprint::fingerprint;
+pub use crate::model::Balance;
 pub use builder::TableBuilder;
 pub use cluster_network::{ClusterNetwork, OverlayNode, cluster_network};
 pub use dns::{DnsAnswer, DnsClient, DnsQuery, NAME_SERVER, NetworkTask};
@@ -21,8 +22,8 @@ pub use exposure::{closed_host_ports, published_service_ports};
 pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
 pub use members::{Member, MemberGroup, Members};
 pub(crate) use ports::has_route_for;
-pub use ports::{Balance, PortExposure, PortOptions, VIP_RANGE, Vip};
-pub(crate) use ports::{can_be_woken, options, restricted_host_ports};
+pub use ports::{PortExposure, PortOptions, VIP_RANGE, Vip};
+pub(crate) use ports::{can_be_woken, restricted_host_ports};
 pub use topology::{ServedPort, Topology};
 
 use crate::model::{
@@ -234,7 +235,10 @@ fn backend_ports(state: &State, instance: &Instance, task: &Task) -> (Vec<u16>, 
     else {
         return (task.ports.clone(), Vec::new());
     };
-    let (is_current, on_overlay) = (record.app.version == app.version, instance.address.is_some());
+    // Only labels and sizes differ between versions that share their tasks.
+    let is_current = record.app.tasks_since() == app.tasks_since();
+    let (app, on_overlay) =
+        (if is_current { &record.app } else { app }, instance.address.is_some());
     if is_current && !on_overlay {
         return (task.ports.clone(), Vec::new());
     }

@@ -1,25 +1,18 @@
 //! Service ports, and the labels that configure them.
 
-use super::{HttpRoute, ServicePort, fingerprint, http};
-use crate::labels::{
-    BadLabel, LABEL_AUTOSCALE_IDLE, LABEL_AUTOSCALE_METRIC, LABEL_BALANCE, LABEL_PROXY_PROTOCOL,
-    LABEL_SERVICE,
+use super::{HttpRoute, ServicePort, fingerprint};
+use crate::model::{
+    App, AppId, AppPolicy, Balance, Ipv4Cidr, Labels, Protocol, ServiceAccess, State, Time,
+    VIP_PREFIX,
 };
-use crate::model::{App, AppId, Ipv4Cidr, Protocol, State, Time};
 use ::core::net::Ipv4Addr;
-use ::core::str::FromStr;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The prefix of DC/OS port labels such as `VIP_0`.
-const VIP_PREFIX: &str = "VIP_";
-
 /// Addresses of named VIPs. No network uses this reserved range, and its 27 bits make a collision
 /// of two names unlikely enough to need no allocation.
 pub const VIP_RANGE: Ipv4Cidr = Ipv4Cidr::new(Ipv4Addr::new(240, 0, 0, 0), 5);
-
-type Labels = BTreeMap<String, String>;
 
 /// How every node serves a service port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,29 +49,6 @@ pub enum PortExposure {
     /// The nodes and their containers.
     Cluster,
     Nobody,
-}
-
-impl FromStr for PortExposure {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<PortExposure, ()> {
-        match text {
-            "network" => Ok(PortExposure::Network),
-            "cluster" => Ok(PortExposure::Cluster),
-            "off" => Ok(PortExposure::Nobody),
-            _ => Err(()),
-        }
-    }
-}
-
-/// The load-balancing algorithm.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Balance {
-    #[default]
-    Random,
-    LeastConnections,
-    /// Source affinity: a client always gets the same task.
-    Client,
 }
 
 /// A virtual address from a DC/OS label such as `VIP_0`: `/name:port` or `address:port`.
@@ -141,19 +111,32 @@ impl ServicePort {
         }
     }
 
-    /// Applies the app's labels and the port's own labels to the port with this index.
-    fn with_labels(self, index: usize, app: &Labels, port_labels: &Labels) -> ServicePort {
-        let vips = port_labels.iter().filter(|(label, _)| label.starts_with(VIP_PREFIX));
-        let (mut options, route) = (options(app, port_labels).0, HttpRoute::of(app, index));
-        // A plain TCP port would bypass the route's password, so it must be exposed explicitly.
-        let explicit = port_labels.contains_key(LABEL_SERVICE) || app.contains_key(LABEL_SERVICE);
+    /// Applies the policy of the port, and the VIPs in its own labels.
+    fn with_policy(self, policy: AppPolicy<'_>, labels: &Labels) -> ServicePort {
+        let vips = labels.iter().filter(|(label, _)| label.starts_with(VIP_PREFIX));
+        let route = HttpRoute::of(policy);
         let has_auth = route.as_ref().is_some_and(|route| route.user.is_some());
-        options.route_only |= (has_auth && !explicit) || http::is_disabled(app, index);
+        let (open_to, route_only) = match policy.service() {
+            // A plain TCP port would bypass the route's password, so it must be exposed explicitly.
+            None => (PortExposure::Network, has_auth),
+            Some(ServiceAccess::Network) => (PortExposure::Network, false),
+            Some(ServiceAccess::Route) => (PortExposure::Network, true),
+            Some(ServiceAccess::Cluster) => (PortExposure::Cluster, false),
+            Some(ServiceAccess::Off) => (PortExposure::Nobody, false),
+        };
+        let options = PortOptions {
+            open_to,
+            route_only: route_only || policy.is_disabled(),
+            balance: policy.balance(),
+            proxy_protocol: policy.proxy_protocol(),
+            wakes: policy.idle_ms().is_some(),
+            ..PortOptions::default()
+        };
         ServicePort {
             vips: vips.filter_map(|(_, value)| Vip::parse(value)).collect(),
             options,
             http: route.map(Arc::new),
-            clients: http::allowed_networks(app, index),
+            clients: policy.allowed_clients(),
             ..self
         }
     }
@@ -182,39 +165,6 @@ impl ServicePort {
     pub fn is_published(&self) -> bool {
         self.options.open_to != PortExposure::Nobody && (self.number != 0 || self.http.is_some())
     }
-}
-
-/// Parses the port options from labels. Port labels override app labels, and invalid values are
-/// ignored.
-pub(crate) fn options(app: &Labels, port: &Labels) -> (PortOptions, Vec<BadLabel>) {
-    let wakes = app.contains_key(LABEL_AUTOSCALE_IDLE);
-    let (mut options, mut errors) = (PortOptions { wakes, ..PortOptions::default() }, Vec::new());
-    let mut parse_label =
-        |label: &'static str, expected: &str, apply: &mut dyn FnMut(&str) -> bool| {
-            let value = port.get(label).or_else(|| app.get(label));
-            let value = value.map(|value| value.trim().to_ascii_lowercase());
-            if value.is_some_and(|value| !apply(&value)) {
-                errors.push(BadLabel { label, message: format!("must be {expected}") });
-            }
-        };
-    parse_label(LABEL_SERVICE, "network, route, cluster or off", &mut |value| {
-        options.route_only = value == "route";
-        options.route_only || value.parse().map(|open_to| options.open_to = open_to).is_ok()
-    });
-    parse_label(LABEL_BALANCE, "random, leastconn or source", &mut |value| {
-        options.balance = match value {
-            "random" => Balance::Random,
-            "leastconn" => Balance::LeastConnections,
-            "source" => Balance::Client,
-            _ => return false,
-        };
-        true
-    });
-    parse_label(LABEL_PROXY_PROTOCOL, "true or false", &mut |value| {
-        options.proxy_protocol = value == "true";
-        ["true", "false"].contains(&value)
-    });
-    (options, errors)
 }
 
 /// A port of a definition, in any of its forms.
@@ -270,11 +220,12 @@ fn declared_ports(app: &App) -> Vec<DeclaredPort<'_>> {
 pub(super) fn indexed_ports(app: &App, networks: &[String]) -> Vec<(usize, ServicePort)> {
     let (mut on_host, mut on_overlay) = (Vec::new(), Vec::new());
     let all = declared_ports(app);
-    let is_scraped = !networks.is_empty() && app.labels.contains_key(LABEL_AUTOSCALE_METRIC);
+    let is_scraped = !networks.is_empty() && app.policy().custom_metric().is_some();
     let scraped = is_scraped.then(|| all.iter().position(|port| port.has_host_port).unwrap_or(0));
     for (index, declared) in all.into_iter().enumerate() {
+        let policy = app.policy().for_port(index, declared.labels);
         let mut port = ServicePort::new(declared.name, declared.protocol, declared.service_port)
-            .with_labels(index, &app.labels, declared.labels);
+            .with_policy(policy, declared.labels);
         port.networks = networks.to_vec();
         port.options.awaits_checks = port.options.wakes && app.is_checked();
         let is_tcp = declared.protocol != Protocol::Udp;
@@ -288,7 +239,7 @@ pub(super) fn indexed_ports(app: &App, networks: &[String]) -> Vec<(usize, Servi
             continue;
         }
         // Every mapping gets a service port, so having one does not show that the user wants it.
-        if [declared.labels, &app.labels].iter().all(|labels| !labels.contains_key(LABEL_SERVICE)) {
+        if policy.service().is_none() {
             port.number = 0;
         }
         if !networks.is_empty() && (port.is_used_by_nodes() || !port.vips.is_empty()) {
@@ -311,8 +262,10 @@ pub(crate) fn restricted_host_ports(app: &App) -> impl Iterator<Item = bool> {
 
 /// Returns whether one of an app's HTTP routes names this host.
 pub(crate) fn has_route_for(app: &App, host: &str) -> bool {
-    let mut routes = (0..declared_ports(app).len()).filter_map(|at| HttpRoute::of(&app.labels, at));
-    routes.any(|route| route.hosts.iter().any(|own| own == host))
+    let mut ports = declared_ports(app).into_iter().enumerate();
+    ports.any(|(at, port)| {
+        app.policy().for_port(at, port.labels).hosts().iter().any(|own| own == host)
+    })
 }
 
 /// Returns whether any traffic to the app passes through a gateway, which can wake it.

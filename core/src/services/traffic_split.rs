@@ -2,8 +2,7 @@
 //! it is promoted.
 
 use super::{Backend, Readiness};
-use crate::labels::rollout_options;
-use crate::model::{App, Rollout, RolloutKind};
+use crate::model::{App, CanarySize, Rollout, RolloutKind};
 
 const TOTAL_PERCENT: u32 = 100;
 
@@ -20,7 +19,7 @@ pub(super) fn weigh(app: &App, rollout: &Rollout, tasks: &mut [Versioned]) {
             }
         }
         RolloutKind::Canary { .. } => {
-            let Some(percent) = rollout_options(app).0.canary_percent() else { return };
+            let Some(CanarySize::Percent(percent)) = app.policy().canary() else { return };
             let ready = |want_new: bool| {
                 let ready = |(task, new): &&Versioned| {
                     *new == want_new && task.readiness == Readiness::Ready

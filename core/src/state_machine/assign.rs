@@ -157,7 +157,7 @@ fn devices_are_valid(app: &App, used: &Usage, devices: &[HeldDevice]) -> bool {
         let earlier = devices.iter().take(at);
         !used.devices.iter().chain(earlier).any(|allocated| allocated.excludes(device))
     };
-    app.devices().len() == devices.len() && devices.iter().enumerate().all(is_free)
+    app.policy().devices().len() == devices.len() && devices.iter().enumerate().all(is_free)
 }
 
 /// Checks that there is one port per request (the fixed port, or one from the agent's ranges) and

@@ -2,9 +2,9 @@
 
 use super::groups;
 use crate::command::{AppChange, GroupChange, Rejection};
-use crate::labels::{LABEL_PROJECT, LABEL_WORKING_DIR, is_autoscale_label, is_lifecycle_label};
 use crate::level;
 use crate::model::{App, AppId, Goal, GroupId, GroupRecord, Instance, State, Time};
+use crate::services::restricted_host_ports;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -158,14 +158,8 @@ impl Draft {
             if !app.has_config_of(old) {
                 let restores = restores || state.level >= level::HISTORY;
                 let restored = if restores { restored_config(state, app) } else { None };
-                let is_ignored_label = |label: &str| {
-                    (state.level >= level::JOBS && is_autoscale_label(label))
-                        || (state.level >= level::PROJECT_LABEL && label == LABEL_PROJECT)
-                        || (state.level >= level::WORKING_DIR_LABEL && label == LABEL_WORKING_DIR)
-                        || (state.level >= level::VOLUMES && is_lifecycle_label(label))
-                };
-                let resized = !restart && app.only_resizes(old, is_ignored_label);
-                let tasks = if resized { old.tasks_since() } else { version };
+                let keeps_tasks = !restart && keeps_tasks(state, old, app);
+                let tasks = if keeps_tasks { old.tasks_since() } else { version };
                 let (config, scaling, tasks) = match restored {
                     Some((config, tasks)) => (config, scaling, tasks),
                     None => (version, version, tasks),
@@ -186,6 +180,16 @@ impl Draft {
             }
         }
     }
+}
+
+fn keeps_tasks(state: &State, old: &App, new: &App) -> bool {
+    // A task on a network opens its host ports when it starts, and an open one would bypass a new
+    // restriction. Before that level, no label that restricts a port changes in place.
+    let changes_host_ports = || {
+        !state.attachments_of(old).is_empty()
+            && restricted_host_ports(old).ne(restricted_host_ports(new))
+    };
+    new.keeps_tasks_of(old, state.level) && !changes_host_ports()
 }
 
 fn stamp(app: &mut App, [version, scaling, config, tasks]: [Time; 4]) {

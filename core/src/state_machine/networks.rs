@@ -3,7 +3,6 @@
 use super::instances;
 use crate::command::{AppChange, Command, Rejection};
 use crate::event::Event;
-use crate::labels::LABEL_PROJECT;
 use crate::level;
 use crate::model::{
     AgentId, App, Attachment, ClusterSettings, InstanceId, Ipv4Cidr, NETWORKS_MAX, NetworkOrigin,
@@ -104,7 +103,7 @@ pub(super) fn create_missing(state: &mut State, app: &App) {
         if is_full(state) {
             remove_unused(state, |origin| *origin != NetworkOrigin::User);
         }
-        let project = app.labels.get(LABEL_PROJECT).cloned();
+        let project = app.policy().project().map(str::to_string);
         let origin = project.map_or(NetworkOrigin::FirstUse, NetworkOrigin::Project);
         let record = NetworkRecord { created_at: state.now, internal, origin, ..<_>::default() };
         state.overlay.networks.insert(network, record);

@@ -3,7 +3,6 @@
 use crate::command::Rejection;
 use crate::deploy::review;
 use crate::event::Event;
-use crate::labels::rollout_options;
 use crate::level;
 use crate::model::{
     ActionKind, App, AppId, AppRecord, Deployment, DeploymentId, Rollout, RolloutKind,
@@ -42,17 +41,22 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
         }
         None => (stable_version(state, old), old.instances),
     };
-    let (options, _) = rollout_options(new);
+    // A change of only labels gives no instance anything to try.
+    let changes_only_labels = state.level >= level::ROUTING_LABELS
+        && untrusted.is_none()
+        && new.tasks_since() == old.tasks_since()
+        && new.has_size_of(old);
     // With no stable instances to keep running, a staged rollout is unnecessary.
-    let kind =
-        if stable_instances == 0 { RolloutKind::Rolling } else { options.kind(new.instances) };
-    let needs_rollout = kind != RolloutKind::Rolling || options.rollback_after_ms.is_some();
+    let is_staged = stable_instances > 0 && !changes_only_labels;
+    let kind = if is_staged { new.rollout_kind() } else { RolloutKind::Rolling };
+    let rollback_after_ms = new.policy().rollback_after_ms();
+    let needs_rollout = kind != RolloutKind::Rolling || rollback_after_ms.is_some();
     needs_rollout.then(|| Rollout {
         kind,
         phase: RolloutPhase::Pending,
         stable,
         stable_instances,
-        rollback_after_ms: options.rollback_after_ms,
+        rollback_after_ms,
         deadline: None,
         stable_delay: <_>::default(),
     })

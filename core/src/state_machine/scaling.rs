@@ -3,10 +3,9 @@
 use super::{apps, audit};
 use crate::command::{AppChange, Rejection};
 use crate::event::Event;
-use crate::labels::policy;
 use crate::level;
 use crate::model::{App, AppId, AppRecord, AuditEntry, AuditRecord, DeploymentId, State, Time};
-use crate::scaling::was_autoscaled;
+use crate::scaling::{policy, was_autoscaled};
 use std::sync::Arc;
 
 /// Raises the instance count of a changed app if autoscaling has made the submitted count stale:
@@ -17,7 +16,7 @@ pub(super) fn raise_stale_instance_count(state: &State, app: &mut Arc<App>) {
     let Some(record) = state.apps.get(&app.id).filter(config_changed) else { return };
     let is_rollback =
         record.at_version(app.version).is_some_and(|stored| stored.has_config_of(app));
-    let needed = match policy(app).0 {
+    let needed = match policy(app) {
         // Start an instance so that a broken version fails now instead of at the next request.
         policy if record.scaled_to_zero && app.instances == 0 => {
             policy.map_or(1, |autoscale| autoscale.min.max(1))

@@ -2,7 +2,6 @@
 
 use super::{backoff, framework_tasks, instances, resize, runs};
 use crate::event::Event;
-use crate::labels::runs_to_completion;
 use crate::level;
 use crate::model::{
     AgentId, App, AppId, BackoffStrategy, ExitReason, Goal, HealthCheck, HealthResult, Instance,
@@ -169,7 +168,7 @@ fn handle_exit(
 }
 
 fn completes(state: &State, app: &App) -> bool {
-    state.level >= level::VOLUMES && runs_to_completion(app)
+    state.level >= level::VOLUMES && app.policy().runs_to_completion()
 }
 
 /// Delays the next launch. With `is_stable_version`, only launches of a rollout's stable version

@@ -3,12 +3,11 @@
 use super::{instances, retention, volume_owners};
 use crate::command::{NewVolume, VolumeChange, VolumeRejection};
 use crate::event::Event;
-use crate::labels::{LABEL_PROJECT, replication_label};
 use crate::level;
 use crate::model::{
-    AgentId, App, FAILOVER_VOTERS_MIN, GroupId, InstanceId, NodeRole, OperationKind, Replica,
-    ReplicaState, Replication, Reservation, State, Task, VOLUMES_MAX, VolumeFormat, VolumeId,
-    VolumeOperation, VolumeRecord,
+    AgentId, App, FAILOVER_VOTERS_MIN, GroupId, InstanceId, LABEL_PROJECT, NodeRole, OperationKind,
+    Replica, ReplicaState, Replication, Reservation, State, Task, VOLUMES_MAX, VolumeFormat,
+    VolumeId, VolumeOperation, VolumeRecord,
 };
 use crate::volumes::check_storage;
 use std::sync::Arc;
@@ -191,7 +190,7 @@ pub(super) fn follow(state: &mut State, definitions: &[Arc<App>]) {
     }
     for app in definitions.iter().filter(|app| app.has_local_data()) {
         create_missing(state, app);
-        let Ok(Some(replication)) = replication_label(app) else { continue };
+        let Some(replication) = app.policy().replication() else { continue };
         let is_own = |volume: &VolumeRecord| volume.instance_of.as_ref() == Some(&app.id);
         let own = state.volumes.iter().filter(|(_, volume)| is_own(volume)).map(|(id, _)| (id, 0));
         let named = app.named_mounts().filter_map(|mount| {
@@ -253,7 +252,7 @@ pub(super) fn attach(
     let has_volumes = |app: &&App| state.level >= level::VOLUMES && app.has_local_data();
     let Some(app) = app.filter(has_volumes).cloned() else { return };
     create_missing(state, &app);
-    let replication = replication_label(&app).unwrap_or_default();
+    let replication = app.policy().replication();
     for id in reservation.map(|it| state.record_reservation(&app.id, it)).unwrap_or_default() {
         let Some(plain) = state.volumes.get(&id).filter(|_| replication.is_some()) else {
             continue;

@@ -101,7 +101,7 @@ fn container(
         volumes: volumes(pod, container),
         local_volumes: local_volumes(container, reserved),
         kill_grace_ms: container.kill_grace_ms.unwrap_or(KILL_GRACE_DEFAULT_MS),
-        probe_early: crate::labels::policy(app).0.is_some(),
+        probe_early: crate::scaling::policy(app).is_some(),
         health_checks: container.health_check.iter().filter_map(|c| probes.health(c)).collect(),
         tty: container.tty.unwrap_or(false),
         fetch: container.artifacts.clone(),

@@ -8,15 +8,12 @@ mod checks;
 mod command;
 mod constraints;
 mod container;
-mod device;
 mod exec_size;
 mod id;
+mod labels;
 mod network;
-mod partition;
 mod pod;
 mod ports;
-mod rollout;
-mod service;
 mod strategy;
 mod volume;
 
@@ -47,8 +44,7 @@ pub fn validate(app: &App) -> Vec<Violation> {
     }
     if let Some(pod) = &app.pod {
         pod::check(app, pod, &mut violations);
-        device::check(app, &mut violations);
-        service::check(app, &mut violations);
+        labels::check(app, &mut violations);
         return violations.0;
     }
     command::check(app, &mut violations);
@@ -58,10 +54,7 @@ pub fn validate(app: &App) -> Vec<Violation> {
     checks::check(app, &mut violations);
     constraints::check(app, &mut violations);
     strategy::check(app, &mut violations);
-    rollout::check(app, &mut violations);
-    service::check(app, &mut violations);
-    partition::check(app, &mut violations);
-    device::check(app, &mut violations);
+    labels::check(app, &mut violations);
     violations.0
 }
 
@@ -79,7 +72,7 @@ pub fn validate_new(old: Option<&App>, new: &App) -> Vec<Violation> {
     let mut violations = Violations::default();
     container::new_options(old, new, &mut violations);
     exec_size::check(old, new, &mut violations);
-    service::new_routes(old, new, &mut violations);
+    labels::check_new(old, new, &mut violations);
     network::new_networks(old, new, &mut violations);
     volume::new_replication(old, new, &mut violations);
     violations.0

@@ -2,8 +2,8 @@
 //! pod's fields (Marathon's contract, section 9).
 
 use super::{
-    Violation, Violations, all_unique, command, constraints, container, is_name, network,
-    partition, rollout, strategy, volume,
+    Violation, Violations, all_unique, command, constraints, container, is_name, network, strategy,
+    volume,
 };
 use crate::model::{
     App, Endpoint, Limit, Pod, PodCommand, PodContainer, PodImage, PodProbe, PodVolume, Protocol,
@@ -41,8 +41,6 @@ pub(super) fn check(app: &App, pod: &Pod, violations: &mut Violations) {
     strategy::check(app, &mut common);
     network::check(app, &mut common);
     command::roles(app, &mut common);
-    rollout::check(app, &mut common);
-    partition::check(app, &mut common);
     violations.0.extend(common.0.into_iter().map(|mut violation| {
         let mapping =
             POD_FIELD_PATHS.iter().find(|(app_path, _)| violation.path.starts_with(app_path));

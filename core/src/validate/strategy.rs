@@ -33,7 +33,7 @@ fn upgrade(app: &App, violations: &mut Violations) {
     if app.is_resident() {
         violations.require(upgrade.max_over_ppm == 0, OVER, "must be 0 for resident tasks");
     }
-    if app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true") {
+    if app.is_singleton() {
         violations.require(
             app.instances <= 1,
             "/instances",

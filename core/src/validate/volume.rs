@@ -1,8 +1,9 @@
 //! Validates persistent and external volumes. Unsupported settings are rejected instead of ignored.
 
 use super::{Violations, constraints};
-use crate::labels::{LABEL_REPLICATION, replication_label};
-use crate::model::{App, OPTION_PASSWORD_SECRET, Operator, Volume, VolumeMode, driver_option};
+use crate::model::{
+    App, LABEL_REPLICATION, OPTION_PASSWORD_SECRET, Operator, Volume, VolumeMode, driver_option,
+};
 
 /// A volume's id is the name of its directory, and file systems allow this many bytes.
 const VOLUME_ID_BYTES_MAX: usize = 255;
@@ -121,16 +122,13 @@ pub(super) fn external(app: &App, volume: &Volume, path: &str, violations: &mut 
     );
 }
 
-/// Validates the replication label, unless the app already had it.
+/// Checks that there are volumes to replicate, unless the app already had the label.
 pub(super) fn new_replication(old: Option<&App>, new: &App, violations: &mut Violations) {
     let label = new.labels.get(LABEL_REPLICATION);
     if label.is_none() || old.and_then(|old| old.labels.get(LABEL_REPLICATION)) == label {
         return;
     }
     let path = format!("/labels/{LABEL_REPLICATION}");
-    if let Err(message) = replication_label(new) {
-        violations.add(&path, message);
-    }
     violations.require(new.has_local_data(), &path, "requires a persistent or named volume");
     violations.require(
         new.named_mounts().all(|mount| mount.size_bytes > 0),

@@ -194,7 +194,7 @@ proptest! {
             (offer.agent_id.clone(), free)
         }).collect();
         for demand in &demands {
-            let requests: Vec<String> = demand.app.devices().into_iter().map(|r| r.id).collect();
+            let requests: Vec<String> = demand.app.policy().devices().into_iter().map(|r| r.id).collect();
             let decision = placement.decisions.iter().find(|p| p.instance_id == demand.instance_id);
             let Some(decision) = decision else {
                 for (agent, free) in &free {

@@ -12,6 +12,7 @@ mod harness;
 mod history;
 mod instances;
 mod jobs;
+mod labels;
 mod networks;
 mod overlap;
 mod pods;

@@ -2,8 +2,8 @@
 
 use crate::harness::{TestCluster, agent, app, node, resident};
 use bramble_core::command::{AppChange, Command, Rejection};
-use bramble_core::labels::LABEL_PROJECT;
 use bramble_core::level;
+use bramble_core::model::LABEL_PROJECT;
 use bramble_core::model::*;
 use bramble_core::scheduler::Reason;
 use bramble_core::services::{self, ServiceTable, Topology};
@@ -22,11 +22,11 @@ fn peer(number: usize) -> Agent {
     Agent { tunnel, ..agent(&format!("n{number}"), 64_000, 65_536) }
 }
 
-fn cluster_of(agents: usize) -> TestCluster {
+pub fn cluster_of(agents: usize) -> TestCluster {
     TestCluster::with((0..agents).map(peer).collect())
 }
 
-fn on(network: &str, app: App) -> App {
+pub fn on(network: &str, app: App) -> App {
     let networks = vec![Network::Container { name: Some(network.into()), labels: BTreeMap::new() }];
     App { networks, port_definitions: vec![], ..app }
 }
@@ -40,7 +40,7 @@ fn pinned(app: App, number: usize) -> App {
 }
 
 /// Adds a port mapping with the label `BRAMBLE_SERVICE`, if given.
-fn with_port(mut app: App, host_port: Option<u16>, service: Option<&str>) -> App {
+pub fn with_port(mut app: App, host_port: Option<u16>, service: Option<&str>) -> App {
     let container = app.container.get_or_insert(Container {
         kind: ContainerKind::Mesos,
         docker: None,
@@ -61,7 +61,7 @@ fn with_port(mut app: App, host_port: Option<u16>, service: Option<&str>) -> App
     app
 }
 
-fn deploy(cluster: &mut TestCluster, app: App) {
+pub fn deploy(cluster: &mut TestCluster, app: App) {
     let exists = cluster.state.apps.contains_key(&app.id);
     let _ = if exists { cluster.update(app) } else { cluster.create(app) };
     cluster.finish();

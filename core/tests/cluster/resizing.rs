@@ -149,7 +149,7 @@ fn only_the_task_that_no_longer_fits_moves() {
 #[test]
 fn other_changes_restarts_and_the_resize_label_replace_tasks() {
     let label = |mut app: App| {
-        app.labels.insert(LABEL_RESIZE.into(), RESIZE_BY_RESTART.into());
+        app.labels.insert(LABEL_RESIZE.into(), "restart".into());
         app
     };
     let command = |mut app: App| {

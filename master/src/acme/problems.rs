@@ -2,8 +2,7 @@
 
 use super::certificate::{covers, time};
 use crate::dispatcher::{Origin, ServedCertificate};
-use bramble_core::labels::LABEL_CERTIFICATE;
-use bramble_core::model::Time;
+use bramble_core::model::{LABEL_CERTIFICATE, Time};
 use bramble_net::{certificate_pem, certified_key, validity};
 use bramble_protocol::ACME_ORDERS;
 use bramble_protocol::secret::Secret;

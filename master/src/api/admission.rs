@@ -4,11 +4,10 @@
 use super::error::ApiError;
 use bramble_core::command::Command;
 use bramble_core::docker::NetworkOption;
-use bramble_core::labels::LABEL_REPLICATION;
 use bramble_core::level;
 use bramble_core::model::{
-    AgentId, App, NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, Network, Operator, Resources,
-    State,
+    AgentId, App, LABEL_REPLICATION, NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, Network,
+    Operator, Resources, State,
 };
 use bramble_core::pattern::needs_ascii_classes;
 use bramble_protocol::rest::error::FieldError;
@@ -120,7 +119,7 @@ fn needs_networks(app: &App) -> bool {
 /// Returns whether a definition uses or changes volumes in a way that earlier versions reject.
 fn needs_volumes(state: &State, app: &App) -> bool {
     let old = state.apps.get(&app.id).map(|record| &*record.app);
-    let replicates = |app: &App| app.labels.contains_key(LABEL_REPLICATION);
+    let replicates = |app: &App| app.policy().has(LABEL_REPLICATION);
     let is_changed = |old: &App| {
         old.is_resident()
             && (old.resources != app.resources || old.local_volumes().ne(app.local_volumes()))

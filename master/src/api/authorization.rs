@@ -9,11 +9,10 @@ use super::error::ApiError;
 use super::login::{self, Login};
 use super::network_permissions::denied_network;
 use bramble_core::command::{AppChange, Command, GroupChange, KvCommand, UserChange, VolumeChange};
-use bramble_core::kv::{task_space, wants_endpoint};
-use bramble_core::labels::{LABEL_CERTIFICATE, LABEL_REPLICATION, may_run_frameworks};
+use bramble_core::kv::task_space;
 use bramble_core::model::{
-    App, AppId, DeploymentId, ExternalSource, GroupId, InstanceId, JobName, Permissions, Role,
-    SpaceId, State, TaskId, VolumeId, role_at,
+    App, AppId, DeploymentId, ExternalSource, GroupId, InstanceId, JobName, LABEL_REPLICATION,
+    Permissions, Role, SpaceId, State, TaskId, VolumeId, role_at,
 };
 use bramble_protocol::is_cluster_secret;
 
@@ -168,7 +167,7 @@ fn newly_shared_keys(state: &State, old: Option<&App>, new: &App) -> Vec<String>
         return vec![CLUSTER_SCOPE.into()];
     }
     let space = |app: &App| {
-        let of_host = wants_endpoint(app).then_some(SpaceId::Host);
+        let of_host = app.policy().has_kv_endpoint().then_some(SpaceId::Host);
         task_space(app, state.overlay.since.is_some()).or(of_host)
     };
     match space(new).filter(|new| old.and_then(space).as_ref() != Some(new)) {
@@ -395,7 +394,7 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
     let cluster = definition
         .into_iter()
         .chain(existing)
-        .any(may_run_frameworks)
+        .any(|app| app.policy().may_run_frameworks())
         .then(|| CLUSTER_SCOPE.into());
     [change.app_id().to_string()]
         .into_iter()
@@ -408,7 +407,7 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
 
 fn secrets(app: &App) -> Vec<String> {
     let tasks = app.task_secrets().into_iter().map(|secret| secret.source);
-    tasks.chain(app.labels.get(LABEL_CERTIFICATE).cloned()).collect()
+    tasks.chain(app.policy().certificate().map(str::to_string)).collect()
 }
 
 #[cfg(test)]

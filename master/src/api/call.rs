@@ -18,8 +18,8 @@ use bramble_core::model::State;
 use http::{HeaderMap, Method, Uri, header};
 use serde_json::Value;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -122,6 +122,8 @@ pub(crate) struct RequestContext {
     /// Cancelling this token closes the client's connection immediately.
     pub(crate) hangup: CancellationToken,
     pub(crate) access: Access,
+    /// The `Warning` headers of a successful response.
+    pub(super) warnings: Arc<OnceLock<Vec<http::HeaderValue>>>,
 }
 
 impl RequestContext {

@@ -5,7 +5,7 @@ use super::call::RequestContext;
 use super::error::ApiError;
 use super::limits::PROPOSE_TIMEOUT;
 use super::transport::reply::{self, DEPLOYMENT_HEADER, Reply};
-use super::{admission, authorization};
+use super::{admission, authorization, warnings};
 use crate::events::group_of;
 use crate::propose::Committed;
 use bramble_core::command::{AppChange, Command, Requester};
@@ -40,6 +40,7 @@ async fn commit_for(
 ) -> Result<Committed, ApiError> {
     authorization::permit(call, &command)?;
     call.api().store.read(|state| admission::check(state, &command))?;
+    call.warnings.get_or_init(|| call.api().store.read(|state| warnings::of(state, &command)));
     let requester = Requester {
         client_ip: call.client_ip(),
         uri: call.path.clone(),

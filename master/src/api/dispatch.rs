@@ -165,18 +165,22 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         uri: origin_form(parts.uri),
         hangup: hangup.0,
         access: Access::new(&shared.shutdown),
+        warnings: Arc::default(),
         method: parts.method,
         headers: parts.headers,
     };
     revocation::watch(&call);
     let own_removal = native::own_removal(&call, &target);
     let reply = relay::route_request(target, &call, Content { body, upgrade }).await;
-    let reply = match own_removal {
+    let mut reply = match own_removal {
         Some(node) if reply.is_err() && call.api().dismissal() == Some(CloseReason::Removed) => {
             reply::json(StatusCode::OK, &node)
         }
         _ => reply?,
     };
+    for warning in call.warnings.get().into_iter().flatten() {
+        reply.headers_mut().append(header::WARNING, warning.clone());
+    }
     Ok(call.access.attach(reply))
 }
 

@@ -30,6 +30,7 @@ mod relay;
 mod static_pages;
 mod transport;
 mod waiting;
+mod warnings;
 mod web_ui;
 
 pub use limits::RELAYED_WAITING_MAX;

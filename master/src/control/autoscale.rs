@@ -4,11 +4,10 @@
 use super::load::{load, measure};
 use super::{Control, metric};
 use bramble_core::command::Command;
-use bramble_core::labels::policy;
 use bramble_core::level;
 use bramble_core::model::{AppId, DeploymentId, State, Time};
 use bramble_core::scaling::{
-    Load, LoadHistory, Policy, ScaleDecision, has_manual_override, was_autoscaled,
+    Load, LoadHistory, Policy, ScaleDecision, has_manual_override, policy, was_autoscaled,
 };
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -83,7 +82,7 @@ fn policies(state: &State) -> BTreeMap<AppId, Policy> {
     if state.level < level::SCALING {
         return BTreeMap::new();
     }
-    let policy_of = |record: &bramble_core::model::AppRecord| policy(&record.app).0;
+    let policy_of = |record: &bramble_core::model::AppRecord| policy(&record.app);
     state.apps.iter().filter_map(|(id, record)| Some((id.clone(), policy_of(record)?))).collect()
 }
 

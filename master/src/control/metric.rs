@@ -1,8 +1,7 @@
 //! Scrapes a custom metric from an app's instances, in the Prometheus text format.
 
 use super::Control;
-use bramble_core::model::{AppId, TaskState};
-use bramble_core::scaling::Metric;
+use bramble_core::model::{AppId, CustomMetric, TaskState};
 use bramble_core::services::{address, private_first_port};
 use bramble_net::{Trust, http_client};
 use futures_util::future::join_all;
@@ -31,7 +30,11 @@ static CLIENT: LazyLock<Option<Client>> = LazyLock::new(|| {
 });
 
 /// Aggregates a metric over all running instances. The error names the first instance that failed.
-pub(super) async fn read(control: &Control, app: &AppId, metric: &Metric) -> Result<f64, String> {
+pub(super) async fn read(
+    control: &Control,
+    app: &AppId,
+    metric: &CustomMetric,
+) -> Result<f64, String> {
     let urls: Vec<Result<String, String>> = control.store.read(|state| {
         let tasks = state.instances_of(app).filter_map(|it| Some((it, it.task.as_ref()?)));
         let running = tasks.filter(|(_, task)| task.state == TaskState::Running);

@@ -45,7 +45,7 @@ pub(super) fn for_kind(update: &AppUpdate, base: Option<&App>, app: &mut App) {
 }
 
 fn default_upgrade(app: &App) -> UpgradeStrategy {
-    if app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true") {
+    if app.is_singleton() {
         UPGRADE_SINGLE
     } else if app.is_resident() || app.writes_shared_data() {
         UPGRADE_WITH_VOLUMES

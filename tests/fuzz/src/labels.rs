@@ -1,7 +1,8 @@
 //! Parses arbitrary text as labels, one `NAME=VALUE` per line. Nothing may panic, and a route must
 //! match its own paths.
 
-use bramble_core::labels::label_warning;
+use bramble_core::label_warning;
+use bramble_core::model::AppPolicy;
 use bramble_core::services::HttpRoute;
 use std::collections::BTreeMap;
 
@@ -15,7 +16,9 @@ pub fn labels(data: &[u8]) {
         let _ = label_warning(name, value);
     }
     for index in 0..2 {
-        let Some(route) = HttpRoute::of(&labels, index) else { continue };
+        let Some(route) = HttpRoute::of(AppPolicy::of(&labels).for_port(index, &labels)) else {
+            continue;
+        };
         assert!(!route.hosts.is_empty() && route.hosts.iter().all(|host| !host.is_empty()));
         for path in &route.paths {
             assert!(route.matches(path) >= Some(path.len()), "{path:?}");

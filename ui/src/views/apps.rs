@@ -7,7 +7,6 @@ use crate::context::{Context, View};
 use crate::texts::Language;
 use crate::{format, links};
 use bramble_core::condition::Health;
-use bramble_core::labels::LABEL_PROJECT;
 use bramble_core::model::{App, Role};
 use maud::{Markup, html};
 use std::collections::{BTreeMap, BTreeSet};
@@ -187,7 +186,7 @@ fn group_row(
     for health in members {
         *counts.entry(condition(t, health.condition).0).or_default() += 1;
     }
-    let is_project = members.iter().any(|it| it.record.app.labels.contains_key(LABEL_PROJECT));
+    let is_project = members.iter().any(|it| it.record.app.policy().project().is_some());
     let title = html! { div.row.spread {
         div.row {
             a.state.toggle href=(url) data-replace aria-expanded=(is_open) { (icon("chevron")) (path) }

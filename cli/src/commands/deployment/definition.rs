@@ -7,7 +7,7 @@ use super::project::ProjectArgs;
 use crate::client::Client;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
-use bramble_core::labels;
+use bramble_core::model::label_warning;
 use bramble_core::services::Vip;
 use bramble_protocol::json;
 use bramble_protocol::rest::parse::{Kind, unread_keys};
@@ -50,7 +50,7 @@ pub async fn read(client: &Client, file: Option<&str>, args: &ProjectArgs) -> Re
     for (id, app) in definition.apps() {
         let labels = app.get("labels").and_then(Value::as_object).into_iter().flatten();
         for (name, value) in labels {
-            if let Some(warning) = labels::label_warning(name, value.as_str().unwrap_or_default()) {
+            if let Some(warning) = label_warning(name, value.as_str().unwrap_or_default()) {
                 note!("warning: {source}: {id}: {warning}");
             }
         }

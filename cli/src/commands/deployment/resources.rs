@@ -8,7 +8,7 @@ use crate::output::note;
 use crate::table::size;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::{PlannedVolume, Resources, SecretUpload, Source};
-use bramble_core::labels::LABEL_PROJECT;
+use bramble_core::model::LABEL_PROJECT;
 use bramble_protocol::native::{PlanRequest, PlannedAction, VolumeSettings};
 use bramble_protocol::secret::SECRET_BYTES_MAX;
 use serde_json::{Value, json};

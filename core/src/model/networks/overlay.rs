@@ -1,7 +1,7 @@
 //! The replicated state of the overlay: networks, the cluster range, and each node's subnet.
 
 use crate::model::{
-    AgentId, App, AppId, Attachment, Ineligibility, Instance, Ipv4Cidr, LABEL_PROJECT, State, Time,
+    AgentId, App, AppId, Attachment, Ineligibility, Instance, Ipv4Cidr, State, Time,
 };
 use ::core::net::{IpAddr, Ipv4Addr};
 use serde::{Deserialize, Serialize};
@@ -92,8 +92,8 @@ pub struct OverlayAddress {
 impl NetworkRecord {
     /// Returns whether the app belongs to the Compose project that owns the network.
     pub fn is_defined_by(&self, app: &App) -> bool {
-        let project = app.labels.get(LABEL_PROJECT);
-        matches!(&self.origin, NetworkOrigin::Project(owner) if Some(owner) == project)
+        let project = app.policy().project();
+        matches!(&self.origin, NetworkOrigin::Project(owner) if Some(owner.as_str()) == project)
     }
 }
 

@@ -4,9 +4,6 @@ use crate::model::{AgentId, AppId, Goal, State, Task, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// App label; the value `never` excludes the app's tasks from rebalancing.
-pub const LABEL_REBALANCE: &str = "BRAMBLE_REBALANCE";
-
 /// Marks an agent as draining: it accepts no new tasks, and its tasks are migrated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {

@@ -7,11 +7,6 @@ use crate::model::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The Compose project that an app was deployed from, as Docker Compose labels its containers.
-pub const LABEL_PROJECT: &str = "com.docker.compose.project";
-/// Label that makes an app a singleton (Marathon).
-pub const LABEL_SINGLE_INSTANCE: &str = "MARATHON_SINGLE_INSTANCE_APP";
-
 /// An app's desired state (the v2 `AppDefinition` in Marathon's contract, section 3).
 ///
 /// Every field is stored, even those without an effect yet, so that responses contain everything
@@ -215,7 +210,7 @@ impl App {
 
     /// Whether the app is labelled `MARATHON_SINGLE_INSTANCE_APP`.
     pub fn is_singleton(&self) -> bool {
-        self.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true")
+        self.policy().is_singleton()
     }
 
     /// Whether tasks share the host's network.

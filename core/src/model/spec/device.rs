@@ -6,9 +6,6 @@
 use crate::model::App;
 use serde::{Deserialize, Serialize};
 
-/// Label of an app with the devices that each of its tasks needs:
-/// `usb:10c4:ea60=/dev/zigbee, i2c:1`.
-pub const LABEL_DEVICES: &str = "BRAMBLE_DEVICES";
 /// Maximum number of devices per task.
 pub const TASK_DEVICES_MAX: u32 = 16;
 /// Maximum number of devices that an agent offers.
@@ -65,18 +62,9 @@ pub struct TaskDevice {
 }
 
 impl App {
-    /// Returns the devices that each task needs. The list is empty if the label is invalid, which
-    /// validation rejects.
-    pub fn devices(&self) -> Vec<DeviceRequest> {
-        match self.labels.get(LABEL_DEVICES) {
-            Some(text) => device_requests(text).unwrap_or_default(),
-            None => Vec::new(),
-        }
-    }
-
     /// Returns whether the app's tasks need devices, which binds them to the nodes that have those.
     pub fn wants_devices(&self) -> bool {
-        self.labels.contains_key(LABEL_DEVICES) && !self.devices().is_empty()
+        !self.policy().devices().is_empty()
     }
 }
 

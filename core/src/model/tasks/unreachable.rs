@@ -6,13 +6,12 @@
 
 use super::lease::certainly_expired_at;
 use crate::level;
-use crate::model::{AgentId, Goal, Instance, InstanceId, State, Task, Time, UnreachableStrategy};
+use crate::model::{
+    AgentId, Goal, Instance, InstanceId, LABEL_ON_PARTITION, State, Task, Time, UnreachableStrategy,
+};
 
 /// Mesos' name for the state of a task on an unreachable agent.
 pub const TASK_UNREACHABLE: &str = "TASK_UNREACHABLE";
-
-/// Label that sets how a disconnected agent treats a task.
-pub const LABEL_ON_PARTITION: &str = "BRAMBLE_ON_PARTITION";
 
 /// The deadlines for an instance on an unreachable agent. `None` means never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +59,7 @@ impl State {
         // A fenced run blocks the job's next run, even after it was killed.
         let fenced = self.level >= level::FENCED_RUNS
             && !instance.owner.is_app()
-            && app.labels.contains_key(LABEL_ON_PARTITION);
+            && app.policy().has(LABEL_ON_PARTITION);
         if instance.goal != Goal::Running && !fenced {
             // The instance should stop, but its agent cannot be notified.
             return Some(Toleration {

@@ -315,6 +315,7 @@ fn whoami() -> Result<RouteMatch, ApiError> {
 fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> RequestContext {
     let uri = Uri::from_static(WHOAMI_PATH);
     RequestContext {
+        warnings: Arc::default(),
         shared: shared.clone(),
         api_override: None,
         peer,

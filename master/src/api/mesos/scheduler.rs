@@ -14,7 +14,6 @@ use crate::propose::ProposeError;
 use axum::body::Body;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bramble_core::labels::may_run_frameworks;
 use bramble_core::level;
 use bramble_core::model::{FrameworkId, Role, role_at};
 use bramble_protocol::mesos::call::{self, ExecutorCall, SchedulerRequest};
@@ -112,7 +111,9 @@ async fn identify(
     let Principal::Guest(task) = &call.principal else { return Ok(call.clone()) };
     let is_granted = call.api().store.read(|state| {
         let instance = task.as_ref().and_then(|task| state.task(task));
-        instance.and_then(|it| state.app_of(it.0)).is_some_and(may_run_frameworks)
+        instance
+            .and_then(|it| state.app_of(it.0))
+            .is_some_and(|app| app.policy().may_run_frameworks())
     });
     let mut call = call.clone();
     match credentials {

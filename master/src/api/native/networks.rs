@@ -9,7 +9,6 @@ use crate::propose::ProposeError;
 use axum::body::Body;
 use bramble_core::command::{Command, Rejection};
 use bramble_core::docker::NETWORK_MODES;
-use bramble_core::labels::LABEL_PROJECT;
 use bramble_core::level;
 use bramble_core::model::{
     App, AppId, NetworkOrigin, NetworkRecord, State, Time, check_network_name,
@@ -140,7 +139,7 @@ fn view(
     };
     for id in users.into_iter().flatten() {
         let app = state.apps.get(id).map(|record| &*record.app);
-        if app.is_some_and(|app| app.labels.get(LABEL_PROJECT) == project) {
+        if app.is_some_and(|app| app.policy().project() == project.map(String::as_str)) {
             view.project = project.cloned();
         }
         match id.job_name() {

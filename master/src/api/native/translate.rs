@@ -10,9 +10,8 @@ use bramble_compose::{
     Cluster, ExistingVolume, Input, Plan, Project, Sources, Storage, TranslateError, Translation,
     looks_like_run, plan,
 };
-use bramble_core::labels::LABEL_PROJECT;
 use bramble_core::level;
-use bramble_core::model::{App, GroupId, State};
+use bramble_core::model::{App, GroupId, LABEL_PROJECT, State};
 use bramble_protocol::native::{TranslatedDefinition, Tunnels};
 use bramble_protocol::rest::app::canonical;
 use http::StatusCode;

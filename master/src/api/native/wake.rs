@@ -5,8 +5,8 @@ use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
 use bramble_core::command::Command;
-use bramble_core::labels::policy;
 use bramble_core::model::{AppId, DeploymentId};
+use bramble_core::scaling::policy;
 use http::StatusCode;
 use uuid::Uuid;
 
@@ -15,7 +15,7 @@ use uuid::Uuid;
 pub(in crate::api) async fn wake(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let found = call.api().store.read(|state| {
         let record = state.apps.get(id)?;
-        let instances = policy(&record.app).0.map_or(1, |policy| policy.min.max(1));
+        let instances = policy(&record.app).map_or(1, |policy| policy.min.max(1));
         Some((record.app.instances, record.scaled_to_zero, record.app.version, instances))
     });
     let (current_instances, scaled_to_zero, version, instances) =

@@ -4,13 +4,11 @@ use super::forecast::{excluding, view, without_addresses};
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
-use bramble_core::labels::policy;
-use bramble_core::model::HostAlertKind;
 use bramble_core::model::{
-    AgentId, App, AppId, AppRecord, AuditEntry, AuditRecord, Offer, RollbackRecord, State, Task,
-    TaskExit, TaskState, Time, Toleration, Unresizable,
+    AgentId, App, AppId, AppRecord, AuditEntry, AuditRecord, HostAlertKind, Offer, RollbackRecord,
+    State, Task, TaskExit, TaskState, Time, Toleration, Unresizable,
 };
-use bramble_core::scaling::has_manual_override;
+use bramble_core::scaling::{has_manual_override, policy};
 use bramble_core::scheduler::{Reason, forecast_pending};
 use bramble_core::services::{self, PortExposure};
 use bramble_protocol::native::{
@@ -162,7 +160,7 @@ fn describe_scaling(record: &AppRecord, now: Time) -> Option<String> {
             Some(format!("{autoscaling}the next request starts it"))
         }
         (0, false, _) => Some(format!("stopped. Start it with: bramble scale {}=1", record.app.id)),
-        _ if has_manual_override(record, now) && policy(&record.app).0.is_some() => {
+        _ if has_manual_override(record, now) && policy(&record.app).is_some() => {
             Some("scaled manually; autoscaling is paused for 5 minutes".into())
         }
         (_, _, autoscaling) => autoscaling,

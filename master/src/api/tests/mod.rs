@@ -8,6 +8,7 @@ mod edges;
 mod events;
 mod forecast;
 mod groups;
+mod labels;
 mod limits;
 mod network_permissions;
 mod network_settings;

@@ -7,7 +7,7 @@ use crate::commands::data::images::progress_bar;
 use crate::output::{note, print, print_json};
 use crate::table::age;
 use anyhow::{Result, bail};
-use bramble_core::labels::LABEL_PROJECT;
+use bramble_core::model::LABEL_PROJECT;
 use bramble_protocol::native::{VolumeAction, VolumeView};
 use std::time::Duration;
 

@@ -6,6 +6,7 @@ mod uploads;
 
 use super::*;
 use crate::services::plan::{ResolvedBackend, Target};
+use bramble_core::model::AppPolicy;
 use bramble_core::services::{HttpRoute, RouteEntry};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -36,7 +37,8 @@ impl Fixture {
         }
         let (app, mut plan) = (AppId::new("/web"), Plan::default());
         let target = Arc::new(Target { app: Some(app.clone()), servers, ..<_>::default() });
-        let route = Arc::new(HttpRoute::of(&labels, 0).unwrap());
+        let route =
+            Arc::new(HttpRoute::of(AppPolicy::of(&labels).for_port(0, &[].into())).unwrap());
         plan.http_routes.add(&RouteEntry { route, app, target });
         let routing = Arc::new(RwLock::new(Arc::new(RoutingState { plan, ..<_>::default() })));
         let (unreachable, nodes) = watch::channel(UnreachableNodes::default());

@@ -11,9 +11,9 @@ use crate::propose::ProposeError;
 use axum::body::Body;
 use bramble_core::command::{Command, NewVolume, Rejection, VolumeChange};
 use bramble_core::docker::parse_size;
-use bramble_core::labels::ReplicationOptions;
 use bramble_core::model::{
-    AgentId, BYTES_PER_MIB, REPLICATED_BYTES_MIN, Replication, State, VolumeId, volume_name_error,
+    AgentId, BYTES_PER_MIB, REPLICATED_BYTES_MIN, Replication, ReplicationOptions, State, VolumeId,
+    volume_name_error,
 };
 use bramble_core::validate::id_violations;
 use bramble_core::volumes::find_data;

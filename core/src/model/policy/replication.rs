@@ -1,13 +1,10 @@
 //! Parses replication settings, which the API, Compose files and an app label spell the same way.
 
-use super::rollout::duration_ms;
+use super::duration_ms;
 use crate::model::{
-    App, COPIES_MAX, FAILOVER_AFTER_DEFAULT_MS, FAILOVER_AFTER_MIN_MS,
-    REPLICATION_INTERVAL_DEFAULT_MS, Replication,
+    COPIES_MAX, FAILOVER_AFTER_DEFAULT_MS, FAILOVER_AFTER_MIN_MS, REPLICATION_INTERVAL_DEFAULT_MS,
+    Replication,
 };
-
-/// Replicates an app's volumes, for example `copies=2,interval=1m,failover=auto`.
-pub const LABEL_REPLICATION: &str = "BRAMBLE_REPLICATION";
 
 const COPIES_DEFAULT: u32 = 2;
 
@@ -69,12 +66,8 @@ impl ReplicationOptions<'_> {
     }
 }
 
-/// Returns the settings in an app's label.
-///
-/// # Errors
-/// Describes the invalid setting.
-pub fn replication_label(app: &App) -> Result<Option<Replication>, String> {
-    let Some(label) = app.labels.get(LABEL_REPLICATION) else { return Ok(None) };
+/// Parses a label such as `copies=2,interval=1m,failover=auto`.
+pub(super) fn parse(label: &str) -> Result<Option<Replication>, String> {
     let mut options = ReplicationOptions::default();
     for setting in label.split(',') {
         match setting.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {

@@ -1,0 +1,301 @@
+//! Parsers for the values of labels. An error completes the sentence "the label ...".
+//!
+//! The state machine uses them, so what a parser accepts can change only with a feature level.
+
+use crate::cidr::Cidr;
+use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
+
+type Parsed<T> = Result<T, String>;
+
+const DURATION_MS: RangeInclusive<u64> = 1000..=7 * 24 * 3600 * 1000;
+/// The longest drain time. A deployment, a node drain and a deletion all wait for it.
+const DRAIN_TIMEOUT_MAX_MS: u64 = 3_600_000;
+const INSTANCES_MAX: u32 = 10_000;
+
+/// When a deployment goes on to an app's dependents, from the earliest to the latest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReadyWhen {
+    Started,
+    #[default]
+    Healthy,
+    Completed,
+}
+
+impl ReadyWhen {
+    pub fn as_str(self) -> &'static str {
+        ["started", "healthy", "completed"][self as usize]
+    }
+}
+
+/// Who can use a service port and its route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServiceAccess {
+    Network,
+    /// Clients outside the cluster can use only the route.
+    Route,
+    Cluster,
+    Off,
+}
+
+/// The load-balancing algorithm.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Balance {
+    #[default]
+    Random,
+    LeastConnections,
+    /// Source affinity: a client always gets the same task.
+    Client,
+}
+
+/// A custom metric that the instances export in Prometheus format.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CustomMetric {
+    /// The HTTP path on each instance's first port.
+    pub path: String,
+    pub name: String,
+    /// All instances report the same value, so it counts once.
+    pub shared: bool,
+    /// The target value per instance.
+    pub target: f64,
+}
+
+/// Looks up a word. `text` must match exactly.
+fn one_of<T: Copy>(text: &str, words: &[(&str, T)]) -> Parsed<T> {
+    words.iter().find(|(word, _)| *word == text).map(|(_, value)| *value).ok_or_else(|| {
+        let mut words: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
+        match (words.pop().unwrap_or_default(), words.join(", ")) {
+            (only, others) if others.is_empty() => format!("must be {only}"),
+            (last, others) => format!("must be {others} or {last}"),
+        }
+    })
+}
+
+fn normalized(text: &str) -> String {
+    text.trim().to_ascii_lowercase()
+}
+
+pub(super) fn exact_boolean(text: &str) -> Parsed<bool> {
+    one_of(text, &[("true", true), ("false", false)])
+}
+
+pub(super) fn boolean(text: &str) -> Parsed<bool> {
+    exact_boolean(&normalized(text))
+}
+
+pub(super) fn boolean_word(text: &str) -> Parsed<bool> {
+    match normalized(text).as_str() {
+        "yes" | "on" | "1" => Ok(true),
+        "no" | "off" | "0" | "" => Ok(false),
+        other => exact_boolean(other),
+    }
+}
+
+/// Parses a boolean as marathon-lb does.
+pub(super) fn route_boolean(text: &str) -> Parsed<bool> {
+    match normalized(text).as_str() {
+        "t" | "yes" | "y" => Ok(true),
+        "f" | "no" | "n" | "" => Ok(false),
+        other => exact_boolean(other),
+    }
+}
+
+/// In marathon-lb, every other value is false.
+pub(super) fn not_route_true(text: &str) -> Parsed<bool> {
+    Ok(route_boolean(text) != Ok(true))
+}
+
+pub(super) fn resize(text: &str) -> Parsed<bool> {
+    one_of(text, &[("restart", true)])
+}
+
+pub(super) fn rebalance(text: &str) -> Parsed<bool> {
+    one_of(text, &[("never", true)])
+}
+
+pub(super) fn restart(text: &str) -> Parsed<bool> {
+    one_of(text, &[("always", false), ("on-failure", true)])
+}
+
+pub(super) fn ready_when(text: &str) -> Parsed<ReadyWhen> {
+    use ReadyWhen::{Completed, Healthy, Started};
+    one_of(text, &[Started, Healthy, Completed].map(|when| (when.as_str(), when)))
+}
+
+pub(super) fn service(text: &str) -> Parsed<ServiceAccess> {
+    use ServiceAccess::{Cluster, Network, Off, Route};
+    let words = [("network", Network), ("route", Route), ("cluster", Cluster), ("off", Off)];
+    one_of(&normalized(text), &words)
+}
+
+pub(super) fn balance(text: &str) -> Parsed<Balance> {
+    use Balance::{Client, LeastConnections, Random};
+    let words = [("random", Random), ("leastconn", LeastConnections), ("source", Client)];
+    one_of(&normalized(text), &words)
+}
+
+pub(super) fn text(text: &str) -> Parsed<&str> {
+    Ok(text.trim())
+}
+
+pub(super) fn comma_list(text: &str) -> Parsed<Vec<&str>> {
+    Ok(text.split(',').map(str::trim).collect())
+}
+
+pub(super) fn words(text: &str) -> Parsed<Vec<String>> {
+    Ok(text.split_whitespace().map(str::to_string).collect())
+}
+
+pub(super) fn integer(text: &str) -> Parsed<i32> {
+    text.trim().parse().map_err(|_| "must be an integer".into())
+}
+
+/// Parses a duration such as `5m`.
+///
+/// # Errors
+/// Describes the valid format.
+pub fn duration_ms(text: &str) -> Result<u64, String> {
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let unit_ms = match unit {
+        "s" => Some(1000),
+        "m" => Some(60_000),
+        "h" => Some(3_600_000),
+        "d" => Some(86_400_000),
+        _ => None,
+    };
+    let number = number.parse::<u64>().ok();
+    let ms = number.zip(unit_ms).and_then(|(number, unit_ms)| number.checked_mul(unit_ms));
+    ms.filter(|ms| DURATION_MS.contains(ms)).ok_or_else(|| {
+        "must be a duration from 1s to 7d: an integer followed by s, m, h or d, for example \
+         60s or 5m"
+            .to_string()
+    })
+}
+
+pub(super) fn duration(text: &str) -> Parsed<u64> {
+    duration_ms(text.trim())
+}
+
+pub(super) fn duration_or_zero(text: &str) -> Parsed<u64> {
+    if text.trim() == "0s" { Ok(0) } else { duration(text) }
+}
+
+pub(super) fn check_drain_timeout(text: &str) -> Parsed<()> {
+    let message = "must be a duration from 1s to 1h: an integer followed by s, m or h, for example \
+        30s or 5m";
+    duration(text).ok().filter(|ms| *ms <= DRAIN_TIMEOUT_MAX_MS).map(drop).ok_or(message.into())
+}
+
+pub(super) fn on_partition(text: &str) -> Parsed<Option<u64>> {
+    let message =
+        "must be keep, or stop: followed by a duration from 1s to 7d, for example stop:60s";
+    match text.trim().strip_prefix("stop:").map(duration) {
+        Some(Ok(ms)) => Ok(Some(ms)),
+        None if text.trim() == "keep" => Ok(None),
+        _ => Err(message.into()),
+    }
+}
+
+pub(super) fn instances(text: &str) -> Parsed<u32> {
+    let count = text.trim().parse().ok().filter(|count| (1..=INSTANCES_MAX).contains(count));
+    count.ok_or_else(|| format!("must be a number from 1 to {INSTANCES_MAX}"))
+}
+
+/// Other autoscalers use a minimum of 0 for scale to zero.
+pub(super) fn instances_or_zero(text: &str) -> Parsed<u32> {
+    if text.trim() == "0" { Ok(0) } else { instances(text) }
+}
+
+fn decimal(text: &str, unit: &str) -> Option<f64> {
+    let digits = text.trim().strip_suffix(unit).unwrap_or(text).trim();
+    let is_decimal = digits.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    digits.parse().ok().filter(|number| is_decimal && (0.01..=1e9).contains(number))
+}
+
+pub(super) fn rate(text: &str) -> Parsed<f64> {
+    decimal(text, "").ok_or("must be requests per second per instance, such as 50".into())
+}
+
+pub(super) fn concurrency(text: &str) -> Parsed<f64> {
+    decimal(text, "").ok_or("must be a number of concurrent requests, such as 10".into())
+}
+
+pub(super) fn latency(text: &str) -> Parsed<f64> {
+    decimal(text, "ms").ok_or("must be milliseconds, like 200ms".into())
+}
+
+pub(super) fn percentage(text: &str) -> Parsed<f64> {
+    let percent = decimal(text, "%").filter(|percent| (1.0..=100.0).contains(percent));
+    percent.ok_or("must be a percentage from 1% to 100%, such as 70%".into())
+}
+
+/// Parses `queue_length=10` or `max(queue_length)=10`, optionally preceded by a path.
+pub(super) fn metric(text: &str) -> Parsed<CustomMetric> {
+    let parse = |text: &str| {
+        let (path, rest) = if text.starts_with('/') {
+            text.split_once(char::is_whitespace)?
+        } else {
+            ("/metrics", text)
+        };
+        let (name, number) = rest.split_once('=')?;
+        let shared = name.trim().strip_prefix("max(").and_then(|name| name.strip_suffix(')'));
+        let (shared, name) = (shared.is_some(), shared.unwrap_or(name).trim());
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
+        let is_valid_name = !name.is_empty() && name.chars().all(is_name_char);
+        let target = decimal(number, "").filter(|_| is_valid_name)?;
+        Some(CustomMetric { path: path.into(), name: name.into(), shared, target })
+    };
+    let message = "must be a name and a number, like queue_length=10 or /path queue_length=10";
+    parse(text.trim()).ok_or(message.into())
+}
+
+pub(super) fn hosts(text: &str) -> Parsed<Vec<String>> {
+    Ok(text.split(',').map(str::trim).filter(|host| !host.is_empty()).map(ascii_host).collect())
+}
+
+/// Normalizes a host name to the form that clients send: lowercase, with non-ASCII labels in
+/// Punycode.
+fn ascii_host(host: &str) -> String {
+    let encode = |label: &str| match idna::punycode::encode_str(label) {
+        Some(encoded) if !label.is_ascii() => format!("xn--{encoded}"),
+        _ => label.to_string(),
+    };
+    host.to_lowercase().split('.').map(encode).collect::<Vec<_>>().join(".")
+}
+
+pub(super) fn check_hosts(text: &str) -> Parsed<()> {
+    text.split(',').find_map(|host| host_error(host.trim())).map_or(Ok(()), Err)
+}
+
+fn host_error(host: &str) -> Option<String> {
+    if host.contains(|c: char| c.is_whitespace() || c.is_control() || "/?#@".contains(c)) {
+        return Some(format!(
+            "'{host}' is not a host name. Write names such as shop.example.com, separated by \
+             commas, without a scheme or path"
+        ));
+    }
+    let is_ipv6 = host.starts_with('[') && host.ends_with(']');
+    if host.contains(':') && !is_ipv6 {
+        return Some(format!(
+            "'{host}' must not have a port. Remove it: a route matches its host whatever port \
+             the Host header names"
+        ));
+    }
+    let domain = host.strip_prefix("*.").filter(|domain| !domain.is_empty()).unwrap_or(host);
+    domain.contains('*').then(|| {
+        format!(
+            "'{host}' is not a valid wildcard. A * must be the whole first label of a name, as \
+             in *.example.com"
+        )
+    })
+}
+
+pub(super) fn check_networks(text: &str) -> Parsed<()> {
+    text.split_whitespace().find(|entry| Cidr::parse(entry).is_none()).map_or(Ok(()), |entry| {
+        Err(format!(
+            "'{entry}' is not a network. Write addresses or CIDR ranges such as 192.168.1.0/24, \
+             separated by spaces"
+        ))
+    })
+}

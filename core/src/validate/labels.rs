@@ -1,0 +1,85 @@
+//! Validates labels: each value by its declaration, and then the rules that span several fields.
+
+use super::Violations;
+use crate::model::{
+    App, LABEL_AUTOSCALE_IDLE, LABEL_BLUE_GREEN, LABEL_DEVICES, Label, LabelTopic, OnInvalid,
+};
+use crate::services::can_be_woken;
+
+pub(super) fn check(app: &App, violations: &mut Violations) {
+    let definitions = app.port_definitions.iter().enumerate();
+    let definitions =
+        definitions.map(|(at, port)| (format!("/portDefinitions({at})"), &port.labels));
+    let mappings = app.port_mappings().iter().enumerate();
+    let mappings =
+        mappings.map(|(at, port)| (format!("/container/portMappings({at})"), &port.labels));
+    for (path, labels) in
+        [(String::new(), &app.labels)].into_iter().chain(definitions).chain(mappings)
+    {
+        for (name, value) in labels {
+            if let Some(label @ Label { on_invalid: OnInvalid::Reject, .. }) = Label::named(name)
+                && (path.is_empty() || label.topic == LabelTopic::ServicePort)
+                && let Some(message) = label.error(value)
+            {
+                violations.add(format!("{path}/labels/{name}"), message);
+            }
+        }
+    }
+    let policy = app.policy();
+    let mut reject =
+        |label: &str, message: &str| violations.add(format!("/labels/{label}"), message);
+    for conflict in crate::scaling::conflicts(app) {
+        reject(conflict.label, &conflict.message);
+    }
+    if let Some(conflict) = policy.blue_green().then(|| app.blue_green_conflict()).flatten() {
+        reject(LABEL_BLUE_GREEN, &conflict);
+    }
+    if policy.idle_ms().is_some() && !can_be_woken(app) {
+        let message = "requires an enabled TCP service port or a route, so that a request can wake \
+             the app";
+        reject(LABEL_AUTOSCALE_IDLE, message);
+    }
+    if app.is_pod() && app.wants_devices() {
+        reject(LABEL_DEVICES, "devices are not supported in pods; use an app");
+    }
+}
+
+/// Applies the rules for new or changed values.
+pub(super) fn check_new(old: Option<&App>, new: &App, violations: &mut Violations) {
+    for (name, value) in &new.labels {
+        let error = match Label::named(name) {
+            _ if old.is_some_and(|old| old.labels.get(name) == Some(value)) => None,
+            Some(Label { on_invalid: OnInvalid::RejectNew(check), .. }) => {
+                check(value.trim()).err()
+            }
+            _ => port_error(new, name, value.trim()),
+        };
+        if let Some(message) = error {
+            violations.add(format!("/labels/{name}"), message);
+        }
+    }
+}
+
+/// `HAPROXY_n_PORT` makes marathon-lb listen on another port than the service port, which the
+/// gateway does not do. An app with a group label may be meant for a real marathon-lb, whose
+/// deployment tools depend on the label.
+fn port_error(app: &App, label: &str, value: &str) -> Option<String> {
+    let index: usize = label.strip_prefix("HAPROXY_")?.strip_suffix("_PORT")?.parse().ok()?;
+    let groups = ["HAPROXY_GROUP", "HAPROXY_DEPLOYMENT_GROUP", &format!("HAPROXY_{index}_GROUP")];
+    if value.is_empty() || groups.iter().any(|label| app.labels.contains_key(*label)) {
+        return None;
+    }
+    let (field, service_port) = if app.is_host_network() {
+        let port = app.port_definitions.get(index).map(|definition| definition.port);
+        (format!("portDefinitions[{index}].port"), port)
+    } else {
+        let port = app.port_mappings().get(index).map(|mapping| mapping.service_port);
+        (format!("container.portMappings[{index}].servicePort"), port)
+    };
+    service_port.is_none_or(|port| value.parse() != Ok(port)).then(|| {
+        format!(
+            "has no effect, because bramble listens on the service port. Set {field} to {value} \
+             instead, or add HAPROXY_GROUP if your own marathon-lb reads this label"
+        )
+    })
+}
