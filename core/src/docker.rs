@@ -13,7 +13,7 @@ use thiserror::Error;
 use value::{bytes, device, flag, host, is_signal, pair, signed, ulimit, volume};
 
 /// Options that match bramble's default behavior or have no effect that an app could observe.
-const IGNORED: [&str; 27] = [
+const IGNORED: [&str; 26] = [
     "attach",
     "c",
     "cidfile",
@@ -32,7 +32,6 @@ const IGNORED: [&str; 27] = [
     "memory-reservation",
     "memory-swappiness",
     "name",
-    "no-healthcheck",
     "oom-kill-disable",
     "pull",
     "quiet",
@@ -133,6 +132,8 @@ pub struct Parameters {
     pub init: bool,
     /// Processes gain no privileges from setuid bits or file capabilities.
     pub no_new_privileges: bool,
+    /// Ignore the image's health check.
+    pub no_healthcheck: bool,
     /// Disable the seccomp filter.
     pub unconfined: bool,
     /// The values of the `network` option.
@@ -197,6 +198,11 @@ impl Parameters {
             parsed.apply_option(key, value.trim())?;
         }
         Ok(parsed)
+    }
+
+    /// Like [`Parameters::parse`], for options that have been validated. Invalid ones are ignored.
+    pub fn of(options: &[(String, String)]) -> Self {
+        Self::parse(options).unwrap_or_default()
     }
 
     fn apply_option(&mut self, key: &str, value: &str) -> Result<(), ParameterError> {
@@ -308,6 +314,7 @@ impl Parameters {
                 let hint = "use net.*, fs.mqueue.*, kernel.shm*, kernel.msg* or kernel.sem";
                 self.sysctls.push(setting.ok_or_else(|| invalid(hint))?);
             }
+            "no-healthcheck" => self.no_healthcheck = true,
             "stop-signal" => self.stop_signal = Some(value.to_string()),
             "oom-score-adj" => {
                 let score = value.parse::<i32>().ok().filter(|s| (0..=1000).contains(s));

@@ -68,9 +68,7 @@ impl ContainerDriver {
             }
             return;
         }
-        let parameters = container.spec.image.iter().flat_map(|image| &image.parameters);
-        let mut names = parameters.map(|(name, _)| name.trim_start_matches('-'));
-        if names.any(|name| name == "dns") {
+        if !container.spec.docker_parameters().dns.is_empty() {
             return;
         }
         let Some(bridge) = self.network.subnet().await else { return };

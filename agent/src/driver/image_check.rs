@@ -3,7 +3,7 @@
 //! As in Docker, the result is informational: an app keeps running even if a newer image has a
 //! failing check. The check is stored with the executor's files, so it survives an agent restart.
 
-use bramble_core::model::{HealthCheck, HealthCheckKind, TaskImage, TaskSpec};
+use bramble_core::model::{HealthCheck, HealthCheckKind, TaskSpec};
 use bramble_oci::HealthcheckConfig;
 use std::path::{Path, PathBuf};
 
@@ -14,11 +14,8 @@ const INTERVAL_MS: u64 = 30_000;
 
 /// Returns the image's health check, if it applies to the task.
 pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<HealthCheck> {
-    let disables_check = |image: &TaskImage| {
-        image.parameters.iter().any(|(key, _)| key.trim_start_matches('-') == "no-healthcheck")
-    };
     let has_own_check = !spec.health_checks.is_empty() || spec.check.is_some();
-    if has_own_check || spec.image.as_ref().is_some_and(disables_check) {
+    if has_own_check || spec.docker_parameters().no_healthcheck {
         return None;
     }
     let command = match image.test.as_slice() {

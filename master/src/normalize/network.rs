@@ -150,7 +150,7 @@ fn requested_networks(
 /// Returns the first network that a Docker parameter names.
 fn parameter_network(update: &AppUpdate) -> Option<String> {
     let docker = update.container.given()?.docker.as_ref()?;
-    let parsed = Parameters::parse(&docker.parameters).ok()?;
+    let parsed = Parameters::of(&docker.parameters);
     parsed.networks.into_iter().find(NetworkOption::is_named).map(|option| option.name)
 }
 

@@ -30,7 +30,7 @@ impl App {
     /// Returns the parsed Docker parameters. Invalid ones, which validation rejects, are ignored.
     pub fn docker_parameters(&self) -> Parameters {
         let docker = self.container.as_ref().and_then(|container| container.docker.as_ref());
-        docker.and_then(|docker| Parameters::parse(&docker.parameters).ok()).unwrap_or_default()
+        Parameters::of(docker.map_or(&[], |docker| &docker.parameters))
     }
 
     /// Returns whether the definition names any network.

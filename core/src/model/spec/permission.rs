@@ -1,6 +1,6 @@
 //! Host access that a node's operator must explicitly allow.
 
-use crate::docker::{DEFAULT_CAPABILITIES, Parameters};
+use crate::docker::DEFAULT_CAPABILITIES;
 use crate::model::{App, Fetch, PodVolume, Volume, VolumeSource};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -60,9 +60,7 @@ impl App {
                 _ => false,
             });
             let docker = container.docker.as_ref();
-            // Invalid parameters are rejected elsewhere.
-            let parameters = docker.and_then(|docker| Parameters::parse(&docker.parameters).ok());
-            let parameters = parameters.unwrap_or_default();
+            let parameters = self.docker_parameters();
             uses_host_files |= !parameters.volumes.is_empty() || !parameters.devices.is_empty();
             let is_extra_capability =
                 |name: &String| !DEFAULT_CAPABILITIES.contains(&name.as_str());

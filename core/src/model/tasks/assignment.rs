@@ -1,5 +1,6 @@
 //! Assignments: the tasks that an agent must run, with everything needed to start them.
 
+use crate::docker::Parameters;
 use crate::model::{
     AppId, BACKOFF_DEFAULT, BackoffStrategy, Check, Fetch, HealthCheck, InstanceId, LocalVolume,
     OverlayAddress, ReadinessCheck, Resources, SubnetAssignment, TaskDevice, TaskId, TaskSecret,
@@ -105,6 +106,10 @@ impl Assignment {
 }
 
 impl TaskSpec {
+    pub fn docker_parameters(&self) -> Parameters {
+        Parameters::of(self.image.as_ref().map_or(&[], |image| &image.parameters))
+    }
+
     /// The persistent volumes of the task, including those of a pod's containers.
     pub fn volume_ids(&self) -> impl Iterator<Item = &VolumeId> {
         let pod_volumes = self.pod.iter().flat_map(|container| &container.spec.local_volumes);
