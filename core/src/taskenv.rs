@@ -320,7 +320,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         secrets: app.task_secrets(),
         disconnect: DisconnectPolicy {
             after_end: exit_policy(app, instance),
-            ..disconnect_policy(app, task)
+            ..disconnect_policy(app, &instance.owner, task)
         },
         devices: devices(app, task),
         check_ports: ports(app, task).into_iter().map(|port| port.listen_port).collect(),
@@ -346,10 +346,10 @@ fn devices(app: &App, task: &Task) -> Vec<TaskDevice> {
 
 /// Returns how a disconnected agent treats a task of `app`. An invalid label, which validation
 /// rejects, is ignored.
-fn disconnect_policy(app: &App, task: &Task) -> DisconnectPolicy {
+fn disconnect_policy(app: &App, owner: &Owner, task: &Task) -> DisconnectPolicy {
     let stop_after_ms = app.policy().stop_on_partition_ms();
     let extension_ms = task.fenced_after_ms.map(|ms| ms.saturating_sub(FAILOVER_AFTER_MIN_MS));
-    let fenced = app.id.is_job() && app.policy().has(crate::model::LABEL_ON_PARTITION);
+    let fenced = owner.run().is_some() && app.policy().has(crate::model::LABEL_ON_PARTITION);
     // The cluster waits that long before it replaces a fenced run.
     let extension_ms =
         extension_ms.or(stop_after_ms.filter(|_| fenced && !app.is_singleton() && app.is_fenced()));
@@ -357,7 +357,7 @@ fn disconnect_policy(app: &App, task: &Task) -> DisconnectPolicy {
     DisconnectPolicy {
         backoff: app.backoff,
         leased: app.is_resident() || may_be_replaced,
-        irreplaceable: app.has_local_data() && !may_be_replaced && !app.id.is_job(),
+        irreplaceable: app.has_local_data() && !may_be_replaced && owner.run().is_none(),
         stop_after_ms,
         after_end: ExitPolicy::Always,
         fenced,

@@ -1,6 +1,6 @@
 //! URLs of pages, and links to them.
 
-use bramble_core::model::{AgentId, AppId, JobName, State};
+use bramble_core::model::{AgentId, AppId, FrameworkId, JobName, OwnerId, State};
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -51,9 +51,9 @@ pub fn volume_url(id: &str) -> String {
 }
 
 pub fn app(id: &str) -> Markup {
-    match AppId::new(id).framework() {
-        Some(id) => html! { a href=(framework_url(id.as_str())) { (id.as_str()) } },
-        None => html! { a href=(app_url(id)) { (id) } },
+    match AppId::new(id).owner() {
+        OwnerId::Framework(id) => html! { a href=(framework_url(id)) { (id) } },
+        _ => html! { a href=(app_url(id)) { (id) } },
     }
 }
 
@@ -71,14 +71,17 @@ pub fn framework_url(id: &str) -> String {
 
 /// Returns the name and the URL of the app, job or framework that owns an instance.
 pub fn workload(state: &State, id: &AppId) -> (String, String) {
-    if let Some((id, framework)) = id.framework().and_then(|id| state.frameworks.get_key_value(&id))
-    {
-        return (framework.info.name.clone(), framework_url(id.as_str()));
-    }
-    let is_owner = |name: &&JobName| name.path() == *id;
-    match id.is_job().then(|| state.jobs.keys().find(is_owner)).flatten() {
-        Some(name) => (name.to_string(), job_url(name.as_str())),
-        None => (id.to_string(), app_url(id.as_str())),
+    match id.owner() {
+        OwnerId::App(path) => (path.into(), app_url(path)),
+        OwnerId::Job(escaped) => {
+            let name =
+                state.jobs.keys().find(|name| name.path() == *id).map_or(escaped, JobName::as_str);
+            (name.into(), job_url(name))
+        }
+        OwnerId::Framework(id) => {
+            let framework = state.frameworks.get(&FrameworkId::new(id));
+            (framework.map_or(id, |framework| &framework.info.name).into(), framework_url(id))
+        }
     }
 }
 

@@ -23,7 +23,7 @@ const PURPOSE: &str = "certificates of the gateway";
 /// apps. Job runs are ignored, because they would cause a write for every run.
 pub(super) fn same_addresses(first: &ServiceTable, other: &ServiceTable) -> bool {
     fn addresses(table: &ServiceTable) -> impl Iterator<Item = (&AppId, Ipv4Addr)> {
-        let apps = table.members.iter().filter(|(id, _)| !id.is_job() && id.framework().is_none());
+        let apps = table.members.iter().filter(|(id, _)| id.owner().is_app());
         apps.flat_map(|(id, groups)| {
             groups.iter().flat_map(|group| &group.tasks).map(move |task| (id, task.address))
         })

@@ -533,7 +533,7 @@ pub enum Rejection {
 /// Lists the first few apps, pods and jobs.
 fn user_list(users: &[AppId]) -> String {
     const LISTED_MAX: usize = 5;
-    let name = |id: &AppId| id.job_name().map_or(id.to_string(), |job| format!("job {job}"));
+    let name = |id: &AppId| id.owner().to_string();
     let listed = users.iter().take(LISTED_MAX).map(name).collect::<Vec<_>>().join(", ");
     match users.len().saturating_sub(LISTED_MAX) {
         0 => listed,

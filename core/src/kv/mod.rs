@@ -34,7 +34,7 @@ pub fn task_space(app: &App, is_on_networks: bool) -> Option<SpaceId> {
     if let Some(first) = app.attachments().into_iter().next().filter(|_| is_on_networks) {
         return Some(SpaceId::Network(first.network));
     }
-    let top = GroupId::ancestors(app.id.as_str()).nth(1).filter(|_| !app.id.is_job());
+    let top = GroupId::ancestors(app.id.as_str()).nth(1).filter(|_| !app.id.owner().is_job());
     Some(SpaceId::Group(top.map_or_else(GroupId::root, GroupId::new)))
 }
 

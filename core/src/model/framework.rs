@@ -1,5 +1,6 @@
 //! Mesos frameworks: external schedulers that launch tasks on the resources offered to them.
 
+use super::FRAMEWORKS_PATH;
 use super::{AgentId, App, AppId, FrameworkId, InstanceId, Resources, State, TaskId, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,22 +12,13 @@ pub const FRAMEWORKS_MAX: u32 = 500;
 pub const ROLES_MAX: u32 = 1000;
 /// Maximum number of active tasks of a framework. Tasks may request almost no resources.
 pub const FRAMEWORK_TASKS_MAX: u32 = 100_000;
-/// The app path prefix of frameworks. App ids cannot contain `@`.
-const PATH: &str = "/@frameworks/";
 /// The approximate size of a status update without its texts.
 const UPDATE_BYTES: usize = 400;
 
 impl FrameworkId {
     /// Returns the app path under which the framework's instances appear.
     pub fn path(&self) -> AppId {
-        AppId::new(format!("{PATH}{self}"))
-    }
-}
-
-impl AppId {
-    /// Returns the framework that has this path.
-    pub fn framework(&self) -> Option<FrameworkId> {
-        self.as_str().strip_prefix(PATH).map(FrameworkId::new)
+        AppId::new(format!("{FRAMEWORKS_PATH}{self}"))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Jobs (Chronos): commands that run to completion on a schedule, after other jobs or on demand.
 
+use super::JOBS_PATH;
 use super::tasks::lease::{LEASE_MARGIN_MS, LEASE_MS};
 use super::{
     AgentId, App, AppId, BackoffStrategy, InstanceId, LABEL_ON_PARTITION, LaunchDelay, PPM, State,
@@ -22,8 +23,6 @@ const RUNS_RETAINED_PER_JOB: (usize, usize) = (50, 3);
 pub const ONE_OFF_JOBS_RETAINED_MAX: u32 = 100;
 /// Maximum length of a run's stored exit message.
 const MESSAGE_CHARS_MAX: usize = 300;
-/// The app path prefix of jobs. It cannot collide with an app, because app ids cannot contain `@`.
-const PATH: &str = "/@jobs/";
 
 /// A job name: letters, digits, `_`, `-` and `.`. Legacy names may also contain spaces and `#`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -41,7 +40,7 @@ impl JobName {
 
     /// Returns the app path under which the job's runs appear, for task ids and user permissions.
     pub fn path(&self) -> AppId {
-        let mut path = String::from(PATH);
+        let mut path = String::from(JOBS_PATH);
         for c in self.0.chars() {
             match c {
                 // Chronos 2 allowed both characters. They are escaped because ids are used as file
@@ -58,18 +57,6 @@ impl JobName {
 impl fmt::Display for JobName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
-    }
-}
-
-impl AppId {
-    /// Whether this is the path of a job.
-    pub fn is_job(&self) -> bool {
-        self.as_str().starts_with(PATH)
-    }
-
-    /// Returns the name of the job that has this path.
-    pub fn job_name(&self) -> Option<&str> {
-        self.as_str().strip_prefix(PATH)
     }
 }
 

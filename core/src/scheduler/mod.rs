@@ -287,7 +287,7 @@ fn rejection_reasons(
             KvSupport::Tasks | KvSupport::Host => {}
         }
     }
-    if app.id.is_job() && !candidate.offer.supports_jobs {
+    if app.id.owner().is_job() && !candidate.offer.supports_jobs {
         reasons.push(Reason::JobsUnsupported { host: candidate.offer.hostname.clone() });
     }
     let missing = demand.missing_secrets.iter();

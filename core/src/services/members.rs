@@ -1,7 +1,7 @@
 //! The members of networks: the tasks that have an address in the cluster range, and their names.
 
 use super::{Readiness, Vip, label_of, readiness};
-use crate::model::{App, AppId, Attachment, Goal, State, TaskState, Time};
+use crate::model::{App, AppId, Attachment, Goal, OwnerId, State, TaskState, Time};
 use ::core::net::{IpAddr, Ipv4Addr};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -49,10 +49,10 @@ impl MemberGroup {
         if attachments.is_empty() {
             return None;
         }
-        let names = match app.id.job_name() {
-            Some(job) => vec![job.to_ascii_lowercase()],
-            None if app.id.framework().is_some() => Vec::new(),
-            None => {
+        let names = match app.id.owner() {
+            OwnerId::Job(job) => vec![job.to_ascii_lowercase()],
+            OwnerId::Framework(_) => Vec::new(),
+            OwnerId::App(_) => {
                 let short = app.id.segments().next_back().unwrap_or_default();
                 vec![short.to_ascii_lowercase(), label_of(&app.id)]
             }

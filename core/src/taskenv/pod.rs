@@ -6,8 +6,8 @@ use super::{
     variable_name,
 };
 use crate::model::{
-    App, Check, CheckProbe, EnvValue, HealthCheck, HealthCheckKind, LocalVolume, Pod, PodCheck,
-    PodContainer, PodHealthCheck, PodProbe, PodTask, PodVolume, Protocol, PublishedPort,
+    App, Check, CheckProbe, EnvValue, HealthCheck, HealthCheckKind, LocalVolume, Owner, Pod,
+    PodCheck, PodContainer, PodHealthCheck, PodProbe, PodTask, PodVolume, Protocol, PublishedPort,
     ResourceLimits, SharedMount, Task, TaskCommand, TaskImage, TaskNetwork, TaskSpec, Volume,
     VolumeMount, VolumeSource,
 };
@@ -27,7 +27,7 @@ pub(super) fn spec(app: &App, pod: &Pod, reserved: &[LocalVolume], task: &Task) 
         kill_grace_ms: grace.unwrap_or(KILL_GRACE_DEFAULT_MS),
         host_ports: task.ports.clone(),
         pod: containers,
-        disconnect: disconnect_policy(app, task),
+        disconnect: disconnect_policy(app, &Owner::App, task),
         ..blank()
     }
 }

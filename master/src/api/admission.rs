@@ -110,7 +110,7 @@ fn needs_networks(app: &App) -> bool {
         }
         _ => false,
     };
-    (app.id.is_job() && app.joins_networks())
+    (app.id.owner().is_job() && app.joins_networks())
         || parameters.networks.iter().any(NetworkOption::is_named)
         || !parameters.network_aliases.is_empty()
         || app.networks.iter().any(has_labels)

@@ -226,7 +226,7 @@ fn permission_denied(login: &Login, role: Role, path: &str) -> ApiError {
     };
     // Jobs and frameworks belong to no group, so only a role for the whole cluster covers them.
     let id = AppId::new(path);
-    let scope = if id.is_job() || id.framework().is_some() { CLUSTER_SCOPE } else { path };
+    let scope = if id.owner().is_app() { path } else { CLUSTER_SCOPE };
     ApiError::PermissionDenied { user: login.name.clone(), needed, place: scope.to_string() }
 }
 

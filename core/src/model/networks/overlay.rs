@@ -116,7 +116,7 @@ impl State {
     /// Returns the networks that new tasks of a definition join. The list is empty if they use the
     /// host's network or their node's bridge.
     pub fn attachments_of(&self, app: &App) -> Vec<Attachment> {
-        let applies = |since: Time| app.id.is_job() || app.tasks_since() >= since;
+        let applies = |since: Time| app.id.owner().is_job() || app.tasks_since() >= since;
         if !self.overlay.since.is_some_and(applies) {
             return Vec::new();
         }

@@ -1,6 +1,6 @@
 //! The owner of an instance, which decides what happens when a task exits.
 
-use crate::model::{App, FrameworkRun, Run};
+use crate::model::{App, AppId, FrameworkRun, Run};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -13,6 +13,48 @@ pub enum Owner {
     Job(Arc<Run>),
     /// A framework, whose scheduler is told.
     Framework(Arc<FrameworkRun>),
+}
+
+/// Jobs and frameworks have paths that no app can have, so that all share the instance table.
+pub(crate) const JOBS_PATH: &str = "/@jobs/";
+pub(crate) const FRAMEWORKS_PATH: &str = "/@frameworks/";
+
+/// The owner that a path names, for code that has no instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnerId<'a> {
+    App(&'a str),
+    /// The name as it is escaped in the path.
+    Job(&'a str),
+    Framework(&'a str),
+}
+
+impl AppId {
+    pub fn owner(&self) -> OwnerId<'_> {
+        let path = self.as_str();
+        let job = path.strip_prefix(JOBS_PATH).map(OwnerId::Job);
+        job.or(path.strip_prefix(FRAMEWORKS_PATH).map(OwnerId::Framework))
+            .unwrap_or(OwnerId::App(path))
+    }
+}
+
+impl OwnerId<'_> {
+    pub fn is_app(self) -> bool {
+        matches!(self, Self::App(_))
+    }
+
+    pub fn is_job(self) -> bool {
+        matches!(self, Self::Job(_))
+    }
+}
+
+impl std::fmt::Display for OwnerId<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::App(path) => f.write_str(path),
+            Self::Job(name) => write!(f, "job {name}"),
+            Self::Framework(id) => write!(f, "framework {id}"),
+        }
+    }
 }
 
 impl Owner {

@@ -11,7 +11,7 @@ use bramble_core::command::{Command, Rejection};
 use bramble_core::docker::NETWORK_MODES;
 use bramble_core::level;
 use bramble_core::model::{
-    App, AppId, NetworkOrigin, NetworkRecord, State, Time, check_network_name,
+    App, AppId, NetworkOrigin, NetworkRecord, OwnerId, State, Time, check_network_name,
 };
 use bramble_core::services::{self, Readiness};
 use bramble_protocol::native::{
@@ -142,10 +142,10 @@ fn view(
         if app.is_some_and(|app| app.policy().project() == project.map(String::as_str)) {
             view.project = project.cloned();
         }
-        match id.job_name() {
-            Some(job) => view.jobs.push(job.into()),
-            None if app.is_some_and(App::is_pod) => view.pods.push(id.to_string()),
-            None => view.apps.push(id.to_string()),
+        match id.owner() {
+            OwnerId::Job(job) => view.jobs.push(job.into()),
+            _ if app.is_some_and(App::is_pod) => view.pods.push(id.to_string()),
+            _ => view.apps.push(id.to_string()),
         }
     }
     view

@@ -217,8 +217,7 @@ pub(in crate::api) fn recorded(
             let host = volume.node.as_ref().map(|it| state.agent_name(it)).unwrap_or_default();
             let unused = view(&agent_id, host, id, VolumeState::Kept);
             let view = views.entry((agent_id, id.clone())).or_insert(unused);
-            let name =
-                |id: &AppId| id.job_name().map_or(id.to_string(), |job| format!("job {job}"));
+            let name = |id: &AppId| id.owner().to_string();
             view.users = users.remove(id).into_iter().flatten().map(name).collect();
             if volume.instance_of.is_none() {
                 (view.app, view.kept_until) = (view.users.first().cloned(), None);
