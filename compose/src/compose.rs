@@ -7,7 +7,7 @@ use crate::file::ComposeFile;
 use crate::load::Project;
 use crate::notes::Notes;
 use crate::yaml::Node;
-use crate::{Addressing, ids, legacy, service};
+use crate::{Addressing, compat, ids, service};
 use std::collections::BTreeSet;
 
 pub(crate) fn translate(
@@ -33,7 +33,7 @@ pub(crate) fn translate(
         drafts.push(draft);
     }
     if matches!(addressing, Addressing::ServicePorts) {
-        legacy::note_declared_networks(root, &mut notes);
+        compat::note_declared_networks(root, &mut notes);
     }
     Ok((drafts, notes))
 }

@@ -2,8 +2,8 @@
 
 use super::Client;
 use bramble_core::alerts::{AlertSubject, vitals_alerts};
-use bramble_core::model::{AgentId, Occurrence, Vitals};
-use bramble_protocol::native::{AlertView, HardwareView, HostCertificate, Status};
+use bramble_core::model::{AgentId, ExitReason, Occurrence, TIME_LIMIT_MESSAGE, Vitals};
+use bramble_protocol::native::{AlertView, HardwareView, HostCertificate, RunView, Status};
 
 /// Adds the alerts that a leader before 0.3 left to `doctor`.
 pub async fn complete_alerts(client: &Client, status: &mut Status) {
@@ -41,4 +41,12 @@ fn vitals(hardware: &HardwareView) -> Vitals {
         alerts: hardware.alerts.clone(),
         ..Vitals::default()
     }
+}
+
+/// Clusters below `level::EXIT_REASONS` report only a message.
+pub fn exit_reason(run: &RunView) -> Option<ExitReason> {
+    run.reason.or(match run.message.as_str() {
+        TIME_LIMIT_MESSAGE => Some(ExitReason::TimeLimitExceeded),
+        message => message.starts_with("Command exited").then_some(ExitReason::Exited),
+    })
 }

@@ -1,9 +1,11 @@
-//! Migrates the state when the feature level rises.
+//! The behaviour of earlier feature levels, and the migrations when the level rises.
+//!
+//! Masters of all versions must compute the same state from the same log, so none of this may change.
 
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::level::{NETWORKS, SUBNETS, VOLUMES};
-use crate::model::{AgentId, State};
+use crate::level::{EXIT_REASONS, NETWORKS, REACH, SUBNETS, VOLUMES};
+use crate::model::{Agent, AgentId, ExitReason, LocalVolume, State};
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
 /// it could not read the log.
@@ -21,4 +23,32 @@ pub(super) fn raise_level(state: &mut State, level: u32) -> Result<Vec<Event>, R
         state.record_all_reservations();
     }
     Ok(Vec::new())
+}
+
+/// Removes the fields of an agent's record that the level does not store.
+pub(super) fn stored_agent(state: &State, agent: Agent) -> Agent {
+    Agent {
+        reach: if state.level >= REACH { agent.reach } else { <_>::default() },
+        tunnel: agent.tunnel.filter(|_| state.level >= NETWORKS),
+        storage: agent.storage.filter(|_| state.level >= VOLUMES),
+        ..agent
+    }
+}
+
+pub(super) fn stored_reason(state: &State, reason: Option<ExitReason>) -> Option<ExitReason> {
+    reason.filter(|_| state.level >= EXIT_REASONS)
+}
+
+/// Returns the message of a run whose node was lost, if the level has its own.
+pub(super) fn node_lost_message(state: &State) -> Option<&'static str> {
+    (state.level < EXIT_REASONS)
+        .then_some("its machine went away: it may have ended its work or not")
+}
+
+/// Marks a volume without a record for deletion by its agent.
+pub(super) fn release_unrecorded(state: &mut State, agent_id: &AgentId, volume: LocalVolume) {
+    if state.level < VOLUMES {
+        let released = state.released_volumes.entry(agent_id.clone()).or_default();
+        released.insert(volume.id, volume.size_bytes);
+    }
 }

@@ -1,12 +1,11 @@
 //! Cluster membership: bootstrap, nodes, the join token and agents.
 
+use super::compat;
 use super::{agents, drain, networks, unreachable};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::level;
-use crate::model::{
-    AdvertisedAddress, Agent, AgentId, Cluster, Node, NodeId, Sealed, SealedToken, State,
-};
+use crate::model::{Agent, AgentId, Cluster, Node, NodeId, Sealed, SealedToken, State};
 
 pub(super) fn bootstrap(
     state: &mut State,
@@ -80,16 +79,7 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
         return Err(Rejection::NotAdmitted(agent.id.clone()));
     }
     let was_reachable = state.agents.get(&agent.id).is_none_or(|record| record.reachable);
-    let mut record = Agent { reachable: was_reachable, ..agent.clone() };
-    if state.level < level::REACH {
-        record.reach = AdvertisedAddress::default();
-    }
-    if state.level < level::NETWORKS {
-        record.tunnel = None;
-    }
-    if state.level < level::VOLUMES {
-        record.storage = None;
-    }
+    let record = compat::stored_agent(state, Agent { reachable: was_reachable, ..agent.clone() });
     let previous = state.agents.insert(agent.id.clone(), record);
     networks::allocate_subnets(state);
     if state.level >= level::SUBNETS {

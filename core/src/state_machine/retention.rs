@@ -1,5 +1,6 @@
 //! Retains the data of removed instances for a while, in case a user still needs it.
 
+use super::compat;
 use crate::level;
 use crate::model::{
     AgentId, App, Goal, Instance, InstanceId, RETAINED_DISK_DIVISOR, Reservation, RetainedData,
@@ -30,11 +31,7 @@ pub(super) fn release(state: &mut State, reservation: Reservation) {
         match state.volumes.get(&volume.id) {
             Some(record) if record.instance_of.is_none() => {}
             Some(_) => release_record(state, &volume.id),
-            None if state.level >= level::VOLUMES => {}
-            None => {
-                let released = state.released_volumes.entry(reservation.agent_id.clone());
-                released.or_default().insert(volume.id, volume.size_bytes);
-            }
+            None => compat::release_unrecorded(state, &reservation.agent_id, volume),
         }
     }
 }

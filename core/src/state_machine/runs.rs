@@ -1,5 +1,6 @@
 //! Job runs: starting them, handling task exits, and recording their history.
 
+use super::compat;
 use super::{backoff, instances};
 use crate::command::{Rejection, RunReport};
 use crate::event::Event;
@@ -13,9 +14,6 @@ use std::sync::Arc;
 
 /// The message of a run whose node was lost.
 const NODE_LOST: &str = "the node became unreachable, so the outcome is unknown";
-/// The same message before [`level::EXIT_REASONS`]. Masters of all versions must store the same
-/// text.
-const NODE_LOST_LEGACY: &str = "its machine went away: it may have ended its work or not";
 /// The message of a queued run that was dropped.
 const DISABLED: &str = "its job was disabled before it started";
 
@@ -248,7 +246,7 @@ fn exit_message(task: &Task, status: &TaskStatus) -> String {
 /// Handles a run whose task has an unknown outcome: retries it if allowed, otherwise finishes it.
 pub(super) fn lost(state: &mut State, id: &InstanceId) -> Vec<Event> {
     let now = state.now;
-    let message = if state.level >= level::EXIT_REASONS { NODE_LOST } else { NODE_LOST_LEGACY };
+    let message = compat::node_lost_message(state).unwrap_or(NODE_LOST);
     let Some(instance) = state.instances.get_mut(id) else { return Vec::new() };
     let task = instance.task.take();
     let Owner::Job(run) = &mut instance.owner else { return Vec::new() };
@@ -309,7 +307,7 @@ fn finish(
         processed: run.processed,
         exit_code,
         message,
-        reason: reason.filter(|_| state.level >= level::EXIT_REASONS),
+        reason: compat::stored_reason(state, reason),
         last: task.map(|task| (task.id.clone(), task.agent_id.clone(), task.host.clone())).or_else(
             || run.failed.clone().map(|attempt| (attempt.task_id, attempt.agent_id, attempt.host)),
         ),

@@ -1,5 +1,6 @@
 //! Applies task status updates, and decides what happens to an instance when its task exits.
 
+use super::compat;
 use super::{backoff, framework_tasks, instances, resize, runs};
 use crate::event::Event;
 use crate::level;
@@ -216,8 +217,10 @@ fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Task
         at: now,
         restarts: task.restarts,
         last_output: status.last_output.clone(),
-        reason: if unhealthy { Some(ExitReason::HealthCheckFailed) } else { status.reason }
-            .filter(|_| state.level >= level::EXIT_REASONS),
+        reason: compat::stored_reason(
+            state,
+            unhealthy.then_some(ExitReason::HealthCheckFailed).or(status.reason),
+        ),
     };
     let should_run = instance.goal == Goal::Running;
     let record = match state.apps.get_mut(&instance.app_id) {

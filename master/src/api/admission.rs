@@ -1,15 +1,10 @@
 //! Limits on new definitions that depend on the whole cluster. The leader checks them before it
 //! proposes a change.
 
+use super::compat;
 use super::error::ApiError;
 use bramble_core::command::Command;
-use bramble_core::docker::NetworkOption;
-use bramble_core::level;
-use bramble_core::model::{
-    AgentId, App, LABEL_REPLICATION, NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, Network,
-    Operator, Resources, State,
-};
-use bramble_core::pattern::needs_ascii_classes;
+use bramble_core::model::{AgentId, App, Resources, State};
 use bramble_protocol::rest::error::FieldError;
 use std::collections::BTreeMap;
 
@@ -35,17 +30,7 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
     let refuse = |path: &str, message: String| {
         Err(ApiError::NotValid { details: vec![FieldError::new(path, message)] })
     };
-    if state.level < level::LARGE_INPUT && definitions.iter().any(|app| has_new_pattern(app)) {
-        let message = "this pattern requires all masters to be upgraded; until then, write \
-                       [a-zA-Z0-9_] for \\w";
-        return refuse("/constraints", message.into());
-    }
-    if state.level < level::NETWORKS && definitions.iter().any(|app| needs_networks(app)) {
-        return Err(ApiError::UpgradeFirst("networks"));
-    }
-    if state.level < level::VOLUMES && definitions.iter().any(|app| needs_volumes(state, app)) {
-        return Err(ApiError::UpgradeFirst("these volume settings"));
-    }
+    definitions.iter().try_for_each(|app| compat::check_definition(state, app))?;
     if let Some(message) = definitions.iter().find_map(|app| outgrows_node(state, app)) {
         return refuse("/", message);
     }
@@ -99,36 +84,6 @@ fn size<'a>(definitions: impl IntoIterator<Item = &'a App>) -> usize {
     definitions.into_iter().map(App::size_bytes).sum()
 }
 
-/// Returns whether a definition asks for a network in a way that earlier versions reject or
-/// misread. They run an app in plain `container` mode on the bridge.
-fn needs_networks(app: &App) -> bool {
-    let parameters = app.docker_parameters();
-    let has_labels = |network: &Network| match network {
-        Network::Container { labels, .. } => {
-            labels.contains_key(NETWORK_LABEL_ALIASES)
-                || labels.contains_key(NETWORK_LABEL_INTERNAL)
-        }
-        _ => false,
-    };
-    (app.id.owner().is_job() && app.joins_networks())
-        || parameters.networks.iter().any(NetworkOption::is_named)
-        || !parameters.network_aliases.is_empty()
-        || app.networks.iter().any(has_labels)
-}
-
-/// Returns whether a definition uses or changes volumes in a way that earlier versions reject.
-fn needs_volumes(state: &State, app: &App) -> bool {
-    let old = state.apps.get(&app.id).map(|record| &*record.app);
-    let replicates = |app: &App| app.policy().has(LABEL_REPLICATION);
-    let is_changed = |old: &App| {
-        old.is_resident()
-            && (old.resources != app.resources || old.local_volumes().ne(app.local_volumes()))
-    };
-    app.has_external_volumes()
-        || (replicates(app) && !old.is_some_and(replicates))
-        || old.is_some_and(is_changed)
-}
-
 /// Returns an error message if an app that cannot leave its nodes would no longer fit on them. Its
 /// tasks stop before their replacements start, so the change would take the app down.
 fn outgrows_node(state: &State, app: &App) -> Option<String> {
@@ -149,11 +104,4 @@ fn outgrows_node(state: &State, app: &App) -> Option<String> {
          move the data with `bramble volume move`",
         app.id, agent.name
     ))
-}
-
-fn has_new_pattern(app: &App) -> bool {
-    let patterns = app.constraints.iter();
-    let patterns = patterns
-        .filter(|constraint| matches!(constraint.operator, Operator::Like | Operator::Unlike));
-    patterns.filter_map(|constraint| constraint.value.as_deref()).any(needs_ascii_classes)
 }

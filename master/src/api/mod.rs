@@ -10,6 +10,7 @@ mod alerts;
 mod authorization;
 mod call;
 mod change;
+mod compat;
 mod dispatch;
 mod edit_locks;
 mod endpoint;

@@ -1,12 +1,11 @@
 //! Follows a job run: streams its output and reports its result.
 
-use crate::client::encode;
-use crate::client::{Client, with_retries};
+use crate::client::{Client, compat, encode, with_retries};
 use crate::commands::workloads::logs;
 use crate::output::note;
 use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result};
-use bramble_core::model::{ExitReason, TIME_LIMIT_MESSAGE};
+use bramble_core::model::ExitReason;
 use bramble_protocol::native::{JobDetails, RunStarted, RunView};
 use http::Method;
 use std::time::Duration;
@@ -94,19 +93,9 @@ fn pending_reason(run: &RunView) -> &str {
     }
 }
 
-// Clusters below `level::EXIT_REASONS` report no reason, so this function and `exited_by_itself`
-// fall back to the message.
-fn exceeded_time_limit(run: &RunView) -> bool {
-    run.reason.map_or(run.message == TIME_LIMIT_MESSAGE, |r| r == ExitReason::TimeLimitExceeded)
-}
-
-fn exited_by_itself(run: &RunView) -> bool {
-    run.reason.map_or(run.message.starts_with("Command exited"), |r| r == ExitReason::Exited)
-}
-
 /// Returns the user-facing explanation of a run's state.
 pub(super) fn message(run: &RunView) -> &str {
-    match exceeded_time_limit(run) {
+    match compat::exit_reason(run) == Some(ExitReason::TimeLimitExceeded) {
         true => "the run exceeded its time limit (maxCompletionTime)",
         false => &run.message,
     }
@@ -117,14 +106,14 @@ fn exit_code(run: &RunView) -> u8 {
     match run.state.as_str() {
         "succeeded" | "unreported" => task_code.unwrap_or(0),
         "killed" => EXIT_KILLED,
-        _ if exceeded_time_limit(run) => {
+        _ if compat::exit_reason(run) == Some(ExitReason::TimeLimitExceeded) => {
             note!("{}", message(run));
             EXIT_KILLED
         }
         _ => match task_code.filter(|code| *code != 0) {
             Some(code) => {
                 // A plain nonzero exit needs no message besides the command's own output.
-                if !exited_by_itself(run) {
+                if compat::exit_reason(run) != Some(ExitReason::Exited) {
                     note!("{}", run.message);
                 }
                 code

@@ -138,9 +138,7 @@ async fn subscribe(
     let call::Subscription { id, mut info, suppressed_roles, credentials } = subscription;
     let call = &identify(call, credentials).await?;
     authorization::permit_name(call, "/")?;
-    if call.api().store.read(|state| state.level < level::FRAMEWORKS) {
-        return Err(ApiError::UpgradeFirst("frameworks"));
-    }
+    call.require_level(level::FRAMEWORKS, "frameworks")?;
     let id = id.unwrap_or_else(|| FrameworkId::new(Uuid::new_v4().to_string()));
     let user = call.principal.user();
     info.principal = user.map(|login| login.name.clone());

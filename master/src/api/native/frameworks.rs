@@ -170,9 +170,7 @@ pub(in crate::api) async fn put_role(
         is_valid.then(|| (path.to_string(), path != text)).ok_or_else(error)
     };
     let host_paths = mounts.iter().map(mount).collect::<Result<_, _>>()?;
-    if call.api().store.read(|state| state.level < level::FRAMEWORKS) {
-        return Err(ApiError::UpgradeFirst("weights and quotas"));
-    }
+    call.require_level(level::FRAMEWORKS, "weights and quotas")?;
     let settings =
         RoleSettings { weight_milli: (weight * 1000.0).round() as u32, quota, host_paths };
     change::commit(call, Command::PutRole { name: name.into(), settings }).await?;

@@ -84,9 +84,7 @@ pub(in crate::api) async fn write(call: &RequestContext, body: Body) -> Result<R
 }
 
 async fn commit(call: &RequestContext, command: KvCommand) -> Result<Vec<Event>, ApiError> {
-    if call.api().store.read(|state| state.level < level::KV) {
-        return Err(ApiError::UpgradeFirst("keys"));
-    }
+    call.require_level(level::KV, "keys")?;
     Ok(change::commit(call, Command::Kv(command)).await?.events)
 }
 

@@ -68,8 +68,7 @@ pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<
 }
 
 fn require_level(call: &RequestContext) -> Result<(), ApiError> {
-    let is_supported = call.api().store.read(|state| state.level >= level::NETWORKS);
-    is_supported.then_some(()).ok_or(ApiError::UpgradeFirst("networks"))
+    call.require_level(level::NETWORKS, "networks")
 }
 
 fn validate(NewNetwork { name, labels, .. }: &NewNetwork) -> Result<(), ApiError> {

@@ -49,17 +49,14 @@ pub(in crate::api) async fn patch(call: &RequestContext, body: Body) -> Result<R
     let changes = body.as_object().ok_or_else(|| invalid("", "must be an object".into()))?;
     // The command replaces all settings, so concurrent requests would undo each other's changes.
     let _guard = call.shared.edit_locks.lock_all().await;
-    let (mut settings, level) =
-        call.api().store.read(|state| (state.settings.clone(), state.level));
+    let mut settings = call.api().store.read(|state| state.settings.clone());
     for (name, value) in changes {
         let value = value.as_str().unwrap_or_default().trim();
         set(&mut settings, name, value).map_err(|message| invalid(name, message))?;
     }
-    if level < level::SETTINGS {
-        return Err(ApiError::UpgradeFirst("cluster settings"));
-    }
-    if level < level::NETWORKS && NETWORK_SETTINGS.iter().any(|name| changes.contains_key(*name)) {
-        return Err(ApiError::UpgradeFirst("network settings"));
+    call.require_level(level::SETTINGS, "cluster settings")?;
+    if NETWORK_SETTINGS.iter().any(|name| changes.contains_key(*name)) {
+        call.require_level(level::NETWORKS, "network settings")?;
     }
     let (masters, force) = (master_addresses(call), call.query.flag("force", false));
     call.api().store.read(|state| check(state, &settings, &masters, force))?;

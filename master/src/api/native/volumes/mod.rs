@@ -66,8 +66,7 @@ async fn measured(call: &RequestContext, name: &str) -> Result<VolumeView, ApiEr
 }
 
 pub(super) fn require_level(call: &RequestContext) -> Result<(), ApiError> {
-    let is_supported = call.api().store.read(|state| state.level >= level::VOLUMES);
-    is_supported.then_some(()).ok_or(ApiError::UpgradeFirst("these volume commands"))
+    call.require_level(level::VOLUMES, "these volume commands")
 }
 
 fn find(call: &RequestContext, name: &str) -> Result<(VolumeId, VolumeRecord), ApiError> {

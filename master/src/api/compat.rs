@@ -1,0 +1,71 @@
+//! Refuses the features that not all masters support yet.
+
+use super::call::RequestContext;
+use super::error::ApiError;
+use bramble_core::docker::NetworkOption;
+use bramble_core::level;
+use bramble_core::model::{
+    App, LABEL_REPLICATION, NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, Network, Operator, State,
+};
+use bramble_core::pattern::needs_ascii_classes;
+use bramble_protocol::rest::error::FieldError;
+
+impl RequestContext {
+    /// Fails below a feature level. `features` is a plural noun.
+    pub(crate) fn require_level(&self, level: u32, features: &'static str) -> Result<(), ApiError> {
+        let is_supported = self.api().store.read(|state| state.level >= level);
+        is_supported.then_some(()).ok_or(ApiError::UpgradeFirst(features))
+    }
+}
+
+/// Refuses a definition that a master with an earlier version would reject or misread.
+pub(super) fn check_definition(state: &State, app: &App) -> Result<(), ApiError> {
+    if state.level < level::LARGE_INPUT && has_new_pattern(app) {
+        let message = "this pattern requires all masters to be upgraded; until then, write \
+                       [a-zA-Z0-9_] for \\w";
+        Err(ApiError::NotValid { details: vec![FieldError::new("/constraints", message)] })
+    } else if state.level < level::NETWORKS && needs_networks(app) {
+        Err(ApiError::UpgradeFirst("networks"))
+    } else if state.level < level::VOLUMES && needs_volumes(state, app) {
+        Err(ApiError::UpgradeFirst("these volume settings"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns whether a definition asks for a network in a way that earlier versions reject or
+/// misread. They run an app in plain `container` mode on the bridge.
+fn needs_networks(app: &App) -> bool {
+    let parameters = app.docker_parameters();
+    let has_labels = |network: &Network| match network {
+        Network::Container { labels, .. } => {
+            labels.contains_key(NETWORK_LABEL_ALIASES)
+                || labels.contains_key(NETWORK_LABEL_INTERNAL)
+        }
+        _ => false,
+    };
+    (app.id.owner().is_job() && app.joins_networks())
+        || parameters.networks.iter().any(NetworkOption::is_named)
+        || !parameters.network_aliases.is_empty()
+        || app.networks.iter().any(has_labels)
+}
+
+/// Returns whether a definition uses or changes volumes in a way that earlier versions reject.
+fn needs_volumes(state: &State, app: &App) -> bool {
+    let old = state.apps.get(&app.id).map(|record| &*record.app);
+    let replicates = |app: &App| app.policy().has(LABEL_REPLICATION);
+    let is_changed = |old: &App| {
+        old.is_resident()
+            && (old.resources != app.resources || old.local_volumes().ne(app.local_volumes()))
+    };
+    app.has_external_volumes()
+        || (replicates(app) && !old.is_some_and(replicates))
+        || old.is_some_and(is_changed)
+}
+
+fn has_new_pattern(app: &App) -> bool {
+    let patterns = app.constraints.iter();
+    let patterns = patterns
+        .filter(|constraint| matches!(constraint.operator, Operator::Like | Operator::Unlike));
+    patterns.filter_map(|constraint| constraint.value.as_deref()).any(needs_ascii_classes)
+}
