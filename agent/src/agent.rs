@@ -452,7 +452,11 @@ fn withheld(config: &AgentConfig) -> Withheld {
         (Permission::Privileged, config.allow_privileged),
         (Permission::HostVolumes, config.allow_host_volumes),
     ];
-    let denied = allowed.into_iter().filter(|(_, allowed)| !allowed).map(|(it, _)| it).collect();
+    let denied = allowed
+        .into_iter()
+        .filter(|(_, allowed)| !allowed)
+        .map(|(permission, _)| permission)
+        .collect();
     let kv = if config.host_kv { KvSupport::Host } else { KvSupport::Tasks };
     Withheld { ports: config.own_ports.clone(), denied, api_port: config.api_port, kv }
 }

@@ -261,7 +261,8 @@ impl AppDraft {
         container.insert("docker".into(), docker.into());
         if !self.is_host_network() {
             let mappings = self.port_mappings.iter().enumerate();
-            let mappings: Vec<Value> = mappings.map(|(at, it)| self.mapping_json(at, it)).collect();
+            let mappings: Vec<Value> =
+                mappings.map(|(at, mapping)| self.mapping_json(at, mapping)).collect();
             container.insert("portMappings".into(), mappings.into());
         }
         let volumes: Vec<Value> = self.volumes.iter().map(|(path, v)| v.json(path)).collect();

@@ -52,7 +52,7 @@ impl Build {
             [("args", "build-arg", "="), ("labels", "label", "="), ("extra_hosts", "add-host", ":")]
         {
             let values =
-                build.get(key).map(|it| pairs(it, &format!("{location}.{key}"), separator));
+                build.get(key).map(|value| pairs(value, &format!("{location}.{key}"), separator));
             // An argument without a value keeps the Dockerfile's default.
             let values = values.transpose()?.into_iter().flatten();
             let values = values.filter(|value| key != "args" || value.contains('='));

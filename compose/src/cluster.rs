@@ -114,11 +114,14 @@ impl<'a> DeployedApp<'a> {
         let is_served = move |mapping: &&Value| {
             !self.is_on_networks()
                 || !mapping["hostPort"].is_null()
-                || [*mapping, self.0].iter().any(|it| !it["labels"][LABEL_SERVICE].is_null())
+                || [*mapping, self.0]
+                    .iter()
+                    .any(|object| !object["labels"][LABEL_SERVICE].is_null())
         };
         let mappings = self.list("/container/portMappings").filter(is_served);
         mappings.chain(self.list("/portDefinitions")).filter_map(|entry| {
-            let port = |key: &str| u16::try_from(entry[key].as_u64()?).ok().filter(|it| *it != 0);
+            let port =
+                |key: &str| u16::try_from(entry[key].as_u64()?).ok().filter(|port| *port != 0);
             let number = port("servicePort").or(port("port"))?;
             let container_port = port("containerPort").unwrap_or(number);
             let protocols = entry["protocol"].as_str().unwrap_or("tcp");

@@ -58,17 +58,19 @@ impl Declaration {
         let location = format!("volumes.{}", mount.source);
         let table = |key: &str| -> Result<BTreeMap<String, String>, TranslateError> {
             let location = format!("{location}.{key}");
-            let entries = node.get(key).filter(|it| it.value != crate::yaml::Value::Null);
-            let entries = entries.map(|it| it.mapping().ok_or("expected a mapping")).transpose();
+            let entries = node.get(key).filter(|entries| entries.value != crate::yaml::Value::Null);
+            let entries =
+                entries.map(|entries| entries.mapping().ok_or("expected a mapping")).transpose();
             let entries = entries.map_err(|problem| TranslateError::at(&location, problem))?;
             let pair =
                 |(key, value): &(String, Node)| Ok((key.clone(), text(value, &location)?.into()));
             entries.unwrap_or_default().iter().map(pair).collect()
         };
         let external = node.get("external");
-        let name = node.get("name").or(external.and_then(|it| it.get("name")));
-        declaration.external = external
-            .is_some_and(|it| it.mapping().is_some() || it.text().and_then(flag) == Some(true));
+        let name = node.get("name").or(external.and_then(|external| external.get("name")));
+        declaration.external = external.is_some_and(|external| {
+            external.mapping().is_some() || external.text().and_then(flag) == Some(true)
+        });
         declaration.name = name.and_then(Node::text).map(str::to_string);
         declaration.name = declaration.name.or(declaration.external.then(|| mount.source.clone()));
         declaration.driver = node.get("driver").and_then(Node::text).map(str::to_string);
@@ -76,7 +78,8 @@ impl Declaration {
             (table("driver_opts")?, table("x-bramble")?);
         check_settings(&declaration.settings, &format!("{location}.x-bramble"))?;
         let options = &declaration.driver_options;
-        let is_bind = options.get("o").is_some_and(|o| o.split(',').any(|it| it.ends_with("bind")));
+        let is_bind =
+            options.get("o").is_some_and(|o| o.split(',').any(|option| option.ends_with("bind")));
         match (options.get("device"), options.get("type").map(String::as_str)) {
             (Some(device), _) if is_bind => mount.source.clone_from(device),
             (_, Some("tmpfs")) => mount.tmpfs = Some(options.get("o").cloned().unwrap_or_default()),

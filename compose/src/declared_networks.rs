@@ -51,7 +51,8 @@ impl<'a> ProjectNetworks<'a> {
         }
         let mut networks = Vec::new();
         for (key, settings) in references {
-            let priority = settings.and_then(|it| it.get("priority")?.text()?.parse().ok());
+            let priority =
+                settings.and_then(|settings| settings.get("priority")?.text()?.parse().ok());
             networks.push((priority.unwrap_or(0_i64), key, self.resolve(key, &location)?));
         }
         // The project's own `db` must win over another project's on a shared network.
@@ -97,7 +98,8 @@ impl<'a> ProjectNetworks<'a> {
         // Older files write `external: {name: NAME}`.
         let external = node.get("external").filter(|external| external.mapping().is_some());
         let name = external.and_then(|external| external.get("name")).or(node.get("name"));
-        let name = name.map(|name| text(name, &location)).transpose()?.filter(|it| !it.is_empty());
+        let name =
+            name.map(|name| text(name, &location)).transpose()?.filter(|name| !name.is_empty());
         if external.is_some() || is_set(node, "external", &location)? {
             return self.existing(name.unwrap_or(key), &location);
         }

@@ -9,15 +9,21 @@ use std::collections::BTreeMap;
 pub(crate) fn apply(drafts: &mut [AppDraft], is_supported: bool, is_project: bool) {
     let mut conditions: BTreeMap<String, ReadyWhen> = BTreeMap::new();
     for (id, condition) in drafts.iter().flat_map(|draft| draft.lifecycle.conditions.clone()) {
-        conditions.entry(id).and_modify(|it| *it = condition.max(*it)).or_insert(condition);
+        conditions
+            .entry(id)
+            .and_modify(|strongest| *strongest = condition.max(*strongest))
+            .or_insert(condition);
     }
     for draft in drafts {
         let Lifecycle { finishes, always_restarts, global, .. } = draft.lifecycle.clone();
         let condition = conditions.get(&draft.id()).copied();
         if !is_supported {
-            let awaited = condition.filter(|it| *it == ReadyWhen::Completed);
+            let awaited = condition.filter(|condition| *condition == ReadyWhen::Completed);
             let awaited = awaited.map(|_| format!("services.{}", draft.name));
-            finishes.into_iter().chain(awaited).for_each(|it| draft.notes.list(Topic::OneOff, it));
+            finishes
+                .into_iter()
+                .chain(awaited)
+                .for_each(|service| draft.notes.list(Topic::OneOff, service));
             if let Some(location) = global {
                 draft.notes.add(format!(
                     "{location}: the number of tasks does not follow the number of nodes. Each \
@@ -32,8 +38,8 @@ pub(crate) fn apply(drafts: &mut [AppDraft], is_supported: bool, is_project: boo
             completes.then_some((LABEL_RESTART, "on-failure")),
             global.map(|_| (LABEL_GLOBAL, "true")),
             condition
-                .filter(|it| *it != ReadyWhen::Healthy)
-                .map(|it| (LABEL_READY_WHEN, it.as_str())),
+                .filter(|condition| *condition != ReadyWhen::Healthy)
+                .map(|condition| (LABEL_READY_WHEN, condition.as_str())),
         ];
         for (label, value) in labels.into_iter().flatten() {
             draft.labels.entry(label.into()).or_insert(value.into());

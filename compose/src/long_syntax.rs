@@ -156,7 +156,8 @@ fn long_mount(volume: &Node, location: &str) -> Result<Mount, TranslateError> {
         source,
         target: get("target").unwrap_or_default().into(),
         read_only: get("read_only").and_then(flag) == Some(true),
-        no_copy: volume.get("volume").and_then(|it| flag(it.get("nocopy")?.text()?)) == Some(true),
+        no_copy: volume.get("volume").and_then(|options| flag(options.get("nocopy")?.text()?))
+            == Some(true),
         tmpfs: (get("type") == Some("tmpfs")).then(|| option("size").unwrap_or_default()),
     })
 }

@@ -63,7 +63,8 @@ impl AppDraft {
     pub(crate) fn has_data(&self) -> bool {
         const DATABASES: [u16; 9] = [3306, 5432, 5984, 7687, 8086, 8123, 9000, 9200, 27017];
         // Redis is usually a cache, unless it has persistence enabled.
-        let saves = || self.texts().any(|it| it.contains("--appendonly") || it.contains("--save"));
+        let saves =
+            || self.texts().any(|text| text.contains("--appendonly") || text.contains("--save"));
         known_port(crate::ids::of_image(&self.image))
             .is_some_and(|port| DATABASES.contains(&port) || (port == 6379 && saves()))
     }

@@ -128,7 +128,8 @@ impl AppDraft {
             // The mapping retains the number that bramble has assigned to it.
             None => mapping.container_port == old.container_port,
         };
-        let mut open = self.port_mappings.iter().filter(|it| it.published && !it.cluster);
+        let mut open =
+            self.port_mappings.iter().filter(|mapping| mapping.published && !mapping.cluster);
         open.any(|mapping| old.has_protocol(mapping.protocol) && is_same(mapping))
     }
 }

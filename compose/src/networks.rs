@@ -203,7 +203,8 @@ fn link(
         Err(TranslateError::at(&format!("link from {} to {target}", client.name), problem))
     };
     let named = drafts.iter().position(|draft| draft.name == target);
-    let at = named.or_else(|| drafts.iter().position(|it| it.names().any(|name| name == target)));
+    let at =
+        named.or_else(|| drafts.iter().position(|other| other.names().any(|name| name == target)));
     let Some(at) = at else {
         if !client.memberships.iter().any(|network| network.shared) {
             return error(format!(
@@ -235,8 +236,11 @@ fn link(
             other.name
         ));
     }
-    let common: BTreeSet<String> = client.memberships.iter().map(|it| it.name.clone()).collect();
-    for network in drafts[at].memberships.iter_mut().filter(|it| common.contains(&it.name)) {
+    let common: BTreeSet<String> =
+        client.memberships.iter().map(|membership| membership.name.clone()).collect();
+    for network in
+        drafts[at].memberships.iter_mut().filter(|membership| common.contains(&membership.name))
+    {
         network.aliases.insert(alias.into());
     }
     Ok(())

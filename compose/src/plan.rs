@@ -40,7 +40,9 @@ pub enum Plan {
 pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError> {
     let storage = cluster.storage.as_ref();
     let on_bridge = input.translate(Addressing::ServicePorts, storage)?;
-    if let Some(location) = on_bridge.drafts.iter().find_map(|it| it.unsupported_volume.as_ref()) {
+    if let Some(location) =
+        on_bridge.drafts.iter().find_map(|draft| draft.unsupported_volume.as_ref())
+    {
         let problem = format!("its settings need named volumes, but {UNSUPPORTED}");
         return Err(TranslateError::at(location, problem));
     }
@@ -135,7 +137,9 @@ impl Input<'_> {
                 notes.extend(name_conflicts(&drafts, cluster));
                 for (draft, app) in drafts.iter().zip(&mut translation.apps) {
                     let deployed = cluster.deployed().find(|other| other.id() == draft.id());
-                    notes.extend(deployed.and_then(|it| draft.keep_deployed_values(app, it.0)));
+                    notes.extend(
+                        deployed.and_then(|deployed| draft.keep_deployed_values(app, deployed.0)),
+                    );
                 }
                 notes
             }
@@ -152,7 +156,9 @@ fn name_conflicts(drafts: &[AppDraft], cluster: &Cluster) -> BTreeSet<String> {
         let (id, name) = (draft.id(), ids::part(&draft.name));
         let others = cluster.deployed().filter(|app| app.group_and_name().1 == name);
         for other in others.filter(|other| other.id() != id) {
-            let is_common = |network: &&str| draft.memberships.iter().any(|it| it.name == *network);
+            let is_common = |network: &&str| {
+                draft.memberships.iter().any(|membership| membership.name == *network)
+            };
             notes.extend(other.networks().filter(is_common).map(|network| {
                 format!(
                     "on the network {network}, {name} resolves to both {id} and {}. Rename one \

@@ -22,7 +22,9 @@ pub(crate) fn check(
     let mut owners = Owners::new();
     for app in cluster.deployed() {
         for port in app.ports() {
-            for protocol in ["tcp", "udp"].into_iter().filter(|it| port.has_protocol(it)) {
+            for protocol in
+                ["tcp", "udp"].into_iter().filter(|protocol| port.has_protocol(protocol))
+            {
                 owners.entry((port.number, protocol)).or_default().push(app.id());
             }
         }

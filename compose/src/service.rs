@@ -220,7 +220,8 @@ impl AppDraft {
         let table = value.mapping().unwrap_or_default();
         let names = value.texts().into_iter().chain(table.iter().map(|(name, _)| name.as_str()));
         for name in names {
-            let setting = |key: &str| value.get(name).and_then(|it| it.get(key)?.text());
+            let setting =
+                |key: &str| value.get(name).and_then(|settings| settings.get(key)?.text());
             if !file.is_active(name) {
                 let is_optional = setting("required").and_then(flag) == Some(false);
                 if !is_optional && !file.project.inactive.contains(name) {

@@ -56,19 +56,20 @@ fn pending(draft: &AppDraft) -> impl Iterator<Item = &PendingMount> {
 
 /// Returns the paths that a draft may read from the client.
 pub(crate) fn paths(draft: &AppDraft) -> impl Iterator<Item = (String, PathUse)> {
-    let configs =
-        pending(draft).filter_map(|it| Some((it.declaration.config.as_ref()?, PathUse::Config)));
+    let configs = pending(draft)
+        .filter_map(|entry| Some((entry.declaration.config.as_ref()?, PathUse::Config)));
     let secrets = draft.secret_uploads.iter().map(|(upload, _)| (&upload.source, PathUse::Secret));
     let files = configs.chain(secrets).filter_map(|(source, usage)| match source {
         Source::Path(path) => Some((path.clone(), usage)),
         Source::Text(_) => None,
     });
-    let mounts = pending(draft).filter(|it| it.mount.source_kind() != SourceKind::Named);
-    files.chain(mounts.map(|it| (it.mount.source.clone(), PathUse::Mount)))
+    let mounts = pending(draft).filter(|entry| entry.mount.source_kind() != SourceKind::Named);
+    files.chain(mounts.map(|entry| (entry.mount.source.clone(), PathUse::Mount)))
 }
 
 fn local_mounts(draft: &AppDraft) -> impl Iterator<Item = &Mount> {
-    let mounts = pending(draft).filter(|it| it.declaration.config.is_none()).map(|it| &it.mount);
+    let mounts =
+        pending(draft).filter(|entry| entry.declaration.config.is_none()).map(|entry| &entry.mount);
     mounts.filter(|mount| mount.source_kind() == SourceKind::Local)
 }
 
@@ -194,8 +195,10 @@ impl Resolver<'_> {
     /// Returns the IDs of the persistent volumes that an app has at a container path.
     fn persistent_volumes(&self, draft: &AppDraft, target: &str) -> Vec<String> {
         let (id, marker) = (draft.id(), format!("#{target}#"));
-        let own = self.volumes().filter(|it| it.name.is_none() && it.app.as_ref() == Some(&id));
-        own.filter(|it| it.id.contains(&marker)).map(|it| it.id.clone()).collect()
+        let own = self
+            .volumes()
+            .filter(|volume| volume.name.is_none() && volume.app.as_ref() == Some(&id));
+        own.filter(|volume| volume.id.contains(&marker)).map(|volume| volume.id.clone()).collect()
     }
 
     fn can_upload(&self, source: &Source) -> bool {
@@ -240,7 +243,7 @@ impl Resolver<'_> {
                     let generated = || format!("{}{source}", declaration.prefix);
                     let name = declaration.name.clone().unwrap_or_else(generated);
                     let stays_persistent =
-                        self.storage.is_some_and(|it| it.keeps_persistent_volumes)
+                        self.storage.is_some_and(|storage| storage.keeps_persistent_volumes)
                             && !self.exists(&name)
                             && !self.persistent_volumes(draft, &mount.target).is_empty();
                     if stays_persistent {
@@ -256,7 +259,9 @@ impl Resolver<'_> {
             }
             (_, Some(PathKind::File))
                 if !mount.read_only
-                    && extension.as_deref().is_some_and(|it| WRITABLE_EXTENSIONS.contains(&it)) =>
+                    && extension
+                        .as_deref()
+                        .is_some_and(|extension| WRITABLE_EXTENSIONS.contains(&extension)) =>
             {
                 draft.mount_per_instance(mount, location);
             }
@@ -364,8 +369,9 @@ impl Resolver<'_> {
                 is_variable: false,
             });
             options.entry("o".into()).and_modify(|all| {
-                let others =
-                    split_mount_options(all).into_iter().filter(|it| !it.starts_with("password="));
+                let others = split_mount_options(all)
+                    .into_iter()
+                    .filter(|option| !option.starts_with("password="));
                 *all = others.collect::<Vec<_>>().join(",");
             });
             options.insert(OPTION_PASSWORD_SECRET.into(), key);
@@ -382,12 +388,13 @@ impl Resolver<'_> {
             let Some(planned) = self.resources.volumes.get_mut(&name) else { continue };
             if candidates.len() > 1 {
                 let existing = self.storage.iter().flat_map(|storage| &storage.volumes);
-                let choices = existing.filter(|it| candidates.contains(&it.id)).map(|it| {
-                    format!(
-                        "\n  bramble volume create {name} --from '{}'   # {}",
-                        it.id, it.description
-                    )
-                });
+                let choices =
+                    existing.filter(|volume| candidates.contains(&volume.id)).map(|volume| {
+                        format!(
+                            "\n  bramble volume create {name} --from '{}'   # {}",
+                            volume.id, volume.description
+                        )
+                    });
                 let problem = format!(
                     "{} existing volumes hold its data, one per instance. Nothing was changed. Choose \
                      the one to keep, then deploy again; the others stay until you remove them:{}",

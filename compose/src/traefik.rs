@@ -57,7 +57,8 @@ impl Router<'_> {
                     .iter()
                     .any(|matcher| router.rule.contains(matcher))
         };
-        let is_shared = |host: &String| other.hosts.iter().any(|it| it.eq_ignore_ascii_case(host));
+        let is_shared =
+            |host: &String| other.hosts.iter().any(|own| own.eq_ignore_ascii_case(host));
         is_open(self) || is_open(other) || self.hosts.iter().any(is_shared)
     }
 }

@@ -74,7 +74,11 @@ impl Changes {
                 self.record_app(state, app_id)
             }
             Command::AdvanceDeployment { id, .. } | Command::ReviewRollouts { id } => {
-                state.deployments.get(id).into_iter().for_each(|it| self.record_deployment(it));
+                state
+                    .deployments
+                    .get(id)
+                    .into_iter()
+                    .for_each(|deployment| self.record_deployment(deployment));
             }
             Command::AddInstances { .. }
             | Command::Assign { .. }
@@ -101,7 +105,9 @@ impl Changes {
     fn record_app(&mut self, state: &State, app_id: &AppId) {
         self.apps.add([app_id]);
         // A forced change cancels these deployments, which unlocks their other apps.
-        state.deployments_touching(app_id).for_each(|it| self.record_deployment(it));
+        state
+            .deployments_touching(app_id)
+            .for_each(|deployment| self.record_deployment(deployment));
     }
 
     fn record_deployment(&mut self, deployment: &Deployment) {

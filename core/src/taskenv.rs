@@ -225,7 +225,9 @@ pub fn assignment(app: &App, instance: &Instance) -> Option<Assignment> {
         TaskSpec { overlay: instance.address, drain_ms, key_space, ..spec(app, instance, task) };
     if let (Some(_), TaskNetwork::Bridge(published)) = (instance.address, &mut spec.network) {
         // An open host port would bypass the restriction. Gateways use the overlay instead.
-        for (port, _) in published.iter_mut().zip(restricted_host_ports(app)).filter(|it| it.1) {
+        for (port, _) in
+            published.iter_mut().zip(restricted_host_ports(app)).filter(|entry| entry.1)
+        {
             (port.tcp, port.udp) = (false, false);
         }
     }

@@ -83,14 +83,14 @@ impl Recorder {
     }
 
     fn finish_sync(&mut self, began: Instant, now: Instant) {
-        if let Some(position) = self.syncing_since.iter().position(|it| *it == began) {
+        if let Some(position) = self.syncing_since.iter().position(|since| *since == began) {
             self.syncing_since.swap_remove(position);
         }
         let duration = now - began;
         self.syncs[SYNC_BUCKETS_MS.partition_point(|ms| Duration::from_millis(*ms) < duration)] +=
             1;
         self.sync_time += duration;
-        self.slowest.retain(|(ended, it)| *it > duration && now - *ended < SYNC_WINDOW);
+        self.slowest.retain(|(ended, slowest)| *slowest > duration && now - *ended < SYNC_WINDOW);
         self.slowest.truncate(EVENTS_MAX - 1);
         self.slowest.push_back((now, duration));
     }
@@ -130,7 +130,7 @@ mod tests {
         let recent = |recorder: &Recorder, seconds| {
             let statistics = recorder.statistics(at(seconds));
             (
-                statistics.slowest_recent_sync.map(|it| it.as_secs()),
+                statistics.slowest_recent_sync.map(|duration| duration.as_secs()),
                 statistics.recent_leader_changes,
             )
         };

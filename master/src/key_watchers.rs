@@ -96,7 +96,7 @@ impl KeyWatchers {
         }
         let Some(keys) = inner.by_key.get_mut(space) else { return };
         let wake = |waiting: &mut Waiting| {
-            let matching = waiting.iter().filter(|(_, it)| it.0.matches(change));
+            let matching = waiting.iter().filter(|(_, watcher)| watcher.0.matches(change));
             let ids: Vec<u64> = matching.map(|(id, _)| *id).collect();
             for (_, sender) in ids.iter().filter_map(|id| waiting.remove(id)) {
                 // This fails only if the watcher is being dropped.
@@ -110,7 +110,7 @@ impl KeyWatchers {
         if change.removes_dir() {
             let prefix = format!("{key}/");
             let below = keys.range_mut::<str, _>((Bound::Included(&*prefix), Bound::Unbounded));
-            below.take_while(|it| it.0.starts_with(&prefix)).for_each(|it| wake(it.1));
+            below.take_while(|entry| entry.0.starts_with(&prefix)).for_each(|entry| wake(entry.1));
         }
     }
 }

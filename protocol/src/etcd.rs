@@ -105,8 +105,9 @@ impl Parameters {
     /// # Errors
     /// A field is invalid. The errors, and the order of the checks, are etcd's.
     pub fn parse<S: AsRef<str>>(fields: &[(S, S)], is_get: bool) -> Result<Self, KeyError> {
-        let get =
-            |name: &str| fields.iter().find(|it| it.0.as_ref() == name).map(|it| it.1.as_ref());
+        let get = |name: &str| {
+            fields.iter().find(|field| field.0.as_ref() == name).map(|field| field.1.as_ref())
+        };
         let invalid = |kind: Kind, name: &str| kind.because(format!("invalid value for {name}"));
         let index = |name: &str| {
             let parsed = get(name).map_or(Ok(0), str::parse::<u64>);

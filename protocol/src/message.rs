@@ -281,13 +281,15 @@ impl ServiceUpdate {
             tasks += 1 + count;
             updates.last_mut().into_iter().for_each(change);
         };
-        for (id, service) in after.services.iter().filter(|(id, it)| !is_unchanged(id, it)) {
+        for (id, service) in
+            after.services.iter().filter(|(id, service)| !is_unchanged(id, service))
+        {
             add(service.backends.len(), &|update| {
                 _ = update.put.insert(id.clone(), service.clone())
             });
         }
         for (id, groups) in
-            after.members.iter().filter(|(id, it)| before.members.get(id) != Some(it))
+            after.members.iter().filter(|(id, groups)| before.members.get(id) != Some(groups))
         {
             let count = groups.iter().map(|group| group.tasks.len()).sum();
             add(count, &|update| _ = update.members.insert(id.clone(), groups.clone()));

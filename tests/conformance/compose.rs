@@ -193,7 +193,8 @@ fn generated_projects_resolve_as_in_docker_compose() {
         };
         assert_eq!(actual.len(), expected.len(), "seed {seed}");
         for (actual, expected) in actual.iter().zip(&expected) {
-            for key in [actual, expected].iter().filter_map(|it| it.as_object()).flat_map(Map::keys)
+            for key in
+                [actual, expected].iter().filter_map(|value| value.as_object()).flat_map(Map::keys)
             {
                 let (left, right) = (actual[key].to_string(), expected[key].to_string());
                 assert_eq!(left, right, "seed {seed}: {key} of {}", actual["id"]);
@@ -227,7 +228,7 @@ fn the_list_of_keys_is_that_of_the_schema_in_docker_compose() {
     collect_keys(&schema, &schema, "", &mut keys);
     let listed = include_str!("../../compose/src/tests/schema_keys.txt").lines();
     let listed: BTreeSet<String> =
-        listed.filter(|it| !it.starts_with('#')).map(Into::into).collect();
+        listed.filter(|line| !line.starts_with('#')).map(Into::into).collect();
     assert_eq!(keys.symmetric_difference(&listed).collect::<Vec<_>>(), [""; 0]);
 }
 

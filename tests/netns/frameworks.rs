@@ -12,7 +12,7 @@ fn a_framework_and_its_tasks_survive_a_leader_change() {
     let agent_id = cluster.lab.node(agent).get("/v1/bramble/node")["id"].clone();
     let offer = loop {
         if let Some(offer) =
-            scheduler.offers().into_iter().find(|it| it["agent_id"]["value"] == agent_id)
+            scheduler.offers().into_iter().find(|offer| offer["agent_id"]["value"] == agent_id)
         {
             break offer;
         }

@@ -37,7 +37,9 @@ fn post(cluster: &Cluster, host: usize, path: &str, body: &str) {
 
 fn serves_current_reads(cluster: &Cluster, host: usize) -> bool {
     let response = cluster.lab.node(host).request("GET", "/v2/apps/leased", None, REQUEST_TIMEOUT);
-    response.is_ok_and(|it| it.status == 200 && it.header("x-bramble-stale").is_none())
+    response.is_ok_and(|response| {
+        response.status == 200 && response.header("x-bramble-stale").is_none()
+    })
 }
 
 #[e2e(full, alone, seconds = 55)]
@@ -66,7 +68,7 @@ fn slow_disks_and_links_only_cause_delays_and_a_stuck_disk_causes_a_handover() {
             scope.spawn(move || post(cluster, host, "/v2/apps", &app));
             let duration = if paused.len() == 3 { LONG_PAUSE } else { LONG_PAUSE / 4 };
             throughout(duration, "current reads", || {
-                (0..3).all(|it| serves_current_reads(cluster, it))
+                (0..3).all(|node| serves_current_reads(cluster, node))
             });
             drop(pauses);
         });

@@ -39,8 +39,9 @@ fn host_python(cluster: &Cluster) -> Command {
 fn assert_refused(mut client: Command, arguments: [&str; 3]) {
     let output = client.args(arguments).output().expect("python runs");
     let error = String::from_utf8_lossy(&output.stderr);
-    let is_refused =
-        ["ConnectionRefusedError", "PermissionError"].iter().any(|it| error.contains(it));
+    let is_refused = ["ConnectionRefusedError", "PermissionError"]
+        .iter()
+        .any(|expected| error.contains(expected));
     assert!(is_refused, "{arguments:?}: {output:?}");
 }
 
@@ -120,7 +121,8 @@ fn two_networks_have_the_same_vip_on_a_node_without_service_ports() {
         start(&format!("db-{network}"), host, Some(network), vip_mapping("/db:5432"))
             .serve(network, 80)
     });
-    let members = ["a", "b"].map(|it| (it, start(&format!("in-{it}"), 0, Some(it), json!([]))));
+    let members =
+        ["a", "b"].map(|name| (name, start(&format!("in-{name}"), 0, Some(name), json!([]))));
     let strangers = [start("in-c", 0, Some("c"), json!([])), start("bridged", 0, None, json!([]))];
     let at = address("db");
     for kind in ["tcp", "udp"] {

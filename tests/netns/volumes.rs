@@ -113,7 +113,7 @@ fn assert_nothing_lost(((_, before), (_, after)): (Commit, Commit)) {
 fn databases_survive_moves_failovers_and_power_cuts_with_one_writer() {
     let tools = ["btrfs", "sqlite3", "pg_ctlcluster"];
     require_programs(&tools);
-    let rounds = std::env::var("BRAMBLE_VOLUME_ROUNDS").map_or(5, |it| it.parse().unwrap());
+    let rounds = std::env::var("BRAMBLE_VOLUME_ROUNDS").map_or(5, |line| line.parse().unwrap());
     let mut database = Database::start();
     for round in 0..rounds {
         let (writer, owner, other) = database.settled();

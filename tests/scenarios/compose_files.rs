@@ -74,7 +74,11 @@ fn a_dry_run_reports_the_changes_and_makes_none() {
         let plan = deploy(&node, directory, &["--dry-run", "--json", "--remove-orphans"]);
         let plan: Value = serde_json::from_str(&plan).expect("JSON");
         let changes = plan["changes"].as_array().expect("a list").iter();
-        changes.map(|it| json!([it["id"], it["action"], it["fields"], it["volumes"]])).collect()
+        changes
+            .map(|change| {
+                json!([change["id"], change["action"], change["fields"], change["volumes"]])
+            })
+            .collect()
     };
     let second = file(
         "changed: {<<: *app, environment: [A=1]}, more: {<<: *app, scale: 2}, new: *app, \

@@ -61,7 +61,11 @@ fn assert_resolves_without_retry(node: &Node, name: &str) {
     let mut response = [0; 512];
     let length = socket.recv(&mut response).expect("the query is answered");
     let address = ADDRESS.parse::<Ipv4Addr>().unwrap().octets();
-    assert!(response[..length].windows(4).any(|it| it == address), "{:?}", &response[..length]);
+    assert!(
+        response[..length].windows(4).any(|window| window == address),
+        "{:?}",
+        &response[..length]
+    );
 }
 
 /// Whether the output of `nslookup` resolves the name to the node's address. The server's address,
@@ -202,7 +206,7 @@ fn run_client(node: &Node, id: &str, network: &str) -> String {
 
 fn task_address(node: &Node, id: &str) -> String {
     let listing = exec(node, id, "busybox ip -4 -o address show eth0");
-    let address = listing.split_whitespace().nth(3).and_then(|it| it.split('/').next());
+    let address = listing.split_whitespace().nth(3).and_then(|cidr| cidr.split('/').next());
     address.expect("the task has an address").into()
 }
 

@@ -75,7 +75,8 @@ fn tasks_get_images_ports_logs_and_exec_and_outlive_their_scheduler() {
         ("served\n".into(), "served\n".into())
     );
     let sandboxes = node.get("/files/debug");
-    let sandbox = sandboxes.as_object().unwrap().keys().find(|it| it.contains("/web/")).unwrap();
+    let sandbox =
+        sandboxes.as_object().unwrap().keys().find(|path| path.contains("/web/")).unwrap();
     assert_eq!(
         node.get(&format!("/files/read?path={sandbox}/word&offset=1&length=3"))["data"],
         "erv"
@@ -250,7 +251,7 @@ fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
                 .get("/files/debug")
                 .as_object()?
                 .keys()
-                .find(|it| it.contains("/runner/"))?
+                .find(|path| path.contains("/runner/"))?
                 .clone();
             node.api("GET", &format!("/files/download?path={path}/stdout"), None)
                 .body

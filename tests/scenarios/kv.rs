@@ -23,8 +23,9 @@ fn status(node: &Node, app: &str, request: &str) -> String {
 #[e2e]
 fn tasks_share_the_keys_of_their_first_network_or_top_level_group() {
     let mut node = Node::start();
-    let on =
-        |names: &[&str]| names.iter().map(|it| json!({"mode": "container", "name": it})).collect();
+    let on = |names: &[&str]| {
+        names.iter().map(|name| json!({"mode": "container", "name": name})).collect()
+    };
     let bridge = || json!([{"mode": "container/bridge"}]);
     let apps = [
         ("first", on(&["z", "a"]), "--network=z"),
@@ -89,7 +90,7 @@ fn operators_read_write_and_watch_keys() {
     let (lines, output) =
         (std::sync::mpsc::channel(), BufReader::new(watch.stdout.take().unwrap()));
     std::thread::spawn(move || {
-        output.lines().map_while(Result::ok).try_for_each(|it| lines.0.send(it))
+        output.lines().map_while(Result::ok).try_for_each(|line| lines.0.send(line))
     });
     eventually("the watch", || {
         node.succeeds(&["kv", "put", "/dir/ping", "1"]);
@@ -99,7 +100,8 @@ fn operators_read_write_and_watch_keys() {
     node.stop(Signal::SIGTERM);
     node.up();
     node.succeeds(&["kv", "put", "/dir/brief", "-1", "--ttl", "1"]);
-    let changes: Vec<String> = lines.1.iter().filter(|it| !it.contains("ping")).take(2).collect();
+    let changes: Vec<String> =
+        lines.1.iter().filter(|line| !line.contains("ping")).take(2).collect();
     watch.kill().unwrap();
     watch.wait().unwrap();
     assert_eq!(changes, ["set  /dir/brief  -1", "expire  /dir/brief"]);

@@ -95,7 +95,12 @@ fn task_address(node: &Node, app: &str) -> String {
 
 fn network_names(node: &Node) -> Vec<Value> {
     let networks = node.get("/v1/bramble/networks");
-    networks["networks"].as_array().expect("a list").iter().map(|it| it["name"].clone()).collect()
+    networks["networks"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|network| network["name"].clone())
+        .collect()
 }
 
 #[e2e]

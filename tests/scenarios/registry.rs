@@ -144,8 +144,9 @@ fn a_full_disk_loses_only_unused_images_that_can_be_pulled_again() {
     }
     node.stop(nix::sys::signal::Signal::SIGTERM);
     node.up();
-    let left =
-        eventually("the removal", || Some(listed(&node)).filter(|it| !it.contains("second")));
+    let left = eventually("the removal", || {
+        Some(listed(&node)).filter(|listing| !listing.contains("second"))
+    });
     assert!(left.contains("used") && left.contains("loaded") && !left.contains("first"), "{left}");
 }
 
@@ -172,7 +173,7 @@ fn three_nodes_download_an_image_once_and_all_report_a_missing_image() {
     };
     let data_dirs =
         [node.data_dir().to_path_buf(), node.root().join("b/data"), node.root().join("c/data")];
-    let compressed_copies = || data_dirs.iter().filter(|it| keeps_layer(it)).count();
+    let compressed_copies = || data_dirs.iter().filter(|dir| keeps_layer(dir)).count();
     eventually("two compressed copies", || (compressed_copies() == 2).then_some(()));
 
     on_every_node("missing", "speaker:2");
@@ -190,7 +191,10 @@ fn three_nodes_download_an_image_once_and_all_report_a_missing_image() {
     node.api("POST", "/v2/apps", Some(&forced.to_string())).expect(201);
     for task in node.running("forced", 3) {
         let logs = || node.succeeds(&["logs", task["id"].as_str().unwrap()]);
-        assert_eq!(eventually("output", || Some(logs()).filter(|it| !it.is_empty())), "moved\n");
+        assert_eq!(
+            eventually("output", || Some(logs()).filter(|output| !output.is_empty())),
+            "moved\n"
+        );
     }
     assert!(registry.blob_downloads() <= 4, "the new configuration, and at most one layer");
 }

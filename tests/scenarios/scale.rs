@@ -33,7 +33,7 @@ fn many_agents_reconnect_to_a_restarted_master_and_keep_their_tasks() {
         "portDefinitions": [{ "port": 0 }], "labels": { "BRAMBLE_REBALANCE": "never" },
     });
     assert_eq!(node.api("POST", "/v2/apps", Some(&app.to_string())).status, 201);
-    let ids = |tasks: Vec<Value>| tasks.iter().map(|it| it["id"].clone()).collect::<Vec<_>>();
+    let ids = |tasks: Vec<Value>| tasks.iter().map(|task| task["id"].clone()).collect::<Vec<_>>();
     let before = ids(node.running("web", TASKS as usize));
 
     node.stop(Signal::SIGKILL);

@@ -53,7 +53,11 @@ fn sample(node: &Node) -> (Vec<u8>, String) {
 fn snapshot_of_kind(node: &Node, volume: &str, kind: &str) -> String {
     eventually(&format!("a {kind} snapshot"), || {
         let snapshots = node.volume(volume)["snapshots"].take();
-        Some(snapshots.as_array()?.iter().rfind(|it| it["kind"] == kind)?["id"].as_str()?.into())
+        Some(
+            snapshots.as_array()?.iter().rfind(|snapshot| snapshot["kind"] == kind)?["id"]
+                .as_str()?
+                .into(),
+        )
     })
 }
 
@@ -114,7 +118,7 @@ fn a_plain_volume_is_shared_imported_exported_and_moved_with_its_metadata() {
     node.succeeds(&["volume", "rm", "shared"]);
     let directories = [node.data_dir().join("volumes"), node.root().join("second/data/volumes")];
     eventually("all data is deleted", || {
-        directories.iter().all(|it| it.read_dir().unwrap().next().is_none()).then_some(())
+        directories.iter().all(|dir| dir.read_dir().unwrap().next().is_none()).then_some(())
     });
 }
 
@@ -205,7 +209,7 @@ fn persistent_volumes_keep_their_data_when_the_app_changes_and_replicate_by_labe
     node.deployed();
     let volumes = node.get("/v1/bramble/volumes");
     let names: Vec<&str> =
-        volumes.as_array().unwrap().iter().filter_map(|it| it["name"].as_str()).collect();
+        volumes.as_array().unwrap().iter().filter_map(|volume| volume["name"].as_str()).collect();
     assert_eq!(names.len(), 2, "{volumes}");
     names.iter().for_each(|name| drop(node.replicated(name)));
     node.succeeds(&["volume", "move", names[1]]);
@@ -288,16 +292,19 @@ fn fill(live: &Path, name: &str, free_percent: u32) {
 
 fn scheduled_snapshots(node: &Node) -> Vec<String> {
     let snapshots = node.volume("db")["snapshots"].take();
-    let scheduled =
-        snapshots.as_array().into_iter().flatten().filter(|it| it["kind"] == "scheduled");
-    scheduled.filter_map(|it| it["id"].as_str().map(Into::into)).collect()
+    let scheduled = snapshots
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|snapshot| snapshot["kind"] == "scheduled");
+    scheduled.filter_map(|snapshot| snapshot["id"].as_str().map(Into::into)).collect()
 }
 
 /// Runs a replication round by changing the interval, and returns its snapshot.
 fn round(node: &Node, interval: &str) -> String {
     let before = scheduled_snapshots(node);
     node.succeeds(&["volume", "update", "db", "--interval", interval]);
-    eventually("a round", || scheduled_snapshots(node).pop().filter(|it| !before.contains(it)))
+    eventually("a round", || scheduled_snapshots(node).pop().filter(|id| !before.contains(id)))
 }
 
 fn begin_rollback(node: &Node, live: &Path, snapshot: &str) {
@@ -312,7 +319,7 @@ fn begin_rollback(node: &Node, live: &Path, snapshot: &str) {
 fn finish_rollback(node: &Node, live: &Path) {
     sh(live, "touch stop");
     let volume = eventually("the rollback ends", || {
-        Some(node.volume("db")).filter(|it| it.is_object() && it["operation"].is_null())
+        Some(node.volume("db")).filter(|volume| volume.is_object() && volume["operation"].is_null())
     });
     assert_eq!(volume["lastFailure"], Value::Null);
 }

@@ -120,7 +120,8 @@ fn exit_code(passed: bool) -> ExitCode {
 fn seeds_pass(seeds: Range<u64>) -> bool {
     let started = Instant::now();
     let results = run_seeds(seeds, None);
-    let failed: Vec<_> = results.iter().filter(|(_, it)| it.starts_with("FAILED")).collect();
+    let failed: Vec<_> =
+        results.iter().filter(|(_, verdict)| verdict.starts_with("FAILED")).collect();
     for (seed, verdict) in &failed {
         println!("seed {seed}: {verdict}\n  replay it with: make soak SEED={seed}");
     }

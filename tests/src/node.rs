@@ -216,7 +216,8 @@ impl Node {
             {
                 panic!("bramble up ended with {status}:\n{}", self.log());
             }
-            let get = |path| self.try_api("GET", path, None).filter(|it| it.status == 200);
+            let get =
+                |path| self.try_api("GET", path, None).filter(|response| response.status == 200);
             get("/v2/leader")?;
             let is_ready = |agent: &Value| agent["name"] == *self.name && is_connected(agent);
             let is_master_only = self.role == "master";

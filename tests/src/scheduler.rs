@@ -59,8 +59,12 @@ impl Scheduler {
         let mut curl =
             command.args(["-D", "-"]).stdout(Stdio::piped()).spawn().expect("curl starts");
         let mut output = BufReader::new(curl.stdout.take().expect("a pipe"));
-        let head: Vec<String> =
-            output.by_ref().lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
+        let head: Vec<String> = output
+            .by_ref()
+            .lines()
+            .map_while(Result::ok)
+            .take_while(|line| !line.is_empty())
+            .collect();
         let stream_id =
             head.iter().find_map(|line| line.strip_prefix("Mesos-Stream-Id: ")).map(String::from);
         let (sender, events) = channel();

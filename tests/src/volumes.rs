@@ -29,14 +29,18 @@ impl Node {
     pub fn volume(&self, name: &str) -> Value {
         let response =
             self.try_api("GET", &format!("/v1/bramble/volumes/{name}?usage=false"), None);
-        response.filter(|it| it.status == 200).map(|it| it.json()).unwrap_or_default()
+        response
+            .filter(|response| response.status == 200)
+            .map(|response| response.json())
+            .unwrap_or_default()
     }
 
     /// Waits until a volume has all its copies and they have its newest snapshot. Returns its view.
     pub fn replicated(&self, name: &str) -> Value {
         eventually(&format!("the copies of {name}"), || {
             let volume = self.volume(name);
-            let is_current = |it: &&Value| it["state"] == "in-sync" && it["current"] == true;
+            let is_current =
+                |replica: &&Value| replica["state"] == "in-sync" && replica["current"] == true;
             let copies = 1 + volume["replicas"].as_array()?.iter().filter(is_current).count();
             (volume["replication"]["copies"] == copies).then_some(volume)
         })

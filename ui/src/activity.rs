@@ -48,7 +48,8 @@ pub fn recent<'a>(
     };
     // Among events with the same time, a deployment's end must be listed before its start.
     let transitions = context.snapshot.transitions.iter().rev();
-    let transitions = transitions.map(|it| (it.at, Entry::Transition(&it.kind)));
+    let transitions =
+        transitions.map(|transition| (transition.at, Entry::Transition(&transition.kind)));
     let apps = state.apps.iter().flat_map(|(id, record)| {
         let changes = record.notes.iter().rev().map(move |note| (note.at, Entry::Change(id, note)));
         changes.chain(record.exits.iter().map(move |exit| (exit.at, Entry::Exit(id, exit))))
@@ -103,7 +104,7 @@ fn describe(context: &Context<'_>, entry: Entry<'_>) -> (Tone, Markup, String) {
     let node = |id: &AgentId| state.agents.contains_key(id).then(|| links::node_url(id.as_str()));
     let url = match entry {
         Entry::Run(..) => Some(links::job_url(&name)),
-        Entry::Joined(it) => node(&it.id.agent()),
+        Entry::Joined(joined) => node(&joined.id.agent()),
         Entry::Transition(TransitionKind::Reachable(id, _) | TransitionKind::Draining(id, _)) => {
             node(id)
         }

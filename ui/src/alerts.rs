@@ -163,7 +163,8 @@ fn obstacles(context: &Context<'_>, health: &Health<'_>) -> Markup {
     let forecast = forecast_pending(context.state, snapshot.offers.to_vec(), &health.record.app);
     let mut nodes: BTreeMap<String, Vec<&AgentId>> = BTreeMap::new();
     for (node, reasons) in &forecast.blockers {
-        let reasons: Vec<String> = reasons.iter().map(|it| reasons::pending(t, it)).collect();
+        let reasons: Vec<String> =
+            reasons.iter().map(|reason| reasons::pending(t, reason)).collect();
         nodes.entry(reasons.join("; ")).or_default().push(node);
     }
     for node in &forecast.without_offer {

@@ -97,7 +97,7 @@ mod tests {
         );
         assert_eq!([0, 256 << 20, 7 << 29].map(size), ["0\u{a0}B", "256\u{a0}MiB", "3.5\u{a0}GiB"]);
         assert_eq!(
-            [0, 3 << 29, 1 << 20].map(|it| part_of(it, 8 << 30)),
+            [0, 3 << 29, 1 << 20].map(|bytes| part_of(bytes, 8 << 30)),
             ["0", "1.5", "1\u{a0}MiB"]
         );
     }

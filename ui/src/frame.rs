@@ -101,7 +101,7 @@ fn banners(context: &Context<'_>) -> Markup {
     let (t, host) = (context.t, context.request.host.trim_matches(['[', ']']));
     let (own, others): (Vec<_>, Vec<_>) = context.nodes().into_iter().partition(|agent| {
         let name = host.strip_suffix(".local").unwrap_or(host);
-        agent.name == name || [&agent.reach.host, &agent.reach.ip].iter().any(|it| *it == host)
+        agent.name == name || [&agent.reach.host, &agent.reach.ip].iter().any(|name| *name == host)
     });
     let others = others.into_iter().filter(|agent| agent.reachable && !agent.reach.host.is_empty());
     let others: Vec<_> = others.take(ALTERNATIVES_MAX).collect();

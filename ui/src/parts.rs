@@ -40,8 +40,8 @@ pub fn usage(t: Language, of: UsageOf<'_>, span: Span, steps: &[UsageStep], now_
                 None => (default, reserved.saturating_mul(instances)),
             };
             (
-                line(limits.and_then(|it| it.cpus), t.reserved(), app.resources.cpus_milli),
-                line(limits.and_then(|it| it.mem), t.limit(), app.resources.mem_bytes),
+                line(limits.and_then(|limits| limits.cpus), t.reserved(), app.resources.cpus_milli),
+                line(limits.and_then(|limits| limits.mem), t.limit(), app.resources.mem_bytes),
             )
         }
     };
@@ -50,7 +50,7 @@ pub fn usage(t: Language, of: UsageOf<'_>, span: Span, steps: &[UsageStep], now_
     let chart =
         |name, unit, limit: Option<(&'static str, f64)>, value: &dyn Fn(&UsageStep) -> f64| {
             let (values, limit) =
-                (steps.iter().map(value).collect(), limit.filter(|it| it.1 > 0.0));
+                (steps.iter().map(value).collect(), limit.filter(|limit| limit.1 > 0.0));
             Chart { t, name, unit, values, limit, span, now_s }
         };
     let rate = |count: u32| f64::from(count) / span.step_s() as f64;
@@ -82,8 +82,8 @@ pub fn masters(t: Language, masters: &[MasterView]) -> String {
             _ => t.learner(),
         };
         // The responding master has no last-contact time for itself.
-        let is_online =
-            master.answers || master.heard_seconds_ago.is_some_and(|it| it <= SILENT_SECONDS);
+        let is_online = master.answers
+            || master.heard_seconds_ago.is_some_and(|seconds| seconds <= SILENT_SECONDS);
         table.row(
             &master.id,
             [

@@ -122,7 +122,7 @@ pub(super) async fn resolve(
             ExternalSource::Share(share) => {
                 let address = reach(&share).await;
                 let address =
-                    address.map_err(|it| TerminalStatus::failed(unreachable(&share, &it)))?;
+                    address.map_err(|error| TerminalStatus::failed(unreachable(&share, &error)))?;
                 ExternalMount::Share(share_mount(container_path, &share, address))
             }
         };
@@ -140,7 +140,7 @@ fn share_mount(container_path: &str, share: &NetworkShare, address: IpAddr) -> S
             match version {
                 None => options.push("vers=4.1".into()),
                 // Version 3 locks need rpc.statd, which a node does not run.
-                Some("3") if !options.iter().any(|it| it == "lock") => {
+                Some("3") if !options.iter().any(|option| option == "lock") => {
                     options.push("nolock".into())
                 }
                 Some(_) => {}

@@ -194,8 +194,10 @@ pub fn create_symlink_targets(root: &Path, config: &Spec) -> Result<(), Executor
         }
         let mut missing = path.ancestors().take_while(|path| !exists(path, 0));
         if missing.any(|path| exists(path, libc::O_NOFOLLOW)) {
-            let is_file =
-                mount.source().as_ref().is_some_and(|it| it.is_absolute() && !it.is_dir());
+            let is_file = mount
+                .source()
+                .as_ref()
+                .is_some_and(|source| source.is_absolute() && !source.is_dir());
             let kind = if is_file { Kind::File } else { Kind::Directory };
             create_in_root(root, path, kind, (0, 0), LINKS_MAX)
                 .map_err(|source| ExecutorError::LinkTarget { path: path.clone(), source })?;
@@ -296,9 +298,10 @@ mod tests {
             }
             let result = create_in_root(root.path(), Path::new(path), kind, owner, LINKS_MAX);
             assert_eq!(result.is_ok(), created.is_some(), "{links:?}: {result:?}");
-            let metadata = created.map(|it| root.path().join(it).symlink_metadata().expect(it));
+            let metadata =
+                created.map(|entry| root.path().join(entry).symlink_metadata().expect(entry));
             assert!(
-                metadata.is_none_or(|it| it.is_dir() == (kind == Kind::Directory)),
+                metadata.is_none_or(|metadata| metadata.is_dir() == (kind == Kind::Directory)),
                 "{links:?}"
             );
         }

@@ -45,7 +45,8 @@ pub fn mount_all(
         let path = share_mount_point(task_dir, index);
         std::fs::create_dir(&path)
             .map_err(|source| ExecutorError::Write { path: path.clone(), source })?;
-        let password = secrets.share_passwords.iter().find(|(it, _)| *it == share.container_path);
+        let password =
+            secrets.share_passwords.iter().find(|(path, _)| *path == share.container_path);
         let mounted = mount_in_child(share, password.map(|(_, secret)| secret.expose()), &path);
         mounted.map_err(|errno| {
             let reason = match errno {

@@ -71,7 +71,9 @@ impl Gateway {
         let settled = timeout(ADMISSION_TIMEOUT, settled).await;
         let status = settled.ok().and_then(Result::ok).ok_or(AdmissionError::Timeout)?;
         match status.failure.as_ref().filter(|_| !is_admitted(&status)) {
-            Some(it) => Err(AdmissionError::Failed { problem: it.describe(), remedy: it.remedy() }),
+            Some(alert) => {
+                Err(AdmissionError::Failed { problem: alert.describe(), remedy: alert.remedy() })
+            }
             None => Ok(status.mtu),
         }
     }

@@ -16,7 +16,7 @@ pub(super) fn read() -> Pressure {
     let statistics = Statistics::current();
     let stalls = std::fs::read_to_string("/proc/pressure/memory").unwrap_or_default();
     Pressure {
-        slowest_sync_ms: statistics.slowest_recent_sync.map(|it| it.as_millis() as u64),
+        slowest_sync_ms: statistics.slowest_recent_sync.map(|duration| duration.as_millis() as u64),
         memory_stall_percent: full_stall_percent(&stalls),
         leader_changes: statistics.recent_leader_changes,
     }
@@ -32,15 +32,17 @@ fn full_stall_percent(stalls: &str) -> Option<u8> {
 /// `disk` is the result of [`describe_disk`].
 pub(super) fn alerts(pressure: Pressure, disk: &str) -> impl Iterator<Item = HostAlert> + use<> {
     let slowest = pressure.slowest_sync_ms.map(Duration::from_millis);
-    let slow_disk = slowest.filter(|it| *it > SLOW_SYNC.duration()).map(|slowest| HostAlert {
-        kind: HostAlertKind::SlowDisk,
-        detail: format!(
-            "a sync of {disk} took {:.1} s in the last 15 minutes",
-            slowest.as_secs_f64()
-        ),
-        command: if has_dirty_limit() { String::new() } else { dirty_limit_command() },
-    });
-    let stalled = pressure.memory_stall_percent.filter(|it| *it >= MEMORY_STALL_PERCENT_ALERT);
+    let slow_disk =
+        slowest.filter(|duration| *duration > SLOW_SYNC.duration()).map(|slowest| HostAlert {
+            kind: HostAlertKind::SlowDisk,
+            detail: format!(
+                "a sync of {disk} took {:.1} s in the last 15 minutes",
+                slowest.as_secs_f64()
+            ),
+            command: if has_dirty_limit() { String::new() } else { dirty_limit_command() },
+        });
+    let stalled =
+        pressure.memory_stall_percent.filter(|percent| *percent >= MEMORY_STALL_PERCENT_ALERT);
     let memory = stalled.map(|percent| HostAlert {
         kind: HostAlertKind::MemoryPressure,
         // Rounded, because each change of an alert is logged.
@@ -89,7 +91,7 @@ mod tests {
                 memory_stall_percent: Some(percent),
                 leader_changes: 0,
             };
-            alerts(pressure, "/data on mmcblk0p4").map(|it| it.detail).collect::<Vec<_>>()
+            alerts(pressure, "/data on mmcblk0p4").map(|alert| alert.detail).collect::<Vec<_>>()
         };
         assert!(details(3_000, 9).is_empty());
         assert_eq!(

@@ -122,14 +122,15 @@ impl Images {
                 [Some(&image.digest), image.index_digest.as_ref()]
                     .into_iter()
                     .flatten()
-                    .any(|it| name.ends_with(it.hex()))
+                    .any(|digest| name.ends_with(digest.hex()))
             };
             !top.is_some_and(|layer| layers.contains(&layer))
                 && !references
                     .iter()
                     .any(|name| *name == image.reference || is_named_by_digest(name))
         };
-        let unused = self.store.images().into_iter().filter(|it| it.pulled && is_unused(it));
+        let unused =
+            self.store.images().into_iter().filter(|image| image.pulled && is_unused(image));
         let Some(image) = unused.min_by_key(|image| image.created_unix_s) else { return false };
         tracing::info!(image = image.reference, "removing an unused image to free disk space");
         let reference = image.reference.parse();

@@ -132,7 +132,10 @@ impl PeerFetcher {
         let mut holders = self.holders_from_leader(reference, &mut attempts).await;
         holders.retain(|node| *node < self.node_id);
         let offers = self.offers(holders, reference, &mut attempts).await;
-        offers.iter().filter(|it| it.parts.digest() == digest && it.parts.is_complete()).count()
+        offers
+            .iter()
+            .filter(|offer| offer.parts.digest() == digest && offer.parts.is_complete())
+            .count()
     }
 
     async fn fetch_from(

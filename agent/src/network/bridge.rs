@@ -259,7 +259,10 @@ async fn choose_subnet(
 
 async fn host_subnets(links: &Netlink, except: Option<u32>) -> Result<Vec<Subnet>, BridgeError> {
     let networks = links.networks(except).await.map_err(BridgeError::Link)?;
-    Ok(networks.iter().map(|it| Subnet::containing(it.address(), it.prefix())).collect())
+    Ok(networks
+        .iter()
+        .map(|network| Subnet::containing(network.address(), network.prefix()))
+        .collect())
 }
 
 fn save_subnet(path: &Path, subnet: Subnet) -> io::Result<()> {

@@ -94,7 +94,8 @@ impl TaskTable {
         let devices = self.assignments.values().flat_map(|a| &a.spec.devices);
         let devices = devices.map(|device| device.held.clone()).collect();
         let specs = self.assignments.values().map(|a| &a.spec);
-        let specs = specs.flat_map(|spec| spec.pod.iter().map(|it| &it.spec).chain([spec]));
+        let specs =
+            specs.flat_map(|spec| spec.pod.iter().map(|container| &container.spec).chain([spec]));
         let images = specs.filter_map(|spec| Some(qualified_name(&spec.image.as_ref()?.reference)));
         let images = images.collect();
         Allocated { generation: self.generation, used, ports, leased, devices, images }

@@ -161,7 +161,8 @@ fn seeds(launch: &Launch) -> Result<Vec<(PathBuf, String)>, ConfigError> {
 /// Returns the volume directories that are given to the task's user: persistent volumes, and named
 /// volumes while they are empty. Other tasks may depend on the owner of a named volume.
 pub fn owned_by_user(launch: &Launch) -> impl Iterator<Item = &PathBuf> {
-    let is_empty = |path: &Path| std::fs::read_dir(path).is_ok_and(|mut it| it.next().is_none());
+    let is_empty =
+        |path: &Path| std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
     let named = launch.external.values().filter_map(move |mount| match mount {
         ExternalMount::Volume { directory, .. } if is_empty(directory) => Some(directory),
         _ => None,
@@ -280,7 +281,7 @@ fn volumes(
                     Some(ExternalMount::Files { root }) => root.join(FILES_IMAGE_ENTRY),
                     Some(ExternalMount::Share(share)) => share_mount_point(
                         task_dir,
-                        shares(launch).take_while(|it| *it != share).count(),
+                        shares(launch).take_while(|other| *other != share).count(),
                     ),
                     None => return Err(ConfigError::VolumeKind("external")),
                 };

@@ -61,13 +61,13 @@ impl TaskCgroup<'_> {
         }
         let record = run_dir.join(LIMIT_FILE);
         let own = fs::read_to_string(&record).ok().and_then(|text| text.parse().ok());
-        let is_administrators = current.is_some_and(|it| it < limit_bytes) && current != own;
+        let is_administrators = current.is_some_and(|bytes| bytes < limit_bytes) && current != own;
         if is_administrators || self.processes().contains(&std::process::id().cast_signed()) {
             return Ok(());
         }
         let directory = path.parent().unwrap_or(&path);
         let used_bytes = self.unreclaimable_bytes(directory);
-        if current.is_none_or(|it| it > limit_bytes)
+        if current.is_none_or(|bytes| bytes > limit_bytes)
             && used_bytes > limit_bytes / 100 * USED_PERCENT_MAX
         {
             return Err(CgroupError::MemoryInUse { used_bytes, limit_bytes });
@@ -121,7 +121,7 @@ mod tests {
             fs::create_dir(root.path().join("tasks")).expect("a cgroup");
             write(
                 "tasks/memory.max",
-                current.map_or("max".into(), |it: u64| (it * MIB).to_string()),
+                current.map_or("max".into(), |mib: u64| (mib * MIB).to_string()),
             );
             write("tasks/memory.current", (used * MIB).to_string());
             write("tasks/memory.stat", format!("active_file 0\ninactive_file {}\n", cached * MIB));
@@ -129,7 +129,7 @@ mod tests {
             let hierarchies = Hierarchies { unified: Some(root.path().into()), ..<_>::default() };
             let parent = hierarchies.task("/tasks");
             let _in_use = parent.limit_all_tasks(100 * MIB + 5, root.path());
-            assert_eq!(parent.memory_limit(), expected.map(|it: u64| it * MIB), "{case}");
+            assert_eq!(parent.memory_limit(), expected.map(|mib: u64| mib * MIB), "{case}");
         }
     }
 
@@ -144,7 +144,7 @@ mod tests {
             (500, None, 0),
         ] {
             task.resources.mem_bytes = reserved * MIB;
-            task.mem_limit_bytes = limit.map(|it: u64| it * MIB);
+            task.mem_limit_bytes = limit.map(|mib: u64| mib * MIB);
             assert_eq!(oom_score_adj(&task, 400 * MIB), expected, "{reserved} {limit:?}");
         }
     }

@@ -159,7 +159,7 @@ async fn receive_loop(
                 directory.set_removed(removed.into_iter().collect());
                 if let Some(endpoint) = endpoint
                     && let Err(error) =
-                        endpoint.update(|it| it.pin(masters.into_iter().collect())).await
+                        endpoint.update(|trust| trust.pin(masters.into_iter().collect())).await
                 {
                     tracing::error!(%error, "failed to pin the masters' keys");
                 }
@@ -169,7 +169,7 @@ async fn receive_loop(
             }
             ToAgent::Identity { certificate, ca } => {
                 if let Some(endpoint) = endpoint
-                    && let Err(error) = endpoint.update(|it| it.renew(certificate, ca)).await
+                    && let Err(error) = endpoint.update(|trust| trust.renew(certificate, ca)).await
                 {
                     let error: &dyn std::error::Error = &error;
                     tracing::error!(error, "failed to renew this node's certificate");

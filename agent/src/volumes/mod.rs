@@ -155,8 +155,9 @@ impl Volumes {
             let assignment = Some(assignment);
             if let Some(volume) = self.assigned(&id) {
                 let current = &volume.assignment;
-                current
-                    .send_if_modified(|it| std::mem::replace(it, assignment.clone()) != assignment);
+                current.send_if_modified(|value| {
+                    std::mem::replace(value, assignment.clone()) != assignment
+                });
                 continue;
             }
             let Ok(store) = self.store(&id) else { continue };
@@ -204,7 +205,8 @@ impl Volumes {
         let mut closed = self.closed.lock().await;
         *closed = true;
         self.stop_replication();
-        let volumes: Vec<_> = self.workers.borrow().values().map(|it| it.volume.clone()).collect();
+        let volumes: Vec<_> =
+            self.workers.borrow().values().map(|worker| worker.volume.clone()).collect();
         let rounds = volumes.iter().map(|volume| owner::last_round(volume, LAST_ROUND_TIMEOUT));
         futures_util::future::join_all(rounds).await;
         for entry in std::fs::read_dir(&self.node.mounts).into_iter().flatten().flatten() {
@@ -242,9 +244,10 @@ impl Volumes {
         }
         if let Some(volume) = self.assigned(id) {
             let (assigned, applied) = (volume.assignment.borrow(), volume.applied.borrow());
-            let is_usable = |it: &Option<VolumeAssignment>| match it.as_ref()? {
+            let is_usable = |assignment: &Option<VolumeAssignment>| match assignment.as_ref()? {
                 VolumeAssignment { role: VolumeRole::Primary(primary), epoch, format, .. } => {
-                    let is_stopped = primary.operation.as_ref().is_some_and(|it| it.exclusive);
+                    let is_stopped =
+                        primary.operation.as_ref().is_some_and(|operation| operation.exclusive);
                     (!is_stopped).then_some((*epoch, *format))
                 }
                 _ => None,
@@ -252,7 +255,7 @@ impl Volumes {
             if is_usable(&assigned).is_some() && is_usable(&assigned) == is_usable(&applied) {
                 return Ok(());
             }
-            return Err(self.node.reports.borrow().get(id).and_then(|it| it.error.clone()));
+            return Err(self.node.reports.borrow().get(id).and_then(|report| report.error.clone()));
         }
         let (closed, meta) = (self.closed.lock().await, store.meta());
         if !meta.primary || meta.handed_over.is_some() || *closed {

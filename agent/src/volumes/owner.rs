@@ -56,7 +56,7 @@ pub(super) async fn serve(volume: &Volume, assignment: &VolumeAssignment, primar
     };
     let replication = async {
         // Once the tasks have stopped, nothing may delay or disturb the operation.
-        let is_exclusive = primary.operation.as_ref().is_some_and(|it| it.exclusive);
+        let is_exclusive = primary.operation.as_ref().is_some_and(|operation| operation.exclusive);
         let interval_ms = primary.interval_ms.filter(|_| volume.store.is_btrfs() && !is_exclusive);
         let Some(interval) = interval_ms.map(Duration::from_millis) else { return };
         let destination = match primary.operation.as_ref().map(|operation| &operation.kind) {
@@ -81,7 +81,8 @@ pub(super) async fn serve(volume: &Volume, assignment: &VolumeAssignment, primar
 fn resumed_round(volume: &Volume, epoch: u64, settings: &Primary) -> Round {
     let newest = volume.store.newest().filter(|newest| newest.id.epoch == epoch)?;
     let last = volume.last_round.lock().unwrap_or_else(PoisonError::into_inner);
-    let last = last.as_ref().filter(|it| it.snapshot == newest && it.settings == *settings)?;
+    let last =
+        last.as_ref().filter(|sent| sent.snapshot == newest && sent.settings == *settings)?;
     Some((last.snapshot, last.started))
 }
 
@@ -168,13 +169,17 @@ async fn follow(mut sender: Sender<'_>, interval: Duration, mut rounds: watch::R
                 if delivered != Some(snapshot) {
                     set_replica(volume, replica, |report| report.has_newest = false);
                     if let Err(error) = sender.send_snapshot(snapshot, |_| {}).await {
-                        set_replica(volume, replica, |it| it.error = Some(error.describe()));
+                        set_replica(volume, replica, |report| {
+                            report.error = Some(error.describe())
+                        });
                         sleep(delay).await;
                         delay = (delay * 2).min(interval).min(RETRY_MAX);
                         continue;
                     }
                     (delivered, delay) = (Some(snapshot), RETRY_MIN);
-                    set_replica(volume, replica, |it| (it.has_newest, it.error) = (true, None));
+                    set_replica(volume, replica, |report| {
+                        (report.has_newest, report.error) = (true, None)
+                    });
                 }
                 current_at.send_replace(checked_at);
             }
@@ -375,7 +380,7 @@ async fn roll_back(
         true => btrfs::writable_snapshot(&path, &store.next()).await?,
         false => rename(&path, &store.next()).await?,
     }
-    for snapshot in consumed.iter().filter(|it| **it != target) {
+    for snapshot in consumed.iter().filter(|other| **other != target) {
         store.delete(&store.path_of(snapshot)).await?;
     }
     store.update_meta(|meta| meta.completed = Some(operation))?;

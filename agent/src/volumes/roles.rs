@@ -86,7 +86,8 @@ async fn grow(volume: &Volume, assignment: &VolumeAssignment) -> Option<String> 
         }
         volume.grow(assignment.size_bytes, false).await?;
         if store.file_bytes() == GROWN_FILE_BYTES_MIN {
-            store.update_meta(|it| it.unpadded_bytes = Some(bytes.min(GROWN_FILE_BYTES_MIN)))?;
+            store
+                .update_meta(|meta| meta.unpadded_bytes = Some(bytes.min(GROWN_FILE_BYTES_MIN)))?;
         }
         Ok::<_, VolumeError>(())
     };
@@ -209,7 +210,7 @@ async fn promote(
         }
     }
     // The rollback of a directory renames its target, so an interrupted one cannot start again.
-    if let Some(operation) = primary.operation.as_ref().filter(|it| it.exclusive)
+    if let Some(operation) = primary.operation.as_ref().filter(|operation| operation.exclusive)
         && matches!(operation.kind, OperationKind::Rollback { .. })
         && !store.is_btrfs()
         && store.next().exists()
@@ -229,7 +230,8 @@ async fn populate(volume: &Volume, seed: &str, directory: &Path) -> Result<(), V
     let fetching = volume.node.images.ensure(seed, &[], false, None, &|_| {});
     let image = fetching.await.map_err(|error| VolumeError::Seed(error.reason()))?;
     let content = image.layers.first().map(|layer| layer.join(FILES_IMAGE_ENTRY));
-    let content = content.filter(|path| path.symlink_metadata().is_ok_and(|it| it.is_dir()));
+    let content =
+        content.filter(|path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()));
     let content = content.ok_or_else(|| VolumeError::Seed(format!("{seed} holds no directory")))?;
     copy_tree(&content, directory, |_| {}).await?;
     sync(directory).await

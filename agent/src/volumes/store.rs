@@ -109,7 +109,8 @@ impl Store {
         layout::create(&self.state, MODE_PRIVATE)?;
         let failed = |error: std::io::Error| VolumeError::io("write", &path)(error);
         let bytes = codec::to_bytes(&meta).map_err(|error| failed(std::io::Error::other(error)))?;
-        bramble_host::write_private(&path, &bytes).map_err(|it| failed(std::io::Error::other(it)))
+        bramble_host::write_private(&path, &bytes)
+            .map_err(|cause| failed(std::io::Error::other(cause)))
     }
 
     /// Describes the data for the leader. Snapshots without live data count as data too.
@@ -130,7 +131,10 @@ impl Store {
 
     /// Returns the size of the loop file; 0 for a directory.
     pub fn file_bytes(&self) -> u64 {
-        fs::metadata(&self.data).ok().filter(fs::Metadata::is_file).map_or(0, |it| it.len())
+        fs::metadata(&self.data)
+            .ok()
+            .filter(fs::Metadata::is_file)
+            .map_or(0, |metadata| metadata.len())
     }
 
     fn names(&self) -> impl Iterator<Item = String> + use<> {
@@ -161,7 +165,7 @@ impl Store {
     /// Names the next snapshot. On btrfs the sequence follows the transaction number, which keeps
     /// growing even if all snapshots are deleted.
     pub fn new_snapshot(&self, epoch: u64, kind: SnapshotKind) -> Snapshot {
-        let same_epoch = self.snapshots().into_iter().filter(|it| it.id.epoch == epoch);
+        let same_epoch = self.snapshots().into_iter().filter(|snapshot| snapshot.id.epoch == epoch);
         let last = same_epoch.map(|snapshot| snapshot.id.sequence).max().unwrap_or(0);
         let root = self.is_btrfs().then(|| Subvolume::at(&self.mount_point).ok()).flatten();
         let sequence = root.map_or(0, |root| root.generation).max(last) + 1;

@@ -67,7 +67,7 @@ impl<'a> Sender<'a> {
         let (send, receive, theirs) = self.open().await?;
         if !theirs.contains(&snapshot) {
             let mut own = store.snapshots().into_iter().rev().filter(Snapshot::is_scheduled);
-            self.common = own.find(|it| theirs.contains(it)).map(|it| self.volume.pin(it));
+            self.common = own.find(|id| theirs.contains(id)).map(|id| self.volume.pin(id));
             let parent = self.common.as_ref().filter(|_| self.failures < INCREMENTAL_FAILURES_MAX);
             let parent = parent.map(|parent| store.path_of(&parent.1));
             let program = btrfs::send(&store.path_of(&snapshot), parent.as_deref())?;
@@ -123,14 +123,17 @@ pub(super) async fn receive(
 ) -> Result<(), VolumeError> {
     let expects_peer = |assignment: &Option<VolumeAssignment>| {
         let expected = VolumeRole::Replica { owner: peer.agent() };
-        assignment.as_ref().is_some_and(|it| it.epoch == epoch && it.role == expected)
+        assignment
+            .as_ref()
+            .is_some_and(|current| current.epoch == epoch && current.role == expected)
     };
     let mut applied = volume.applied.subscribe();
     // The role is checked again below, with the lock held.
     let _ = tokio::time::timeout(ASSIGNMENT_TIMEOUT, applied.wait_for(expects_peer)).await;
     let (_shared, _exclusive) = (volume.role_lock.read().await, volume.snapshot_lock.lock().await);
     if !expects_peer(&applied.borrow()) {
-        let error = volume.node.reports.borrow().get(&volume.id).and_then(|it| it.error.clone());
+        let error =
+            volume.node.reports.borrow().get(&volume.id).and_then(|report| report.error.clone());
         let offer: TransferOffer = Err(error.unwrap_or(VolumeError::UnexpectedSender.describe()));
         return unless_stalled(write_frame(send, &offer)).await;
     }
@@ -143,7 +146,7 @@ pub(super) async fn receive(
     };
     let stored = tokio::select! {
         stored = storing => stored,
-        _ = assignments.wait_for(|it| !expects_peer(it)) => Err(VolumeError::UnexpectedSender),
+        _ = assignments.wait_for(|current| !expects_peer(current)) => Err(VolumeError::UnexpectedSender),
     };
     volume.report_data();
     let outcome: VolumeOutcome = stored.as_ref().map(|()| None).map_err(VolumeError::describe);

@@ -123,8 +123,10 @@ impl Volume {
     /// assignment itself, which covers all steps of the rollback and a restart of the agent.
     fn is_input(&self, snapshot: Snapshot) -> bool {
         let rollback = OperationKind::Rollback { snapshot: snapshot.id };
-        let is_target = match self.assignment.borrow().as_ref().map(|it| &it.role) {
-            Some(VolumeRole::Primary(Primary { operation: Some(it), .. })) => it.kind == rollback,
+        let is_target = match self.assignment.borrow().as_ref().map(|assignment| &assignment.role) {
+            Some(VolumeRole::Primary(Primary { operation: Some(operation), .. })) => {
+                operation.kind == rollback
+            }
             _ => false,
         };
         is_target || self.is_pinned(snapshot, Purpose::Input)
@@ -181,8 +183,9 @@ impl Volume {
 
     /// Resolves when the owner changes or the volume is no longer assigned.
     pub async fn epoch_ended(&self, epoch: u64) {
-        let has_ended =
-            |it: &Option<VolumeAssignment>| it.as_ref().is_none_or(|it| it.epoch != epoch);
+        let has_ended = |current: &Option<VolumeAssignment>| {
+            current.as_ref().is_none_or(|assignment| assignment.epoch != epoch)
+        };
         // The sender is a field of `self`, so the wait cannot fail.
         let _ = self.assignment.subscribe().wait_for(has_ended).await;
     }

@@ -48,8 +48,10 @@ impl Client {
         if !response.status().is_success() {
             return Err(response_error(response).await);
         }
-        let index =
-            response.headers().get("x-etcd-index").and_then(|it| it.to_str().ok()?.parse().ok());
+        let index = response
+            .headers()
+            .get("x-etcd-index")
+            .and_then(|value| value.to_str().ok()?.parse().ok());
         Ok((index.unwrap_or_default(), response.into_body()))
     }
 }

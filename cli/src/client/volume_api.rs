@@ -71,7 +71,7 @@ impl Client {
         volume: &str,
         snapshot: Option<&str>,
     ) -> Result<Incoming, ClientError> {
-        let query = snapshot.map(|it| format!("?snapshot={}", encode(it))).unwrap_or_default();
+        let query = snapshot.map(|id| format!("?snapshot={}", encode(id))).unwrap_or_default();
         let path = path(volume, &format!("/archive{query}"));
         successful(self.open(Method::GET, &path, &[], full_body(&[])).await?).await
     }

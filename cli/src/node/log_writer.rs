@@ -44,7 +44,8 @@ impl LogWriter {
 
     fn serve(&self, mut output: impl Write) {
         loop {
-            let waited = self.changed.wait_while(self.lock(), |it| it.written == it.queued);
+            let waited =
+                self.changed.wait_while(self.lock(), |queue| queue.written == queue.queued);
             let mut queue = waited.unwrap_or_else(PoisonError::into_inner);
             let (mut bytes, queued) = (std::mem::take(&mut queue.bytes), queue.queued);
             if let count @ 1.. = std::mem::take(&mut queue.dropped_lines) {
@@ -70,7 +71,7 @@ impl Write for &LogWriter {
         queue.queued += 1;
         let number = queue.queued;
         self.changed.notify_all();
-        let is_pending = |it: &mut Queue| it.written < number && !it.is_stalled;
+        let is_pending = |queue: &mut Queue| queue.written < number && !queue.is_stalled;
         let waited = self.changed.wait_timeout_while(queue, STALLED_AFTER, is_pending);
         let (mut queue, wait) = waited.unwrap_or_else(PoisonError::into_inner);
         queue.is_stalled |= wait.timed_out();

@@ -48,7 +48,7 @@ impl Loader<'_> {
             None => None,
             Some(_) if !self.can_read(location) => return Ok(service),
             Some(path) => {
-                let document = self.document(path).map_err(|it| it.within(Some(location)))?;
+                let document = self.document(path).map_err(|error| error.within(Some(location)))?;
                 Some(self.prepare(document, environment, &paths::parent(path))?)
             }
         };

@@ -153,9 +153,12 @@ impl<'a> Loader<'a> {
         merge::finish(&mut model);
         for (_, service) in model.children_mut("services") {
             paths::default_build_context(service, directory);
-            service.get_mut("environment").into_iter().for_each(|it| inherit(it, environment));
+            service
+                .get_mut("environment")
+                .into_iter()
+                .for_each(|value| inherit(value, environment));
             let arguments = service.get_mut("build").and_then(|build| build.get_mut("args"));
-            arguments.into_iter().for_each(|it| inherit(it, environment));
+            arguments.into_iter().for_each(|value| inherit(value, environment));
         }
         Ok(model)
     }

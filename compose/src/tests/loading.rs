@@ -41,7 +41,8 @@ fn paths_start_at_the_file_that_contains_them() {
         ("db/.env", "TAG=16"),
     ])
     .unwrap();
-    let arguments: Vec<_> = translation.builds.iter().map(|it| it.arguments.join(" ")).collect();
+    let arguments: Vec<_> =
+        translation.builds.iter().map(|build| build.arguments.join(" ")).collect();
     assert_eq!(arguments, ["--tag=compose-db --build-arg=TAG=16 db", "--tag=compose-web ./src"]);
     assert_eq!(translation.apps[1]["env"], json!({ "FROM": "lib" }));
     noted(&translation, &["secret put compose/db/init.sql ./db/init.sql"]);

@@ -49,7 +49,7 @@ fn a_read_only_directory_is_sent_even_if_a_volume_has_its_name() {
         "services: {a: {image: x, volumes: ['.:/app:ro', /app/modules, './www:/w:ro', 'www:/v']}}",
         with_directories(&[".", "./www"]),
     );
-    let sent: Vec<_> = done.resources.files.iter().map(|it| &it.container_path).collect();
+    let sent: Vec<_> = done.resources.files.iter().map(|files| &files.container_path).collect();
     assert_eq!(sent, ["/app", "/w"]);
 }
 

@@ -24,8 +24,9 @@ pub fn scale_global(state: &State, scope: &Scope<AppId>, ids: &mut dyn IdSource)
     let apps = scope.keys(state.apps.keys()).into_iter().filter_map(|id| state.apps.get(id));
     let apps = apps.filter(|_| state.level >= level::VOLUMES);
     let global = apps.filter(|record| record.app.instances > 0 && record.app.policy().is_global());
-    let unlocked = global
-        .filter(|it| was_autoscaled(it) || state.deployments_touching(&it.app.id).next().is_none());
+    let unlocked = global.filter(|record| {
+        was_autoscaled(record) || state.deployments_touching(&record.app.id).next().is_none()
+    });
     let commands = unlocked.filter_map(|record| {
         let (app, instances) = (&record.app, global_instances(state, &record.app).max(1));
         (instances != app.instances).then(|| Command::Scale {

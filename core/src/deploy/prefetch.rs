@@ -28,11 +28,12 @@ pub fn needs_prefetch<'a>(
     deployment: &'a Deployment,
     state: &'a State,
 ) -> impl Iterator<Item = (&'a AppRecord, &'a Task)> {
-    let restarts = deployment.current_actions().iter().filter(|it| it.kind == ActionKind::Restart);
+    let restarts =
+        deployment.current_actions().iter().filter(|action| action.kind == ActionKind::Restart);
     restarts.filter(|_| state.level >= level::PREFETCH).filter_map(|action| {
         let record = state.apps.get(&action.app_id)?;
         let app = &*record.app;
-        let is_staged = deployment.rollouts.get(&app.id).is_some_and(|it| it.is_staged());
+        let is_staged = deployment.rollouts.get(&app.id).is_some_and(|rollout| rollout.is_staged());
         if is_staged || Bounds::of(app).min_healthy >= app.instances {
             return None;
         }
@@ -44,7 +45,8 @@ pub fn needs_prefetch<'a>(
             pulls.iter().any(|pull| pull.force_pull || differs(pull))
         };
         let sets = InstanceSets::of(state, &app.id);
-        let outdated = sets.old.iter().filter(|it| state.app_of(it).is_some_and(is_new_to));
+        let outdated =
+            sets.old.iter().filter(|instance| state.app_of(instance).is_some_and(is_new_to));
         let task = outdated
             .filter_map(|instance| state.instances.get(&instance.id)?.task.as_ref())
             .find(|task| task.state == TaskState::Running)?;
@@ -61,10 +63,16 @@ pub fn image_pulls(state: &State, app: &App) -> Vec<ImagePull> {
         login_secret: secret.as_ref().map(|name| app.secret(name, SecretUse::PullConfig).source),
     };
     let docker = app.container.iter().filter_map(|container| container.docker.as_ref());
-    let in_pod = app.pod.iter().flat_map(|pod| &pod.containers).filter_map(|it| it.image.as_ref());
+    let in_pod = app
+        .pod
+        .iter()
+        .flat_map(|pod| &pod.containers)
+        .filter_map(|container| container.image.as_ref());
     docker
-        .map(|it| pull(&it.image, it.force_pull, &it.pull_config_secret))
-        .chain(in_pod.map(|it| pull(&it.id, it.force_pull == Some(true), &it.pull_config_secret)))
+        .map(|image| pull(&image.image, image.force_pull, &image.pull_config_secret))
+        .chain(in_pod.map(|image| {
+            pull(&image.id, image.force_pull == Some(true), &image.pull_config_secret)
+        }))
         .collect()
 }
 
@@ -77,7 +85,7 @@ pub fn prefetch_agents(
     now: Time,
 ) -> Vec<AgentId> {
     let avoided = record.avoided(now);
-    let preferred = offers.iter().filter(|it| !avoided.contains_key(&it.agent_id)).cloned();
+    let preferred = offers.iter().filter(|offer| !avoided.contains_key(&offer.agent_id)).cloned();
     let mut placements = forecast(state, preferred.collect(), &record.app).placements;
     if placements.is_empty() && !avoided.is_empty() {
         placements = forecast(state, offers, &record.app).placements;

@@ -81,7 +81,7 @@ impl KeyWrite {
     /// Returns the lengths of the new and the expected value.
     pub fn value_bytes(&self) -> [usize; 2] {
         let expected = self.condition.value.as_ref();
-        [self.content().map_or(0, |it| it.value.len()), expected.map_or(0, String::len)]
+        [self.content().map_or(0, |content| content.value.len()), expected.map_or(0, String::len)]
     }
 
     /// # Errors
@@ -89,7 +89,9 @@ impl KeyWrite {
     pub fn check_size(&self) -> Result<(), KeyError> {
         check_key(&self.key)?;
         let mut fields = ["value", "prevValue"].into_iter().zip(self.value_bytes());
-        let Some((field, bytes)) = fields.find(|it| it.1 > VALUE_BYTES_MAX) else { return Ok(()) };
+        let Some((field, bytes)) = fields.find(|field| field.1 > VALUE_BYTES_MAX) else {
+            return Ok(());
+        };
         let cause = format!("{field} has {bytes} bytes, and the limit is {VALUE_BYTES_MAX}");
         Err(KeyErrorKind::TooLarge.because(cause))
     }

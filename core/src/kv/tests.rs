@@ -87,7 +87,7 @@ fn the_index_continues_after_a_space_is_removed() {
     }
     let root = store.space(&SpaceId::Host).get("/", true).unwrap();
     assert_eq!(
-        root.children.iter().map(|it| (&*it.key, it.created)).collect::<Vec<_>>(),
+        root.children.iter().map(|child| (&*child.key, child.created)).collect::<Vec<_>>(),
         [("/b", 3)]
     );
     let watched = store.space(&SpaceId::Host).first_change(&filter("/a", 2));
@@ -138,11 +138,11 @@ proptest! {
             prop_assert!(apply(&mut store, command, Time(step * 50)).is_ok() || store == before);
             let space = store.space(&SpaceId::Host);
             let keys = || space.keys.iter();
-            prop_assert_eq!(space.bytes, keys().map(|(key, it)| it.bytes(key)).sum::<u64>());
-            let deadlines = keys().filter_map(|(key, it)| Some((it.ttl?.deadline, key.clone())));
+            prop_assert_eq!(space.bytes, keys().map(|(key, entry)| entry.bytes(key)).sum::<u64>());
+            let deadlines = keys().filter_map(|(key, entry)| Some((entry.ttl?.deadline, key.clone())));
             prop_assert_eq!(&space.deadlines, &deadlines.collect());
             prop_assert!(keys().all(|(key, _)| space.missing_parents(key) == Ok(Vec::new())));
-            prop_assert!(space.history.iter().map(|it| it.index()).eq(1..=space.index));
+            prop_assert!(space.history.iter().map(|change| change.index()).eq(1..=space.index));
         }
     }
 }

@@ -56,7 +56,8 @@ pub(crate) fn apply(
         }
         KvCommand::Expire { until } => {
             for (id, space) in &mut store.spaces {
-                while let Some((_, key)) = space.deadlines.first().filter(|it| it.0 <= *until) {
+                while let Some((_, key)) = space.deadlines.first().filter(|first| first.0 <= *until)
+                {
                     let plan = Plan::deletion(KeyAction::Expire, key.clone());
                     let change = Arc::make_mut(space).commit(plan);
                     events.push(Event::KeyChanged { space: id.clone(), change });
@@ -91,7 +92,8 @@ fn check_room(
     let parents: u64 = plan.parents.iter().map(|key| key.len() as u64).sum();
     let freed = old.map_or(0, |old| old.bytes(&plan.key));
     let added = (record.bytes(&plan.key) + parents).saturating_sub(freed);
-    let total = || store.spaces.values().map(|it| it.bytes + it.history_bytes).sum::<u64>();
+    let total =
+        || store.spaces.values().map(|space| space.bytes + space.history_bytes).sum::<u64>();
     let cause = if added == 0 {
         return Ok(());
     } else if old.is_none() && space.keys.len() + plan.parents.len() >= SPACE_KEYS_MAX {
@@ -150,10 +152,11 @@ impl KeySpace {
         let value = record.value.as_deref().ok_or_else(not_file)?;
         let other_value = condition.value.as_deref().filter(|expected| *expected != value);
         let other_index = condition.index.filter(|expected| *expected != record.modified);
-        let mismatches: Vec<String> = (other_value.map(|it| format!("[{it} != {value}]")))
-            .into_iter()
-            .chain(other_index.map(|it| format!("[{it} != {}]", record.modified)))
-            .collect();
+        let mismatches: Vec<String> = (other_value
+            .map(|expected| format!("[{expected} != {value}]")))
+        .into_iter()
+        .chain(other_index.map(|expected| format!("[{expected} != {}]", record.modified)))
+        .collect();
         match mismatches.is_empty() {
             true => Ok(()),
             false => Err(self.error(Kind::CompareFailed, &mismatches.join(" "))),
@@ -245,7 +248,7 @@ impl KeySpace {
 
     fn restart_ttls(&mut self, now: Time) {
         for (_, key) in std::mem::take(&mut self.deadlines) {
-            let Some(ttl) = self.keys.get_mut(&key).and_then(|it| it.ttl.as_mut()) else {
+            let Some(ttl) = self.keys.get_mut(&key).and_then(|entry| entry.ttl.as_mut()) else {
                 continue;
             };
             *ttl = Ttl::starting(now, ttl.seconds);

@@ -80,12 +80,15 @@ impl Framework {
 
     /// Returns an active task, or else the last completed task with this id.
     pub fn any_task(&self, id: &str) -> Option<&FrameworkTask> {
-        let completed = || self.completed.iter().rev().find(|it| it.0 == id).map(|it| &it.1);
+        let completed =
+            || self.completed.iter().rev().find(|entry| entry.0 == id).map(|entry| &entry.1);
         self.tasks.get(id).or_else(completed)
     }
 
     pub fn executor(&self, agent_id: &AgentId, id: &str) -> Option<(&InstanceId, &Executor)> {
-        self.executors.iter().find(|(_, it)| it.id == id && it.agent_id == *agent_id)
+        self.executors
+            .iter()
+            .find(|(_, executor)| executor.id == id && executor.agent_id == *agent_id)
     }
 }
 
@@ -209,11 +212,11 @@ impl MesosState {
     }
 
     pub fn as_str(self) -> &'static str {
-        Self::NAMES.iter().find(|it| it.0 == self).map_or("", |it| it.1)
+        Self::NAMES.iter().find(|entry| entry.0 == self).map_or("", |entry| entry.1)
     }
 
     pub fn parse(name: &str) -> Option<Self> {
-        Self::NAMES.iter().find(|it| it.1 == name).map(|it| it.0)
+        Self::NAMES.iter().find(|entry| entry.1 == name).map(|entry| entry.0)
     }
 }
 

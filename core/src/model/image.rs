@@ -63,10 +63,14 @@ impl State {
         let jobs = self.jobs.values().map(|record| &*record.job.app);
         let users = jobs.chain(apps.map(|record| &*record.app));
         let images = users.flat_map(|app| app.images().map(move |image| (image, app)));
-        let unseeded = self.volumes.values().filter_map(|it| Some((&it.name, it.seed.as_ref()?)));
+        let unseeded =
+            self.volumes.values().filter_map(|volume| Some((&volume.name, volume.seed.as_ref()?)));
         let seeds = unseeded.filter_map(|(name, seed)| {
             let mounts = |app: &&App| app.named_mounts().any(|mount| mount.name == name);
-            Some((qualified_name(seed), self.apps.values().map(|it| &*it.app).find(mounts)?))
+            Some((
+                qualified_name(seed),
+                self.apps.values().map(|record| &*record.app).find(mounts)?,
+            ))
         });
         images.chain(seeds).collect()
     }

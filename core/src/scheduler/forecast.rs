@@ -101,9 +101,11 @@ fn exceed_quota(state: &State, app: &App, replaced: &[&Instance], demands: &mut 
     let Some(settings) = state.roles.get(role) else { return };
     let replaced: BTreeSet<&InstanceId> = replaced.iter().map(|instance| &instance.id).collect();
     let kept = state.instances.values().filter(|instance| !replaced.contains(&instance.id));
-    let kept =
-        kept.filter(|instance| state.app_of(instance).is_some_and(|it| it.sharing_role() == role));
-    let tasks = kept.filter_map(|it| it.task.as_ref()).filter(|task| !state.is_unreachable(task));
+    let kept = kept
+        .filter(|instance| state.app_of(instance).is_some_and(|own| own.sharing_role() == role));
+    let tasks = kept
+        .filter_map(|instance| instance.task.as_ref())
+        .filter(|task| !state.is_unreachable(task));
     let mut left = tasks.fold(settings.quota, |left, task| left.minus(&task.resources));
     for demand in demands {
         if !left.holds(&app.resources) {

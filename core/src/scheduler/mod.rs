@@ -274,8 +274,12 @@ fn rejection_reasons(
         let permissions = app.permissions();
         let forbidden = permissions.intersection(&candidate.offer.denied);
         let host = &candidate.offer.hostname;
-        reasons
-            .extend(forbidden.map(|it| Reason::Forbidden { permission: *it, host: host.clone() }));
+        reasons.extend(
+            forbidden.map(|permission| Reason::Forbidden {
+                permission: *permission,
+                host: host.clone(),
+            }),
+        );
     }
     if app.policy().has_kv_endpoint() {
         let host = candidate.offer.hostname.clone();

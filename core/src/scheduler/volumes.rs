@@ -29,7 +29,8 @@ impl State {
 
 /// Returns each agent's resources that neither tasks nor volumes take.
 pub(crate) fn free_resources(state: &State) -> BTreeMap<&AgentId, Resources> {
-    let mut free: BTreeMap<_, _> = state.agents.iter().map(|(id, it)| (id, it.total)).collect();
+    let mut free: BTreeMap<_, _> =
+        state.agents.iter().map(|(id, agent)| (id, agent.total)).collect();
     let tasks = state.instances.values().filter_map(|instance| instance.task.as_ref());
     let tasks = tasks.map(|task| (&task.agent_id, task.resources));
     for (agent_id, used) in tasks.chain(state.reserved()) {
@@ -89,7 +90,10 @@ impl<'a> VolumeNeeds<'a> {
             anchor: bound.first().copied().filter(|_| reservation.is_none()),
             needs_support: app.has_external_volumes(),
             needs_btrfs: unbound.iter().any(|volume| volume.needs_btrfs()),
-            new_bytes: unbound.iter().map(|it| it.reserved_bytes()).fold(0, u64::saturating_add),
+            new_bytes: unbound
+                .iter()
+                .map(|volume| volume.reserved_bytes())
+                .fold(0, u64::saturating_add),
             sharers: Vec::new(),
         };
         if reservation.is_none() && app.is_resident() && app.policy().has(LABEL_REPLICATION) {
@@ -102,7 +106,8 @@ impl<'a> VolumeNeeds<'a> {
             let group = records(&mut group.into_iter());
             needs.anchor = group.iter().copied().find(|volume| volume.node.is_some());
             needs.needs_btrfs |= group.iter().any(|volume| volume.needs_btrfs());
-            needs.sharers = users.iter().map(|it| it.app).filter(|it| it.id != app.id).collect();
+            needs.sharers =
+                users.iter().map(|user| user.app).filter(|other| other.id != app.id).collect();
         }
         Some(needs)
     }
@@ -138,7 +143,8 @@ impl<'a> VolumeNeeds<'a> {
 
 fn busy(volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
     volumes.iter().find_map(|volume| {
-        let operation = volume.operation.as_ref().filter(|it| it.stops_tasks)?.kind.name();
+        let operation =
+            volume.operation.as_ref().filter(|operation| operation.stops_tasks)?.kind.name();
         Some(VolumeConflict::Busy { volume: volume.name.clone(), operation })
     })
 }

@@ -72,10 +72,12 @@ impl TableBuilder {
             self.networks = (state.overlay.range, state.overlay.networks.clone());
             scope = &Scope::All;
         }
-        let rolling = state.deployments.values().flat_map(|it| it.rollouts.keys()).cloned();
+        let rolling =
+            state.deployments.values().flat_map(|deployment| deployment.rollouts.keys()).cloned();
         let was_rolling = std::mem::replace(&mut self.rolling, rolling.collect());
         let listed = self.services.keys().chain(self.members.keys()).chain(self.due.keys());
-        let existing = state.apps.keys().chain(state.instances.values().map(|it| &it.app_id));
+        let existing =
+            state.apps.keys().chain(state.instances.values().map(|instance| &instance.app_id));
         let due = self.due.iter().filter(|(_, at)| **at <= now).map(|(id, _)| id);
         let apps = scope.keys(listed.chain(existing)).into_iter().chain(due).chain(&self.rolling);
         apps.cloned().chain(was_rolling).collect()

@@ -83,7 +83,7 @@ pub fn cluster_network(state: &State, now: Time) -> (ClusterNetwork, Option<Time
     let mut nodes: Vec<OverlayNode> = nodes.collect();
     nodes.sort_by_key(|node| node.subnet);
     let mut relays: Vec<&OverlayNode> =
-        nodes.iter().filter(|it| it.observed_ip.is_none()).collect();
+        nodes.iter().filter(|node| node.observed_ip.is_none()).collect();
     relays.sort_by_key(|node| state.unreachable_since.contains_key(&node.id));
     let relays = relays.into_iter().take(RELAYS).map(|node| node.id.clone()).collect();
     let check_until = Some(state.overlay.check_until).filter(|until| now < *until);

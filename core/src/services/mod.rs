@@ -224,7 +224,7 @@ fn backend(state: &State, instance: &Instance, now: Time) -> Option<(Backend, Op
     let (readiness, ready_at) = readiness(state, instance, task, now);
     let (ports, own_ports) = backend_ports(state, instance, task);
     let overlay =
-        instance.address.map(|it| OverlayBackend { address: it.address, ports: own_ports });
+        instance.address.map(|task| OverlayBackend { address: task.address, ports: own_ports });
     Some((Backend { task_id: task.id.clone(), ip, ports, readiness, weight: 1, overlay }, ready_at))
 }
 

@@ -270,7 +270,8 @@ pub(crate) fn has_route_for(app: &App, host: &str) -> bool {
 
 /// Returns whether any traffic to the app passes through a gateway, which can wake it.
 pub(crate) fn can_be_woken(app: &App) -> bool {
-    let networks: Vec<String> = app.attachments().into_iter().map(|it| it.network).collect();
+    let networks: Vec<String> =
+        app.attachments().into_iter().map(|attachment| attachment.network).collect();
     ports(app, &networks).iter().any(|port| {
         // An app gets its service ports after validation; a pod has none.
         let is_proxied = app.pod.is_none() || port.http.is_some() || !port.vips.is_empty();

@@ -39,13 +39,17 @@ impl Topology {
         for group in table.members.values().flat_map(|groups| groups.iter()) {
             let addresses = || group.tasks.iter().map(|task| task.address);
             tasks.extend(addresses().filter(is_local));
-            internal.extend(addresses().filter(|it| is_local(it) && group.is_internal()));
+            internal.extend(addresses().filter(|address| is_local(address) && group.is_internal()));
             for attachment in &group.attachments {
                 networks.entry(&attachment.network).or_default().extend(addresses());
             }
         }
         let nodes_of = |members: &BTreeSet<Ipv4Addr>| -> BTreeSet<&AgentId> {
-            members.iter().filter_map(|it| cluster.node_of(*it)).map(|node| &node.id).collect()
+            members
+                .iter()
+                .filter_map(|member| cluster.node_of(*member))
+                .map(|node| &node.id)
+                .collect()
         };
         let spans: Vec<BTreeSet<&AgentId>> = networks.values().map(nodes_of).collect();
         let (local_ports, published) = served_ports(table, is_local);
@@ -55,7 +59,8 @@ impl Topology {
                 served.insert(port);
                 continue;
             }
-            let members = service_port.networks.iter().filter_map(|it| networks.get(it.as_str()));
+            let members =
+                service_port.networks.iter().filter_map(|network| networks.get(network.as_str()));
             let nodes = members.flatten().filter_map(|member| cluster.node_of(*member));
             served_to.extend(nodes.map(|node| (node.subnet.gateway(), port)));
         }

@@ -115,7 +115,7 @@ impl Allocator {
         let is_selected = move |(framework, role): &Client| {
             framework.as_ref() == Some(id) && (roles.is_empty() || roles.contains(role))
         };
-        self.subscribers.iter_mut().filter(move |it| is_selected(it.0)).map(|it| it.1)
+        self.subscribers.iter_mut().filter(move |entry| is_selected(entry.0)).map(|entry| entry.1)
     }
 
     pub fn suppress(&mut self, id: &FrameworkId, roles: &[String]) {
@@ -124,7 +124,7 @@ impl Allocator {
 
     pub fn revive(&mut self, id: &FrameworkId, roles: &[String], now: Time) {
         for subscriber in self.in_roles(id, roles) {
-            subscriber.filters.values_mut().for_each(|it| it.until = it.at_least_until);
+            subscriber.filters.values_mut().for_each(|filter| filter.until = filter.at_least_until);
             subscriber.is_suppressed = false;
             subscriber.demand_until = now.plus_ms(DEMAND_MS);
         }
@@ -141,8 +141,10 @@ impl Allocator {
     pub fn take(&mut self, framework: &FrameworkId, ids: &[String]) -> Result<Pool, OfferError> {
         let (mut pool, mut error): (Option<Pool>, _) = (None, None);
         for id in ids {
-            let offer =
-                self.offers.get_mut(id).filter(|it| it.framework == *framework && !it.is_taken);
+            let offer = self
+                .offers
+                .get_mut(id)
+                .filter(|offer| offer.framework == *framework && !offer.is_taken);
             let Some(offer) = offer else {
                 error.get_or_insert(OfferError::Invalid(id.clone()));
                 continue;
@@ -197,8 +199,9 @@ impl Allocator {
 
     /// Returns the frameworks that are assumed to want more.
     pub(super) fn wants(&self, now: Time) -> BTreeMap<Client, Want> {
-        let unanswered = self.open_offers().filter(|it| now.since_ms(it.1.at) >= UNANSWERED_MS);
-        let satisfied: BTreeSet<Client> = unanswered.map(|it| it.1.client()).collect();
+        let unanswered =
+            self.open_offers().filter(|entry| now.since_ms(entry.1.at) >= UNANSWERED_MS);
+        let satisfied: BTreeSet<Client> = unanswered.map(|entry| entry.1.client()).collect();
         let wanting = self.subscribers.iter().filter(|(client, subscriber)| {
             !satisfied.contains(client)
                 && !subscriber.is_suppressed
@@ -206,7 +209,9 @@ impl Allocator {
                 && subscriber.demand_until > now
         });
         wanting
-            .map(|(client, it)| (client.clone(), Want { shape: it.shape, amount: None }))
+            .map(|(client, subscriber)| {
+                (client.clone(), Want { shape: subscriber.shape, amount: None })
+            })
             .collect()
     }
 }

@@ -78,7 +78,7 @@ pub fn fair_shares(total: &Resources, available: &Resources, claims: &[Claim]) -
             claims
                 .iter()
                 .zip(&stopped)
-                .map(|(claim, it)| it.unwrap_or_else(|| grown(claim)))
+                .map(|(claim, stop)| stop.unwrap_or_else(|| grown(claim)))
                 .collect()
         };
         let exhausted = |level: u128| {
@@ -161,7 +161,7 @@ mod tests {
                 prop_assert!(*share <= claim.ceiling);
                 let uses = |claim: &Claim, kind: usize| rates(&claim.shape, &TOTAL)[kind] > 0;
                 let is_bottleneck = |kind: usize| {
-                    let mut others = claims.iter().zip(&shares).filter(|it| uses(it.0, kind));
+                    let mut others = claims.iter().zip(&shares).filter(|entry| uses(entry.0, kind));
                     uses(claim, kind) && used[kind] + TOLERANCE > WHOLE && others.all(|(other, its)| {
                         its / other.weight <= (share + TOLERANCE) / claim.weight
                     })

@@ -33,7 +33,8 @@ impl Holdings {
             holdings.by_agent.entry(agent_id.clone()).or_default().resources = reserved;
         }
         for instance in state.instances.values() {
-            let Some(task) = instance.task.as_ref().filter(|it| !state.is_unreachable(it)) else {
+            let Some(task) = instance.task.as_ref().filter(|task| !state.is_unreachable(task))
+            else {
                 continue;
             };
             let client = match instance.owner.framework() {
@@ -68,8 +69,8 @@ impl Holdings {
     }
 
     fn sum(&self, is_included: impl Fn(&Client) -> bool) -> Resources {
-        let included = self.by_client.iter().filter(|it| is_included(it.0));
-        included.fold(Resources::default(), |sum, it| sum.plus(it.1))
+        let included = self.by_client.iter().filter(|entry| is_included(entry.0));
+        included.fold(Resources::default(), |sum, held| sum.plus(held.1))
     }
 
     pub fn of_role(&self, role: &str) -> Resources {
@@ -118,7 +119,8 @@ impl Holdings {
         let claims: Vec<Claim> = wants.iter().map(claim).collect();
         let available = self.total.minus(&self.sum(|other| !wants.contains_key(other)));
         let shares = fair_shares(&self.total, &available, &claims);
-        let share = wants.keys().zip(shares).find(|it| it.0 == client).map_or(0, |it| it.1);
+        let share =
+            wants.keys().zip(shares).find(|entry| entry.0 == client).map_or(0, |entry| entry.1);
         portion(&self.total, share)
     }
 

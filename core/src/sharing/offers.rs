@@ -43,7 +43,7 @@ fn wants_of<'a>(demands: impl Iterator<Item = &'a Demand<'a>>) -> BTreeMap<Clien
 impl Subscriber {
     fn accepts(&self, agent_id: &AgentId, resources: &Resources) -> bool {
         !self.is_suppressed
-            && !self.filters.get(agent_id).is_some_and(|it| it.resources.holds(resources))
+            && !self.filters.get(agent_id).is_some_and(|filter| filter.resources.holds(resources))
     }
 }
 
@@ -62,7 +62,7 @@ impl Allocator {
         // Instances that cannot run anyway must not use up their role's quota or share.
         let trial = place(agents, demands, &Policy::default());
         let placeable: BTreeSet<&InstanceId> =
-            trial.decisions.iter().map(|it| &it.instance_id).collect();
+            trial.decisions.iter().map(|decision| &decision.instance_id).collect();
         let by_id = demands.iter().map(|demand| (&demand.instance_id, demand)).collect();
         let placed = demands.iter().filter(|demand| placeable.contains(&demand.instance_id));
         let pending = wants_of(placed.chain(waiting_for_resources(state, &by_id, &trial)));
@@ -128,8 +128,9 @@ impl Allocator {
         wants.extend(wants_of(waiting_for_resources(state, &demands, placement)));
         let offered = self.offer(state, &agents, holdings, &wants, now);
         let subscribers = self.subscribers.values();
-        let filters =
-            subscribers.clone().flat_map(|it| it.filters.values().map(|filter| filter.until));
+        let filters = subscribers
+            .clone()
+            .flat_map(|subscriber| subscriber.filters.values().map(|filter| filter.until));
         let deadlines = filters.chain(subscribers.map(|subscriber| subscriber.demand_until)).chain(
             self.offers.values().flat_map(|offer| {
                 [UNANSWERED_MS, CONTESTED_OFFER_MS].map(|ms| offer.at.plus_ms(ms))
@@ -146,7 +147,8 @@ impl Allocator {
         now: Time,
     ) -> Vec<(FrameworkId, String)> {
         let (mut holdings, mut rescinded) = (holdings.clone(), Vec::new());
-        let open: Vec<_> = self.open_offers().map(|(id, it)| (id.clone(), it.clone())).collect();
+        let open: Vec<_> =
+            self.open_offers().map(|(id, offer)| (id.clone(), offer.clone())).collect();
         for (id, offer) in open {
             let (client, agent) = (offer.client(), agents.get(&offer.agent_id));
             let is_offered = |port: &u16| offer.ports.iter().any(|range| range.contains(*port));
@@ -155,7 +157,8 @@ impl Allocator {
                 && free_on(state, &holdings, &offer.agent_id).holds(&offer.resources)
                 && holdings.quota_left(state, &offer.role).holds(&offer.resources)
                 && !used.is_some_and(|used| used.ports.iter().any(is_offered));
-            let ignores = self.subscribers.get(&client).is_some_and(|it| it.ignores_offers);
+            let ignores =
+                self.subscribers.get(&client).is_some_and(|subscriber| subscriber.ignores_offers);
             let is_rival = |(other, subscriber): (&Client, &Subscriber)| {
                 let has_waited = now.since_ms(offer.at) >= CONTESTED_OFFER_MS;
                 other.0 != client.0
@@ -191,9 +194,9 @@ impl Allocator {
         now: Time,
     ) -> Vec<(String, OpenOffer)> {
         let mut limits: BTreeMap<Client, Resources> = BTreeMap::new();
-        for (client, _) in self.subscribers.iter().filter(|it| !it.1.is_suppressed) {
+        for (client, _) in self.subscribers.iter().filter(|entry| !entry.1.is_suppressed) {
             let framework = client.0.as_ref().and_then(|id| state.framework(id));
-            if framework.is_some_and(|it| it.backlog_bytes() <= BACKLOG_BYTES_MAX) {
+            if framework.is_some_and(|framework| framework.backlog_bytes() <= BACKLOG_BYTES_MAX) {
                 limits.insert(client.clone(), holdings.fair_limit(state, wants, client));
             }
         }
@@ -235,8 +238,8 @@ impl Allocator {
         limits: &BTreeMap<Client, Resources>,
         now: Time,
     ) -> Option<OpenOffer> {
-        let free =
-            Some(free_on(state, holdings, &agent.agent_id)).filter(|it| it.holds(&OFFER_MIN))?;
+        let free = Some(free_on(state, holdings, &agent.agent_id))
+            .filter(|free| free.holds(&OFFER_MIN))?;
         let candidates = limits.iter().filter_map(|(client @ (framework, role), limit)| {
             let subscriber = self.subscribers.get(client)?;
             let allowed = free.within(&holdings.quota_left(state, role));
@@ -264,7 +267,7 @@ impl Allocator {
             };
             Some((order, offer))
         });
-        candidates.min_by_key(|it| it.0).map(|it| it.1)
+        candidates.min_by_key(|candidate| candidate.0).map(|candidate| candidate.1)
     }
 }
 

@@ -68,7 +68,9 @@ fn address(
 /// Returns the disk space that `reservation` takes beyond the instance's current one.
 fn added_space(state: &State, id: &InstanceId, reservation: Option<&Reservation>) -> Resources {
     let current = state.instances.get(id).and_then(|instance| instance.reservation.as_ref());
-    let space = |it: Option<&Reservation>| it.map(Reservation::resources).unwrap_or_default();
+    let space = |reservation: Option<&Reservation>| {
+        reservation.map(Reservation::resources).unwrap_or_default()
+    };
     space(reservation).minus(&space(current))
 }
 

@@ -24,7 +24,9 @@ pub(super) fn record(state: &mut State, id: &FrameworkId, task_id: &str, mut sta
     task.status = MesosStatus { details: None, ..status.clone() };
     framework.updates += 1;
     let queue = framework.unacknowledged.entry(task_id.into()).or_default();
-    if queue.len() >= QUEUED_MAX && queue.back().is_some_and(|it| !it.status.state.is_terminal()) {
+    if queue.len() >= QUEUED_MAX
+        && queue.back().is_some_and(|update| !update.status.state.is_terminal())
+    {
         queue.pop_back();
     }
     queue.push_back(StatusUpdate {
@@ -54,7 +56,11 @@ pub(super) fn record(state: &mut State, id: &FrameworkId, task_id: &str, mut sta
 fn address(instance: &Instance) -> Option<String> {
     let task = instance.task.as_ref();
     let on_host = || task.map(|task| task.ip.as_ref().unwrap_or(&task.reach.ip).clone());
-    instance.address.map(|it| it.address.to_string()).or_else(on_host).filter(|ip| !ip.is_empty())
+    instance
+        .address
+        .map(|task| task.address.to_string())
+        .or_else(on_host)
+        .filter(|ip| !ip.is_empty())
 }
 
 /// Changes what an executor holds. Its memory limit never shrinks, because the kernel would kill it
@@ -98,7 +104,11 @@ fn tasks_of(state: &State, id: &InstanceId, run: &FrameworkRun) -> Vec<String> {
         Some(task) => framework.tasks.get_key_value(task).into_iter().collect(),
         None => framework.tasks.iter().collect(),
     };
-    candidates.into_iter().filter(|it| it.1.instance_id == *id).map(|it| it.0.clone()).collect()
+    candidates
+        .into_iter()
+        .filter(|entry| entry.1.instance_id == *id)
+        .map(|entry| entry.0.clone())
+        .collect()
 }
 
 /// Reports that a task has started or that its health has changed. Executors report for themselves.
@@ -158,7 +168,9 @@ pub(super) fn container_lost(state: &mut State, id: &InstanceId) {
 }
 
 fn end_tasks(state: &mut State, id: &InstanceId, mut status: MesosStatus) {
-    let Some(run) = state.instances.get(id).and_then(|it| it.owner.framework()).cloned() else {
+    let Some(run) =
+        state.instances.get(id).and_then(|instance| instance.owner.framework()).cloned()
+    else {
         return;
     };
     let Some(framework) = state.frameworks.get_mut(&run.framework) else { return };
@@ -175,13 +187,19 @@ fn end_tasks(state: &mut State, id: &InstanceId, mut status: MesosStatus) {
 /// schedulers hear only if the tasks are given up.
 pub(super) fn reachability_changed(state: &mut State, instance: &Instance, reachable: bool) {
     let Some(run) = instance.owner.framework() else { return };
-    if !state.frameworks.get(&run.framework).is_some_and(|it| it.info.is_partition_aware()) {
+    if !state
+        .frameworks
+        .get(&run.framework)
+        .is_some_and(|framework| framework.info.is_partition_aware())
+    {
         return;
     }
     let now = state.now;
     for task_id in tasks_of(state, &instance.id, run) {
         let framework = state.frameworks.get_mut(&run.framework);
-        let Some(task) = framework.and_then(|it| it.tasks.get_mut(&task_id)) else { continue };
+        let Some(task) = framework.and_then(|framework| framework.tasks.get_mut(&task_id)) else {
+            continue;
+        };
         let status = match (reachable, task.status.state == MesosState::Unreachable) {
             (true, true) => {
                 task.before_partition.take().map(|status| MesosStatus { at: now, ..status })

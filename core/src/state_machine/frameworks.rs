@@ -50,8 +50,9 @@ pub(super) fn change(
             }
         }
         FrameworkChange::Report { executor, uuid, task_id, status } => {
-            let recent = framework.executors.get_mut(executor).map(|it| &mut it.recent_updates);
-            let Some(recent) = recent.filter(|it| !it.contains(uuid)) else {
+            let recent =
+                framework.executors.get_mut(executor).map(|executor| &mut executor.recent_updates);
+            let Some(recent) = recent.filter(|recent| !recent.contains(uuid)) else {
                 return Ok(Vec::new());
             };
             recent.truncate(RECENT_UPDATES_MAX - 1);
@@ -101,10 +102,14 @@ fn add(
 
 fn remove(state: &mut State, id: &FrameworkId) {
     let instances: Vec<InstanceId> =
-        state.instances_of(&id.path()).map(|it| it.id.clone()).collect();
+        state.instances_of(&id.path()).map(|instance| instance.id.clone()).collect();
     instances.iter().for_each(|instance| framework_tasks::stop(state, instance));
-    let tasks: Vec<String> =
-        state.frameworks.get(id).iter().flat_map(|it| it.tasks.keys().cloned()).collect();
+    let tasks: Vec<String> = state
+        .frameworks
+        .get(id)
+        .iter()
+        .flat_map(|framework| framework.tasks.keys().cloned())
+        .collect();
     let reason = Some(StatusReason::FrameworkRemoved);
     let killed = MesosStatus::new(MesosState::Killed, reason, "", state.now);
     tasks.iter().for_each(|task| framework_tasks::record(state, id, task, killed.clone()));
@@ -113,9 +118,10 @@ fn remove(state: &mut State, id: &FrameworkId) {
         framework.unacknowledged.clear();
         framework.executors.clear();
     }
-    let removed = state.frameworks.iter().filter_map(|(id, it)| Some((it.removed_at?, id)));
+    let removed =
+        state.frameworks.iter().filter_map(|(id, framework)| Some((framework.removed_at?, id)));
     let oldest = removed.clone().min().filter(|_| removed.count() > REMOVED_MAX);
-    if let Some(oldest) = oldest.map(|it| it.1.clone()) {
+    if let Some(oldest) = oldest.map(|entry| entry.1.clone()) {
         state.frameworks.remove(&oldest);
     }
 }
@@ -171,7 +177,7 @@ fn launch(
             drop_task(state, id, &task.id);
         }
     }
-    let placements: Vec<_> = own.iter().map(|it| it.1.clone()).collect();
+    let placements: Vec<_> = own.iter().map(|entry| entry.1.clone()).collect();
     events.extend(assign::assign(state, &placements));
     for (task, placement) in own {
         if !keep_if_placed(state, &placement) {
@@ -210,8 +216,8 @@ fn keep_if_placed(state: &mut State, placement: &InstancePlacement) -> bool {
 
 /// Adds a task's resources to its executor, if the agent has them.
 fn grow(state: &mut State, executor: &InstanceId, task: &TaskLaunch, used: &mut Usage) -> bool {
-    let instance = state.instances.get(executor).filter(|it| it.goal == Goal::Running);
-    let agent = instance.and_then(|it| state.agents.get(&it.task.as_ref()?.agent_id));
+    let instance = state.instances.get(executor).filter(|instance| instance.goal == Goal::Running);
+    let agent = instance.and_then(|instance| state.agents.get(&instance.task.as_ref()?.agent_id));
     let fits = agent.is_some_and(|agent| {
         agent.reachable
             && agent.total.minus(&used.resources).holds(&task.resources)

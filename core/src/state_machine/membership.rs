@@ -112,7 +112,8 @@ fn rename_tasks(state: &mut State, agent_id: &AgentId) {
     let tasks = state.tasks_on(agent_id);
     let outdated = tasks.filter(|(_, task)| task.host != name || task.reach != reach);
     for id in outdated.map(|(instance, _)| instance.id.clone()).collect::<Vec<_>>() {
-        let Some(task) = state.instances.get_mut(&id).and_then(|it| it.task.as_mut()) else {
+        let Some(task) = state.instances.get_mut(&id).and_then(|instance| instance.task.as_mut())
+        else {
             continue;
         };
         task.host.clone_from(&name);

@@ -139,10 +139,12 @@ pub(super) fn allocate_subnets(state: &mut State) {
     let used: BTreeSet<Ipv4Cidr> = subnets.values().map(|subnet| subnet.cidr).collect();
     // A node that joins later may have a network inside the range. The rest remains usable.
     let tunnels = state.agents.values().filter_map(|agent| agent.tunnel.as_ref());
-    let taken: BTreeSet<&Ipv4Cidr> =
-        tunnels.flat_map(|it| &it.host_networks).filter(|it| range.covers(**it)).collect();
+    let taken: BTreeSet<&Ipv4Cidr> = tunnels
+        .flat_map(|tunnel| &tunnel.host_networks)
+        .filter(|network| range.covers(**network))
+        .collect();
     let is_free =
-        |cidr: &Ipv4Cidr| !used.contains(cidr) && !taken.iter().any(|it| it.overlaps(*cidr));
+        |cidr: &Ipv4Cidr| !used.contains(cidr) && !taken.iter().any(|other| other.overlaps(*cidr));
     let mut free = range.subnets(node_prefix(range)).filter(is_free);
     for agent in state.agents.values().filter(|agent| agent.tunnel.is_some()) {
         if !subnets.contains_key(&agent.id) {

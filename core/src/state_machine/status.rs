@@ -254,7 +254,8 @@ pub(super) fn fail_prefetch(
     message: &str,
 ) {
     let (now, host) = (state.now, state.agent_name(agent_id));
-    let Some(record) = state.apps.get_mut(app_id).filter(|it| it.is_current(version)) else {
+    let Some(record) = state.apps.get_mut(app_id).filter(|record| record.is_current(version))
+    else {
         return;
     };
     let exit = TaskExit {

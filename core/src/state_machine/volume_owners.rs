@@ -41,7 +41,9 @@ pub(super) fn begin(
 
 fn volumes_of(state: &State, operation: u64) -> Vec<VolumeId> {
     let all = state.volumes.iter();
-    let members = all.filter(|(_, it)| it.operation.as_ref().is_some_and(|it| it.id == operation));
+    let members = all.filter(|(_, volume)| {
+        volume.operation.as_ref().is_some_and(|current| current.id == operation)
+    });
     members.map(|(id, _)| id.clone()).collect()
 }
 
@@ -51,7 +53,9 @@ pub(super) fn stop_tasks(state: &mut State, operation: u64) -> Vec<Event> {
     for id in volumes_of(state, operation) {
         let apps = state.tasks_mounting(&id).filter(|(instance, _)| instance.owner.is_app());
         stopping.extend(apps.map(|(instance, _)| instance.id.clone()));
-        if let Some(operation) = state.volumes.get_mut(&id).and_then(|it| it.operation.as_mut()) {
+        if let Some(operation) =
+            state.volumes.get_mut(&id).and_then(|volume| volume.operation.as_mut())
+        {
             operation.stops_tasks = true;
         }
     }
@@ -95,8 +99,8 @@ fn change_owner(state: &mut State, id: &VolumeId, to: &AgentId, previous: Replic
     volume.replicas.remove(to);
     volume.epoch += 1;
     volume.provisioned = true;
-    let active = state.instances.values_mut().filter_map(|it| it.reservation.as_mut());
-    let retained = state.retained_data.values_mut().map(|it| &mut it.reservation);
+    let active = state.instances.values_mut().filter_map(|instance| instance.reservation.as_mut());
+    let retained = state.retained_data.values_mut().map(|data| &mut data.reservation);
     for reservation in active.chain(retained).filter(|reservation| reservation.holds(id)) {
         (reservation.agent_id, reservation.host) = (to.clone(), host.clone());
     }
@@ -172,7 +176,7 @@ pub(super) fn adopt(state: &mut State, id: &VolumeId, epoch: u64, found: &FoundV
     if let Some(volume) = state.volumes.get_mut(id) {
         volume.take_over(&found.agent_id, &found.data);
         let is_member =
-            |agent_id: &AgentId| state.nodes.keys().any(|it| it.as_str() == agent_id.as_str());
+            |agent_id: &AgentId| state.nodes.keys().any(|node| node.as_str() == agent_id.as_str());
         volume.replicas.retain(|agent_id, _| is_member(agent_id));
     }
     Ok(events)
@@ -182,7 +186,10 @@ pub(super) fn adopt(state: &mut State, id: &VolumeId, epoch: u64, found: &FoundV
 /// volume without one starts empty at its next use.
 pub(super) fn leave_node(state: &mut State, agent_id: &AgentId) -> Vec<Event> {
     let mut events = Vec::new();
-    let held = state.volumes.iter().filter(|(_, it)| it.holders().any(|it| it == agent_id));
+    let held = state
+        .volumes
+        .iter()
+        .filter(|(_, volume)| volume.holders().any(|holder| holder == agent_id));
     for id in held.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
         let Some(volume) = state.volumes.get(&id).cloned() else { continue };
         let is_owner = volume.node.as_ref() == Some(agent_id);
@@ -191,9 +198,10 @@ pub(super) fn leave_node(state: &mut State, agent_id: &AgentId) -> Vec<Event> {
         {
             end(state, operation.id, Some("a node was removed"));
         }
-        let complete = volume.replicas.iter().filter(|(_, it)| it.state.is_complete());
-        let best = complete
-            .min_by_key(|(id, it)| (it.state != ReplicaState::InSync, !state.is_reachable(id)));
+        let complete = volume.replicas.iter().filter(|(_, replica)| replica.state.is_complete());
+        let best = complete.min_by_key(|(id, replica)| {
+            (replica.state != ReplicaState::InSync, !state.is_reachable(id))
+        });
         match best.filter(|_| is_owner) {
             Some((to, _)) => {
                 events.extend(fail_over(state, &id, volume.epoch, to, None).unwrap_or_default());

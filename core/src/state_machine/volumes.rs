@@ -80,7 +80,8 @@ fn create(state: &mut State, new: &NewVolume) -> Result<(), VolumeRejection> {
             (id.clone(), VolumeRecord { name, scope, instance_of: None, ..existing.clone() })
         }
         Some((id, Some(found))) => {
-            let is_released = state.released_volumes.values().any(|it| it.contains_key(id));
+            let is_released =
+                state.released_volumes.values().any(|released| released.contains_key(id));
             if is_released || state.volumes.contains_key(id) {
                 return Err(VolumeRejection::Outdated);
             }
@@ -144,13 +145,18 @@ fn remove(state: &mut State, id: &VolumeId, force: bool) -> Outcome {
     let mut events = volume_owners::evict(state, id, "its volume was removed");
     // A converted volume is still in its instance's reservation, whose other volumes must stay.
     if volume.instance_of.is_none() {
-        let active = state.instances.values_mut().filter_map(|it| it.reservation.as_mut());
-        let retained = state.retained_data.values_mut().map(|it| &mut it.reservation);
-        for reservation in active.chain(retained).filter(|it| it.volumes.len() > 1) {
+        let active =
+            state.instances.values_mut().filter_map(|instance| instance.reservation.as_mut());
+        let retained = state.retained_data.values_mut().map(|data| &mut data.reservation);
+        for reservation in
+            active.chain(retained).filter(|reservation| reservation.volumes.len() > 1)
+        {
             reservation.volumes.retain(|volume| volume.id != *id);
         }
     }
-    let holds = |it: &Option<Reservation>| it.as_ref().is_some_and(|it| it.holds(id));
+    let holds = |other: &Option<Reservation>| {
+        other.as_ref().is_some_and(|reservation| reservation.holds(id))
+    };
     let holder = state.instances.values().find(|instance| holds(&instance.reservation));
     let holder = holder.map(|instance| instance.id.clone()).or_else(|| retention::owner(state, id));
     events.extend(instances::wipe(state, holder.as_slice()));
@@ -171,7 +177,9 @@ fn set_replica(
     replica: Option<ReplicaState>,
 ) {
     let is_known = state.agents.contains_key(agent_id);
-    let applies = |it: &&mut VolumeRecord| it.epoch == epoch && it.node.as_ref() != Some(agent_id);
+    let applies = |volume: &&mut VolumeRecord| {
+        volume.epoch == epoch && volume.node.as_ref() != Some(agent_id)
+    };
     let Some(volume) = state.volumes.get_mut(id).filter(applies) else { return };
     let Some(new_state) = replica.filter(|_| is_known) else {
         volume.replicas.remove(agent_id);
@@ -208,7 +216,7 @@ fn create_missing(state: &mut State, app: &App) {
         if state.volume_named(mount.name).is_some() {
             continue;
         }
-        let group = GroupId::parent_of(app.id.as_str()).filter(|it| !it.is_root());
+        let group = GroupId::parent_of(app.id.as_str()).filter(|group| !group.is_root());
         let scope = group.map_or_else(|| app.id.to_string(), |group| group.to_string());
         let mut volume = VolumeRecord::new(mount.name.into(), scope, state.now);
         volume.size_bytes = mount.size_bytes;
@@ -253,7 +261,10 @@ pub(super) fn attach(
     let Some(app) = app.filter(has_volumes).cloned() else { return };
     create_missing(state, &app);
     let replication = app.policy().replication();
-    for id in reservation.map(|it| state.record_reservation(&app.id, it)).unwrap_or_default() {
+    for id in reservation
+        .map(|reservation| state.record_reservation(&app.id, reservation))
+        .unwrap_or_default()
+    {
         let Some(plain) = state.volumes.get(&id).filter(|_| replication.is_some()) else {
             continue;
         };

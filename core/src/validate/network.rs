@@ -123,12 +123,15 @@ pub(super) fn new_networks(old: Option<&App>, new: &App, violations: &mut Violat
             format!("{path}/name"),
             "is reserved. For the host's network, use [{\"mode\": \"host\"}]",
         );
-        for message in network_aliases(labels).iter().filter_map(|it| check_network_alias(it).err())
+        for message in
+            network_aliases(labels).iter().filter_map(|alias| check_network_alias(alias).err())
         {
             violations.add(format!("{path}/labels/{NETWORK_LABEL_ALIASES}"), message);
         }
         violations.require(
-            labels.get(NETWORK_LABEL_INTERNAL).is_none_or(|it| it == "true" || it == "false"),
+            labels
+                .get(NETWORK_LABEL_INTERNAL)
+                .is_none_or(|value| value == "true" || value == "false"),
             format!("{path}/labels/{NETWORK_LABEL_INTERNAL}"),
             "must be true or false",
         );

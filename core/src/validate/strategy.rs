@@ -79,7 +79,7 @@ pub(super) fn change(old: &App, new: &App, violations: &mut Violations) {
     let is_kept = |(path, size): (&str, u64)| {
         let mut volumes = new.container.iter().flat_map(|container| &container.volumes);
         new.local_volumes().any(|(new_path, new_size)| new_path == path && new_size >= size)
-            || volumes.any(|it| matches!(it, Volume::External { container_path, .. } if container_path == path))
+            || volumes.any(|volume| matches!(volume, Volume::External { container_path, .. } if container_path == path))
     };
     violations.require(
         old.local_volumes().all(is_kept),

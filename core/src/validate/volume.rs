@@ -116,7 +116,7 @@ pub(super) fn external(app: &App, volume: &Volume, path: &str, violations: &mut 
     violations.require(*size_mib != Some(0), format!("{path}/external/size"), "must be above 0");
     violations.require(
         driver_option(options, OPTION_PASSWORD_SECRET)
-            .is_none_or(|it| app.secrets.contains_key(it)),
+            .is_none_or(|secret| app.secrets.contains_key(secret)),
         format!("{path}/external/options/{OPTION_PASSWORD_SECRET}"),
         "must refer to an existing secret",
     );

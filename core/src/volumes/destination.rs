@@ -45,7 +45,7 @@ impl<'a> Relocation<'a> {
         let members = state.moves_with(id);
         let tasks = members.iter().flat_map(|id| state.tasks_mounting(id));
         let tasks: BTreeMap<_, _> = tasks.map(|(_, task)| (&task.id, task.resources)).collect();
-        let task_resources = tasks.values().fold(Resources::default(), |sum, it| sum.plus(it));
+        let task_resources = tasks.values().fold(Resources::default(), |sum, task| sum.plus(task));
         let apps = state.volume_group([id]).1.into_iter().map(|user| user.app).collect();
         Ok(Self { state, volume, members, apps, task_resources, free: free_resources(state) })
     }
@@ -84,7 +84,7 @@ impl<'a> Relocation<'a> {
         }
         let mut fit = AgentFit::new(state.placement_attributes(to), state.roles_of(to));
         if let Some(app) =
-            self.apps.iter().find(|it| fit.first_violation(it, &agent.name).is_some())
+            self.apps.iter().find(|app| fit.first_violation(app, &agent.name).is_some())
         {
             return Err(reject(to, &format!("it does not meet the constraints of {}", app.id)));
         }
@@ -98,8 +98,9 @@ impl<'a> Relocation<'a> {
     fn best_destination(&self) -> Option<&'a AgentId> {
         let suitable = self.state.agents.keys().filter(|to| self.check(to).is_ok());
         suitable.max_by_key(|to| {
-            let in_sync = |it: &&VolumeRecord| it.replica_state(to) == Some(ReplicaState::InSync);
-            (self.records().filter(in_sync).count(), self.free.get(to).map(|it| it.mem_bytes))
+            let in_sync =
+                |volume: &&VolumeRecord| volume.replica_state(to) == Some(ReplicaState::InSync);
+            (self.records().filter(in_sync).count(), self.free.get(to).map(|free| free.mem_bytes))
         })
     }
 }

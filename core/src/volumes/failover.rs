@@ -66,7 +66,7 @@ fn plan<'a>(
         let host = state.agent_name(to);
         state.is_reachable(to)
             && !state.is_draining(to)
-            && members.iter().all(|it| it.replica_state(to) == Some(ReplicaState::InSync))
+            && members.iter().all(|volume| volume.replica_state(to) == Some(ReplicaState::InSync))
             && users.iter().all(|user| fit.first_violation(user.app, &host).is_none())
     };
     let target = failover_target(id, volume, reports, is_acceptable);
@@ -81,7 +81,7 @@ pub fn failover_blocker(
     reports: &VolumeReports,
     voters: usize,
 ) -> Option<String> {
-    let volume = state.volumes.get(id).filter(|it| it.failover_after_ms().is_some())?;
+    let volume = state.volumes.get(id).filter(|volume| volume.failover_after_ms().is_some())?;
     plan(state, id, volume, reports, voters).err()
 }
 

@@ -62,7 +62,8 @@ impl VolumeRecord {
         id: &VolumeId,
     ) -> Option<&AgentId> {
         let must_report = self.provisioned && self.replication.is_some();
-        let has_reported = |owner| reports.get(owner).is_some_and(|it| it.contains_key(id));
+        let has_reported =
+            |owner| reports.get(owner).is_some_and(|reports| reports.contains_key(id));
         let owner = self.node.as_ref();
         owner.filter(|owner| !state.is_reachable(owner) || (must_report && !has_reported(*owner)))
     }
@@ -82,12 +83,15 @@ pub fn reconcile(state: &State, seen: &Observations<'_>) -> Vec<Command> {
     let mut changes = Vec::new();
     let mut operations = BTreeSet::new();
     for (id, volume) in &state.volumes {
-        let has_data = volume.owner_report(seen.reports, id).is_some_and(|it| it.data.is_some());
+        let has_data =
+            volume.owner_report(seen.reports, id).is_some_and(|report| report.data.is_some());
         if has_data && !volume.provisioned {
             changes.push(VolumeChange::Provisioned { id: id.clone() });
         }
         changes.extend(replicas::state_changes(id, volume, seen.reports));
-        if let Some(operation) = volume.operation.as_ref().filter(|it| operations.insert(it.id)) {
+        if let Some(operation) =
+            volume.operation.as_ref().filter(|operation| operations.insert(operation.id))
+        {
             changes.extend(advance(state, operation, seen.reports));
         }
     }
@@ -109,18 +113,21 @@ fn advance(
     reports: &VolumeReports,
 ) -> Option<VolumeChange> {
     let operation = *operation;
-    let is_member = |it: &VolumeRecord| it.operation.as_ref().is_some_and(|it| it.id == operation);
+    let is_member = |volume: &VolumeRecord| {
+        volume.operation.as_ref().is_some_and(|current| current.id == operation)
+    };
     let members: Vec<_> = state.volumes.iter().filter(|(_, volume)| is_member(volume)).collect();
     let stage = |(id, volume): &(&VolumeId, &VolumeRecord)| {
         let report = reports.get(volume.node.as_ref()?)?.get(*id)?;
-        let stage = &report.operation.as_ref().filter(|it| it.id == operation)?.stage;
+        let stage = &report.operation.as_ref().filter(|current| current.id == operation)?.stage;
         // An owner that cannot set the volume up has applied no epoch, but its failure counts.
         let has_failed = matches!(stage, OperationStage::Failed(_));
         (has_failed || report.applied_epoch == volume.epoch).then_some(stage)
     };
     let stages: Vec<Option<&OperationStage>> = members.iter().map(stage).collect();
     let end = |error: Option<String>| Some(VolumeChange::End { operation, error });
-    let mut nodes: Vec<&AgentId> = members.iter().filter_map(|(_, it)| it.node.as_ref()).collect();
+    let mut nodes: Vec<&AgentId> =
+        members.iter().filter_map(|(_, volume)| volume.node.as_ref()).collect();
     if let OperationKind::Move { to } = kind {
         nodes.push(to);
     }
@@ -132,7 +139,7 @@ fn advance(
             return end(Some(error.clone()));
         }
     }
-    let all_are = |expected: OperationStage| stages.iter().all(|it| *it == Some(&expected));
+    let all_are = |expected: OperationStage| stages.iter().all(|stage| *stage == Some(&expected));
     if *stops_tasks {
         return if all_are(OperationStage::Done) { end(None) } else { None };
     }

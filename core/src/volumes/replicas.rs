@@ -31,10 +31,11 @@ pub(super) fn state_changes(
     for (agent_id, replica) in &volume.replicas {
         let own = volume.report_from(reports, agent_id, id);
         let has_copy = own.map(|report| newest_scheduled(&report.snapshots).is_some());
-        let sent = volume.owner_report(reports, id).and_then(|it| it.replicas.get(agent_id));
-        let next = match (replica.state, has_copy, sent.and_then(|it| it.in_sync)) {
+        let sent =
+            volume.owner_report(reports, id).and_then(|report| report.replicas.get(agent_id));
+        let next = match (replica.state, has_copy, sent.and_then(|sent| sent.in_sync)) {
             (ReplicaState::Former, ..) if volume.moving_to() == Some(agent_id) => continue,
-            (ReplicaState::Former, ..) if own.is_some_and(|it| it.data.is_none()) => None,
+            (ReplicaState::Former, ..) if own.is_some_and(|report| report.data.is_none()) => None,
             (ReplicaState::Former, ..) => continue,
             (_, Some(false), _) => Some(ReplicaState::Seeding),
             (_, Some(true), Some(true)) => Some(ReplicaState::InSync),
@@ -82,7 +83,7 @@ pub(super) fn membership_change(
 fn new_replica<'a>(state: &'a State, id: &VolumeId, volume: &VolumeRecord) -> Option<&'a AgentId> {
     let is_free = |agent_id: &AgentId| {
         volume.node.as_ref() != Some(agent_id)
-            && volume.replica_state(agent_id).is_none_or(|it| it == ReplicaState::Former)
+            && volume.replica_state(agent_id).is_none_or(|copy| copy == ReplicaState::Former)
             && !state.is_draining(agent_id)
     };
     let mut candidates: Vec<_> =
@@ -103,7 +104,7 @@ fn new_replica<'a>(state: &'a State, id: &VolumeId, volume: &VolumeRecord) -> Op
             AgentFit::new(state.placement_attributes(&agent.id), state.roles_of(&agent.id));
         let suits = users.iter().all(|user| fit.first_violation(user.app, &agent.name).is_none());
         let records = group.iter().filter_map(|id| state.volumes.get(id));
-        let copies = records.filter(|it| it.replicas.contains_key(&agent.id)).count();
+        let copies = records.filter(|volume| volume.replicas.contains_key(&agent.id)).count();
         (suits, copies, free_bytes(&agent.id))
     });
     best.map(|agent| &agent.id)

@@ -107,7 +107,7 @@ impl World {
                 .state
                 .instances
                 .values()
-                .filter_map(|it| Some((it.task.as_ref()?.staged_at, &it.id)));
+                .filter_map(|instance| Some((instance.task.as_ref()?.staged_at, &instance.id)));
             if let Some((_, oldest)) = placed.min() {
                 self.cluster.report(&oldest.clone(), TaskState::Killed, None);
             }
@@ -124,7 +124,7 @@ impl World {
     }
 
     fn expect_shares(&mut self, expected: &[(&str, f64)]) {
-        let shares = self.turn_over(300, &expected.iter().map(|it| it.0).collect::<Vec<_>>());
+        let shares = self.turn_over(300, &expected.iter().map(|entry| entry.0).collect::<Vec<_>>());
         let is_close =
             |(share, (_, fair)): (&f64, &(&str, f64))| (share / fair - 1.0).abs() <= 0.05;
         assert!(shares.iter().zip(expected).all(is_close), "{shares:?}, expected {expected:?}");
@@ -275,7 +275,7 @@ proptest! {
         world.cluster.must(Command::AdmitNode { node: crate::harness::node("master") });
         world.cluster.remove_node("n0");
         for (task_id, updates) in &world.cluster.state.frameworks[&id].unacknowledged {
-            ended.extend(updates.iter().filter(|it| it.status.state.is_terminal()).map(|_| task_id.clone()));
+            ended.extend(updates.iter().filter(|update| update.status.state.is_terminal()).map(|_| task_id.clone()));
         }
         ended.sort();
         prop_assert_eq!(ended, (1..=world.launched).map(|n| format!("{n:06}")).collect::<Vec<_>>());

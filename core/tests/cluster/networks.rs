@@ -86,7 +86,11 @@ fn networks(cluster: &TestCluster) -> Vec<&str> {
 }
 
 fn addresses(cluster: &TestCluster, id: &str) -> Vec<Ipv4Addr> {
-    cluster.instances(id).iter().filter_map(|it| Some(it.task_address()?.address)).collect()
+    cluster
+        .instances(id)
+        .iter()
+        .filter_map(|instance| Some(instance.task_address()?.address))
+        .collect()
 }
 
 fn table(cluster: &TestCluster) -> ServiceTable {
@@ -252,7 +256,8 @@ fn one_pass_assigns_no_more_tasks_than_a_subnet_has_addresses() {
     let assignments =
         bramble_core::scheduler::place(&cluster.offers(), &demands, &policy).decisions;
     cluster.must(Command::Assign { assignments });
-    let placed = cluster.instances("/many").iter().filter(|it| it.task.is_some()).count();
+    let placed =
+        cluster.instances("/many").iter().filter(|instance| instance.task.is_some()).count();
     assert_eq!((placed, cluster.state.task_addresses().len()), (13, 13));
     assert!(cluster.place().decisions.is_empty());
 }
@@ -267,9 +272,11 @@ fn the_default_range_has_room_for_a_thousand_nodes() {
         cluster.must(Command::RegisterAgent { agent });
     }
     let subnets: BTreeSet<Ipv4Cidr> =
-        cluster.state.overlay.subnets.values().map(|it| it.cidr).collect();
+        cluster.state.overlay.subnets.values().map(|subnet| subnet.cidr).collect();
     assert_eq!(subnets.len(), 1000);
-    assert!(subnets.iter().all(|it| it.prefix() == 22 && cidr("10.176.0.0/12").covers(*it)));
+    assert!(
+        subnets.iter().all(|subnet| subnet.prefix() == 22 && cidr("10.176.0.0/12").covers(*subnet))
+    );
     // A check of a cluster of this size tests only the tunnels to the two relays.
     assert_eq!(tunnels(&cluster).len(), 2 * 998 + 1);
 }
@@ -287,7 +294,10 @@ fn a_new_range_replaces_only_the_tasks_on_networks() {
     set_range(&mut cluster, "10.64.0.0/16");
     cluster.finish();
     let all = cluster.state.task_addresses();
-    assert!(all.len() == 4 && all.iter().all(|it| cidr("10.64.0.0/16").contains(*it)), "{all:?}");
+    assert!(
+        all.len() == 4 && all.iter().all(|address| cidr("10.64.0.0/16").contains(*address)),
+        "{all:?}"
+    );
     assert_eq!(cluster.instances("/host"), [&host]);
     assert_eq!(cluster.instances("/db")[0].reservation, db.reservation);
 }
@@ -372,7 +382,7 @@ proptest! {
         }
         let tunnels = tunnels(&cluster);
         for (network, number, _) in &tasks {
-            for (_, other, _) in tasks.iter().filter(|it| it.0 == *network && it.1 > *number) {
+            for (_, other, _) in tasks.iter().filter(|entry| entry.0 == *network && entry.1 > *number) {
                 let tunnel = format!("n{number}-n{other}");
                 prop_assert!(tunnels.contains(&tunnel), "{tunnel} is not in {tunnels:?}");
             }

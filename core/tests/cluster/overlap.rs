@@ -121,7 +121,8 @@ fn an_update_without_a_free_host_waits_and_names_the_constraint() {
     assert_eq!(cluster.place().decisions, []);
     let app = &cluster.stored("/a").app;
     let forecast = scheduler::forecast_pending(&cluster.state, cluster.offers(), app);
-    let reasons: Vec<String> = forecast.blockers.iter().map(|(_, it)| it[0].describe()).collect();
+    let reasons: Vec<String> =
+        forecast.blockers.iter().map(|(_, reasons)| reasons[0].describe()).collect();
     assert_eq!(reasons, ["constraint [hostname UNIQUE] is not satisfied"; 2]);
 
     force(&mut cluster, 0);

@@ -43,7 +43,8 @@ fn only_an_update_that_stops_first_and_may_change_the_image_needs_a_prefetch() {
         (version("web:2", false, PPM), 0),
     ] {
         let state = updating_to(app.clone()).state;
-        let needed = state.deployments.values().flat_map(|it| needs_prefetch(it, &state));
+        let needed =
+            state.deployments.values().flat_map(|deployment| needs_prefetch(deployment, &state));
         assert_eq!(needed.count(), expected, "{:?} {:?}", app.container, app.upgrade);
     }
 }
@@ -70,7 +71,7 @@ fn failures_delay_the_next_attempt_and_move_it_to_another_agent() {
 
     (0..5).for_each(|_| fail(&mut cluster, &first, current));
     let record = cluster.stored("/a");
-    assert_eq!(record.last_failure.as_ref().map(|it| it.version), Some(current));
+    assert_eq!(record.last_failure.as_ref().map(|failure| failure.version), Some(current));
     assert!(record.delay.until > cluster.state.now);
     let second = target(&cluster).remove(0);
     assert_ne!(second, first);

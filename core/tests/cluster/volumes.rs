@@ -29,8 +29,8 @@ fn set_reachable(cluster: &mut TestCluster, reachable: bool) {
 /// Returns a cluster in which an app writes to a volume on n1, and n2 has a copy.
 fn replicated(failover_after_ms: Option<u64>) -> TestCluster {
     let storage = Some(StorageSupport { btrfs_missing: None });
-    let agents =
-        ["n1", "n2", "n3"].map(|it| Agent { storage: storage.clone(), ..agent(it, 1000, 1024) });
+    let agents = ["n1", "n2", "n3"]
+        .map(|name| Agent { storage: storage.clone(), ..agent(name, 1000, 1024) });
     let mut cluster = TestCluster::with(agents.into());
     cluster.must(Command::ChangeVolume(VolumeChange::Create(Box::new(NewVolume {
         name: "db".into(),
@@ -74,7 +74,7 @@ fn failover(cluster: &TestCluster, voters: usize, waited_ms: u64) -> Option<Comm
         unreachable_ms: &[(AgentId::new("n1"), waited_ms)].into(),
     };
     let mut commands = reconcile(&cluster.state, &seen).into_iter();
-    commands.find(|it| matches!(it, Command::ChangeVolume(VolumeChange::Failover { .. })))
+    commands.find(|command| matches!(command, Command::ChangeVolume(VolumeChange::Failover { .. })))
 }
 
 #[test]
@@ -86,8 +86,10 @@ fn the_app_follows_a_failover_after_the_delay() {
     cluster.must(command.clone());
     assert!(cluster.apply(command).is_err(), "the epoch has changed");
     cluster.finish();
-    let tasks = cluster.instances("/db").into_iter().filter(|it| it.goal == Goal::Running);
-    let hosts: Vec<_> = tasks.map(|it| it.task.as_ref().unwrap().agent_id.as_str()).collect();
+    let tasks =
+        cluster.instances("/db").into_iter().filter(|instance| instance.goal == Goal::Running);
+    let hosts: Vec<_> =
+        tasks.map(|instance| instance.task.as_ref().unwrap().agent_id.as_str()).collect();
     assert_eq!(hosts, ["n2"]);
 }
 
@@ -197,7 +199,7 @@ fn removing_a_converted_volume_keeps_the_other_volumes_of_its_instance() {
     cluster.must(Command::ChangeVolume(VolumeChange::Create(Box::new(new))));
     cluster.must(Command::ChangeVolume(VolumeChange::Remove { id: ids[0].clone(), force: true }));
     cluster.finish();
-    assert!(cluster.state.reservations().any(|it| it.holds(&ids[1])));
+    assert!(cluster.state.reservations().any(|reservation| reservation.holds(&ids[1])));
     assert!(cluster.state.volumes.contains_key(&ids[1]));
 }
 
@@ -211,7 +213,13 @@ fn a_volume_that_is_added_on_a_node_without_btrfs_stays_plain() {
     cluster.update(app);
     cluster.finish();
     assert_eq!(cluster.state.volumes.len(), 2);
-    assert!(cluster.state.volumes.values().all(|it| !it.needs_btrfs() && it.failure.is_some()));
+    assert!(
+        cluster
+            .state
+            .volumes
+            .values()
+            .all(|volume| !volume.needs_btrfs() && volume.failure.is_some())
+    );
 }
 
 #[test]

@@ -100,7 +100,8 @@ fn decode(address: Ipv4Addr, frame: &[u8]) -> Option<(Mac, Message)> {
     let (has_address, is_target) = (ip(SENDER_IP)? == address, ip(TARGET_IP)? == address);
     let from_gateway = || {
         let purposes = [Purpose::Announce, Purpose::Probe, Purpose::Recheck, Purpose::Resign];
-        let purpose = purposes.into_iter().find(|it| frame.get(PURPOSE) == Some(&(*it as u8)))?;
+        let purpose =
+            purposes.into_iter().find(|purpose| frame.get(PURPOSE) == Some(&(*purpose as u8)))?;
         // Some hosts turn a request into its reply in place, which leaves the trailer intact.
         let is_genuine = frame.get(MAGIC)? == MAGIC_VALUE
             && frame.get(OPERATION)? == REQUEST
@@ -167,7 +168,9 @@ impl ArpSocket {
         loop {
             let read = |mut socket: &Socket| socket.read(&mut frame);
             let length = self.socket.async_io(Interest::READABLE, read).await?;
-            if let Some(received) = frame.get(..length).and_then(|it| decode(self.address, it)) {
+            if let Some(received) =
+                frame.get(..length).and_then(|frame| decode(self.address, frame))
+            {
                 return Ok(received);
             }
         }

@@ -61,7 +61,7 @@ impl HostAddresses {
         advertised: Ipv4Addr,
     ) -> Result<Vec<u32>, ClusterAddressError> {
         let mut candidates = Vec::new();
-        for HostAddress { at, label } in self.0.iter().filter(|it| !is_label(&it.label)) {
+        for HostAddress { at, label } in self.0.iter().filter(|entry| !is_label(&entry.label)) {
             // Assigning the address would put a lifetime on the host's own configuration.
             if at.address == address {
                 return Err(ClusterAddressError::OwnAddress { address, interface: label.clone() });
@@ -84,8 +84,8 @@ impl HostAddresses {
     /// Returns the position of the cluster address among an interface's addresses, if a gateway
     /// has assigned it.
     pub fn position(&self, interface: u32, address: Ipv4Addr) -> Option<usize> {
-        let mut on_interface = self.0.iter().filter(|it| it.at.interface == interface);
-        on_interface.position(|it| it.at.address == address && is_label(&it.label))
+        let mut on_interface = self.0.iter().filter(|entry| entry.at.interface == interface);
+        on_interface.position(|entry| entry.at.address == address && is_label(&entry.label))
     }
 }
 
@@ -147,7 +147,7 @@ mod tests {
             entry(3, "wlan0", [192, 168, 1, 8], 24),
             entry(4, "bramble0", [10, 228, 0, 1], 22),
         ]);
-        host.candidates(address.into(), [192, 168, 1, 8].into()).map_err(|it| it.to_string())
+        host.candidates(address.into(), [192, 168, 1, 8].into()).map_err(|error| error.to_string())
     }
 
     #[test]

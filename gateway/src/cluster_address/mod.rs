@@ -351,7 +351,8 @@ impl<'a> Session<'a> {
     /// Detects a holder that belongs to another cluster, or that was removed from this one.
     fn note_holder(&mut self, from: Mac, message: Message, inputs: &Inputs, now: Instant) {
         if let Message::Gateway { purpose: Purpose::Announce, node, .. } = message {
-            let is_known = node.is_unspecified() || inputs.nodes.iter().any(|it| it.ip == node);
+            let is_known =
+                node.is_unspecified() || inputs.nodes.iter().any(|other| other.ip == node);
             let previous = self.unknown_holder.filter(|(mac, _)| *mac == from);
             self.unknown_holder = (!is_known).then(|| previous.unwrap_or((from, now)));
         }

@@ -122,7 +122,8 @@ impl Dns {
     /// Records the alert of the service ports, which shows whether their rules are in place.
     pub fn set_services_alert(&self, alert: Option<&HostAlert>) {
         let kinds = [HostAlertKind::NftMissing, HostAlertKind::RulesetRejected];
-        self.lacks_rules.store(alert.is_some_and(|it| kinds.contains(&it.kind)), Ordering::Relaxed);
+        self.lacks_rules
+            .store(alert.is_some_and(|alert| kinds.contains(&alert.kind)), Ordering::Relaxed);
     }
 
     /// Returns whether a local client can connect to the addresses of VIPs. The host itself needs a

@@ -41,7 +41,8 @@ pub(super) struct LocalNode {
 
 impl LocalNode {
     pub fn set_published_ports(&mut self, published: &[PortForward]) {
-        let dns = published.iter().filter(|it| it.port == DNS_PORT || it.to.port() == DNS_PORT);
+        let dns =
+            published.iter().filter(|port| port.port == DNS_PORT || port.to.port() == DNS_PORT);
         self.dns_containers = dns.map(|mapping| (*mapping.to.ip()).into()).collect();
     }
 }
@@ -93,8 +94,8 @@ pub(super) fn servers_for(
     let member = names.member(client);
     // An app such as dnsmasq forwards to the server in its resolv.conf, which is this gateway, while
     // the host may use that app as its own server.
-    let is_dns_server =
-        node.dns_containers.contains(&client) || member.is_some_and(|it| serves_dns(it, names));
+    let is_dns_server = node.dns_containers.contains(&client)
+        || member.is_some_and(|member| serves_dns(member, names));
     let is_usable = |server: &SocketAddr| {
         let ip = server.ip();
         !(ip.is_unspecified()
@@ -175,7 +176,7 @@ mod tests {
     fn servers(client: IpAddr, names: &DnsRecords, node: &LocalNode, files: [&str; 2]) -> String {
         let directory = tempfile::tempdir().expect("a directory");
         let [resolv_conf, resolved_conf] =
-            ["resolv", "resolved"].map(|it| directory.path().join(it));
+            ["resolv", "resolved"].map(|name| directory.path().join(name));
         fs::write(&resolv_conf, files[0]).expect("it is written");
         fs::write(&resolved_conf, files[1]).expect("it is written");
         let servers =

@@ -103,11 +103,13 @@ fn address(ip: IpAddr) -> RData {
 
 /// Returns the data of the SRV records, and the address records of their targets.
 fn srv_records(targets: &[SrvTarget]) -> (Vec<RData>, Vec<Record>) {
-    let services: BTreeSet<_> = targets.iter().map(|it| (it.name.as_str(), it.port)).collect();
+    let services: BTreeSet<_> =
+        targets.iter().map(|target| (target.name.as_str(), target.port)).collect();
     let services = services
         .into_iter()
         .filter_map(|(name, port)| Some(RData::SRV(SRV::new(0, 0, port, fqdn(name)?))));
-    let hosts: BTreeSet<_> = targets.iter().map(|it| (it.name.as_str(), it.ip)).collect();
+    let hosts: BTreeSet<_> =
+        targets.iter().map(|target| (target.name.as_str(), target.ip)).collect();
     let hosts = hosts
         .into_iter()
         .filter_map(|(name, ip)| Some(Record::from_rdata(fqdn(name)?, TTL, address(ip))));

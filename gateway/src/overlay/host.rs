@@ -52,7 +52,8 @@ impl Host {
             .partition(|route| route.to.prefix() == 32);
         let advertised = addresses.iter().find(|at| Some(IpAddr::V4(at.address)) == ip);
         let default_route = all_routes.iter().find(|route| route.to.prefix() == 0);
-        let uplink = advertised.map(|at| at.interface).or(default_route.map(|it| it.interface));
+        let uplink =
+            advertised.map(|at| at.interface).or(default_route.map(|route| route.interface));
         let link_mtu = match uplink.filter(|interface| *interface != 0) {
             Some(interface) => links.mtu_of(interface).await?,
             None => None,

@@ -106,7 +106,7 @@ impl Controller {
             tokio::select! {
                 biased;
                 received = receive => {
-                    let tunnels = self.session.as_mut().and_then(|it| it.tunnels.as_mut());
+                    let tunnels = self.session.as_mut().and_then(|session| session.tunnels.as_mut());
                     tunnels.into_iter().for_each(|tunnels| tunnels.handle(received));
                 }
                 changed = inputs.changed() => {
@@ -150,7 +150,8 @@ impl Controller {
 
     async fn apply(&mut self, inspect: bool) {
         let now = Instant::now();
-        let is_needed = |it: &Desired| !it.topology.is_idle() || it.table.cluster.check;
+        let is_needed =
+            |desired: &Desired| !desired.topology.is_idle() || desired.table.cluster.check;
         let is_needed = self.desired.as_ref().is_some_and(is_needed);
         if !is_needed && self.next_inspection.is_none() {
             return;
@@ -249,7 +250,7 @@ pub async fn self_test() -> io::Result<()> {
         let route = Route { mtu: Some(1200), ..Route::on_link(remote, interface) };
         host.set_routes(&links, &[route].into()).await?;
         PingSocket::open(Some(subnet.gateway()))
-            .map_err(|it| OverlayError::Io("open an ICMP socket", it))
+            .map_err(|error| OverlayError::Io("open an ICMP socket", error))
     };
     run.await.map(drop).map_err(|error: OverlayError| io::Error::other(error.alert().describe()))
 }

@@ -106,7 +106,8 @@ impl Peer {
             return;
         }
         // Try new addresses first: when nodes are renumbered, the known ones are the stale ones.
-        let first_new = candidates.iter().position(|it| !self.candidates.contains(it));
+        let first_new =
+            candidates.iter().position(|candidate| !self.candidates.contains(candidate));
         let is_failing = self.direct.unanswered > 1;
         (self.candidates, self.direct.next) = (candidates, now);
         if let Some(at) = first_new {

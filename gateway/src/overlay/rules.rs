@@ -42,7 +42,7 @@ impl Rules {
         };
         sets.insert("served".into(), topology.served.iter().map(port).collect());
         let served_to =
-            topology.served_to.iter().map(|(node, it)| format!("{node} . {}", port(it)));
+            topology.served_to.iter().map(|(node, ports)| format!("{node} . {}", port(ports)));
         sets.insert("served_to".into(), served_to.collect());
         Rules { skeleton: skeleton(topology.local.subnet, layout), sets }
     }

@@ -57,7 +57,8 @@ impl OverlayError {
                 alert(HostAlertKind::WireguardPortInUse, port.to_string())
             }
             _ => {
-                let causes = std::iter::successors(Some(self as &dyn Error), |it| (*it).source());
+                let causes =
+                    std::iter::successors(Some(self as &dyn Error), |cause| (*cause).source());
                 let causes: Vec<String> = causes.map(ToString::to_string).collect();
                 alert(HostAlertKind::OverlayFailed, causes.join(": "))
             }
@@ -100,7 +101,8 @@ impl Session {
             io::ErrorKind::AddrInUse => OverlayError::Claimed,
             _ => OverlayError::Io("claim the overlay", error),
         })?;
-        enable_forwarding(run_dir).map_err(|it| OverlayError::Io("enable IP forwarding", it))?;
+        enable_forwarding(run_dir)
+            .map_err(|error| OverlayError::Io("enable IP forwarding", error))?;
         Ok(Session {
             claim,
             links: Netlink::open()?,
@@ -118,7 +120,8 @@ impl Session {
     /// Sets up the node's addresses and rules. With `inspect`, first reads the host's state again,
     /// which other software may have changed.
     pub async fn admit_tasks(&mut self, desired: &Desired, inspect: bool) {
-        self.failure = self.try_admit_tasks(desired, inspect).await.err().map(|it| it.alert());
+        self.failure =
+            self.try_admit_tasks(desired, inspect).await.err().map(|error| error.alert());
     }
 
     async fn try_admit_tasks(
@@ -145,9 +148,9 @@ impl Session {
             return Err(overlap);
         }
         let nodes = || table.cluster.nodes.iter().map(|node| node.subnet);
-        let subnets: Vec<Ipv4Cidr> = nodes().filter(|it| self.host.allows(*it)).collect();
+        let subnets: Vec<Ipv4Cidr> = nodes().filter(|subnet| self.host.allows(*subnet)).collect();
         let exclusive: Vec<Ipv4Cidr> =
-            nodes().filter(|it| !self.host.conflicts_with(*it)).collect();
+            nodes().filter(|subnet| !self.host.conflicts_with(*subnet)).collect();
         let (transport, bridge) = (table.cluster.transport, identity.bridge.as_str());
         let layout = Layout { transport, bridge, subnets: &subnets, exclusive: &exclusive };
         let rules = Rules::of(topology, &layout);
@@ -167,7 +170,7 @@ impl Session {
         if overlap.is_some() {
             // The address of a new task might belong to a host on the overlapping network.
             let was_admitted =
-                |task: &Ipv4Addr| previous.as_ref().is_some_and(|it| it.1.contains(task));
+                |task: &Ipv4Addr| previous.as_ref().is_some_and(|applied| applied.1.contains(task));
             admitted.retain(|task| was_admitted(task) || self.host.attached.contains(task));
         }
         self.admitted = Some((subnet, admitted));
@@ -189,7 +192,8 @@ impl Session {
 
     /// Opens and closes tunnels to match the topology.
     pub async fn connect_peers(&mut self, desired: &Desired) {
-        self.tunnel_failure = self.try_connect_peers(desired).await.err().map(|it| it.alert());
+        self.tunnel_failure =
+            self.try_connect_peers(desired).await.err().map(|error| error.alert());
     }
 
     async fn try_connect_peers(&mut self, desired: &Desired) -> Result<(), OverlayError> {
@@ -203,7 +207,8 @@ impl Session {
             self.tunnels = None;
         } else if self.tunnels.is_none() {
             let opened = Tunnels::open(local.subnet);
-            self.tunnels = Some(opened.map_err(|it| OverlayError::Io("open an ICMP socket", it))?);
+            self.tunnels =
+                Some(opened.map_err(|error| OverlayError::Io("open an ICMP socket", error))?);
         }
         if let Some(tunnels) = &mut self.tunnels {
             let relays = cluster.relays().map(|relay| relay.subnet).collect();
@@ -243,7 +248,7 @@ impl Session {
         }
         let tunnels = self.tunnels.iter().flat_map(Tunnels::iter);
         let mut routes: BTreeSet<Route> =
-            tunnels.filter_map(|it| self.route(desired, it)).collect();
+            tunnels.filter_map(|tunnel| self.route(desired, tunnel)).collect();
         // Connections to a node that is no longer a peer must not continue on the default route.
         let discard = self.host.address_interface.filter(|_| self.host.overlapping.is_empty());
         routes.extend(discard.map(|interface| Route::on_link(desired.range, interface)));
@@ -263,16 +268,19 @@ impl Session {
         Tunnel { node, peer, next_hop, .. }: &Tunnel,
     ) -> Option<Route> {
         let path = match desired.table.cluster.transport {
-            OverlayTransport::WireGuard => self.host.tunnel_interface.map(|it| (it, None)),
+            OverlayTransport::WireGuard => {
+                self.host.tunnel_interface.map(|interface| (interface, None))
+            }
             OverlayTransport::Plain => match next_hop {
                 Some(SocketAddr::V4(to)) => {
-                    self.host.link_to(*to.ip()).map(|it| (it, Some(*to.ip())))
+                    self.host.link_to(*to.ip()).map(|interface| (interface, Some(*to.ip())))
                 }
                 _ => None,
             },
         };
         // The bridge without ports discards packets, which would otherwise take the default route.
-        let (interface, via) = path.or(self.host.address_interface.map(|it| (it, None)))?;
+        let (interface, via) =
+            path.or(self.host.address_interface.map(|interface| (interface, None)))?;
         Some(Route {
             via,
             source: Some(desired.topology.local.subnet.gateway()),
@@ -306,14 +314,17 @@ impl Session {
             peer.needs_alert() && desired.table.nodes.iter().any(|other| other.name == node.name)
         };
         if is_plain {
-            report(HostAlertKind::RouteDown, &|it| is_down(it).then(|| it.node.name.clone()));
+            report(HostAlertKind::RouteDown, &|tunnel| {
+                is_down(tunnel).then(|| tunnel.node.name.clone())
+            });
         } else if self.tunnel_failure.is_none() {
-            report(HostAlertKind::TunnelDown, &|it| {
-                is_down(it).then(|| format!("{} (UDP port {})", it.node.name, it.node.port))
+            report(HostAlertKind::TunnelDown, &|tunnel| {
+                is_down(tunnel)
+                    .then(|| format!("{} (UDP port {})", tunnel.node.name, tunnel.node.port))
             });
         }
-        report(HostAlertKind::MtuBlackHole, &|it| {
-            it.peer.is_black_hole().then(|| it.node.name.clone())
+        report(HostAlertKind::MtuBlackHole, &|tunnel| {
+            tunnel.peer.is_black_hole().then(|| tunnel.node.name.clone())
         });
         problems.sort();
         problems.dedup();
@@ -328,8 +339,9 @@ impl Session {
             tunnels: TunnelReport {
                 ready: self.firewall.is_loaded(),
                 problems,
-                device: tunnels
-                    .and_then(|it| is_plain.then_some(TunnelDevice::Plain).or(it.device())),
+                device: tunnels.and_then(|tunnels| {
+                    is_plain.then_some(TunnelDevice::Plain).or(tunnels.device())
+                }),
                 peers: tunnels.map(Tunnels::states).unwrap_or_default(),
             },
             is_relay: desired.topology.is_relay,

@@ -106,9 +106,9 @@ impl Tunnels {
         for node in peers {
             let key = node.subnet.address();
             let same_key =
-                previous.get(&key).is_some_and(|it| it.node.public_key == node.public_key);
+                previous.get(&key).is_some_and(|tunnel| tunnel.node.public_key == node.public_key);
             let existing = if same_key { previous.remove(&key) } else { None };
-            let moved = existing.as_ref().is_none_or(|it| it.node != **node);
+            let moved = existing.as_ref().is_none_or(|tunnel| tunnel.node != **node);
             let mut tunnel = existing.unwrap_or_else(|| Tunnel {
                 node: (*node).clone(),
                 peer: Peer::new(now),
@@ -176,10 +176,12 @@ impl Tunnels {
     pub async fn advance(&mut self) -> Result<(), DeviceError> {
         let (now, interval) = (Instant::now(), self.interval());
         self.choose_relays(now);
-        let advance =
-            |(first, it): (&Ipv4Addr, &mut Tunnel)| (*first, it.peer.advance(now, interval));
+        let advance = |(first, tunnel): (&Ipv4Addr, &mut Tunnel)| {
+            (*first, tunnel.peer.advance(now, interval))
+        };
         let due: Vec<_> = self.all.iter_mut().map(advance).collect();
-        let reconnects: Vec<_> = due.iter().filter(|it| it.1.reconnect).map(|it| it.0).collect();
+        let reconnects: Vec<_> =
+            due.iter().filter(|entry| entry.1.reconnect).map(|entry| entry.0).collect();
         let updated = self.update_device(&reconnects).await;
         for (first, due) in due {
             // A failed send, for example without an endpoint, counts as a lost probe.

@@ -222,7 +222,9 @@ async fn reconcile_loop(
         let is_current = last_applied.is_some() && (&snapshot, &observed) == (&inputs.0, &inputs.1);
         let planned =
             (!is_current).then(|| (Plan::new(&snapshot, &observed), cluster_networks(&snapshot)));
-        if let Some((plan, networks)) = planned.filter(|it| last_applied.as_ref() != Some(it)) {
+        if let Some((plan, networks)) =
+            planned.filter(|planned| last_applied.as_ref() != Some(planned))
+        {
             relay
                 .set_state(RoutingState { plan: plan.clone(), cluster_networks: networks.clone() });
             let failed_ports = match draining_since {
@@ -320,8 +322,9 @@ fn cluster_networks(sources: &Sources) -> Vec<Cidr> {
     let nodes = sources.table.nodes.iter().map(|node| Cidr::from(node.ip));
     let own_network = sources.node.reach.map(Cidr::from);
     let bridge = sources.node.bridge.and_then(|(ip, prefix)| Cidr::new(ip.into(), prefix));
-    let overlay =
-        sources.overlay_subnet().and_then(|it| Cidr::new(it.address().into(), it.prefix()));
+    let overlay = sources
+        .overlay_subnet()
+        .and_then(|subnet| Cidr::new(subnet.address().into(), subnet.prefix()));
     let all: BTreeSet<Cidr> = nodes.chain(own_network).chain(bridge).chain(overlay).collect();
     all.into_iter().collect()
 }

@@ -125,7 +125,7 @@ impl HostObservation {
     /// Returns the addresses at which other processes listen on a port.
     fn listeners(&self, transport: Transport, port: u16) -> impl Iterator<Item = IpAddr> {
         let from = self.listening.range((transport, port, Ipv4Addr::UNSPECIFIED.into())..);
-        from.take_while(move |it| (it.0, it.1) == (transport, port)).map(|(.., ip)| *ip)
+        from.take_while(move |key| (key.0, key.1) == (transport, port)).map(|(.., ip)| *ip)
     }
 
     /// Returns whether a task uses the port, or a process does at the node's address.

@@ -104,7 +104,8 @@ impl Relay {
 
     pub fn set_state(&self, routing: RoutingState) {
         let vip_targets = routing.plan.vips.ports.values().flat_map(|targets| targets.all());
-        self.connections.set_vip_apps(vip_targets.filter_map(|it| it.app.clone()).collect());
+        self.connections
+            .set_vip_apps(vip_targets.filter_map(|target| target.app.clone()).collect());
         self.http.prune(&routing.plan);
         *self.state.write().unwrap_or_else(PoisonError::into_inner) = routing.into();
         self.waker.notify();

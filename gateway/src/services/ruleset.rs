@@ -168,10 +168,11 @@ impl Ruleset {
             // An address from a label may also be a real host, whose other ports stay reachable.
             let reserved = plan.vips.addresses.iter().filter(|ip| VIP_RANGE.contains(**ip));
             rules.add_elements("vip_addresses", reserved);
-            let literal = plan.vips.ports.keys().filter(|(_, it)| !VIP_RANGE.contains(*it.ip()));
+            let literal =
+                plan.vips.ports.keys().filter(|(_, address)| !VIP_RANGE.contains(*address.ip()));
             rules.add_elements(
                 "literal_vips",
-                literal.map(|(kind, it)| set_key(*kind, (*it).into())),
+                literal.map(|(kind, address)| set_key(*kind, (*address).into())),
             );
             rules.add_elements("containers", plan.addresses.container_subnets());
             rules.add_elements("internal_tasks", &plan.vips.internal_tasks);

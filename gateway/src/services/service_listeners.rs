@@ -216,7 +216,9 @@ impl ServiceListeners {
         let desired: BTreeSet<(Transport, SocketAddr)> =
             plan.ports.keys().flat_map(|port| bind_addresses(plan, *port)).collect();
         // Wait for each socket to close, because one that replaces it may overlap its address.
-        for (_, serving) in self.service_sockets.iter_mut().filter(|it| !desired.contains(it.0)) {
+        for (_, serving) in
+            self.service_sockets.iter_mut().filter(|entry| !desired.contains(entry.0))
+        {
             serving.shutdown().await;
         }
         self.service_sockets.retain(|key, _| desired.contains(key));
@@ -247,8 +249,10 @@ fn bind_addresses(
     plan: &Plan,
     (transport, port): (Transport, u16),
 ) -> Vec<(Transport, SocketAddr)> {
-    let yielded = plan.yielded.iter().filter(|it| (it.0, it.1.port()) == (transport, port));
-    let yielded: Vec<IpAddr> = yielded.map(|(_, it)| it.ip()).filter(IpAddr::is_ipv4).collect();
+    let yielded =
+        plan.yielded.iter().filter(|entry| (entry.0, entry.1.port()) == (transport, port));
+    let yielded: Vec<IpAddr> =
+        yielded.map(|(_, address)| address.ip()).filter(IpAddr::is_ipv4).collect();
     let mut ips = vec![IpAddr::from(Ipv6Addr::UNSPECIFIED)];
     // The gateway's DNS server may not have bound loopback and the bridge yet.
     let is_for_dns =

@@ -174,7 +174,9 @@ impl<'a> Unpacker<'a> {
         let names = clean(path.as_bytes()).unwrap_or_default();
         let Some((name, parent_names)) = names.split_last() else { return false };
         let parent = self.root.directory(parent_names);
-        parent.and_then(|parent| rootdir::lstat(parent.as_fd(), name)).is_ok_and(|it| it.is_some())
+        parent
+            .and_then(|parent| rootdir::lstat(parent.as_fd(), name))
+            .is_ok_and(|stat| stat.is_some())
     }
 
     /// Unpacks one entry, reading its content from `tar`.

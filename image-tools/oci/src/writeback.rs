@@ -47,7 +47,9 @@ impl Writeback {
         part.sync(libc::SYNC_FILE_RANGE_WRITE);
         let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         queue.push_back(part);
-        while queue.iter().map(|it| it.bytes.max(PART_BYTES_MIN)).sum::<u64>() > QUEUED_BYTES_MAX {
+        while queue.iter().map(|part| part.bytes.max(PART_BYTES_MIN)).sum::<u64>()
+            > QUEUED_BYTES_MAX
+        {
             queue.pop_front().inspect(|oldest| oldest.sync(libc::SYNC_FILE_RANGE_WAIT_BEFORE));
         }
     }

@@ -89,14 +89,15 @@ fn size<'a>(definitions: impl IntoIterator<Item = &'a App>) -> usize {
 fn outgrows_node(state: &State, app: &App) -> Option<String> {
     let old = &state.apps.get(&app.id).filter(|record| record.app.has_local_data())?.app;
     let size = |app: &App| app.resources.plus(&app.volume_resources());
-    let growth = Some(size(app).minus(&size(old))).filter(|it| *it != Resources::default())?;
+    let growth =
+        Some(size(app).minus(&size(old))).filter(|growth| *growth != Resources::default())?;
     let mut needed: BTreeMap<&AgentId, Resources> = BTreeMap::new();
     for task in state.instances_of(&app.id).filter_map(|instance| instance.task.as_ref()) {
         let sum = needed.entry(&task.agent_id).or_default();
         *sum = sum.plus(&growth);
     }
     let (agent, _) =
-        needed.into_iter().filter_map(|(id, it)| Some((state.agents.get(id)?, it))).find(
+        needed.into_iter().filter_map(|(id, needed)| Some((state.agents.get(id)?, needed))).find(
             |(agent, needed)| !agent.total.minus(&state.used_on(&agent.id).resources).holds(needed),
         )?;
     Some(format!(

@@ -181,9 +181,9 @@ fn newly_shared_keys(state: &State, old: Option<&App>, new: &App) -> Vec<String>
 /// Returns whether a definition joins a network that has keys but no members. Its first member
 /// would own those keys, with or without an endpoint.
 fn joins_orphaned_key_space(state: &State, app: &App) -> bool {
-    app.attachments().into_iter().any(|it| {
-        state.kv.spaces.contains_key(&SpaceId::Network(it.network.clone()))
-            && !state.network_users().contains_key(&it.network)
+    app.attachments().into_iter().any(|attachment| {
+        state.kv.spaces.contains_key(&SpaceId::Network(attachment.network.clone()))
+            && !state.network_users().contains_key(&attachment.network)
     })
 }
 
@@ -344,8 +344,9 @@ fn volume_scopes(state: &State, change: &VolumeChange) -> Vec<String> {
         }
         VolumeChange::End { operation, .. } => {
             let all = state.volumes.values();
-            let members =
-                all.filter(|it| it.operation.as_ref().is_some_and(|it| it.id == *operation));
+            let members = all.filter(|volume| {
+                volume.operation.as_ref().is_some_and(|current| current.id == *operation)
+            });
             members.map(|volume| volume.scope.clone()).collect()
         }
         _ => vec![CLUSTER_SCOPE.into()],
@@ -355,11 +356,12 @@ fn volume_scopes(state: &State, change: &VolumeChange) -> Vec<String> {
 /// Returns the scopes of the existing volumes that a definition mounts for the first time, or with
 /// more access than before.
 fn newly_mounted(state: &State, old: Option<&App>, new: &App) -> Vec<String> {
-    let volumes = |app: &App| app.container.iter().flat_map(|it| it.volumes.clone()).collect();
+    let volumes =
+        |app: &App| app.container.iter().flat_map(|container| container.volumes.clone()).collect();
     let held: Vec<_> = old.map(volumes).unwrap_or_default();
     let replication = |app: &App| app.labels.get(LABEL_REPLICATION).cloned();
     let keeps_settings = old.and_then(replication) == replication(new);
-    let added = volumes(new).into_iter().filter(|it| !keeps_settings || !held.contains(it));
+    let added = volumes(new).into_iter().filter(|volume| !keeps_settings || !held.contains(volume));
     let scopes = added.filter_map(|volume| match volume.external_source()? {
         Ok(ExternalSource::Named(mount)) => Some(state.volume_named(mount.name)?.1.scope.clone()),
         _ => None,

@@ -82,8 +82,9 @@ impl LocalAccess {
     fn task_of_process(&self, process: &Path) -> Option<TaskId> {
         let cgroups = fs::read_to_string(process.join("cgroup")).unwrap_or_default();
         cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).find_map(|path| {
-            let rest =
-                path.strip_prefix(&self.tasks).filter(|it| it.is_empty() || it.starts_with('/'))?;
+            let rest = path
+                .strip_prefix(&self.tasks)
+                .filter(|rest| rest.is_empty() || rest.starts_with('/'))?;
             Some(TaskId::new(rest.split('/').nth(1).unwrap_or_default()))
         })
     }

@@ -187,7 +187,7 @@ fn node_metrics(out: &mut PrometheusText, report: &UsageReport) {
     );
     let vitals = &report.vitals;
     let help = "Share of the last minute in which all active processes waited for memory.";
-    let stalled = vitals.pressure.and_then(|it| it.memory_stall_percent);
+    let stalled = vitals.pressure.and_then(|pressure| pressure.memory_stall_percent);
     let stalled = stalled.map(|percent| f64::from(percent) / 100.0);
     out.optional_metric("bramble_machine_memory_pressure_ratio", "gauge", help, stalled);
     let help = "Highest temperature sensor reading on this host.";
@@ -299,29 +299,37 @@ fn key_metrics(out: &mut PrometheusText, state: &State) {
             out.value(name, &[("space", &id.to_string())], value(space));
         }
     };
-    metric("bramble_kv_keys", "gauge", "Keys and directories in a key space.", |it| {
-        it.keys.len() as u64
+    metric("bramble_kv_keys", "gauge", "Keys and directories in a key space.", |space| {
+        space.keys.len() as u64
     });
-    metric("bramble_kv_bytes", "gauge", "Size of the keys and values in a key space.", |it| {
-        it.bytes
+    metric("bramble_kv_bytes", "gauge", "Size of the keys and values in a key space.", |space| {
+        space.bytes
     });
-    metric("bramble_kv_changes_total", "counter", "Index of a key space's latest change.", |it| {
-        it.index
-    });
+    metric(
+        "bramble_kv_changes_total",
+        "counter",
+        "Index of a key space's latest change.",
+        |space| space.index,
+    );
 }
 
 fn framework_metrics(out: &mut PrometheusText, call: &RequestContext) {
     let all = frameworks::views(call);
     let mut gauge = |name, help, value: fn(&FrameworkView) -> u64| {
         out.head(name, "gauge", help);
-        all.iter()
-            .for_each(|it| out.value(name, &[("framework", &it.name), ("id", &it.id)], value(it)));
+        all.iter().for_each(|framework| {
+            out.value(
+                name,
+                &[("framework", &framework.name), ("id", &framework.id)],
+                value(framework),
+            )
+        });
     };
-    gauge("bramble_framework_connected", "1 while the scheduler is subscribed.", |it| {
-        it.connected.into()
+    gauge("bramble_framework_connected", "1 while the scheduler is subscribed.", |framework| {
+        framework.connected.into()
     });
-    gauge("bramble_framework_tasks", "Number of active tasks of a framework.", |it| {
-        it.active_tasks
+    gauge("bramble_framework_tasks", "Number of active tasks of a framework.", |framework| {
+        framework.active_tasks
     });
     out.head(
         "bramble_role_dominant_share",

@@ -29,7 +29,8 @@ pub(super) fn denied_network(
     in_use.retain(|_, users| users.iter().any(is_foreign));
     // An app from before the cluster had networks joins those that it names at its next deployment.
     let foreign = state.apps.values().filter(|record| is_foreign(&record.app.id));
-    let named = foreign.flat_map(|record| record.app.attachments()).map(|it| it.network);
+    let named =
+        foreign.flat_map(|record| record.app.attachments()).map(|attachment| attachment.network);
     in_use.into_keys().chain(named).find(|network| requested.contains(network))
 }
 

@@ -136,7 +136,9 @@ impl WriteGuard {
 
 impl Drop for WriteGuard {
     fn drop(&mut self) {
-        self.0.send_modify(|it| *it = Writes { count: it.count - 1, since: Instant::now() });
+        self.0.send_modify(|writes| {
+            *writes = Writes { count: writes.count - 1, since: Instant::now() }
+        });
     }
 }
 

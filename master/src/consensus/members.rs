@@ -76,7 +76,8 @@ fn list_members(consensus: &Consensus, metrics: &Metrics) -> Vec<Member> {
     // Raft's own list already includes the new voters during a change, while every election still
     // needs a quorum of the old voters.
     let applied = consensus.voter().map(|voter| voter.state_machine.membership());
-    let voters = applied.and_then(|it| it.membership().get_joint_config().first().cloned());
+    let voters =
+        applied.and_then(|applied| applied.membership().get_joint_config().first().cloned());
     let voters = voters.unwrap_or_default();
     let member = |(id, peer): (&u64, &Peer)| {
         let matched = metrics.replication.as_ref().and_then(|all| all.get(id).copied());

@@ -256,11 +256,13 @@ impl Snapshots {
 
     /// Waits until a snapshot on disk covers `index`. Returns `false` if its installation failed.
     pub async fn wait_until_covered(&self, index: u64) -> bool {
-        let covers =
-            |it: &RetainedSnapshots| it.files.last().is_some_and(|(last, _)| *last >= index);
+        let covers = |retained: &RetainedSnapshots| {
+            retained.files.last().is_some_and(|(last, _)| *last >= index)
+        };
         let mut retained = self.retained.subscribe();
-        let settled = retained.wait_for(|it| covers(it) || it.installation_failed).await;
-        settled.is_ok_and(|it| covers(&it))
+        let settled =
+            retained.wait_for(|retained| covers(retained) || retained.installation_failed).await;
+        settled.is_ok_and(|retained| covers(&retained))
     }
 
     /// Returns the metadata and path of the newest snapshot.

@@ -73,7 +73,7 @@ impl Supervisor {
                 && loop_state
                     .led_term
                     .replace(leadership.term)
-                    .is_some_and(|it| it < leadership.term)
+                    .is_some_and(|term| term < leadership.term)
             {
                 bramble_host::record_leader_change();
             }

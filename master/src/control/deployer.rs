@@ -151,7 +151,7 @@ fn reconcile(
                 }
                 None => {
                     let advance = deploy::advance(deployment, state, now, &mut RandomIds);
-                    commands.extend(advance.commands.into_iter().filter(|it| !pulls.delays(state, it)));
+                    commands.extend(advance.commands.into_iter().filter(|command| !pulls.delays(state, command)));
                 }
             }
         }

@@ -36,7 +36,9 @@ pub(super) async fn read(
     metric: &CustomMetric,
 ) -> Result<f64, String> {
     let urls: Vec<Result<String, String>> = control.store.read(|state| {
-        let tasks = state.instances_of(app).filter_map(|it| Some((it, it.task.as_ref()?)));
+        let tasks = state
+            .instances_of(app)
+            .filter_map(|instance| Some((instance, instance.task.as_ref()?)));
         let running = tasks.filter(|(_, task)| task.state == TaskState::Running);
         running
             .map(|(instance, task)| {

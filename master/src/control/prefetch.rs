@@ -52,7 +52,7 @@ impl Pending {
         let app_id = match command {
             Command::AddInstances { app_id, .. } => Some(app_id),
             Command::Decommission { ids } => {
-                ids.first().and_then(|id| state.instances.get(id)).map(|it| &it.app_id)
+                ids.first().and_then(|id| state.instances.get(id)).map(|instance| &instance.app_id)
             }
             _ => None,
         };
@@ -64,10 +64,13 @@ impl Prefetches {
     /// Starts the pulls that updates need, and cancels those that none needs.
     pub fn update(&mut self, control: &Control, state: &State, now: Time) -> Pending {
         let mut earlier = std::mem::take(&mut self.started);
-        let mut running = earlier.values().filter(|it| it.outcome.get().is_none()).count();
+        let mut running =
+            earlier.values().filter(|prefetch| prefetch.outcome.get().is_none()).count();
         let (mut pending, mut progress) = (Pending::default(), BTreeMap::new());
         let deployments = state.deployments.values();
-        for (record, old_task) in deployments.flat_map(|it| deploy::needs_prefetch(it, state)) {
+        for (record, old_task) in
+            deployments.flat_map(|deployment| deploy::needs_prefetch(deployment, state))
+        {
             let (app_id, version) = (record.app.id.clone(), record.app.version);
             let prefetch = match earlier.remove(&(app_id.clone(), version)) {
                 Some(prefetch) => prefetch,
@@ -102,7 +105,7 @@ impl Prefetches {
             self.started.insert((app_id, version), prefetch);
         }
         // A cancelled pull makes room for one that had to wait.
-        if earlier.values().any(|it| it.outcome.get().is_none()) {
+        if earlier.values().any(|prefetch| prefetch.outcome.get().is_none()) {
             self.finished.notify_one();
         }
         control.diagnostics.record_prefetches(progress);
@@ -133,7 +136,8 @@ impl Prefetches {
         let outcome: Arc<OnceLock<_>> = Arc::default();
         let result = outcome.clone();
         let task = tokio::spawn(async move {
-            let pulls: Vec<_> = agents.iter().map(|it| pull(&*streams, it, &requests)).collect();
+            let pulls: Vec<_> =
+                agents.iter().map(|agent| pull(&*streams, agent, &requests)).collect();
             let failure = try_join_all(pulls).await.err().filter(|_| !may_lack_credentials);
             result.get_or_init(|| failure.map_or(Ok(()), Err));
             finished.notify_one();

@@ -92,7 +92,11 @@ fn schedule(
             true => Cow::default(),
             false => Cow::from(offers.current(&control.offers, state)),
         };
-        if demands.iter().flat_map(|it| it.app.port_requests()).any(|it| it.fixed.is_some()) {
+        if demands
+            .iter()
+            .flat_map(|demand| demand.app.port_requests())
+            .any(|request| request.fixed.is_some())
+        {
             offers = scheduler::with_fixed_ports(state, offers.into_owned(), &demands).into();
         }
         control.frameworks.restrict(state, &offers, &mut demands, now);

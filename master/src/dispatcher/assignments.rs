@@ -41,7 +41,9 @@ impl SentAssignments {
         let mut upserts: Vec<Assignment> = Vec::new();
         let mut reported = BTreeMap::new();
         let draining = std::mem::take(&mut self.draining);
-        for (instance, task) in state.tasks_on(agent_id).filter(|it| !it.1.state.is_terminal()) {
+        for (instance, task) in
+            state.tasks_on(agent_id).filter(|entry| !entry.1.state.is_terminal())
+        {
             let stopped_at = draining.get(&task.id).copied().unwrap_or(state.applied_index);
             let mut desired = (instance.goal == Goal::Running, instance.assigned_version());
             if let Some(before @ (true, _)) = self.tasks.get(&task.id)

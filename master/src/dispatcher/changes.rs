@@ -36,8 +36,9 @@ struct KnownVolumes {
 impl KnownVolumes {
     fn agents(&self) -> impl Iterator<Item = AgentId> {
         let volumes = self.volumes.values();
-        let holders =
-            volumes.flat_map(|it| it.node.iter().chain(it.replicas.keys()).chain(it.moving_to()));
+        let holders = volumes.flat_map(|volume| {
+            volume.node.iter().chain(volume.replicas.keys()).chain(volume.moving_to())
+        });
         holders.chain(self.released.keys()).cloned()
     }
 

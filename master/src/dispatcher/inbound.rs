@@ -107,7 +107,9 @@ async fn handle_frame(
         ToMaster::Offer(offer) => {
             tracing::warn!(%agent_id, other = %offer.agent_id, "ignoring offer on behalf of another agent");
         }
-        ToMaster::TableApplied(number) => gateway.iter().for_each(|it| it.set_applied(number)),
+        ToMaster::TableApplied(number) => {
+            gateway.iter().for_each(|gateway| gateway.set_applied(number))
+        }
         ToMaster::Statuses(statuses) => {
             let key =
                 |s: &TaskStatus| StatusKey { task_id: s.task_id.clone(), sequence: s.sequence };
@@ -128,7 +130,7 @@ async fn handle_frame(
         ToMaster::Images(images) => dispatcher.holders.put(agent_id, images),
         ToMaster::FindHolders { request_id, reference, digest, claim } => {
             let puller =
-                claim.and_then(|it| dispatcher.pull_claims.update(agent_id, &reference, it));
+                claim.and_then(|claim| dispatcher.pull_claims.update(agent_id, &reference, claim));
             let puller = puller.and_then(|id| {
                 dispatcher.store.read(|state| Some(state.agents.get(&id)?.name.clone()))
             });

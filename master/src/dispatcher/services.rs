@@ -62,7 +62,9 @@ impl PublishedTable {
             return Ok(frames.clone());
         }
         let mut frames = Vec::new();
-        for update in ServiceUpdate::between(previous.map(|it| &*it.table), &self.current.table) {
+        for update in
+            ServiceUpdate::between(previous.map(|previous| &*previous.table), &self.current.table)
+        {
             let update = ServiceUpdate { number: self.current.number, ..update };
             frames.extend(encode_chunked(&ToAgent::Services(update))?);
         }
@@ -197,7 +199,9 @@ impl Dispatcher {
             if has_gateways {
                 let current = self.certificates.of(self, &tables.latest.table).await;
                 self.services.certificates.send_if_modified(|published| {
-                    published.replace(current.clone()).is_none_or(|it| !Arc::ptr_eq(&it, &current))
+                    published
+                        .replace(current.clone())
+                        .is_none_or(|previous| !Arc::ptr_eq(&previous, &current))
                 });
             }
             let due = tables.builder.next_change().into_iter().chain(tables.check_ends).min();

@@ -71,7 +71,8 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let Opened { mut send, receive, mut agent, gateway } = opened;
     let advertised_ip = agent.reach.ip.parse::<IpAddr>().ok();
     if let Some(tunnel) = &mut agent.tunnel {
-        let seen = link.connection().map(|it| it.remote_address().ip().to_canonical());
+        let seen =
+            link.connection().map(|connection| connection.remote_address().ip().to_canonical());
         let is_routable = |ip: &IpAddr| match ip {
             IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
             IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),

@@ -182,7 +182,8 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
             (desired, recheck_at.get())
         };
         let volumes = volumes.map(|volumes| volumes::with_addresses(dispatcher, agent_id, volumes));
-        if let Some(volumes) = volumes.filter(|it| self.sent.volumes.as_ref() != Some(it)) {
+        if let Some(volumes) = volumes.filter(|volumes| self.sent.volumes.as_ref() != Some(volumes))
+        {
             self.send(&ToAgent::Volumes(volumes.clone())).await?;
             self.sent.volumes = Some(volumes);
         }

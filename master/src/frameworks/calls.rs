@@ -124,7 +124,7 @@ impl Calls {
         let now = self.store.now();
         let outbox = {
             let guard = self.frameworks.lock();
-            let scheduler = guard.as_ref().and_then(|it| it.schedulers.get(id));
+            let scheduler = guard.as_ref().and_then(|sessions| sessions.schedulers.get(id));
             let scheduler = scheduler.ok_or(CallError::NotSubscribed)?;
             (scheduler.stream_id == stream_id)
                 .then(|| scheduler.outbox.clone())
@@ -147,10 +147,10 @@ impl Calls {
                 })
             }
             SchedulerCall::Revive { roles } => {
-                self.sessions(|it| it.allocator.revive(id, &roles, now))
+                self.sessions(|sessions| sessions.allocator.revive(id, &roles, now))
             }
             SchedulerCall::Suppress { roles } => {
-                self.sessions(|it| it.allocator.suppress(id, &roles))
+                self.sessions(|sessions| sessions.allocator.suppress(id, &roles))
             }
             SchedulerCall::Kill { task_id } => {
                 match self
@@ -215,15 +215,15 @@ impl Calls {
             .frameworks
             .lock()
             .as_mut()
-            .and_then(|it| set_resend(it, id, &task_id, number, None));
+            .and_then(|sessions| set_resend(sessions, id, &task_id, number, None));
         if was_pending.is_some() {
             let (calls, id) = (self.clone(), id.clone());
             tokio::spawn(async move {
                 let change = FrameworkChange::Acknowledge { task_id: task_id.clone(), number };
                 if calls.commit(&id, change).await.is_err() {
-                    calls
-                        .frameworks
-                        .update(|it| set_resend(it, &id, &task_id, number, was_pending));
+                    calls.frameworks.update(|sessions| {
+                        set_resend(sessions, &id, &task_id, number, was_pending)
+                    });
                 }
             });
         }
@@ -260,7 +260,7 @@ impl Calls {
         let agent = self.offers.of(&pool.offer.agent_id);
         let reserve = |task_id: &str| {
             let mut guard = self.frameworks.lock();
-            let scheduler = guard.as_mut().and_then(|it| it.schedulers.get_mut(id));
+            let scheduler = guard.as_mut().and_then(|sessions| sessions.schedulers.get_mut(id));
             scheduler.is_some_and(|scheduler| scheduler.launching.insert(task_id.into()))
         };
         let (mut launches, mut reserved) = (Vec::new(), BTreeSet::new());
@@ -354,7 +354,8 @@ fn reconciliation(framework: &Framework, task_id: &str, now: Time) -> Value {
     let Some(task) = framework.any_task(task_id) else {
         // The terminal update of a task that is no longer remembered may still be on its way.
         let last = framework.unacknowledged.get(task_id).and_then(|updates| updates.back());
-        let state = last.map_or(framework.info.or_lost(MesosState::Unknown), |it| it.status.state);
+        let state =
+            last.map_or(framework.info.or_lost(MesosState::Unknown), |task| task.status.state);
         return event::update(
             task_id,
             &MesosStatus::new(state, reason, "Reconciliation: Task is unknown", now),

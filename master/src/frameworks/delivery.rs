@@ -100,19 +100,21 @@ impl Sessions {
 
 /// Returns whether a running executor has a task to launch or to kill.
 fn keeps_tasks_waiting(state: &State, framework: &Framework, executor: &InstanceId) -> bool {
-    let container = state.instances.get(executor).filter(|it| it.goal == Goal::Running);
+    let container = state.instances.get(executor).filter(|instance| instance.goal == Goal::Running);
     let container = container.and_then(|instance| instance.task.as_ref());
     let mut tasks = framework.tasks.values().filter(|task| task.instance_id == *executor);
-    container.is_some_and(|it| it.state == TaskState::Running && !state.is_unreachable(it))
-        && tasks.any(|task| task.undelivered.is_some() || task.killing)
+    container.is_some_and(|container| {
+        container.state == TaskState::Running && !state.is_unreachable(container)
+    }) && tasks.any(|task| task.undelivered.is_some() || task.killing)
 }
 
 impl Scheduler {
     /// Sends each task's oldest update. Returns when one has to be sent again.
     fn deliver(&mut self, framework: &Framework, now: Time) -> Option<Time> {
         let oldest = |task_id: &String| framework.unacknowledged.get(task_id)?.front();
-        self.sent
-            .retain(|task_id, sent| oldest(task_id).is_some_and(|it| it.number == sent.number));
+        self.sent.retain(|task_id, sent| {
+            oldest(task_id).is_some_and(|update| update.number == sent.number)
+        });
         for (task_id, update) in
             framework.unacknowledged.iter().filter_map(|(id, all)| Some((id, all.front()?)))
         {
@@ -160,9 +162,10 @@ impl ExecutorSession {
             return false;
         };
         self.launched
-            .retain(|id| framework.tasks.get(id).is_some_and(|it| it.undelivered.is_some()));
-        self.killed.retain(|id| framework.tasks.get(id).is_some_and(|it| it.killing));
-        for (task_id, task) in framework.tasks.iter().filter(|it| it.1.instance_id == *instance_id)
+            .retain(|id| framework.tasks.get(id).is_some_and(|task| task.undelivered.is_some()));
+        self.killed.retain(|id| framework.tasks.get(id).is_some_and(|task| task.killing));
+        for (task_id, task) in
+            framework.tasks.iter().filter(|entry| entry.1.instance_id == *instance_id)
         {
             if let Some(info) =
                 task.undelivered.as_ref().filter(|_| self.launched.insert(task_id.clone()))

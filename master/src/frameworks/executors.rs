@@ -22,8 +22,10 @@ impl Calls {
     ) -> Result<(), CallError> {
         let found = self.store.read(|state| {
             let ((instance, _), framework) = (state.task(caller)?, state.framework(&framework_id)?);
-            let executor =
-                framework.executors.get(&instance.id).filter(|it| it.id == executor_id)?;
+            let executor = framework
+                .executors
+                .get(&instance.id)
+                .filter(|executor| executor.id == executor_id)?;
             let (agent, info) =
                 (state.agents.get(&executor.agent_id)?, (&framework_id, &framework.info));
             let is_subscription = matches!(call, ExecutorCall::Subscribe { .. });
@@ -57,12 +59,15 @@ impl Calls {
                     sessions
                         .executors
                         .get(&instance_id)
-                        .inspect(|it| it.outbox.send(&acknowledgement));
+                        .inspect(|session| session.outbox.send(&acknowledgement));
                 })
             }
             ExecutorCall::Message { data } => self.sessions(|sessions| {
                 let message = event::message(&agent_id, &executor_id, data);
-                sessions.schedulers.get(&framework_id).inspect(|it| it.outbox.send(&message));
+                sessions
+                    .schedulers
+                    .get(&framework_id)
+                    .inspect(|scheduler| scheduler.outbox.send(&message));
             }),
             ExecutorCall::Heartbeat => Ok(()),
         }

@@ -127,8 +127,9 @@ impl Launcher {
                 let (executor_id, description) =
                     (executor.get("executor_id").id()?, executor.value.to_string());
                 let (own, own_ports) = task::resources(&executor.get("resources"))?;
-                let existing =
-                    framework.executor(&self.offer.agent_id, &executor_id).map(|it| &it.1.info);
+                let existing = framework
+                    .executor(&self.offer.agent_id, &executor_id)
+                    .map(|entry| &entry.1.info);
                 match existing.or(self.executors.get(&executor_id)) {
                     Some(known)
                         if serde_json::from_str(known).ok().as_ref() != Some(executor.value) =>
@@ -148,7 +149,8 @@ impl Launcher {
         };
         let (name, labels) = (info.get("name").name()?, task::labels(info)?);
         self.take(needed, &needed_ports)?;
-        self.executors.extend(executor.as_ref().map(|it| (it.id.clone(), it.info.clone())));
+        self.executors
+            .extend(executor.as_ref().map(|executor| (executor.id.clone(), executor.info.clone())));
         let (id, role, app) = (id.into(), self.offer.role.clone(), Arc::new(app));
         Ok(TaskLaunch { id, name, role, labels, resources, ports, app, executor })
     }
@@ -183,7 +185,9 @@ impl Launcher {
                 error.errors.join("; ")
             )));
         }
-        if let Some(container) = app.container.as_mut().filter(|it| it.docker.is_none()) {
+        if let Some(container) =
+            app.container.as_mut().filter(|container| container.docker.is_none())
+        {
             let mount = |(path, is_read_only): (String, bool)| {
                 let mode = if is_read_only { VolumeMode::ReadOnly } else { VolumeMode::ReadWrite };
                 Volume::Host { container_path: path.clone(), host_path: path, mode }
@@ -193,7 +197,9 @@ impl Launcher {
                 .splice(..0, state.role(&self.offer.role).host_paths.into_iter().map(mount));
         }
         let denied = self.agent.iter().flat_map(|agent| &agent.denied);
-        if let Some(permission) = denied.copied().find(|it| app.permissions().contains(it)) {
+        if let Some(permission) =
+            denied.copied().find(|permission| app.permissions().contains(permission))
+        {
             return Err(TaskError::Denied(permission));
         }
         let mut mapped = app.port_mappings().iter().filter_map(|mapping| mapping.host_port);

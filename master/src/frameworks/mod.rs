@@ -113,8 +113,8 @@ impl Frameworks {
         let guard = self.lock();
         guard
             .iter()
-            .flat_map(|it| it.schedulers.values())
-            .any(|it| it.stream_id.as_bytes() == stream_id)
+            .flat_map(|sessions| sessions.schedulers.values())
+            .any(|scheduler| scheduler.stream_id.as_bytes() == stream_id)
     }
 
     /// Returns the frameworks whose scheduler is subscribed.
@@ -150,8 +150,9 @@ impl Frameworks {
         let mut guard = self.lock();
         let Sessions { allocator, schedulers, .. } = guard.as_mut()?;
         let round = allocator.allocate(state, agents, pass, now);
-        let send =
-            |framework, event: Value| schedulers.get(framework).map(|it| it.outbox.send(&event));
+        let send = |framework, event: Value| {
+            schedulers.get(framework).map(|scheduler| scheduler.outbox.send(&event))
+        };
         for (framework, offer) in &round.rescinded {
             send(framework, event("RESCIND", json!({ "offer_id": id(offer) })));
         }
@@ -177,12 +178,14 @@ impl Frameworks {
     pub fn disconnect(&self, state: &State, outbox: &Arc<Outbox>, grace_ms: u64) {
         self.update(|sessions| {
             sessions.executors.retain(|_, executor| !Arc::ptr_eq(&executor.outbox, outbox));
-            let owner = sessions.schedulers.iter().find(|it| Arc::ptr_eq(&it.1.outbox, outbox));
-            let Some(id) = owner.map(|it| it.0.clone()) else { return };
+            let owner =
+                sessions.schedulers.iter().find(|entry| Arc::ptr_eq(&entry.1.outbox, outbox));
+            let Some(id) = owner.map(|entry| entry.0.clone()) else { return };
             tracing::info!(framework_id = %id, "framework disconnected");
             sessions.schedulers.remove(&id);
             sessions.allocator.disconnect(&id);
-            let timeout_ms = state.framework(&id).map_or(0, |it| it.info.failover_timeout_ms);
+            let timeout_ms =
+                state.framework(&id).map_or(0, |framework| framework.info.failover_timeout_ms);
             sessions.failover_deadlines.insert(id, Countdown::start(timeout_ms.max(grace_ms)));
         });
     }

@@ -145,7 +145,7 @@ impl Session {
         head: &Parts,
         body: Incoming,
     ) -> Result<(Bytes, Option<OwnedSemaphorePermit>), KeyError> {
-        let kind = head.headers.get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok());
+        let kind = head.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let kind = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default().trim();
         let is_form = kind.eq_ignore_ascii_case("application/x-www-form-urlencoded");
         if !is_form || !matches!(head.method, Method::PUT | Method::POST) {

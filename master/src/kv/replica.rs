@@ -128,7 +128,12 @@ impl Replica {
         }
         self.admit(space, write)?;
         let command = Command::Kv(KvCommand::Write { space: space.clone(), write: write.clone() });
-        match self.propose.propose(command).await.map(|it| it.events.into_iter().next()) {
+        match self
+            .propose
+            .propose(command)
+            .await
+            .map(|committed| committed.events.into_iter().next())
+        {
             Ok(Some(Event::KeyChanged { change, .. })) => Ok(change),
             Err(ProposeError::Rejected(Rejection::Key(error))) => Err(error),
             // The next leader may still commit an entry that this master has discarded.

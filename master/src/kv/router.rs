@@ -63,7 +63,7 @@ impl Router {
             let master = self.choose(&route, &request.query);
             let started = Instant::now();
             let next = match self.attempt(master.as_ref(), &request).await {
-                Ok(KvResponse::Done(result)) => return result.map(|it| self.observe(it)),
+                Ok(KvResponse::Done(result)) => return result.map(|outcome| self.observe(outcome)),
                 Ok(KvResponse::Redirect { leader }) => leader,
                 Err(Failure::NoResponse) if is_write => {
                     self.prefer(&route, master.as_ref(), None);
@@ -94,7 +94,7 @@ impl Router {
         match route {
             LeaderRoute::Remote(leader) if query.needs_leader() => Some(leader.clone()),
             LeaderRoute::Masters(masters) => {
-                let preferred = self.preferred().clone().filter(|it| masters.contains(it));
+                let preferred = self.preferred().clone().filter(|node| masters.contains(node));
                 preferred.or_else(|| masters.first().cloned())
             }
             _ => None,
@@ -105,9 +105,11 @@ impl Router {
     fn prefer(&self, route: &LeaderRoute, failed: Option<&NodeId>, leader: Option<NodeId>) {
         let (LeaderRoute::Masters(masters), Some(failed)) = (route, failed) else { return };
         let mut preferred = self.preferred();
-        if preferred.as_ref().is_none_or(|it| it == failed || !masters.contains(it)) {
-            let next = masters.iter().skip_while(|it| *it != failed).nth(1).or(masters.first());
-            *preferred = leader.filter(|it| it != failed && masters.contains(it)).or(next.cloned());
+        if preferred.as_ref().is_none_or(|node| node == failed || !masters.contains(node)) {
+            let next =
+                masters.iter().skip_while(|master| *master != failed).nth(1).or(masters.first());
+            *preferred =
+                leader.filter(|node| node != failed && masters.contains(node)).or(next.cloned());
         }
     }
 

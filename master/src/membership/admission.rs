@@ -128,7 +128,8 @@ impl Admission {
             // A registered agent may have been renamed since its node was admitted.
             let agents = state.agents.values().filter(|agent| agent.name == node.name);
             let nodes = state.nodes.values().filter(|other| other.name == node.name);
-            let nodes = nodes.map(|it| it.id.agent()).filter(|id| !state.agents.contains_key(id));
+            let nodes =
+                nodes.map(|node| node.id.agent()).filter(|id| !state.agents.contains_key(id));
             let ids = agents.map(|agent| agent.id.clone()).chain(nodes);
             ids.map(|id| (NodeId::new(id.as_str()), state.unreachable_since.get(&id).copied()))
                 .filter(|(id, _)| *id != node.id)

@@ -67,7 +67,7 @@ impl Certification {
         cas.extend(desired.previous);
         self.endpoint.set_extra_cas(cas).map_err(to_message)?;
         let masters = desired.masters;
-        self.endpoint.update(|it| it.pin(masters)).await.map_err(to_message)?;
+        self.endpoint.update(|trust| trust.pin(masters)).await.map_err(to_message)?;
         let current_ca = self.endpoint.identity().map(|identity| identity.ca);
         if !desired.is_member || current_ca.as_ref() == Some(&desired.ca) {
             return Ok(());
@@ -76,7 +76,7 @@ impl Certification {
         if ca != desired.ca {
             return Err("the certificate was not issued by the cluster's current CA".into());
         }
-        self.endpoint.update(|it| it.renew(certificate, ca)).await.map_err(to_message)
+        self.endpoint.update(|trust| trust.renew(certificate, ca)).await.map_err(to_message)
     }
 
     fn desired(&self) -> Option<DesiredTrust> {

@@ -181,8 +181,8 @@ mod tests {
             let protocol = attribute(nested | PROTOCOL, &protocol.concat());
             attribute(nested | kind, &[addresses, protocol].concat())
         };
-        let [client, destination, server] =
-            ["192.0.2.1:5000", "192.0.2.2:10053", "10.228.0.2:53"].map(|it| it.parse().unwrap());
+        let [client, destination, server] = ["192.0.2.1:5000", "192.0.2.2:10053", "10.228.0.2:53"]
+            .map(|text| text.parse().unwrap());
         let original = direction(ORIGINAL, client, destination);
         for (status, has_reply) in [(0x8_u32, false), (0xe, true)] {
             let (reply, status) =

@@ -249,7 +249,8 @@ impl Netlink {
         let request = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let messages = self.dump("routes", |handle| handle.route().get(request).execute()).await?;
         // The kernel also lists what it has cached about single hosts, such as their path MTU.
-        let routes = messages.iter().filter(|it| !it.header.flags.contains(RouteFlags::Cloned));
+        let routes =
+            messages.iter().filter(|route| !route.header.flags.contains(RouteFlags::Cloned));
         Ok(routes.map(Route::parse).collect())
     }
 

@@ -33,7 +33,9 @@ pub fn task_interface(address: Ipv4Addr) -> String {
 /// Returns whether any task on this host is attached to the overlay.
 pub fn has_task_interfaces() -> bool {
     if_nameindex().is_ok_and(|all| {
-        all.iter().any(|it| it.name().to_bytes().starts_with(TASK_INTERFACE_PREFIX.as_bytes()))
+        all.iter().any(|interface| {
+            interface.name().to_bytes().starts_with(TASK_INTERFACE_PREFIX.as_bytes())
+        })
     })
 }
 
@@ -43,7 +45,9 @@ pub fn has_task_interfaces() -> bool {
 /// Addresses or routes cannot be listed.
 pub async fn host_networks(links: &Netlink) -> Result<Vec<Ipv4Cidr>, NetlinkError> {
     let mut networks = links.networks(links.index_of(ADDRESS_INTERFACE).await?).await?;
-    networks.retain(|it| it.prefix() >= HOST_NETWORK_PREFIX_MIN && !it.address().is_loopback());
+    networks.retain(|network| {
+        network.prefix() >= HOST_NETWORK_PREFIX_MIN && !network.address().is_loopback()
+    });
     networks.sort_unstable();
     networks.dedup_by(|network, wider| wider.covers(*network));
     Ok(networks)

@@ -145,7 +145,7 @@ mod tests {
         let listen = "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000";
         let established = "   1: 0100007F:1F91 0100007F:C0DE 01 00000000:00000000 00:00000000";
         let ipv6 = "   0: 00000000000000000000000000000000:0016 0000:0000 0A 0:0 00:0";
-        let ports = |line| address_of_line(line, TCP[0].proc_state).map(|it| it.port());
+        let ports = |line| address_of_line(line, TCP[0].proc_state).map(|address| address.port());
         assert_eq!(
             [header, listen, established, ipv6, ""].map(ports),
             [None, Some(8080), None, Some(22), None]

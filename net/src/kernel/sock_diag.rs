@@ -109,7 +109,8 @@ mod tests {
             let stream = TcpStream::connect(server).unwrap();
             let client = stream.local_addr().unwrap();
             let socket = std::fs::File::from(OwnedFd::from(stream));
-            let (uid, inode) = socket.metadata().map(|it| (it.uid(), it.ino())).unwrap();
+            let (uid, inode) =
+                socket.metadata().map(|metadata| (metadata.uid(), metadata.ino())).unwrap();
             assert_eq!(connection_owner(client, server), Some(SocketOwner { uid, inode }));
             let other = SocketAddr::new(client.ip(), 1);
             assert_eq!(connection_owner(client, other), None);

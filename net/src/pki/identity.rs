@@ -110,8 +110,9 @@ impl NodeKey {
         use ring::hkdf::{HKDF_SHA256, Salt};
         let mut private = [0; 32];
         let derived = Salt::new(HKDF_SHA256, NODE_KEY_SALT).extract(self.pkcs8());
-        let filled =
-            derived.expand(&[b"wireguard"], HKDF_SHA256).and_then(|it| it.fill(&mut private));
+        let filled = derived
+            .expand(&[b"wireguard"], HKDF_SHA256)
+            .and_then(|output| output.fill(&mut private));
         filled.expect("SHA-256 yields 32 bytes");
         (private, x25519_dalek::x25519(private, x25519_dalek::X25519_BASEPOINT_BYTES))
     }

@@ -156,7 +156,7 @@ fn subscription(root: &Field<'_>) -> Result<Subscription, Invalid> {
     let (body, info) = (root.get("subscribe"), root.get("subscribe.framework_info").required()?);
     let id = [info.get("id"), root.get("framework_id")]
         .into_iter()
-        .find(|id| id.value["value"].as_str().is_some_and(|it| !it.is_empty()));
+        .find(|id| id.value["value"].as_str().is_some_and(|text| !text.is_empty()));
     let id = id.map(|field| {
         let (id, is_allowed) =
             (field.id()?, |c: char| c.is_ascii_alphanumeric() || ".-".contains(c));
@@ -170,7 +170,8 @@ fn subscription(root: &Field<'_>) -> Result<Subscription, Invalid> {
     if let Some(role) = roles.iter().find(|role| !is_role(role)) {
         return Err(info.get("roles").invalid(format!("has the invalid role '{role}'")));
     }
-    let capabilities = info.get("capabilities").list().into_iter().map(|it| it.get("type").name());
+    let capabilities =
+        info.get("capabilities").list().into_iter().map(|capability| capability.get("type").name());
     let capabilities = capabilities.collect::<Result<BTreeSet<_>, _>>()?;
     if roles.len().max(capabilities.len()) > LIST_MAX {
         return Err(
@@ -178,8 +179,9 @@ fn subscription(root: &Field<'_>) -> Result<Subscription, Invalid> {
         );
     }
     let credentials = body.get("credentials").list().into_iter().next();
-    let credentials =
-        credentials.map(|it| Ok((it.get("principal").name()?, it.get("secret").text()?.into())));
+    let credentials = credentials.map(|credential| {
+        Ok((credential.get("principal").name()?, credential.get("secret").text()?.into()))
+    });
     Ok(Subscription {
         id: id.transpose()?,
         info: FrameworkInfo {

@@ -59,8 +59,8 @@ pub fn reliable_update(task_id: &str, update: &StatusUpdate) -> Value {
     let StatusUpdate { number, agent_id, instance_id, executor_id, status } = update;
     let mut body =
         task_status(task_id, status, Some((agent_id, instance_id, executor_id.as_deref())));
-    let is_from_agent =
-        status.details.is_none() && status.reason.is_some_and(|it| it != StatusReason::HealthCheck);
+    let is_from_agent = status.details.is_none()
+        && status.reason.is_some_and(|reason| reason != StatusReason::HealthCheck);
     body["source"] = if is_from_agent { "SOURCE_AGENT" } else { "SOURCE_EXECUTOR" }.into();
     body["uuid"] = BASE64_STANDARD.encode([*UUID_PREFIX, number.to_be_bytes()].concat()).into();
     event("UPDATE", json!({ "status": body }))
@@ -120,10 +120,14 @@ fn address_of(agent: &Agent) -> (&str, &str) {
 /// `port` is that of the agent's API.
 pub fn offer(state: &State, offer_id: &str, offer: &OpenOffer, port: u16) -> Value {
     let (hostname, ip) = state.agents.get(&offer.agent_id).map(address_of).unwrap_or_default();
-    let executors =
-        state.framework(&offer.framework).into_iter().flat_map(|it| it.executors.values());
-    let executors: Vec<Value> =
-        executors.filter(|it| it.agent_id == offer.agent_id).map(|it| id(&it.id)).collect();
+    let executors = state
+        .framework(&offer.framework)
+        .into_iter()
+        .flat_map(|framework| framework.executors.values());
+    let executors: Vec<Value> = executors
+        .filter(|executor| executor.agent_id == offer.agent_id)
+        .map(|executor| id(&executor.id))
+        .collect();
     let allocation = json!({ "role": offer.role });
     let mut offered = resources(&offer.resources, &offer.ports);
     offered.iter_mut().for_each(|resource| resource["allocation_info"] = allocation.clone());
@@ -155,10 +159,10 @@ fn resources(resources: &Resources, ports: &[PortRange]) -> Vec<Value> {
     ];
     let scalar = |(name, value)| json!({ "name": name, "type": "SCALAR", "scalar": { "value": value }, "role": "*" });
     let ranges: Vec<Value> =
-        ports.iter().map(|it| json!({ "begin": it.begin, "end": it.end })).collect();
+        ports.iter().map(|range| json!({ "begin": range.begin, "end": range.end })).collect();
     let ports =
         json!({ "name": "ports", "type": "RANGES", "ranges": { "range": ranges }, "role": "*" });
-    let scalars = scalars.into_iter().filter(|it| it.1 > 0.0).map(scalar);
+    let scalars = scalars.into_iter().filter(|scalar| scalar.1 > 0.0).map(scalar);
     scalars.chain((!ranges.is_empty()).then_some(ports)).collect()
 }
 

@@ -104,7 +104,10 @@ impl<'a> Field<'a> {
             Value::String(text) => text.trim().parse().ok(),
             value => value.as_f64(),
         };
-        number.filter(|it| it.is_finite()).map(Some).ok_or_else(|| self.invalid("must be a number"))
+        number
+            .filter(|number| number.is_finite())
+            .map(Some)
+            .ok_or_else(|| self.invalid("must be a number"))
     }
 
     /// Returns a number multiplied by `unit`.

@@ -204,8 +204,9 @@ fn networks(container: &Field<'_>, app: &mut Value) -> Result<(), Invalid> {
         return Ok(());
     }
     let mapping = |mapping: &Field<'_>| {
-        let protocol =
-            Some(mapping.get("protocol").text()?).filter(|it| !it.is_empty()).unwrap_or("tcp");
+        let protocol = Some(mapping.get("protocol").text()?)
+            .filter(|protocol| !protocol.is_empty())
+            .unwrap_or("tcp");
         Ok(json!({
             "hostPort": mapping.get("host_port").port()?,
             "containerPort": mapping.get("container_port").port()?,

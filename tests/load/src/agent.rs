@@ -108,8 +108,10 @@ impl SimulatedAgent {
                 statuses(updates).chain([ToMaster::Offer(self.offer(set.generation))]).collect()
             }
             ToAgent::Acknowledge(keys) => {
-                self.unacknowledged.retain(|it| {
-                    !keys.iter().any(|key| key.task_id == it.task_id && key.sequence == it.sequence)
+                self.unacknowledged.retain(|update| {
+                    !keys
+                        .iter()
+                        .any(|key| key.task_id == update.task_id && key.sequence == update.sequence)
                 });
                 Vec::new()
             }
@@ -140,7 +142,9 @@ impl SimulatedAgent {
         }
         self.running.retain(|id, _| {
             let put = set.put.iter().find(|assignment| assignment.task_id == *id);
-            let stays = put.map_or(set.base.is_some() && !set.remove.contains(id), |it| it.run);
+            let stays = put.map_or(set.base.is_some() && !set.remove.contains(id), |assignment| {
+                assignment.run
+            });
             self.counters.stopped.fetch_add((!stays).into(), Relaxed);
             stays
         });
@@ -148,7 +152,7 @@ impl SimulatedAgent {
     }
 
     fn offer(&self, generation: u64) -> Offer {
-        let ports: Vec<u16> = self.running.values().flat_map(|it| &it.ports).copied().collect();
+        let ports: Vec<u16> = self.running.values().flat_map(|task| &task.ports).copied().collect();
         Offer {
             id: format!("{}-{generation}", self.record.name),
             agent_id: self.record.id.clone(),

@@ -17,7 +17,7 @@ pub fn time_starts(bundle: &Path, cgroup: &Path, count: u32) -> Result<()> {
     config["linux"]["resources"] =
         json!({ "memory": { "limit": 16 << 20 }, "cpu": { "shares": 102 } });
     config["linux"]["namespaces"] =
-        ["pid", "ipc", "uts", "mount"].iter().map(|it| json!({ "type": it })).collect();
+        ["pid", "ipc", "uts", "mount"].iter().map(|kind| json!({ "type": kind })).collect();
     if let Some(mounts) = config["mounts"].as_array_mut() {
         mounts.retain(|mount| mount["type"] != "cgroup");
     }

@@ -28,7 +28,11 @@ fn deploy_project(node: &Node, files: &Path) {
 
 fn framework(node: &Node) -> Value {
     let all = node.get("/frameworks");
-    let found = all["frameworks"].as_array().unwrap().iter().find(|it| it["name"] == FRAMEWORK);
+    let found = all["frameworks"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|framework| framework["name"] == FRAMEWORK);
     found.unwrap_or_else(|| panic!("the framework is missing: {all}")).clone()
 }
 

@@ -17,7 +17,7 @@ fn gateway_pids(cluster: &Cluster, host: usize) -> Vec<i32> {
     let run_dir = cluster.lab.node(host).run_dir().display().to_string();
     let is_gateway = |pid: &i32| {
         std::fs::read_to_string(format!("/proc/{pid}/comm"))
-            .is_ok_and(|it| it == "bramble-gateway\n")
+            .is_ok_and(|name| name == "bramble-gateway\n")
     };
     processes_with_argument(&run_dir).into_iter().filter(is_gateway).collect()
 }
@@ -80,7 +80,7 @@ fn doctor_explains_a_broken_underlay_and_nothing_else_breaks() {
     let cluster = Cluster::form(1, 1);
     let master = cluster.lab.node(0);
     let drop_from_all =
-        |expression| (0..2).for_each(|it| cluster.lab.drop_matching(it, expression));
+        |expression| (0..2).for_each(|node| cluster.lab.drop_matching(node, expression));
     drop_from_all(Some("udp dport 7444"));
     let db = deploy(&cluster, &server(&cluster, "/db", &["back"], &[0, 1]));
     let mut web = server(&cluster, "/web", &["back"], &[1]);
@@ -134,7 +134,9 @@ fn doctor_explains_a_broken_underlay_and_nothing_else_breaks() {
     let db = cluster.wait_for("tasks in the new range", || {
         let running = master.running("db", 2);
         let has_moved = |task: &serde_json::Value| {
-            task["ipAddresses"][0]["ipAddress"].as_str().is_some_and(|it| it.starts_with("10.64."))
+            task["ipAddresses"][0]["ipAddress"]
+                .as_str()
+                .is_some_and(|address| address.starts_with("10.64."))
         };
         running.iter().all(has_moved).then(|| tasks(&cluster, "/db", 2))
     });

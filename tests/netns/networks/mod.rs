@@ -99,7 +99,7 @@ fn tasks(cluster: &Cluster, id: &str, count: usize) -> BTreeMap<usize, Task> {
         let task = Task { app: id.into(), pid, address: String::new() };
         let listing =
             String::from_utf8(task.run("ip -4 -o address show eth0").stdout).expect("text");
-        let address = listing.split_whitespace().nth(3).and_then(|it| it.split('/').next());
+        let address = listing.split_whitespace().nth(3).and_then(|cidr| cidr.split('/').next());
         Task { address: address.expect("the task has an address").into(), ..task }
     };
     let pids = cluster.wait_for_sleepers(&marker(id), count);
@@ -120,7 +120,8 @@ fn wait_tunnels(cluster: &Cluster, host: usize, expected: Value) {
     let mut last = Value::Null;
     cluster.wait_for(&format!("the tunnels of {name}: {expected}"), || {
         let report = cluster.try_get(0, "/v1/bramble/tunnels")?;
-        let peers = &report["nodes"].as_array()?.iter().find(|it| it["name"] == **name)?["peers"];
+        let peers =
+            &report["nodes"].as_array()?.iter().find(|node| node["name"] == **name)?["peers"];
         if *peers != last {
             println!("{name}: {peers}");
             last = peers.clone();

@@ -29,14 +29,15 @@ fn networks_span_nat_are_isolated_and_encrypted_and_survive_partitions() {
 
     // Each network has its own `db` on the same port.
     for tasks in [&red, &blue] {
-        let addresses: BTreeSet<String> = tasks.values().map(|it| it.address.clone()).collect();
+        let addresses: BTreeSet<String> = tasks.values().map(|task| task.address.clone()).collect();
         for task in tasks.values() {
             cluster.wait_for("all addresses", || (task.resolve("db") == addresses).then_some(()));
             assert_eq!(task.fetch("db").as_ref(), Some(&task.app));
         }
         let reported = cluster.lab.node(0).running(&tasks[&0].app[1..], all.len());
-        let address =
-            |it: &serde_json::Value| it["ipAddresses"][0]["ipAddress"].as_str().unwrap().into();
+        let address = |entry: &serde_json::Value| {
+            entry["ipAddresses"][0]["ipAddress"].as_str().unwrap().into()
+        };
         assert_eq!(reported.iter().map(address).collect::<BTreeSet<String>>(), addresses);
     }
     let address = red[&1].address.parse::<Ipv4Addr>().unwrap().octets();

@@ -109,8 +109,9 @@ impl Scheduler {
             self.call("SUPPRESS", json!({})).await?;
         }
         let mut resources = offer["resources"].as_array().into_iter().flatten();
-        let has_cpus = resources
-            .any(|it| it["name"] == "cpus" && it["scalar"]["value"].as_f64() >= Some(TASK_CPUS));
+        let has_cpus = resources.any(|resource| {
+            resource["name"] == "cpus" && resource["scalar"]["value"].as_f64() >= Some(TASK_CPUS)
+        });
         if self.all.record().is_finishing || !has_cpus || rand::rng().random_ratio(1, 2) {
             let filters = json!({ "refuse_seconds": 1 });
             let decline = json!({ "offer_ids": [offer["id"]], "filters": filters });

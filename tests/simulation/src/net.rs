@@ -350,7 +350,8 @@ impl Inner {
             call.lost_at.is_some_and(|at| self.now - at >= timeout)
         };
         let failed = self.calls.iter().filter(|(_, call)| has_failed(call));
-        for (id, from, to) in failed.map(|(id, it)| (*id, it.from, it.to)).collect::<Vec<_>>() {
+        for (id, from, to) in failed.map(|(id, link)| (*id, link.from, link.to)).collect::<Vec<_>>()
+        {
             self.calls.remove(&id);
             self.deliver_packet(to, from, Packet::Failed { id });
         }

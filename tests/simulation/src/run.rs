@@ -109,8 +109,8 @@ impl Run {
     ) -> Result<(), String> {
         if scenario == Scenario::LongOutage {
             let holder = |world: &World| {
-                let has_holder = |it: &AgentNode| {
-                    it.host.running_containers().values().any(Process::holds_lease)
+                let has_holder = |agent: &AgentNode| {
+                    agent.host.running_containers().values().any(Process::holds_lease)
                 };
                 world.agents.iter().position(has_holder)
             };

@@ -135,7 +135,8 @@ impl World {
         let reads = Reads::default();
         let disks: Vec<DiskSpeed> = (0..NODES).map(|_| DiskSpeed::fast()).collect();
         let votes_unsynced = planted == Some(Planted::UnsyncedVote);
-        let agents = (MASTERS..NODES).map(|it| AgentNode::new(record(it), &disks[it], planted));
+        let agents =
+            (MASTERS..NODES).map(|index| AgentNode::new(record(index), &disks[index], planted));
         let masters = (0..MASTERS).map(|node_index| MasterNode {
             id: ids[node_index].clone(),
             dir: dir.join(format!("master-{node_index}")),
@@ -202,7 +203,7 @@ impl World {
     /// The masters that consider themselves the leader.
     pub fn leaders(&self) -> impl Iterator<Item = NodeIndex> {
         let is_leader = |handles: MasterHandles| handles.consensus.is_leader();
-        (0..MASTERS).filter(move |it| self.masters[*it].running().is_some_and(is_leader))
+        (0..MASTERS).filter(move |index| self.masters[*index].running().is_some_and(is_leader))
     }
 
     /// The tasks that run under a lease.

@@ -50,7 +50,8 @@ impl Capture {
         self.stop.store(true, Ordering::SeqCst);
         let frames = self.reader.join().expect("the reader does not panic");
         patterns.map(|pattern| {
-            let contains = |frame: &&Vec<u8>| frame.windows(pattern.len()).any(|it| it == pattern);
+            let contains =
+                |frame: &&Vec<u8>| frame.windows(pattern.len()).any(|window| window == pattern);
             frames.iter().filter(contains).count()
         })
     }

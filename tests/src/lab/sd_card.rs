@@ -30,7 +30,7 @@ impl SdCard {
         require_programs(&["qemu-storage-daemon", "mke2fs"]);
         let directory = tempfile::tempdir().expect("a temporary directory");
         let [image, export] = ["image", "export"].map(|name| directory.path().join(name));
-        std::fs::File::create(&image).and_then(|it| it.set_len(SIZE_BYTES)).expect("an image");
+        std::fs::File::create(&image).and_then(|file| file.set_len(SIZE_BYTES)).expect("an image");
         std::fs::write(&export, "").expect("a mount point");
         run("mke2fs", &["-qt", "ext4", "-E", "lazy_itable_init=0,lazy_journal_init=0"], &[&image]);
         // The host's own disk must not add to the card's delays.
@@ -44,7 +44,9 @@ impl SdCard {
             .args(["--export", &fuse])
             .spawn();
         let card = Self { daemon: daemon.expect("the daemon starts"), directory };
-        eventually("the export", || export.metadata().ok().filter(|it| it.len() == SIZE_BYTES));
+        eventually("the export", || {
+            export.metadata().ok().filter(|metadata| metadata.len() == SIZE_BYTES)
+        });
         std::fs::create_dir(card.mount_point()).expect("a mount point");
         run("mount", &["-o", "loop"], &[&export, &card.mount_point()]);
         card

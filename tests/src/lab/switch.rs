@@ -116,7 +116,8 @@ impl Switch {
 
     /// Drops the packets from a host that match an nftables expression; `None` ends that.
     pub fn drop_matching(&self, host: usize, expression: Option<&str>) {
-        let rules: Vec<String> = expression.iter().map(|it| format!("{it} drop")).collect();
+        let rules: Vec<String> =
+            expression.iter().map(|expression| format!("{expression} drop")).collect();
         filter(self.anchor.id(), &format!("matching{host}"), &format!("p{host}"), &rules);
     }
 

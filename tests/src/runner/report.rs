@@ -101,7 +101,8 @@ impl<'a> Report<'a> {
     }
 
     pub fn failed_tests(&self) -> BTreeSet<String> {
-        let failed = self.entries.iter().filter(|it| matches!(it.verdict, Verdict::Failed(_)));
+        let failed =
+            self.entries.iter().filter(|entry| matches!(entry.verdict, Verdict::Failed(_)));
         failed.map(|entry| entry.name.clone()).collect()
     }
 

@@ -58,7 +58,8 @@ pub fn run(
     loop {
         // Simulations yield only to other tests. At idle priority, a busy host would starve them.
         let yields = !queues[0].is_finished();
-        let must_restart = |it: &mut (_, _, Sandbox)| !yields && it.2.priority == Priority::Idle;
+        let must_restart =
+            |entry: &mut (_, _, Sandbox)| !yields && entry.2.priority == Priority::Idle;
         for (index, job, sandbox) in running.extract_if(.., must_restart) {
             sandbox.cancel()?;
             queues[index].release(job);

@@ -75,7 +75,7 @@ impl<'a> Action<'a> {
         let confirmation = self.confirmation.as_ref();
         html! {
             button type="button" class=(class) data-method=(self.method) data-path=(self.path) data-body=[&self.body]
-                data-subject=[confirmation.map(|it| &it.0)] data-confirm=[confirmation.map(|it| &it.1)]
+                data-subject=[confirmation.map(|texts| &texts.0)] data-confirm=[confirmation.map(|texts| &texts.1)]
                 data-destructive[self.is_destructive] data-then=[self.next_page] disabled[self.is_disabled] {
                 (self.label) @if confirmation.is_some() { "…" }
             }

@@ -30,7 +30,8 @@ fn grid(peak: f64) -> (f64, u32) {
     let rough = peak.max(0.03) * 1.1 / 4.0;
     let magnitude = 10f64.powf(rough.log10().floor());
     let step =
-        [1.0, 2.0, 5.0].into_iter().find(|it| it * magnitude >= rough).unwrap_or(10.0) * magnitude;
+        [1.0, 2.0, 5.0].into_iter().find(|factor| factor * magnitude >= rough).unwrap_or(10.0)
+            * magnitude;
     (step, (rough * 4.0 / step).ceil() as u32)
 }
 
@@ -38,7 +39,7 @@ impl Render for Chart<'_> {
     fn render(&self) -> Markup {
         let Chart { t, name, unit, limit, span, now_s, .. } = *self;
         let (step, lines) =
-            grid(self.values.iter().copied().fold(limit.map_or(0.0, |it| it.1), f64::max));
+            grid(self.values.iter().copied().fold(limit.map_or(0.0, |limit| limit.1), f64::max));
         let y = |value: f64| BOTTOM - value / (step * f64::from(lines)) * (BOTTOM - TOP);
         // A short history is stretched, so that it is more than a speck at the right edge.
         let steps =

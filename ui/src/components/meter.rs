@@ -70,7 +70,7 @@ pub fn segments(counts: &[(Tone, usize)]) -> Markup {
         true => counts.iter().flat_map(|(tone, count)| vec![(*tone, 1.0); *count]).collect(),
         false => counts
             .iter()
-            .filter(|it| it.1 > 0)
+            .filter(|entry| entry.1 > 0)
             .map(|(tone, count)| (*tone, weight(*count)))
             .collect(),
     };

@@ -139,11 +139,11 @@ fn arrange<'a>(context: &Context<'a>, mut apps: Vec<&'a Health<'a>>) -> Vec<Row<
     let total =
         |health: &Health<'_>, each: u64| each.saturating_mul(health.record.app.instances.into());
     match sort.trim_start_matches('-') {
-        "status" => apps.sort_by_key(|it| it.condition),
-        "instances" => apps.sort_by_key(|it| it.record.app.instances),
-        "cpu" => apps.sort_by_key(|it| total(it, it.record.app.resources.cpus_milli)),
-        "memory" => apps.sort_by_key(|it| total(it, it.record.app.resources.mem_bytes)),
-        "updated" => apps.sort_by_key(|it| it.record.app.version),
+        "status" => apps.sort_by_key(|health| health.condition),
+        "instances" => apps.sort_by_key(|health| health.record.app.instances),
+        "cpu" => apps.sort_by_key(|health| total(health, health.record.app.resources.cpus_milli)),
+        "memory" => apps.sort_by_key(|health| total(health, health.record.app.resources.mem_bytes)),
+        "updated" => apps.sort_by_key(|health| health.record.app.version),
         _ => {}
     }
     if sort.starts_with('-') {
@@ -186,7 +186,7 @@ fn group_row(
     for health in members {
         *counts.entry(condition(t, health.condition).0).or_default() += 1;
     }
-    let is_project = members.iter().any(|it| it.record.app.policy().project().is_some());
+    let is_project = members.iter().any(|health| health.record.app.policy().project().is_some());
     let title = html! { div.row.spread {
         div.row {
             a.state.toggle href=(url) data-replace aria-expanded=(is_open) { (icon("chevron")) (path) }
@@ -196,7 +196,7 @@ fn group_row(
     } };
     let items = html! { @if request.may(Role::Operate, path) {
         @let prefix = format!("{path}/");
-        @let count = context.apps.iter().filter(|it| it.record.app.id.as_str().starts_with(&prefix))
+        @let count = context.apps.iter().filter(|health| health.record.app.id.as_str().starts_with(&prefix))
             .count();
         (Action::delete(t.delete_group(), format!("/v2/groups{}", links::encode(path)), path,
             &t.confirm_delete_group(count)).item())

@@ -14,7 +14,8 @@ const APPS_MAX: usize = 8;
 
 pub(crate) fn view(context: &Context<'_>) -> View {
     let t = context.t;
-    let mut all: Vec<&Deployment> = context.state.deployments.values().map(|it| &**it).collect();
+    let mut all: Vec<&Deployment> =
+        context.state.deployments.values().map(|deployment| &**deployment).collect();
     all.sort_by_key(|deployment| deployment.version);
     let (shown, pages) = paginate(context.request, &all);
     View::new(
@@ -88,7 +89,8 @@ pub(super) fn progress(
         matches!(phase, Phase::Healthy | Phase::Running | Phase::Completed)
     });
     let ready = ready.len().min(app.instances as usize);
-    let previous = deployment.original.apps.get(&app.id).and_then(|it| format::image(it));
+    let previous =
+        deployment.original.apps.get(&app.id).and_then(|original| format::image(original));
     html! { section.card.pad.alert.busy data-key=(deployment.id) {
         (icon("busy"))
         div {

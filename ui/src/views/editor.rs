@@ -280,7 +280,7 @@ fn placement(context: &Context<'_>) -> Markup {
     let (t, loads) = (context.t, nodes::loads(context));
     let edited = AppId::new(context.request.get("of"));
     let own: Vec<_> =
-        context.state.instances_of(&edited).filter_map(|it| it.task.as_ref()).collect();
+        context.state.instances_of(&edited).filter_map(|instance| instance.task.as_ref()).collect();
     let texts = json!({
         "placed": t.instance_count("{count}"), "reserved": t.reserved_with_app("{reserved}", "{total}"),
             "other": t.not_eligible(),

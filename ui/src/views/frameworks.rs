@@ -37,16 +37,16 @@ pub(crate) fn list(context: &Context<'_>) -> View {
         t.memory_reserved(),
         "",
     ]);
-    for it in shown {
-        let items = teardown(context, it).map(|action| action.item()).unwrap_or_default();
-        table.row(&it.id, [
-            html! { a href=(links::framework_url(&it.id)) { (it.name) } small.line { (it.id) } },
-            status(context, it),
-            html! { (it.roles.join(", ")) },
-            html! { (it.active_tasks) },
-            html! { (format::number(it.used.cpus)) },
-            html! { (memory(it.used.mem)) },
-            menu(&t.actions_for(&it.name), items),
+    for framework in shown {
+        let items = teardown(context, framework).map(|action| action.item()).unwrap_or_default();
+        table.row(&framework.id, [
+            html! { a href=(links::framework_url(&framework.id)) { (framework.name) } small.line { (framework.id) } },
+            status(context, framework),
+            html! { (framework.roles.join(", ")) },
+            html! { (framework.active_tasks) },
+            html! { (format::number(framework.used.cpus)) },
+            html! { (memory(framework.used.mem)) },
+            menu(&t.actions_for(&framework.name), items),
         ]);
     }
     View::new(
@@ -94,9 +94,10 @@ fn roles(context: &Context<'_>) -> Markup {
 }
 
 pub(crate) fn one(context: &Context<'_>, id: &str) -> Option<View> {
-    let (t, view) = (context.t, context.snapshot.frameworks.iter().find(|it| it.id == id)?);
+    let (t, view) =
+        (context.t, context.snapshot.frameworks.iter().find(|framework| framework.id == id)?);
     let framework = context.state.framework(&FrameworkId::new(id))?;
-    let completed = framework.completed.iter().rev().map(|it| (&it.0, &it.1));
+    let completed = framework.completed.iter().rev().map(|entry| (&entry.0, &entry.1));
     let tasks: Vec<_> = framework.tasks.iter().chain(completed).collect();
     let (shown, pages) = paginate(context.request, &tasks);
     let mut table = Table::new(&[

@@ -30,7 +30,7 @@ pub(crate) fn view(context: &Context<'_>, name: &JobName) -> Option<View> {
         matches!(&other.job.trigger,
         Trigger::Parents(parents) if parents.contains(name))
     };
-    let children = context.state.jobs.values().map(|it| &**it).filter(is_child);
+    let children = context.state.jobs.values().map(|record| &**record).filter(is_child);
     Some(View::new(
         name.as_str(),
         html! {
@@ -39,7 +39,7 @@ pub(crate) fn view(context: &Context<'_>, name: &JobName) -> Option<View> {
                 (t.schedule(), jobs::trigger(t, record)),
                 (t.next_run(), jobs::next(record)),
                 (t.owner(), html! { (job.owner) }),
-                (t.dependent_jobs(), links::list(children.map(|it| links::job(it.job.name.as_str())))),
+                (t.dependent_jobs(), links::list(children.map(|record| links::job(record.job.name.as_str())))),
             ])) }
             (tabs(request, name.as_str(), &[("", t.runs()), ("configuration", t.configuration())]))
             @if request.get("tab") == "configuration" {
@@ -74,7 +74,8 @@ fn runs(context: &Context<'_>, record: &JobRecord) -> Markup {
     let (t, request, snapshot) = (context.t, context.request, context.snapshot);
     let mut active = context.state.runs_of(&record.job.name);
     active.sort_by_key(|instance| Reverse(instance.owner.run().map(|run| run.due)));
-    let started = active.iter().filter(|it| it.incarnation > 0).map(|it| &it.id);
+    let started =
+        active.iter().filter(|instance| instance.incarnation > 0).map(|instance| &instance.id);
     let with_output: Vec<&InstanceId> = started
         .chain(
             record.runs.iter().rev().filter(|run| run.last.is_some()).map(|run| &run.instance_id),

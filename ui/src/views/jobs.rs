@@ -19,9 +19,9 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     let query = request.get("q").to_lowercase();
     let has_query = |text: &str| text.to_lowercase().contains(&query);
     let mut jobs: Vec<&JobRecord> = context.state.jobs.values().map(|record| &**record).collect();
-    jobs.retain(|it| {
-        it.job.trigger != Trigger::Single
-            && (has_query(it.job.name.as_str()) || has_query(&it.job.command))
+    jobs.retain(|record| {
+        record.job.trigger != Trigger::Single
+            && (has_query(record.job.name.as_str()) || has_query(&record.job.command))
     });
     let (shown, pages) = paginate(request, &jobs);
     let mut table =
@@ -126,14 +126,14 @@ pub(super) fn outcome(t: Language, outcome: Outcome) -> (Tone, &'static str) {
 /// Says in words when a job runs.
 pub(super) fn trigger(t: Language, record: &JobRecord) -> Markup {
     match &record.job.trigger {
-        Trigger::Schedule(it) => {
-            let words = match &it.rule {
+        Trigger::Schedule(schedule) => {
+            let words = match &schedule.rule {
                 Rule::Cron(expression) => t.cron(expression),
                 Rule::Every { period, .. } => t.period(period),
             };
-            let details = [Some(it.zone.clone()), record.left.map(|left| t.runs_left(left))];
+            let details = [Some(schedule.zone.clone()), record.left.map(|left| t.runs_left(left))];
             let details: Vec<String> =
-                details.into_iter().flatten().filter(|it| !it.is_empty()).collect();
+                details.into_iter().flatten().filter(|detail| !detail.is_empty()).collect();
             html! {
                 @match words {
                     Some(words) => span title=(schedule(record)) { (words) },
@@ -143,7 +143,7 @@ pub(super) fn trigger(t: Language, record: &JobRecord) -> Markup {
             }
         }
         Trigger::Parents(parents) => {
-            html! { (t.after()) " " (links::list(parents.iter().map(|it| links::job(it.as_str())))) }
+            html! { (t.after()) " " (links::list(parents.iter().map(|parent| links::job(parent.as_str())))) }
         }
         Trigger::Request | Trigger::Single => html! { (t.on_demand()) },
     }

@@ -22,7 +22,7 @@ pub(super) struct Load {
 pub(super) fn loads<'a>(context: &Context<'a>) -> BTreeMap<&'a AgentId, Load> {
     let all = context.snapshot.unfiltered;
     let mut sums: BTreeMap<&AgentId, (Resources, usize)> =
-        all.reserved().into_iter().map(|(id, it)| (id, (it, 0))).collect();
+        all.reserved().into_iter().map(|(id, reserved)| (id, (reserved, 0))).collect();
     for task in all.instances.values().filter_map(|instance| instance.task.as_ref()) {
         let (resources, count) = sums.entry(&task.agent_id).or_default();
         (*resources, *count) = (resources.plus(&task.resources), *count + 1);
@@ -36,13 +36,13 @@ pub(super) fn loads<'a>(context: &Context<'a>) -> BTreeMap<&'a AgentId, Load> {
             Load {
                 cpu: Amount {
                     is_cpu: true,
-                    used: used.map(|it| it.cpus_milli),
+                    used: used.map(|used| used.cpus_milli),
                     reserved: reserved.cpus_milli,
                     total: total.cpus_milli,
                 },
                 memory: Amount {
                     is_cpu: false,
-                    used: used.map(|it| it.mem_bytes),
+                    used: used.map(|used| used.mem_bytes),
                     reserved: reserved.mem_bytes,
                     total: total.mem_bytes,
                 },
@@ -66,7 +66,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
         Table::new(&[t.node(), t.status(), t.tasks(), t.cpu(), t.memory(), t.temperature(), ""]);
     for agent in shown {
         let (load, temperature) =
-            (&loads[&agent.id], context.vitals(&agent.id).and_then(|it| it.temperature_c));
+            (&loads[&agent.id], context.vitals(&agent.id).and_then(|vitals| vitals.temperature_c));
         table.row(agent.id.as_str(), [
             html! {
                 (links::node(&agent.id, &agent.name)) " "

@@ -87,10 +87,10 @@ fn totals(context: &Context<'_>, loads: &BTreeMap<&AgentId, Load>) -> Markup {
     let count = |tone| apps.get(&tone).copied().unwrap_or_default();
     let sum = |is_cpu, of: fn(&Load) -> Amount| {
         let amounts = online.iter().map(|agent| of(&loads[&agent.id]));
-        amounts.fold(Amount { is_cpu, used: None, reserved: 0, total: 0 }, |sum, it| Amount {
-            used: it.used.map(|used| used + sum.used.unwrap_or_default()).or(sum.used),
-            reserved: sum.reserved.saturating_add(it.reserved),
-            total: sum.total.saturating_add(it.total),
+        amounts.fold(Amount { is_cpu, used: None, reserved: 0, total: 0 }, |sum, amount| Amount {
+            used: amount.used.map(|used| used + sum.used.unwrap_or_default()).or(sum.used),
+            reserved: sum.reserved.saturating_add(amount.reserved),
+            total: sum.total.saturating_add(amount.total),
             ..sum
         })
     };

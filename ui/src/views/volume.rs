@@ -33,8 +33,8 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
     let usage_url = links::with_query("/ui/part/volumes".into(), [("id", volume.id.as_str())]);
     let failure = volume.last_failure.as_ref().map(|failure| &failure.message);
     let blocked = replication
-        .filter(|it| it.failover_after_seconds.is_some())
-        .and_then(|it| it.failover_blocked.as_ref());
+        .filter(|replication| replication.failover_after_seconds.is_some())
+        .and_then(|replication| replication.failover_blocked.as_ref());
     let problems: Vec<&String> = volume.problems.iter().chain(failure).chain(blocked).collect();
     Some(View::new(
         volumes::name(volume),
@@ -44,11 +44,11 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
                 (t.used_by(), volumes::users(volume)),
                 (t.usage(), part(&usage_url, volume.epoch, volumes::usage(t, volume))),
                 (t.replication(), html! { @match replication {
-                    Some(it) => (t.copies_every(it.copies, t.duration(it.interval_seconds * 1000))),
+                    Some(replication) => (t.copies_every(replication.copies, t.duration(replication.interval_seconds * 1000))),
                     None => (t.not_replicated()),
                 } }),
-                (t.failover(), html! { @if let Some(it) = replication.filter(|it| it.copies > 1) {
-                    (it.failover_after_seconds.map_or(t.manual().into(),
+                (t.failover(), html! { @if let Some(replication) = replication.filter(|replication| replication.copies > 1) {
+                    (replication.failover_after_seconds.map_or(t.manual().into(),
                         |seconds| t.automatic_after(t.duration(seconds * 1000))))
                 } }),
             ])) }
@@ -77,10 +77,12 @@ fn relocation(context: &Context<'_>, volume: &VolumeView) -> Markup {
     let copies: Vec<_> = volume
         .replicas
         .iter()
-        .filter(|it| it.reachable && matches!(it.state.as_str(), "in-sync" | "stale"))
+        .filter(|replica| {
+            replica.reachable && matches!(replica.state.as_str(), "in-sync" | "stale")
+        })
         .collect();
     let mut sources = vec![("", t.newest_copy())];
-    sources.extend(copies.iter().map(|it| (it.agent_id.as_str(), it.host.as_str())));
+    sources.extend(copies.iter().map(|replica| (replica.agent_id.as_str(), replica.host.as_str())));
     let is_online = context.state.is_reachable(&AgentId::new(&volume.agent_id));
     html! {
         @if is_online && !destinations.is_empty() {

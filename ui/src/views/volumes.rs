@@ -22,10 +22,9 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     let mut revision = DefaultHasher::new();
     for volume in volumes {
         (&volume.id, &volume.host, status(t, volume).1, &volume.users).hash(&mut revision);
-        volume
-            .replicas
-            .iter()
-            .for_each(|it| (&it.host, &it.state, it.reachable).hash(&mut revision));
+        volume.replicas.iter().for_each(|replica| {
+            (&replica.host, &replica.state, replica.reachable).hash(&mut revision)
+        });
     }
     View::new(
         t.volumes(),
@@ -128,7 +127,7 @@ pub(super) fn actions(request: Request<'_>, volume: &VolumeView) -> Markup {
 }
 
 pub(super) fn status(t: Language, volume: &VolumeView) -> (Tone, &'static str) {
-    match (volume.state, volume.operation.as_ref().map(|it| it.kind.as_str())) {
+    match (volume.state, volume.operation.as_ref().map(|operation| operation.kind.as_str())) {
         (_, Some("move")) => (Tone::Busy, t.moving()),
         (_, Some("rollback")) => (Tone::Busy, t.rolling_back()),
         (_, Some(_)) => (Tone::Busy, t.converting()),

@@ -213,7 +213,7 @@ mod tests {
         let script =
             NftPublisher::new("b", subnet, Vec::new()).update(&before.into(), &after.into());
         let deletions: Vec<_> =
-            script.lines().filter_map(|it| it.strip_prefix("delete ")).collect();
+            script.lines().filter_map(|line| line.strip_prefix("delete ")).collect();
         assert_eq!(
             deletions,
             ["element ip bramble_b tcp_ports { 2 }", "element ip bramble_b tcp_ports { 3 }"]

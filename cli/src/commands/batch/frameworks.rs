@@ -77,7 +77,10 @@ struct Settings {
 }
 
 fn amount(text: &str) -> Result<f64, &'static str> {
-    text.parse().ok().filter(|it: &f64| it.is_finite()).ok_or("expected a number without a unit")
+    text.parse()
+        .ok()
+        .filter(|number: &f64| number.is_finite())
+        .ok_or("expected a number without a unit")
 }
 
 fn mib(amount: f64) -> String {
@@ -96,17 +99,17 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
             };
             let mut table =
                 Table::new(&["FRAMEWORK", "STATUS", "ROLES", "TASKS", "CPUS", "MEMORY", "ID"]);
-            for it in all {
+            for framework in all {
                 let status = if it.connected { "connected" } else { "disconnected" };
-                let [cpus, memory] = cells(it.used);
+                let [cpus, memory] = cells(framework.used);
                 table.row(vec![
-                    it.name,
+                    framework.name,
                     status.into(),
-                    it.roles.join(","),
-                    it.active_tasks.to_string(),
+                    framework.roles.join(","),
+                    framework.active_tasks.to_string(),
                     cpus,
                     memory,
-                    it.id,
+                    framework.id,
                 ]);
             }
             table.sorted().print()?;
@@ -117,17 +120,27 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
             };
             let mut table =
                 Table::new(&["TASK", "NAME", "STATE", "NODE", "CPUS", "MEMORY", "MESSAGE"]);
-            for it in found.tasks {
-                let [cpus, memory] = cells(it.resources);
-                table.row(vec![it.id, it.name, it.state, it.node, cpus, memory, it.message]);
+            for task in found.tasks {
+                let [cpus, memory] = cells(task.resources);
+                table.row(vec![
+                    task.id,
+                    task.name,
+                    task.state,
+                    task.node,
+                    cpus,
+                    memory,
+                    task.message,
+                ]);
             }
             table.print()?;
         }
         Some(FrameworksCommand::Teardown { framework }) => {
-            if let Some(it) = global.print_or_parse(client.remove_framework(&framework).await?)? {
+            if let Some(removed) =
+                global.print_or_parse(client.remove_framework(&framework).await?)?
+            {
                 print(&format!(
                     "removed framework {}; tasks killed: {}\n",
-                    it.id, it.active_tasks
+                    removed.id, removed.active_tasks
                 ))?;
             }
         }
@@ -140,9 +153,11 @@ pub async fn roles(client: &Client, global: &GlobalArgs, args: RolesArgs) -> Res
         None => return print_roles(global.print_or_parse(client.roles().await?)?),
         Some(RolesCommand::Reset { role }) => (role, RoleUpdate::default()),
         Some(RolesCommand::Set(SetArgs { role, settings: new })) => {
-            let current = client.roles().await?.parse()?.into_iter().find(|it| it.name == role);
-            let (weight, old, mounts) =
-                current.map(|it| (Some(it.weight), it.quota, it.mounts)).unwrap_or_default();
+            let current =
+                client.roles().await?.parse()?.into_iter().find(|other| other.name == role);
+            let (weight, old, mounts) = current
+                .map(|current| (Some(current.weight), current.quota, current.mounts))
+                .unwrap_or_default();
             let mounts = if new.mounts.is_empty() { mounts } else { new.mounts };
             let quota = Quota {
                 cpus: new.cpus.or(old.cpus),

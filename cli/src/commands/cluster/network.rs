@@ -96,7 +96,9 @@ pub(in crate::commands) async fn members(client: &Client) -> BTreeMap<String, Ne
 async fn list(client: &Client, global: &GlobalArgs, quiet: bool) -> Result<u8> {
     let Some(list) = global.print_or_parse(client.networks().await?)? else { return Ok(0) };
     match quiet {
-        true => print(&list.networks.iter().map(|it| it.name.clone() + "\n").collect::<String>())?,
+        true => print(
+            &list.networks.iter().map(|network| network.name.clone() + "\n").collect::<String>(),
+        )?,
         false => table(list.networks).print()?,
     }
     Ok(0)
@@ -196,7 +198,7 @@ fn render_check(tunnels: &Tunnels) -> String {
     let mut table = Table::new(&["NODE", "SUBNET", "DEVICE", "DIRECT", "RELAYED", "DOWN"]);
     for TunnelNode { name, subnet, device, peers } in &tunnels.nodes {
         let with = |state: TunnelState| -> Vec<String> {
-            peers.iter().filter(|(_, it)| **it == state).map(|(peer, _)| peer.clone()).collect()
+            peers.iter().filter(|(_, peer)| **peer == state).map(|(peer, _)| peer.clone()).collect()
         };
         let device = match device {
             Some(TunnelDevice::Kernel) => "kernel",
@@ -217,7 +219,10 @@ fn render_check(tunnels: &Tunnels) -> String {
     let table = table.sorted().render();
     let mut text = format!("range: {range}\ntransport: {}\n\n{table}\n", tunnels.transport);
     text.extend(
-        tunnels.problems.iter().map(|it| format!("{}: {}\n  {}\n", it.node, it.message, it.fix)),
+        tunnels
+            .problems
+            .iter()
+            .map(|problem| format!("{}: {}\n  {}\n", problem.node, problem.message, problem.fix)),
     );
     if tunnels.ok {
         text += "no problems found\n";

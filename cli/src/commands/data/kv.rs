@@ -116,7 +116,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: KvArgs) -> Result<u
     };
     match args.command {
         KvCommand::Get { key } => {
-            match call(Method::GET, query(&key), &[]).await?.map(|it| it.value) {
+            match call(Method::GET, query(&key), &[]).await?.map(|node| node.value) {
                 // A pipe gets the exact value.
                 Some(Some(value)) if stdout().is_terminal() => print(&format!("{value}\n"))?,
                 Some(Some(value)) => drop(write(value.as_bytes())?),
@@ -211,8 +211,13 @@ fn add_rows(table: &mut Table, nodes: &[Node]) {
 async fn spaces(client: &Client, global: &GlobalArgs) -> Result<()> {
     let Some(spaces) = global.print_or_parse(client.key_spaces().await?)? else { return Ok(()) };
     let mut table = Table::new(&["SPACE", "KEYS", "SIZE", "INDEX"]);
-    for it in spaces {
-        table.row(vec![it.space, it.keys.to_string(), size(it.bytes), it.index.to_string()]);
+    for space in spaces {
+        table.row(vec![
+            space.space,
+            space.keys.to_string(),
+            size(space.bytes),
+            space.index.to_string(),
+        ]);
     }
     table.print()
 }

@@ -61,8 +61,10 @@ impl Builder<'_> {
             self.validate(client, &due, apps).await?;
         }
         // A laptop often has another architecture than the nodes.
-        let platforms: BTreeSet<&str> = loaded.iter().map(|it| it.platform.as_str()).collect();
-        let platform = platforms.first().filter(|_| platforms.len() == 1).map(|it| it.to_string());
+        let platforms: BTreeSet<&str> =
+            loaded.iter().map(|image| image.platform.as_str()).collect();
+        let platform =
+            platforms.first().filter(|_| platforms.len() == 1).map(|text| text.to_string());
         let mut done = BTreeSet::new();
         for build in due.into_iter().filter(|build| done.insert(&build.image)) {
             let platform = build.platform.clone().or(platform.clone());
@@ -177,9 +179,10 @@ fn run(mut command: Command, input: Option<&str>) -> Result<()> {
 fn digests<'a>(loaded: &'a [ImageView], build: &Build, platform: Option<&str>) -> Vec<&'a str> {
     // Either name may end with a variant, such as `/v8`.
     let is_for = |image: &&ImageView| {
-        platform.is_none_or(|it| it.split('/').take(2).eq(image.platform.split('/').take(2)))
+        platform.is_none_or(|text| text.split('/').take(2).eq(image.platform.split('/').take(2)))
     };
     let name = qualified_name(&build.image);
-    let found = loaded.iter().filter(is_for).filter(|it| qualified_name(&it.reference) == name);
-    found.map(|it| it.digest.as_str()).collect::<BTreeSet<_>>().into_iter().collect()
+    let found =
+        loaded.iter().filter(is_for).filter(|image| qualified_name(&image.reference) == name);
+    found.map(|image| image.digest.as_str()).collect::<BTreeSet<_>>().into_iter().collect()
 }

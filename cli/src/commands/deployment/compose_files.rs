@@ -125,7 +125,8 @@ fn file_list(args: &FileArgs, directory: &Path) -> Result<Option<Vec<String>>> {
         let parsed = bramble_compose::parse_env_file(&bytes, &lookup);
         values.extend(parsed.with_context(|| path.display().to_string())?);
     }
-    let mut get = |name: &str| variable(name).or(values.remove(name)).filter(|it| !it.is_empty());
+    let mut get =
+        |name: &str| variable(name).or(values.remove(name)).filter(|value| !value.is_empty());
     let separator = get("COMPOSE_PATH_SEPARATOR").unwrap_or(":".into());
     Ok(get("COMPOSE_FILE").map(|list| list.split(&separator).map(str::to_string).collect()))
 }
@@ -157,7 +158,8 @@ pub fn find_local_paths(
     (files, directory): (&[InputFile], &Path),
     deployed: &[serde_json::Value],
 ) {
-    let uses_pwd = files.iter().any(|it| it.text.contains("$PWD") || it.text.contains("${PWD"));
+    let uses_pwd =
+        files.iter().any(|file| file.text.contains("$PWD") || file.text.contains("${PWD"));
     let pwd = variable("PWD").filter(|_| uses_pwd);
     let mounts = deployed.iter().filter_map(|app| app["container"]["volumes"].as_array()).flatten();
     let host_paths: Vec<&str> = mounts.filter_map(|mount| mount["hostPath"].as_str()).collect();
@@ -187,8 +189,8 @@ fn relative_to(directory: &Path, pwd: &str, path: &str) -> Option<String> {
     let (path, directory) =
         (Path::new(pwd).canonicalize().ok()?.join(below), directory.canonicalize().ok()?);
     let mut ancestors = directory.ancestors().enumerate();
-    let (levels, rest) =
-        ancestors.find_map(|(levels, it)| Some((levels, path.strip_prefix(it).ok()?)))?;
+    let (levels, rest) = ancestors
+        .find_map(|(levels, ancestor)| Some((levels, path.strip_prefix(ancestor).ok()?)))?;
     let start = if levels == 0 { "./".into() } else { "../".repeat(levels) };
     Some(start + rest.to_str()?)
 }

@@ -31,8 +31,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, mut definition: Definitio
     };
     let changes = response.parse()?.changes;
     let deployments = client.deployments().await?.parse()?;
-    let busy: Vec<&String> = deployments.iter().flat_map(|it| &it.affected_apps).collect();
-    for change in changes.iter().filter(|it| it.action != PlannedAction::Unchanged) {
+    let busy: Vec<&String> =
+        deployments.iter().flat_map(|deployment| &deployment.affected_apps).collect();
+    for change in changes.iter().filter(|change| change.action != PlannedAction::Unchanged) {
         if busy.contains(&&change.id) {
             note!("note: {} is being deployed, so this change would need --force", change.id);
         }
@@ -77,7 +78,8 @@ fn data(change: &PlannedChange, existing: &[VolumeView]) -> String {
     };
     let persistent = Some(&change.volumes).filter(|paths| !paths.is_empty());
     let persistent = persistent.map(|paths| format!("{}: {outcome}", paths.join(", ")));
-    let has_old_data = existing.iter().any(|it| !it.named && it.app.as_ref() == Some(&change.id));
+    let has_old_data =
+        existing.iter().any(|volume| !volume.named && volume.app.as_ref() == Some(&change.id));
     let named = change.named_volumes.iter().map(|name| {
         match existing.iter().any(|volume| volume.name.as_ref() == Some(name)) {
             true => format!("{name}: kept"),

@@ -113,7 +113,7 @@ pub(crate) async fn translate(
     let (desired, deployed) = (services(&apps), cluster.services_in(&group));
     let omitted = deployed.keys().filter(|name| !desired.contains_key(*name));
     let (inactive, orphans): (Vec<&str>, Vec<&str>) =
-        omitted.partition(|it| loaded.is_inactive(it));
+        omitted.partition(|service| loaded.is_inactive(service));
     if let ([name, ..], [orphan, ..], true) = (&inactive[..], &orphans[..], args.remove_orphans) {
         bail!(
             "--remove-orphans would also remove /{group}/{name}, whose profile is not active. Add \
@@ -150,7 +150,9 @@ pub(crate) async fn translate(
 fn has_uploaded_files(apps: &[Value], group: &str) -> bool {
     let prefix = format!("{REPOSITORY}/{group}:");
     let mut mounts = apps.iter().filter_map(|app| app["container"]["volumes"].as_array()).flatten();
-    mounts.any(|it| it["external"]["name"].as_str().is_some_and(|name| name.starts_with(&prefix)))
+    mounts.any(|mount| {
+        mount["external"]["name"].as_str().is_some_and(|name| name.starts_with(&prefix))
+    })
 }
 
 async fn may_load_images(client: &Client) -> Result<bool> {
@@ -175,7 +177,7 @@ impl Cluster {
         let with_data = volumes
             .into_iter()
             .flatten()
-            .flat_map(|it| it.users.into_iter().chain(it.app))
+            .flat_map(|volume| volume.users.into_iter().chain(volume.app))
             .chain(stateful)
             .collect();
         Self { apps, with_data }

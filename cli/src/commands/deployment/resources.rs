@@ -54,7 +54,7 @@ impl Provisioner<'_> {
             for mount in mounts
                 .into_iter()
                 .flatten()
-                .filter(|it| it["containerPath"] == *files.container_path)
+                .filter(|mount| mount["containerPath"] == *files.container_path)
             {
                 mount["external"]["name"] = json!(reference);
             }
@@ -65,7 +65,8 @@ impl Provisioner<'_> {
             let seed = seed.map(|path| self.pack(&Source::Path(path), &mut images)).transpose()?;
             volumes.push((name, volume, seed));
         }
-        let secrets = resources.secrets.iter().map(|it| Ok((&it.name, self.secret_value(it)?)));
+        let secrets =
+            resources.secrets.iter().map(|secret| Ok((&secret.name, self.secret_value(secret)?)));
         let secrets = secrets.collect::<Result<Vec<_>>>()?;
         let needs_request = |(_, volume, seed): &(_, &PlannedVolume, Option<String>)| {
             !volume.settings.is_empty() || volume.from.is_some() || seed.is_some()
@@ -163,7 +164,8 @@ impl Provisioner<'_> {
             return Ok(());
         }
         let mut loaded = self.client.images().await?.parse()?;
-        let mut present: BTreeSet<&str> = loaded.iter().map(|it| it.reference.as_str()).collect();
+        let mut present: BTreeSet<&str> =
+            loaded.iter().map(|image| image.reference.as_str()).collect();
         for (source, (reference, content)) in images {
             let what = if let Source::Path(path) = source { path } else { "a config" };
             match (present.insert(reference), self.dry_run) {
@@ -183,7 +185,8 @@ impl Provisioner<'_> {
         }
         let prefix = format!("{REPOSITORY}/{}:", self.group());
         let is_current = |name: &str| images.values().any(|(reference, _)| reference == name);
-        loaded.retain(|it| it.reference.starts_with(&prefix) && !is_current(&it.reference));
+        loaded
+            .retain(|image| image.reference.starts_with(&prefix) && !is_current(&image.reference));
         loaded.sort_by_key(|image| std::cmp::Reverse(image.created_unix_s));
         for image in
             loaded.iter().skip(images.len() * SPARE_IMAGES_PER_MOUNT).filter(|_| !self.dry_run)
@@ -270,23 +273,27 @@ impl Provisioner<'_> {
             };
         }
         let allowed = agents.iter().filter(|agent| agent.host_volumes && agent.drain.is_none());
-        let common =
-            nodes.values().flatten().next().copied().or(allowed.map(|it| it.name.as_str()).min());
+        let common = nodes
+            .values()
+            .flatten()
+            .next()
+            .copied()
+            .or(allowed.map(|agent| agent.name.as_str()).min());
         // A node of an earlier version cannot list volume records.
         let volumes = self
             .client
             .volume_records()
             .await
             .ok()
-            .and_then(|it| it.parse().ok())
+            .and_then(|response| response.parse().ok())
             .unwrap_or_default();
         for id in ids {
             let app = apps.iter().find(|app| app["id"] == **id);
             let mounts = app.and_then(|app| app["container"]["volumes"].as_array());
             let owner = mounts.into_iter().flatten().find_map(|mount| {
-                let volume = volumes
-                    .iter()
-                    .find(|it| it.named && mount["external"]["name"] == *it.display_name())?;
+                let volume = volumes.iter().find(|volume| {
+                    volume.named && mount["external"]["name"] == *volume.display_name()
+                })?;
                 Some(volume.host.as_str()).filter(|host| !host.is_empty())
             });
             let Some(node) = nodes.get(id.as_str()).copied().unwrap_or(owner.or(common)) else {

@@ -29,7 +29,8 @@ pub(super) async fn cluster(client: &Client, mut apps: Value, networks: bool) ->
             let (tunnels, networks) = (tunnels.parse()?, networks.parse()?.networks);
             cluster.supports_networks = tunnels.supported;
             cluster.tunnel_problems = problems(&tunnels);
-            cluster.networks = networks.into_iter().map(|it| (it.name, it.internal)).collect();
+            cluster.networks =
+                networks.into_iter().map(|network| (network.name, network.internal)).collect();
         }
         // Masters of earlier versions lack these endpoints.
         Err(error) if !is_missing(&error) => return Err(error.into()),
@@ -98,5 +99,7 @@ pub(super) async fn translate(
 
 fn problems(tunnels: &Tunnels) -> Vec<String> {
     let problems = tunnels.problems.iter();
-    problems.map(|it| format!("{}: {} ({})", it.node, it.message, it.fix)).collect()
+    problems
+        .map(|problem| format!("{}: {} ({})", problem.node, problem.message, problem.fix))
+        .collect()
 }

@@ -117,7 +117,7 @@ pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
             name_of(&AppId::new(app.id.as_str())),
             member.map_or_else(
                 || service_ports(app),
-                |it| port_list(it.service_ports.iter().copied()),
+                |member| port_list(member.service_ports.iter().copied()),
             ),
         ];
         row.extend(member.map(|member| member.networks.join(",")));
@@ -193,8 +193,9 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
         bail!("cannot remove the root group. Specify a subgroup");
     }
     // A project's named volumes can be removed only after its tasks have exited.
-    let has_named =
-        |volumes: Vec<bramble_protocol::native::VolumeView>| volumes.iter().any(|it| it.named);
+    let has_named = |volumes: Vec<bramble_protocol::native::VolumeView>| {
+        volumes.iter().any(|volume| volume.named)
+    };
     let removes_named = group
         && volumes
         && client

@@ -91,12 +91,14 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
 
 /// Lists the host ports that accept connections.
 fn open_ports(ports: &[u16], member: Option<&MemberInstance>) -> String {
-    let is_open = |port: &u16| member.is_none_or(|it| !it.closed_host_ports.contains(port));
+    let is_open = |port: &u16| member.is_none_or(|member| !member.closed_host_ports.contains(port));
     port_list(ports.iter().copied().filter(is_open))
 }
 
 fn with_networks(mut row: Vec<String>, member: Option<&MemberInstance>) -> Vec<String> {
-    row.extend(member.into_iter().flat_map(|it| [it.address.clone(), it.networks.join(",")]));
+    row.extend(
+        member.into_iter().flat_map(|member| [member.address.clone(), member.networks.join(",")]),
+    );
     row
 }
 

@@ -60,7 +60,8 @@ impl App {
         };
         for network in &self.networks {
             if let Network::Container { name: Some(name), labels } = network {
-                let internal = labels.get(NETWORK_LABEL_INTERNAL).is_some_and(|it| it == "true");
+                let internal =
+                    labels.get(NETWORK_LABEL_INTERNAL).is_some_and(|value| value == "true");
                 join(name, &network_aliases(labels), internal);
             }
         }

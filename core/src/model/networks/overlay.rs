@@ -167,7 +167,11 @@ impl State {
 
     /// Returns the addresses that tasks hold.
     pub fn task_addresses(&self) -> BTreeSet<Ipv4Addr> {
-        self.instances.values().filter_map(Instance::task_address).map(|it| it.address).collect()
+        self.instances
+            .values()
+            .filter_map(Instance::task_address)
+            .map(|task| task.address)
+            .collect()
     }
 
     /// Returns the agents that cannot run another task on a network.
@@ -177,7 +181,8 @@ impl State {
             _ if !supported => Some(Ineligibility::NetworksUnsupported),
             None => Some(Ineligibility::AddressesExhausted { subnet: None }),
             Some(NodeSubnet { cidr, .. }) => {
-                let used = in_use.range(cidr.address()..).take_while(|it| cidr.contains(**it));
+                let used =
+                    in_use.range(cidr.address()..).take_while(|address| cidr.contains(**address));
                 let is_full = used.count() as u64 >= u64::from(cidr.task_addresses());
                 is_full.then_some(Ineligibility::AddressesExhausted { subnet: Some(*cidr) })
             }

@@ -99,7 +99,11 @@ impl Reservation {
     /// Adds the volumes of `wanted` that the reservation lacks, and grows those that are smaller.
     pub fn extended(mut self, wanted: Reservation) -> Self {
         for volume in wanted.volumes {
-            match self.volumes.iter_mut().find(|it| it.container_path == volume.container_path) {
+            match self
+                .volumes
+                .iter_mut()
+                .find(|existing| existing.container_path == volume.container_path)
+            {
                 Some(existing) => existing.size_bytes = existing.size_bytes.max(volume.size_bytes),
                 None => self.volumes.push(volume),
             }
@@ -178,9 +182,15 @@ impl State {
 
     /// Adds records for the volumes that existed before [`level::VOLUMES`].
     pub(crate) fn record_all_reservations(&mut self) {
-        let active = self.instances.values().map(|it| (&it.app_id, it.reservation.as_ref()));
-        let retained = self.retained_data.values().map(|it| (&it.app_id, Some(&it.reservation)));
-        let all = active.chain(retained).filter_map(|(id, it)| Some((id.clone(), it?.clone())));
+        let active = self
+            .instances
+            .values()
+            .map(|instance| (&instance.app_id, instance.reservation.as_ref()));
+        let retained =
+            self.retained_data.values().map(|data| (&data.app_id, Some(&data.reservation)));
+        let all = active
+            .chain(retained)
+            .filter_map(|(id, reservation)| Some((id.clone(), reservation?.clone())));
         for (app_id, reservation) in all.collect::<Vec<_>>() {
             self.record_reservation(&app_id, &reservation);
         }

@@ -138,13 +138,17 @@ impl InstanceTable {
 
     /// Returns the instances that have a task on an agent, in id order.
     pub fn on<'a>(&'a self, agent_id: &'a AgentId) -> impl Iterator<Item = &'a Instance> {
-        let is_on = move |it: &&Instance| it.task.as_ref().is_some_and(|t| t.agent_id == *agent_id);
+        let is_on = move |instance: &&Instance| {
+            instance.task.as_ref().is_some_and(|t| t.agent_id == *agent_id)
+        };
         self.candidates(|index| index.by_agent.get(agent_id)).into_iter().filter(is_on)
     }
 
     /// Returns the instances that are pending, starting or migrating, and all job runs, in id order.
     pub fn unsettled(&self) -> impl Iterator<Item = &Instance> {
-        self.candidates(|index| Some(&index.unsettled)).into_iter().filter(|it| is_unsettled(it))
+        self.candidates(|index| Some(&index.unsettled))
+            .into_iter()
+            .filter(|instance| is_unsettled(instance))
     }
 
     fn candidates<'a>(
@@ -216,15 +220,15 @@ mod tests {
                 match operation {
                     0 => table.insert(id.clone(), Instance::waiting(id, app_id, Time(0), Time(0))),
                     1 => drop(table.remove(&id)),
-                    2 | 3 => table.get_mut(&id).into_iter().for_each(|it| it.task = Some(task.clone())),
-                    4 => table.values_mut().take(1).for_each(|it| it.task = None),
+                    2 | 3 => table.get_mut(&id).into_iter().for_each(|instance| instance.task = Some(task.clone())),
+                    4 => table.values_mut().take(1).for_each(|instance| instance.task = None),
                     _ => {
                         if let Some(changes) = table.take_changes() {
                             let all = table.values().chain(before.values());
-                            for changed in all.filter(|it| table.get(&it.id) != before.get(&it.id)) {
+                            for changed in all.filter(|instance| table.get(&instance.id) != before.get(&instance.id)) {
                                 prop_assert!(changes.apps.contains(&changed.app_id));
                                 let mut tasks = changed.task.iter();
-                                prop_assert!(tasks.all(|it| changes.agents.contains(&it.agent_id)));
+                                prop_assert!(tasks.all(|task| changes.agents.contains(&task.agent_id)));
                             }
                         }
                         before = table.clone();

@@ -143,8 +143,10 @@ impl State {
                 Some(VolumeRole::Replica { owner: owner.clone() })
             }
             (owner, _) => {
-                let in_sync =
-                    volume.replicas.values().filter(|it| it.state == ReplicaState::InSync);
+                let in_sync = volume
+                    .replicas
+                    .values()
+                    .filter(|replica| replica.state == ReplicaState::InSync);
                 let discard = owner.as_ref().is_some_and(|owner| self.is_reachable(owner))
                     && in_sync.count() >= volume.desired_replicas();
                 Some(VolumeRole::Former { discard })
@@ -162,7 +164,10 @@ impl State {
             provisioned: volume.provisioned,
             seed: volume.seed.clone(),
             interval_ms: volume.replication.map(|replication| replication.interval_ms),
-            replicas: volume.active_replicas().map(|(id, it)| (id.clone(), it.added)).collect(),
+            replicas: volume
+                .active_replicas()
+                .map(|(id, replica)| (id.clone(), replica.added))
+                .collect(),
             operation,
         }
     }

@@ -129,7 +129,7 @@ impl NetworkShare {
             let message = format!("device must name the server and the path, such as {example}");
             return Err(("options", message));
         }
-        if mount_options.iter().map(String::as_str).chain([path]).any(|it| it.contains('\0')) {
+        if mount_options.iter().map(String::as_str).chain([path]).any(|text| text.contains('\0')) {
             return Err(("options", "must not contain NUL characters".into()));
         }
         Ok(Self { protocol, server: server.into(), path: path.into(), options: mount_options })

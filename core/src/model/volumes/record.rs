@@ -258,7 +258,7 @@ impl VolumeRecord {
     }
 
     pub fn failover_after_ms(&self) -> Option<u64> {
-        self.replication.filter(|it| it.copies > 1)?.failover_after_ms
+        self.replication.filter(|replication| replication.copies > 1)?.failover_after_ms
     }
 }
 

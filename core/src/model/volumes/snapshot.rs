@@ -135,7 +135,7 @@ mod tests {
             let expired = expired_snapshots(&snapshots);
             snapshots.retain(|snapshot| !expired.contains(snapshot));
         }
-        let ages: Vec<u64> = snapshots.iter().map(|it| week - it.id.sequence).collect();
+        let ages: Vec<u64> = snapshots.iter().map(|snapshot| week - snapshot.id.sequence).collect();
         assert_eq!(ages, [week - 1, 4320, 2880, 1440, 360, 300, 240, 180, 120, 60, 15, 10, 5]);
     }
 }

@@ -32,7 +32,8 @@ impl State {
     ) -> impl Iterator<Item = (&'a Instance, &'a Task)> {
         self.instances.values().filter_map(move |instance| {
             let task = instance.task.as_ref()?;
-            let is_reserved = instance.reservation.as_ref().is_some_and(|it| it.holds(id));
+            let is_reserved =
+                instance.reservation.as_ref().is_some_and(|reservation| reservation.holds(id));
             let mounts = is_reserved || task.volumes.values().any(|named| named == id);
             mounts.then_some((instance, task))
         })
@@ -49,7 +50,8 @@ impl State {
         let apps = self.apps.values().map(|record| &*record.app);
         let definitions = apps.chain(self.jobs.values().map(|record| &*record.job.app));
         let active = self.instances.values().filter(|instance| !instance.is_parked());
-        let instances = active.filter_map(|it| Some((self.app_of(it)?, it.reservation.as_ref())));
+        let instances = active
+            .filter_map(|instance| Some((self.app_of(instance)?, instance.reservation.as_ref())));
         let all = definitions.map(|app| (app, None)).chain(instances);
         let users = all.map(|(app, reservation)| {
             let named = app.named_mounts().filter_map(|mount| by_name.get(mount.name).copied());

@@ -272,7 +272,10 @@ impl DnsRecords {
 fn has_node_ports(service: &Service) -> bool {
     let mut host_ports = service.backends.iter().flat_map(|backend| &backend.ports);
     host_ports.any(|port| *port != 0)
-        || service.ports.iter().any(|it| it.number != 0 && it.is_published() && !it.is_restricted())
+        || service
+            .ports
+            .iter()
+            .any(|port| port.number != 0 && port.is_published() && !port.is_restricted())
 }
 
 fn vip_names(table: &ServiceTable) -> VipNames {

@@ -74,7 +74,8 @@ fn check(table: ServiceTable, rows: &[(u8, &str, &str)]) {
             Some(answer) if !answer.exists => NXDOMAIN.into(),
             Some(answer) => {
                 let addresses = answer.addresses.iter().map(ToString::to_string);
-                let targets = answer.targets.iter().map(|it| format!("{}:{}", it.name, it.port));
+                let targets =
+                    answer.targets.iter().map(|target| format!("{}:{}", target.name, target.port));
                 addresses.chain(targets).chain(answer.pointer).collect::<Vec<_>>().join(" ")
             }
         };

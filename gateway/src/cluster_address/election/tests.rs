@@ -95,7 +95,9 @@ impl Link {
                     self.packets.push((host.side, host.mac, *from, Message::InUse));
                 }
                 actions.extend(
-                    host.election.iter_mut().flat_map(|it| it.receive(*from, *message, now)),
+                    host.election
+                        .iter_mut()
+                        .flat_map(|election| election.receive(*from, *message, now)),
                 );
             }
             let Some(election) = &mut host.election else { continue };

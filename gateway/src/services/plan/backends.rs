@@ -98,7 +98,9 @@ impl<'a> Backends<'a> {
     /// Returns the overlay addresses of the tasks whose tunnel is down.
     pub fn behind_failed_tunnels(&self) -> impl Iterator<Item = IpAddr> {
         let overlays = self.tasks().filter_map(|task| task.overlay.as_ref());
-        overlays.filter(|it| self.tunnel(it) == Some(TunnelState::Down)).map(|it| it.address.into())
+        overlays
+            .filter(|task| self.tunnel(task) == Some(TunnelState::Down))
+            .map(|task| task.address.into())
     }
 
     fn tasks(&self) -> impl Iterator<Item = &'a Backend> + use<'a> {
@@ -149,7 +151,7 @@ impl<'a> Backends<'a> {
     fn overlay_path(&self, task: &OverlayBackend, at: usize) -> Option<Path> {
         let OverlayStatus { shadowed, admitted, .. } = &self.sources.overlay;
         let is_shadowed = !admitted.contains(&task.address)
-            && shadowed.iter().any(|it| it.contains(task.address));
+            && shadowed.iter().any(|subnet| subnet.contains(task.address));
         let port =
             open_port(&task.ports, at).filter(|_| !self.has_overlay_failed() && !is_shadowed)?;
         let is_down = self.tunnel(task) == Some(TunnelState::Down);

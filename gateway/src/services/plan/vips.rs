@@ -43,7 +43,8 @@ impl Vips {
                     && port.options.open_to.max(sources.node.open_to) != PortExposure::Nobody;
                 let addresses =
                     port.vips.iter().map(|vip| SocketAddrV4::new(vip.address(), vip.port));
-                for address in addresses.filter(|it| !is_real_address(*it.ip(), sources, observed))
+                for address in
+                    addresses.filter(|address| !is_real_address(*address.ip(), sources, observed))
                 {
                     vips.addresses.insert(*address.ip());
                     for transport in transports(port.protocol) {
@@ -68,8 +69,8 @@ impl Vips {
         vips.addresses.extend(groups().filter_map(|group| group.vip));
         let mut local_tasks: Vec<(Ipv4Addr, &MemberGroup)> = Vec::new();
         if let Some(subnet) = sources.overlay_subnet().filter(|_| !pools.is_empty()) {
-            let all =
-                groups().flat_map(|group| group.tasks.iter().map(move |it| (it.address, group)));
+            let all = groups()
+                .flat_map(|group| group.tasks.iter().map(move |task| (task.address, group)));
             local_tasks.extend(all.filter(|(address, _)| subnet.contains(*address)));
         }
         let internal = local_tasks.iter().filter(|(_, group)| group.is_internal());
@@ -101,7 +102,8 @@ impl VipTargets {
         let open = pools.remove(&None).map(Arc::new);
         let mut clients: BTreeMap<&str, BTreeSet<Ipv4Addr>> = BTreeMap::new();
         for (address, group) in local_tasks {
-            let mut networks = group.attachments.iter().map(|it| it.network.as_str());
+            let mut networks =
+                group.attachments.iter().map(|attachment| attachment.network.as_str());
             if let Some(network) = networks.find(|network| pools.contains_key(&Some(*network))) {
                 clients.entry(network).or_default().insert(*address);
             }

@@ -141,7 +141,7 @@ pub(crate) async fn authenticate_forwarded(
             verify(shared, peer, &credentials).await.map(Principal::User)
         }
         Some(name) if name.starts_with(relay::GUEST) => Ok(Principal::Guest(
-            name.strip_prefix(relay::GUEST).filter(|it| !it.is_empty()).map(TaskId::new),
+            name.strip_prefix(relay::GUEST).filter(|task| !task.is_empty()).map(TaskId::new),
         )),
         Some(name) => {
             let login = shared.api.store.read(|state| login(state, name));

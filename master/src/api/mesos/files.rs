@@ -31,10 +31,15 @@ fn sandboxes(state: &State) -> BTreeMap<String, (AgentId, TaskId)> {
     };
     let marathon = state.cluster.as_ref().map_or("", |cluster| &cluster.id);
     let own = state.instances.values().filter(|instance| instance.owner.framework().is_none());
-    let exits =
-        state.apps.values().flat_map(|record| &record.exits).map(|it| (&it.task_id, &it.agent_id));
-    for (id, agent_id) in
-        own.filter_map(|it| it.task.as_ref()).map(|it| (&it.id, &it.agent_id)).chain(exits)
+    let exits = state
+        .apps
+        .values()
+        .flat_map(|record| &record.exits)
+        .map(|exit| (&exit.task_id, &exit.agent_id));
+    for (id, agent_id) in own
+        .filter_map(|instance| instance.task.as_ref())
+        .map(|task| (&task.id, &task.agent_id))
+        .chain(exits)
     {
         add(marathon, id.as_str(), agent_id, id.clone());
     }
@@ -95,7 +100,7 @@ pub(in crate::api) async fn files(call: &RequestContext, action: &str) -> Result
     let file = SandboxFile::find(call, path).ok_or_else(|| ApiError::TaskUnknown(path.into()))?;
     let body = match action {
         "browse" => match file.request(FileRequest::List).await? {
-            FileReply::Entries(entries) => entries.iter().map(|it| entry(path, it)).collect(),
+            FileReply::Entries(entries) => entries.iter().map(|file| entry(path, file)).collect(),
             FileReply::Data { .. } => return Err(ApiError::NoRoute),
         },
         // Without an offset, or with -1, the response has only the size.

@@ -17,8 +17,10 @@ pub(super) fn framework(
     let (info, path) = (&framework.info, id.path());
     let containers = || state.instances_of(&path).filter_map(|instance| instance.task.as_ref());
     let used = containers().fold(Resources::default(), |sum, task| sum.plus(&task.resources));
-    let used =
-        resources(&used, &single_port_ranges(containers().flat_map(|it| it.ports.iter().copied())));
+    let used = resources(
+        &used,
+        &single_port_ranges(containers().flat_map(|container| container.ports.iter().copied())),
+    );
     let mut value = json!({
         "id": id,
         "name": info.name,
@@ -37,22 +39,23 @@ pub(super) fn framework(
         "unregistered_time": framework.removed_at.map_or(0.0, seconds),
         "resources": used,
         "used_resources": used,
-        "offered_resources": resources(&connection.map(|it| it.offered).unwrap_or_default(), ""),
+        "offered_resources": resources(&connection.map(|connection| connection.offered).unwrap_or_default(), ""),
     });
     if !with_tasks {
         let mut counts = BTreeMap::from([("TASK_RUNNING", 0)]);
         all_tasks(framework)
             .for_each(|(_, task)| *counts.entry(task.status.state.as_str()).or_default() += 1);
         add(&mut value, json!(counts));
-        value["slave_ids"] = json!(containers().map(|it| &it.agent_id).collect::<BTreeSet<_>>());
+        value["slave_ids"] =
+            json!(containers().map(|container| &container.agent_id).collect::<BTreeSet<_>>());
         return value;
     }
     let executors = framework.executors.values();
     let executors = executors
-        .map(|it| json!({ "executor_id": it.id, "framework_id": id, "slave_id": it.agent_id }));
+        .map(|executor| json!({ "executor_id": executor.id, "framework_id": id, "slave_id": executor.agent_id }));
     let tasks = json!({
-        "tasks": framework.tasks.iter().map(|it| task(id, it)).collect::<Value>(),
-        "completed_tasks": framework.completed.iter().map(|it| task(id, (&it.0, &it.1))).collect::<Value>(),
+        "tasks": framework.tasks.iter().map(|entry| task(id, entry)).collect::<Value>(),
+        "completed_tasks": framework.completed.iter().map(|entry| task(id, (&entry.0, &entry.1))).collect::<Value>(),
         "unreachable_tasks": [],
         "executors": executors.collect::<Value>(),
         "offers": [],
@@ -63,7 +66,7 @@ pub(super) fn framework(
 
 /// Returns the active tasks and then the completed ones.
 pub(super) fn all_tasks(framework: &Framework) -> impl Iterator<Item = (&String, &FrameworkTask)> {
-    framework.tasks.iter().chain(framework.completed.iter().map(|it| (&it.0, &it.1)))
+    framework.tasks.iter().chain(framework.completed.iter().map(|entry| (&entry.0, &entry.1)))
 }
 
 pub(super) fn task(framework: &FrameworkId, (id, task): (&String, &FrameworkTask)) -> Value {

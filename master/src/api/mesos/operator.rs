@@ -38,7 +38,10 @@ pub(in crate::api) async fn teardown(call: &RequestContext, body: Body) -> Resul
 pub(in crate::api) fn roles(call: &RequestContext) -> Reply {
     let roles = call.api().store.read(role_views).into_iter().map(|role| {
         let mut limit = json!(role.quota);
-        limit.as_object_mut().into_iter().for_each(|limit| limit.retain(|_, it| !it.is_null()));
+        limit
+            .as_object_mut()
+            .into_iter()
+            .for_each(|limit| limit.retain(|_, value| !value.is_null()));
         json!({
             "name": role.name,
             "weight": role.weight,
@@ -62,11 +65,16 @@ pub(in crate::api) fn metrics(call: &RequestContext) -> Reply {
     call.api().store.read(|state| {
         let (agents, frameworks) = (state.agents.len(), state.active_frameworks().count());
         let reachable = agents.saturating_sub(state.unreachable_since.len());
-        let active =
-            state.agents.values().filter(|it| it.reachable && !state.is_draining(&it.id)).count();
+        let active = state
+            .agents
+            .values()
+            .filter(|agent| agent.reachable && !state.is_draining(&agent.id))
+            .count();
         let containers = || state.instances.values().filter_map(|instance| instance.task.as_ref());
         let tasks = |wanted| {
-            containers().filter(|it| it.state == wanted && !state.is_unreachable(it)).count()
+            containers()
+                .filter(|container| container.state == wanted && !state.is_unreachable(container))
+                .count()
         };
         for (name, count) in [
             ("slaves_active", active),
@@ -78,16 +86,20 @@ pub(in crate::api) fn metrics(call: &RequestContext) -> Reply {
             ("frameworks_active", connections.len() + 1),
             ("frameworks_connected", connections.len() + 1),
             ("frameworks_disconnected", frameworks.saturating_sub(connections.len())),
-            ("outstanding_offers", connections.values().map(|it| it.offers).sum()),
+            ("outstanding_offers", connections.values().map(|connection| connection.offers).sum()),
             ("tasks_staging", tasks(TaskState::Staging)),
             ("tasks_starting", tasks(TaskState::Starting)),
             ("tasks_running", tasks(TaskState::Running)),
-            ("tasks_unreachable", containers().filter(|it| state.is_unreachable(it)).count()),
+            (
+                "tasks_unreachable",
+                containers().filter(|container| state.is_unreachable(container)).count(),
+            ),
         ] {
             set(name, count as f64);
         }
         let holdings = Holdings::of(state);
-        let used = holdings.by_client.values().fold(Resources::default(), |sum, it| sum.plus(it));
+        let used =
+            holdings.by_client.values().fold(Resources::default(), |sum, held| sum.plus(held));
         let (total, used) = (resources(&holdings.total, ""), resources(&used, ""));
         for name in ["cpus", "mem", "disk", "gpus"] {
             let [total, used] =

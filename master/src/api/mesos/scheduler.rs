@@ -112,7 +112,7 @@ async fn identify(
     let is_granted = call.api().store.read(|state| {
         let instance = task.as_ref().and_then(|task| state.task(task));
         instance
-            .and_then(|it| state.app_of(it.0))
+            .and_then(|entry| state.app_of(entry.0))
             .is_some_and(|app| app.policy().may_run_frameworks())
     });
     let mut call = call.clone();

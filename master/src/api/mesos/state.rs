@@ -56,7 +56,7 @@ struct Master {
 pub(crate) fn state(call: &RequestContext) -> Result<Reply, ApiError> {
     let Principal::Guest(task) = &call.principal else { return get(call, "state") };
     let agent = call.api().store.read(|state| {
-        let (_, task) = state.task(task.as_ref()?).filter(|it| it.0.owner.framework().is_some())?;
+        let (_, task) = state.task(task.as_ref()?).filter(|entry| entry.0.owner.framework().is_some())?;
         let attributes = state.attributes_of(&task.agent_id);
         Some(json!({ "id": task.agent_id, "hostname": task.advertised_host(), "attributes": attributes }))
     });
@@ -299,7 +299,7 @@ impl View<'_> {
             true => (&agent.name, &agent.name),
             false => (&agent.reach.host, &agent.reach.ip),
         };
-        let runs = self.state.tasks_on(&agent.id).filter_map(|it| it.0.owner.framework());
+        let runs = self.state.tasks_on(&agent.id).filter_map(|entry| entry.0.owner.framework());
         let frameworks: BTreeSet<&str> = runs.map(|run| run.framework.as_str()).collect();
         let mut slave = json!({
             "id": agent.id.as_str(),
@@ -333,25 +333,26 @@ impl View<'_> {
 
     fn frameworks(&self, with_tasks: bool) -> Vec<Value> {
         let active = self.state.active_frameworks();
-        let active = active.map(|it| {
-            frameworks::framework(self.state, it, self.connections.get(it.0), with_tasks)
+        let active = active.map(|entry| {
+            frameworks::framework(self.state, entry, self.connections.get(entry.0), with_tasks)
         });
         [self.marathon(with_tasks)].into_iter().chain(active).collect()
     }
 
     fn completed_frameworks(&self) -> Vec<Value> {
-        let removed = self.state.frameworks.iter().filter(|it| it.1.removed_at.is_some());
-        removed.map(|it| frameworks::framework(self.state, it, None, true)).collect()
+        let removed = self.state.frameworks.iter().filter(|entry| entry.1.removed_at.is_some());
+        removed.map(|entry| frameworks::framework(self.state, entry, None, true)).collect()
     }
 
     /// Returns the tasks of apps and jobs.
     fn own_tasks(&self) -> impl Iterator<Item = (&Instance, &Task)> {
-        let own = self.state.instances.values().filter(|it| it.owner.framework().is_none());
+        let own =
+            self.state.instances.values().filter(|instance| instance.owner.framework().is_none());
         own.filter_map(|instance| Some((instance, instance.task.as_ref()?)))
     }
 
     fn marathon(&self, with_tasks: bool) -> Value {
-        let tasks = || self.own_tasks().map(|it| it.1);
+        let tasks = || self.own_tasks().map(|entry| entry.1);
         let running = || tasks().filter(|task| !task.state.is_terminal());
         let used = running().fold(Resources::default(), |sum, task| sum.plus(&task.resources));
         let ports = single_port_ranges(running().flat_map(|task| task.ports.iter().copied()));
@@ -398,13 +399,15 @@ impl View<'_> {
     fn task(&self, instance: &Instance, task: &Task) -> Option<Value> {
         let app = self.state.app_of(instance)?;
         let since = task.started_at.unwrap_or(task.staged_at);
-        let allocated = instance.address.map(|it| it.address.to_string());
+        let allocated = instance.address.map(|task| task.address.to_string());
         let address = allocated.as_ref().or(task.ip.as_ref()).unwrap_or(&task.reach.ip);
         let protocol = if address.contains(':') { "IPv6" } else { "IPv4" };
         let network = json!({ "ip_addresses": [{ "ip_address": address, "protocol": protocol }] });
         let named = |name: String| json!({ "name": name, "ip_addresses": network["ip_addresses"] });
         let networks: Vec<Value> = match allocated.is_some() {
-            true => app.attachments().into_iter().map(|it| named(it.network)).collect(),
+            true => {
+                app.attachments().into_iter().map(|attachment| named(attachment.network)).collect()
+            }
             false => vec![network],
         };
         let closed = services::closed_host_ports(self.state, instance);

@@ -203,8 +203,11 @@ pub(super) fn leaving_volumes<'a>(
     state: &'a State,
     agent_id: &'a AgentId,
 ) -> impl Iterator<Item = &'a bramble_core::model::VolumeRecord> {
-    let owned = state.volumes.iter().filter(move |(_, it)| it.node.as_ref() == Some(agent_id));
-    owned.filter(|(id, _)| bramble_core::volumes::leaves_with_drain(state, id)).map(|(_, it)| it)
+    let owned =
+        state.volumes.iter().filter(move |(_, volume)| volume.node.as_ref() == Some(agent_id));
+    owned
+        .filter(|(id, _)| bramble_core::volumes::leaves_with_drain(state, id))
+        .map(|(_, volume)| volume)
 }
 
 pub(super) fn amounts(resources: &Resources) -> Amounts {

@@ -37,8 +37,10 @@ fn view(
         user: info.principal.clone(),
         connected: connection.is_some(),
         failover_timeout_seconds: info.failover_timeout_ms / 1000,
-        used: amounts(&containers.fold(Resources::default(), |sum, it| sum.plus(&it.resources))),
-        offered: amounts(&connection.map(|it| it.offered).unwrap_or_default()),
+        used: amounts(
+            &containers.fold(Resources::default(), |sum, container| sum.plus(&container.resources)),
+        ),
+        offered: amounts(&connection.map(|connection| connection.offered).unwrap_or_default()),
         active_tasks: framework.tasks.len() as u64,
         tasks: Vec::new(),
     }
@@ -47,20 +49,23 @@ fn view(
 pub(in crate::api) fn views(call: &RequestContext) -> Vec<FrameworkView> {
     let connections = call.api().frameworks.connections();
     call.api().store.read(|state| {
-        state.active_frameworks().map(|it| view(state, it, connections.get(it.0))).collect()
+        state
+            .active_frameworks()
+            .map(|entry| view(state, entry, connections.get(entry.0)))
+            .collect()
     })
 }
 
 /// Resolves an id, or the name of exactly one active framework, or else of the last removed one.
 fn find(state: &State, name: &str) -> Result<FrameworkId, ApiError> {
     let id = FrameworkId::new(name);
-    let named = state.active_frameworks().filter(|it| it.1.info.name == name);
-    let mut candidates: Vec<String> = named.map(|it| it.0.to_string()).collect();
+    let named = state.active_frameworks().filter(|entry| entry.1.info.name == name);
+    let mut candidates: Vec<String> = named.map(|entry| entry.0.to_string()).collect();
     match candidates.len() {
         _ if state.frameworks.contains_key(&id) => Ok(id),
         0 => {
-            let removed = state.frameworks.iter().filter(|it| it.1.info.name == name);
-            let last = removed.max_by_key(|it| it.1.removed_at).map(|it| it.0.clone());
+            let removed = state.frameworks.iter().filter(|entry| entry.1.info.name == name);
+            let last = removed.max_by_key(|entry| entry.1.removed_at).map(|entry| entry.0.clone());
             last.ok_or(ProposeError::Rejected(FrameworkRejection::Unknown(id).into()).into())
         }
         1 => Ok(FrameworkId::new(candidates.remove(0))),
@@ -83,7 +88,7 @@ pub(in crate::api) fn get(call: &RequestContext, name: &str) -> Result<Reply, Ap
             container: task.container().to_string(),
             resources: amounts(&task.resources),
         };
-        let completed = framework.completed.iter().rev().map(|it| (&it.0, &it.1));
+        let completed = framework.completed.iter().rev().map(|entry| (&entry.0, &entry.1));
         let tasks = framework.tasks.iter().chain(completed).map(task).collect();
         Ok(reply::json(
             StatusCode::OK,
@@ -102,9 +107,9 @@ pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<
 /// Returns the roles that have settings, tasks or frameworks.
 pub(in crate::api) fn role_views(state: &State) -> Vec<RoleView> {
     let holdings = Holdings::of(state);
-    let subscribed = state.active_frameworks().flat_map(|it| &it.1.info.roles);
+    let subscribed = state.active_frameworks().flat_map(|entry| &entry.1.info.roles);
     let names =
-        state.roles.keys().chain(holdings.by_client.keys().map(|it| &it.1)).chain(subscribed);
+        state.roles.keys().chain(holdings.by_client.keys().map(|entry| &entry.1)).chain(subscribed);
     let names: BTreeSet<&str> = names.map(String::as_str).chain([ROLE_ANY]).collect();
     names.into_iter().map(|name| role_view(state, &holdings, name)).collect()
 }
@@ -113,7 +118,7 @@ fn role_view(state: &State, holdings: &Holdings, name: &str) -> RoleView {
     let (RoleSettings { weight_milli, quota, host_paths }, used) =
         (state.role(name), holdings.of_role(name));
     let limit = |amount: u64, unit: u64| (amount != u64::MAX).then(|| amount as f64 / unit as f64);
-    let frameworks = state.active_frameworks().filter(|it| it.1.info.roles.contains(name));
+    let frameworks = state.active_frameworks().filter(|entry| entry.1.info.roles.contains(name));
     RoleView {
         name: name.into(),
         weight: f64::from(weight_milli) / 1000.0,
@@ -129,7 +134,7 @@ fn role_view(state: &State, holdings: &Holdings, name: &str) -> RoleView {
             .map(|(path, is_read_only)| path + if is_read_only { ":ro" } else { "" })
             .collect(),
         dominant_share: dominant_share(&used, &holdings.total) as f64 / WHOLE as f64,
-        frameworks: frameworks.map(|it| it.0.to_string()).collect(),
+        frameworks: frameworks.map(|entry| entry.0.to_string()).collect(),
     }
 }
 

@@ -59,7 +59,8 @@ pub(super) fn parse_transport(text: &str) -> Result<Option<OverlayTransport>, St
 
 pub(super) fn parse_range(text: &str) -> Result<Ipv4Cidr, String> {
     let (shortest, longest) = NETWORK_RANGE_PREFIXES.into_inner();
-    let range = Ipv4Cidr::parse(text).filter(|it| NETWORK_RANGE_PREFIXES.contains(&it.prefix()));
+    let range =
+        Ipv4Cidr::parse(text).filter(|range| NETWORK_RANGE_PREFIXES.contains(&range.prefix()));
     let range = range.ok_or_else(|| {
         format!(
             "must be auto, or an IPv4 range from /{shortest} to /{longest}, such as 10.64.0.0/16"
@@ -106,14 +107,16 @@ pub(super) fn check_address(
     address: Ipv4Addr,
 ) -> Result<(), String> {
     const ADVICE: &str = "Choose a free address of the nodes' LAN, outside its DHCP range";
-    let agents = state.agents.values().filter_map(|it| Some((&it.name, it.reach.ip.parse().ok()?)));
+    let agents =
+        state.agents.values().filter_map(|agent| Some((&agent.name, agent.reach.ip.parse().ok()?)));
     let mut nodes = agents.chain(masters.iter().map(|(name, ip)| (name, *ip)));
     if let Some((node, _)) = nodes.find(|(_, ip): &(_, IpAddr)| ip.to_canonical() == address) {
         return Err(format!("{address} is the address of {node}. {ADVICE}"));
     }
     let tunnels = state.agents.values().filter_map(|agent| agent.tunnel.as_ref());
     let networks = tunnels.flat_map(|tunnel| &tunnel.host_networks);
-    let network = networks.filter(|it| it.contains(address)).min_by_key(|it| it.prefix());
+    let network =
+        networks.filter(|network| network.contains(address)).min_by_key(|network| network.prefix());
     let network =
         network.ok_or_else(|| format!("{address} is not in a network of any node. {ADVICE}"))?;
     let broadcast =

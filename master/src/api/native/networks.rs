@@ -153,12 +153,15 @@ fn view(
 /// Returns the tasks on a network, with the names and readiness that gateways use for DNS.
 fn tasks(state: &State, network: &str, now: Time) -> Vec<NetworkTask> {
     let holders = state.instances.values();
-    let holders = holders.filter_map(|it| Some((it.address?.address, it.task.as_ref()?)));
+    let holders =
+        holders.filter_map(|instance| Some((instance.address?.address, instance.task.as_ref()?)));
     let holders: BTreeMap<_, _> = holders.collect();
     let mut tasks = Vec::new();
     for (app, groups) in services::TableBuilder::of(state, now).members {
         for group in groups.iter() {
-            let Some(attachment) = group.attachments.iter().find(|it| it.network == network) else {
+            let Some(attachment) =
+                group.attachments.iter().find(|attachment| attachment.network == network)
+            else {
                 continue;
             };
             tasks.extend(group.tasks.iter().filter_map(|member| {
@@ -170,7 +173,7 @@ fn tasks(state: &State, network: &str, now: Time) -> Vec<NetworkTask> {
                     node: state
                         .agents
                         .get(&task.agent_id)
-                        .map_or(&task.host, |it| &it.name)
+                        .map_or(&task.host, |agent| &agent.name)
                         .clone(),
                     ready: member.readiness == Some(Readiness::Ready),
                     names: attachment.names.iter().chain([&member.hostname]).cloned().collect(),

@@ -88,7 +88,10 @@ fn has_retained_data(state: &State, app: &App) -> bool {
     let retained = state.retained_data.values().filter(|data| data.app_id == app.id);
     let stopping = state.instances_of(&app.id).filter(|instance| !instance.wiped);
     let stopping = stopping.filter_map(|instance| instance.reservation.as_ref());
-    retained.map(|data| &data.reservation).chain(stopping).any(|it| state.fits(it, app))
+    retained
+        .map(|data| &data.reservation)
+        .chain(stopping)
+        .any(|reservation| state.fits(reservation, app))
 }
 
 fn definition(app: &App) -> Value {

@@ -76,7 +76,9 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
     let of_frameworks = of_frameworks.into_iter().map(|task| TaskMatch {
         task_id: task.container(),
         agent_id: task.agent_id.clone(),
-        running: state.task(&task.container()).is_some_and(|it| it.1.state == TaskState::Running),
+        running: state
+            .task(&task.container())
+            .is_some_and(|entry| entry.1.state == TaskState::Running),
     });
     let of_frameworks: Vec<TaskMatch> = of_frameworks.collect();
     if !of_frameworks.is_empty() {

@@ -54,7 +54,8 @@ pub(in crate::api) async fn translate(
             migration.decide(&problems).map_err(invalid)?
         }
     };
-    for (name, volume) in resources.volumes.iter().filter(|(_, it)| !it.settings.is_empty()) {
+    for (name, volume) in resources.volumes.iter().filter(|(_, volume)| !volume.settings.is_empty())
+    {
         let verb = if volume.exists { "update" } else { "create" };
         let settings = volume.settings.iter();
         let flags = settings.map(|(key, value)| format!(" --{} {value}", key.replace('_', "-")));
@@ -112,7 +113,9 @@ fn storage(state: &State) -> Option<Storage> {
 
 fn problems(tunnels: &Tunnels) -> Vec<String> {
     let problems = tunnels.problems.iter();
-    problems.map(|it| format!("{}: {} ({})", it.node, it.message, it.fix)).collect()
+    problems
+        .map(|problem| format!("{}: {} ({})", problem.node, problem.message, problem.fix))
+        .collect()
 }
 
 /// Sets the label through which a project's networks are removed with its last app.

@@ -66,7 +66,8 @@ fn observe<T>(call: &RequestContext, read: impl FnOnce(&Observation<'_>) -> T) -
     // The tasks of all groups use up addresses, so the filtered state would not do.
     let api = &call.shared.api;
     let (offers, now) = (api.offers.current(), api.store.now());
-    let mut reports: Reports = offers.into_iter().map(|it| (it.agent_id, it.tunnels)).collect();
+    let mut reports: Reports =
+        offers.into_iter().map(|offer| (offer.agent_id, offer.tunnels)).collect();
     api.store.read(|state| {
         reports.retain(|id, _| state.agents.get(id).is_some_and(|agent| agent.reachable));
         read(&Observation { state, network: cluster_network(state, now).0, reports })
@@ -83,7 +84,8 @@ struct Observation<'a> {
 impl Observation<'_> {
     /// Returns whether a check has a result from every node that can deliver one.
     fn is_settled(&self) -> bool {
-        let is_reachable = |id: &AgentId| self.state.agents.get(id).is_some_and(|it| it.reachable);
+        let is_reachable =
+            |id: &AgentId| self.state.agents.get(id).is_some_and(|agent| agent.reachable);
         self.network.nodes.iter().all(|node| match self.reports.get(&node.id) {
             Some(report) => self.has_result(&node.id, report),
             // Agents reconnect after a change of leader.
@@ -127,7 +129,9 @@ impl Observation<'_> {
             agents.iter().flat_map(of_agent).collect()
         };
         Tunnels {
-            supported: problems.iter().all(|it| it.kind != TunnelProblemKind::Unsupported),
+            supported: problems
+                .iter()
+                .all(|problem| problem.kind != TunnelProblemKind::Unsupported),
             ok: problems.is_empty(),
             range: state.overlay.range.map(|range| range.to_string()),
             transport: transport_name(self.network.transport).into(),
@@ -141,7 +145,7 @@ impl Observation<'_> {
         let peers = report.into_iter().flat_map(|report| &report.peers);
         TunnelNode {
             name: agent.name.clone(),
-            subnet: self.state.overlay.subnets.get(&agent.id).map(|it| it.cidr.to_string()),
+            subnet: self.state.overlay.subnets.get(&agent.id).map(|subnet| subnet.cidr.to_string()),
             device: report.and_then(|report| report.device),
             peers: peers
                 .filter_map(|(id, state)| Some((self.state.agents.get(id)?.name.clone(), *state)))

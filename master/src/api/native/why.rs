@@ -33,8 +33,10 @@ pub(in crate::api) async fn why(call: &RequestContext, id: &AppId) -> Result<Rep
         false => BTreeMap::new(),
     };
     // Only the scheduler knows which frameworks are waiting.
-    for (agent_id, reasons) in call.api().queue.refusals(id).map(|it| it.last).unwrap_or_default() {
-        let reason = reasons.into_iter().find(|it| matches!(it, Reason::FairShare { .. }));
+    for (agent_id, reasons) in
+        call.api().queue.refusals(id).map(|refusals| refusals.last).unwrap_or_default()
+    {
+        let reason = reasons.into_iter().find(|reason| matches!(reason, Reason::FairShare { .. }));
         lacking.extend(reason.map(|reason| (agent_id, reason)));
     }
     let mut alerts = call.alerts().await;
@@ -205,12 +207,12 @@ fn unreachable_peers(state: &State, offers: &[Offer], id: &AppId) -> Vec<String>
 fn overlay_problems(state: &State, offers: &[Offer], id: &AppId) -> Vec<String> {
     let on_networks = state.instances_of(id).filter(|instance| instance.address.is_some());
     let hosts: BTreeSet<_> =
-        on_networks.filter_map(|it| Some(&it.task.as_ref()?.agent_id)).collect();
+        on_networks.filter_map(|instance| Some(&instance.task.as_ref()?.agent_id)).collect();
     let mut messages = Vec::new();
     for offer in offers.iter().filter(|offer| hosts.contains(&offer.agent_id)) {
         // Tasks work despite a black hole, because the node sends smaller packets.
         let alerts =
-            offer.tunnels.problems.iter().filter(|it| it.kind != HostAlertKind::MtuBlackHole);
+            offer.tunnels.problems.iter().filter(|alert| alert.kind != HostAlertKind::MtuBlackHole);
         messages.extend(alerts.map(|alert| {
             format!("{}: {}. Fix: {}", offer.hostname, alert.describe(), alert.remedy())
         }));

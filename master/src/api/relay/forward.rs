@@ -99,7 +99,7 @@ fn request(
         Principal::User(login) => Some(login.name.clone()),
         Principal::Unverified => Some(UNCHECKED.into()),
         Principal::Guest(task) => {
-            Some(format!("{GUEST}{}", task.as_ref().map_or("", |it| it.as_str())))
+            Some(format!("{GUEST}{}", task.as_ref().map_or("", |task| task.as_str())))
         }
     };
     let user = user.as_deref();

@@ -55,7 +55,7 @@ fn problems(tunnels: &Value) -> Vec<String> {
     assert_eq!(tunnels["ok"], tunnels["problems"] == json!([]));
     let text = |value: &Value| value.as_str().unwrap().to_string();
     let all = tunnels["problems"].as_array().unwrap().iter();
-    all.map(|it| format!("{} {}", text(&it["node"]), text(&it["kind"]))).collect()
+    all.map(|problem| format!("{} {}", text(&problem["node"]), text(&problem["kind"]))).collect()
 }
 
 #[tokio::test]

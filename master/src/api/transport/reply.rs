@@ -45,7 +45,7 @@ pub(crate) const IMMUTABLE: &str = "public, max-age=31536000, immutable";
 
 /// Adds the headers that every response has. `leader` is this node's URL while it is the leader.
 pub(crate) fn add_common_headers(headers: &mut HeaderMap, leader: Option<&str>) {
-    let is_cacheable = headers.get(header::CACHE_CONTROL).is_some_and(|it| it == IMMUTABLE);
+    let is_cacheable = headers.get(header::CACHE_CONTROL).is_some_and(|value| value == IMMUTABLE);
     for (name, value) in [
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
         (header::PRAGMA, "no-cache"),

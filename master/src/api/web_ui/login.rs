@@ -77,7 +77,9 @@ pub(crate) fn redirect_to_https(
     let url = format!("https://{host}{}", request.uri().path_and_query()?);
     let is_user_created = Query::of(request.uri()).flag(CREATED, false);
     let referer = request.headers().get(REFERER).and_then(|referer| referer.to_str().ok());
-    if is_user_created || referer.is_some_and(|it| it.starts_with(&format!("http://{host}/"))) {
+    if is_user_created
+        || referer.is_some_and(|referer| referer.starts_with(&format!("http://{host}/")))
+    {
         let html =
             bramble_ui::continue_to_https(language(request.headers()), &url, is_user_created);
         return Some(page(StatusCode::OK, html));

@@ -73,7 +73,8 @@ fn exited(state: &State, id: &AppId) -> Vec<Source> {
     } else if let Some(record) = state.jobs.values().find(|record| record.job.name.path() == *id) {
         let last_attempts = record.runs.iter().filter_map(|run| run.last.as_ref());
         all.extend(last_attempts.map(|(task, agent, _)| source(task.clone(), agent)));
-        let retried = state.instances_of(id).filter_map(|it| it.owner.run()?.failed.as_ref());
+        let retried =
+            state.instances_of(id).filter_map(|instance| instance.owner.run()?.failed.as_ref());
         all.extend(retried.map(|failed| source(failed.task_id.clone(), &failed.agent_id)));
     }
     all

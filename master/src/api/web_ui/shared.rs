@@ -70,7 +70,7 @@ impl WebUi {
                 };
                 let mut recorded = recorded.lock().unwrap_or_else(PoisonError::into_inner);
                 recorded.extend(
-                    published.events.iter().filter_map(|it| Transition::of(it, published.at)),
+                    published.events.iter().filter_map(|event| Transition::of(event, published.at)),
                 );
                 let excess = recorded.len().saturating_sub(TRANSITIONS_MAX);
                 recorded.drain(..excess);

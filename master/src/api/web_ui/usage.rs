@@ -25,7 +25,7 @@ pub(super) fn refresh(call: &RequestContext, request: Request<'_>) {
                 let id = AppId::new(format!("/{id}"));
                 state
                     .instances_of(&id)
-                    .filter_map(|it| Some(Some(it.task.as_ref()?.agent_id.clone())))
+                    .filter_map(|instance| Some(Some(instance.task.as_ref()?.agent_id.clone())))
                     .collect()
             })
         }

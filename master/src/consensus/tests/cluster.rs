@@ -184,7 +184,7 @@ async fn reads_are_confirmed_while_every_disk_is_paused() {
         wait_for_index(voter, last).await;
         pauses.push(voter.consensus.disk().pause.clone().write_owned().await);
     }
-    let leader = voters.iter().find(|it| it.consensus.is_leader()).expect("a leader");
+    let leader = voters.iter().find(|voter| voter.consensus.is_leader()).expect("a leader");
     let write = propose(&leader.consensus, put("during", 1));
     let read = async {
         leader.consensus.disk().wait_until_writing_for(Duration::from_millis(1)).await;

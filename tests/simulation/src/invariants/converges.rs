@@ -45,7 +45,8 @@ fn apps(state: &State) -> Option<String> {
     if let Some(id) = state.unreachable_since.keys().next() {
         return Some(format!("agent {id} is unreachable"));
     }
-    let is_busy = |it: &Framework| !it.tasks.is_empty() || !it.unacknowledged.is_empty();
+    let is_busy =
+        |framework: &Framework| !framework.tasks.is_empty() || !framework.unacknowledged.is_empty();
     if let Some((id, _)) = state.frameworks.iter().find(|(_, framework)| is_busy(framework)) {
         return Some(format!("framework {id} has tasks or unacknowledged updates"));
     }

@@ -18,7 +18,7 @@ pub fn render(context: &Context<'_>, app: &App) -> Markup {
     let networks = state
         .attachments_of(app)
         .into_iter()
-        .map(|it| html! { a href="/ui/networks" { (it.network) } });
+        .map(|attachment| html! { a href="/ui/networks" { (attachment.network) } });
     let named = app
         .named_mounts()
         .map(|mount| html! { a href=(links::volume_url(mount.name)) { (mount.name) } });

@@ -96,7 +96,7 @@ fn addresses(context: &Context<'_>, instance: &Instance, task: &Task) -> Markup 
     let closed = bramble_core::services::closed_host_ports(context.state, instance);
     let open = task.ports.iter().filter(|port| !closed.contains(port));
     let open: Vec<String> = open.map(|port| format!("{}:{port}", task.advertised_host())).collect();
-    let private = instance.task_address().map(|it| it.address.to_string()).or(task.ip.clone());
+    let private = instance.task_address().map(|task| task.address.to_string()).or(task.ip.clone());
     html! {
         @for address in &open { a href={ "http://" (address) } rel="noreferrer" { code.line { (address) } } }
         @if open.is_empty() { code.line { (private.as_deref().unwrap_or("–")) } }

@@ -78,7 +78,7 @@ fn logs(context: &Context<'_>, record: &AppRecord) -> Markup {
     let (id, selected) = (&record.app.id, InstanceId::new(context.request.get("instance")));
     let selected = Some(&selected).filter(|id| !id.as_str().is_empty());
     let mut choices: Vec<&InstanceId> =
-        instances::listed(context, record).map(|it| &it.id).collect();
+        instances::listed(context, record).map(|instance| &instance.id).collect();
     choices.extend(selected.filter(|id| !choices.contains(id)));
     log_viewer(context.request, context.t.logs(), id, &choices, selected)
 }
@@ -164,7 +164,7 @@ fn summary(context: &Context<'_>, health: &Health<'_>) -> Markup {
     let containers = app.pod.iter().flat_map(|pod| &pod.containers);
     let images = format::image(app)
         .into_iter()
-        .chain(containers.filter_map(|it| Some(it.image.as_ref()?.id.as_str())));
+        .chain(containers.filter_map(|container| Some(container.image.as_ref()?.id.as_str())));
     let command = app.cmd.as_ref().filter(|_| format::image(app).is_none());
     facts([
         (t.image(), links::list(images.map(|image| html! { code { (image) } }))),

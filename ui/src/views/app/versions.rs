@@ -10,7 +10,8 @@ use serde_json::json;
 
 pub fn render(context: &Context<'_>, record: &AppRecord) -> Markup {
     let (t, current) = (context.t, &*record.app);
-    let all: Vec<&App> = record.versions.iter().map(|it| &**it).chain([current]).collect();
+    let all: Vec<&App> =
+        record.versions.iter().map(|version| &**version).chain([current]).collect();
     let may_roll_back =
         !current.is_pod() && context.request.may(Role::Operate, current.id.as_str());
     html! { ol.card.list { @for (index, app) in all.iter().enumerate().rev() {

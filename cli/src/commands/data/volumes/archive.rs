@@ -68,7 +68,8 @@ pub(super) async fn import(client: &Client, global: &GlobalArgs, name: &str) -> 
             let _upload_ended = chunks.blocking_send(Err(error));
         }
     });
-    let body = StreamBody::new(futures_util::stream::poll_fn(move |it| received.poll_recv(it)));
+    let body =
+        StreamBody::new(futures_util::stream::poll_fn(move |context| received.poll_recv(context)));
     let response = client.import_volume(name, BodyExt::boxed(body)).await;
     bar.finish_and_clear();
     if response.is_err() && is_new {

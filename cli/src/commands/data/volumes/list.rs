@@ -112,7 +112,11 @@ fn used(volume: &VolumeView) -> String {
 /// Returns the number of current copies, out of the desired number.
 fn copies(volume: &VolumeView) -> String {
     let Some(replication) = &volume.replication else { return "-".into() };
-    let current = volume.replicas.iter().filter(|it| it.state == "in-sync" && it.reachable).count();
+    let current = volume
+        .replicas
+        .iter()
+        .filter(|replica| replica.state == "in-sync" && replica.reachable)
+        .count();
     format!("{}/{}", current + usize::from(volume.used_bytes.is_some()), replication.copies)
 }
 
@@ -127,7 +131,10 @@ pub(super) async fn inspect(client: &Client, global: &GlobalArgs, name: &str) ->
         ("Node", volume.host.clone()),
         ("Used by", volume.users.join(", ")),
         ("Scope", volume.scope.clone()),
-        ("Size", Some(volume.reserved_bytes).filter(|it| *it > 0).map(size).unwrap_or_default()),
+        (
+            "Size",
+            Some(volume.reserved_bytes).filter(|bytes| *bytes > 0).map(size).unwrap_or_default(),
+        ),
         ("Used", used(&volume)),
     ];
     fields.extend(volume.labels.iter().map(|(key, value)| ("Label", format!("{key}={value}"))));
@@ -152,7 +159,8 @@ pub(super) async fn inspect(client: &Client, global: &GlobalArgs, name: &str) ->
         };
         fields.push(("Replica", format!("{}: {state}{copy}", replica.host)));
     }
-    let failure = volume.last_failure.iter().map(|it| format!("{} ({})", it.message, it.at));
+    let failure =
+        volume.last_failure.iter().map(|failure| format!("{} ({})", failure.message, failure.at));
     fields.extend(failure.map(|text| ("Last failure", text)));
     fields.extend(volume.problems.iter().map(|problem| ("Problem", problem.clone())));
     let lines = fields.into_iter().map(|(label, value)| {

@@ -232,7 +232,7 @@ async fn update(
     }
     client.update_volume(name, &settings).await?;
     let volume = wait_for_replication(client, name).await?;
-    if let Some(reason) = volume.replication.and_then(|it| it.failover_blocked) {
+    if let Some(reason) = volume.replication.and_then(|replication| replication.failover_blocked) {
         note!("note: automatic failover is not possible yet: {reason}");
     }
     operations::finish(client, global, name, &format!("updated {name}\n")).await

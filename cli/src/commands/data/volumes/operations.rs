@@ -106,8 +106,11 @@ pub(super) async fn fail_over(
          volume snapshots {name}`"
     );
     let volumes = client.volume_records().await?.parse()?;
-    let shares_user = |other: &VolumeView| other.users.iter().any(|it| after.users.contains(it));
-    for other in volumes.iter().filter(|it| it.named && it.host == *previous && shares_user(it)) {
+    let shares_user =
+        |other: &VolumeView| other.users.iter().any(|user| after.users.contains(user));
+    for other in
+        volumes.iter().filter(|other| other.named && other.host == *previous && shares_user(other))
+    {
         let other = other.display_name();
         note!(
             "warning: {other} is used by the same apps and has no copy on {}, so they stay pending. \
@@ -149,8 +152,9 @@ pub(super) async fn replace_data(client: &Client, before: VolumeView) -> Result<
 pub(crate) async fn remove_unused_of_group(client: &Client, group: &str) -> Result<()> {
     let scope = format!("/{}", group.trim_matches('/'));
     let volumes = client.volume_records().await?.parse()?;
-    let is_own =
-        |it: &&VolumeView| it.named && it.scope == scope && it.labels.contains_key(LABEL_PROJECT);
+    let is_own = |volume: &&VolumeView| {
+        volume.named && volume.scope == scope && volume.labels.contains_key(LABEL_PROJECT)
+    };
     for volume in volumes.iter().filter(is_own) {
         match volume.users.first() {
             Some(user) => {

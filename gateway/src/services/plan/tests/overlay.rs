@@ -40,7 +40,8 @@ fn sources(services: Vec<Service>, tunnels: TunnelState) -> Sources {
     let mut sources = Sources { table, node: local_node(), ..<_>::default() };
     sources.node.bridge = Some(([10, 228, 0, 1].into(), 22));
     sources.overlay.subnet = Some(node(LOCAL).subnet);
-    sources.overlay.tunnels.peers = [PEER, BEHIND_NAT].map(|it| (node(it).id, tunnels)).into();
+    sources.overlay.tunnels.peers =
+        [PEER, BEHIND_NAT].map(|number| (node(number).id, tunnels)).into();
     sources
 }
 
@@ -84,7 +85,8 @@ fn a_node_with_the_same_private_address_is_not_mistaken_for_this_node() {
 #[test]
 fn an_overlay_backend_is_judged_by_its_tunnel_alone() {
     let service = || vec![on_network("a", tcp(80), &[(LOCAL, 0), (PEER, 31_005), (BEHIND_NAT, 0)])];
-    let unreachable: BTreeSet<IpAddr> = [PEER, BEHIND_NAT].map(|it| [10, 0, 0, it].into()).into();
+    let unreachable: BTreeSet<IpAddr> =
+        [PEER, BEHIND_NAT].map(|number| [10, 0, 0, number].into()).into();
     let observed = HostObservation { unreachable: unreachable.clone(), ..<_>::default() };
     let (up, down) =
         (sources(service(), TunnelState::Direct), sources(service(), TunnelState::Down));
@@ -176,7 +178,9 @@ fn a_vip_on_a_network_serves_only_the_members_of_that_network() {
         let plan = Plan::new(sources, &HostObservation::default());
         let clients = [10, 11, 12, 13].map(|host| [10, 176, LOCAL, host]).into_iter();
         let clients = clients.chain([LOCAL_IP, [10, 228, 0, 2]]);
-        clients.map(|it| vip_servers(&plan, name, it).unwrap_or_default()).collect::<Vec<_>>()
+        clients
+            .map(|client| vip_servers(&plan, name, client).unwrap_or_default())
+            .collect::<Vec<_>>()
     };
     let (a, b, open) = ("10.176.2.2:8", "10.176.3.2:8", "10.0.0.2:31006");
     assert_eq!(reached(&sources, "db"), [a, b, b, "", "", ""]);

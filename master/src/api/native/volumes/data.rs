@@ -69,7 +69,8 @@ impl<'a> Target<'a> {
         let holder = self.call.api().offers.volumes.read(|reports| {
             self.volume.holders().find(|holder| {
                 let report = reports.get(holder).and_then(|reports| reports.get(&self.id));
-                report.is_some_and(|it| it.snapshots.iter().any(|it| it.id == snapshot))
+                report
+                    .is_some_and(|report| report.snapshots.iter().any(|other| other.id == snapshot))
             })
         });
         holder.ok_or_else(|| {
@@ -123,7 +124,9 @@ impl<'a> Target<'a> {
         }
         let _stopped = end_data(&mut send).await;
         let snapshot = outcome(&mut receive).await?;
-        snapshot.map(|it| it.id).ok_or_else(|| ApiError::Volume("the node stored nothing".into()))
+        snapshot
+            .map(|snapshot| snapshot.id)
+            .ok_or_else(|| ApiError::Volume("the node stored nothing".into()))
     }
 
     async fn begin_rollback(&self, snapshot: SnapshotId) -> Result<Reply, ApiError> {
@@ -184,8 +187,10 @@ pub(in crate::api) async fn take_snapshot(
 ) -> Result<Reply, ApiError> {
     let target = Target::find(call, name)?;
     let mut stream = target.open(target.owner()?, VolumeRequest::TakeSnapshot).await?;
-    let host = target.owner().map(|owner| call.api().store.read(|it| it.agent_name(owner)))?;
-    let snapshot = outcome(&mut stream.receive).await?.map(|it| snapshot_view(it, vec![host]));
+    let host =
+        target.owner().map(|owner| call.api().store.read(|state| state.agent_name(owner)))?;
+    let snapshot =
+        outcome(&mut stream.receive).await?.map(|snapshot| snapshot_view(snapshot, vec![host]));
     Ok(reply::json(StatusCode::CREATED, &snapshot))
 }
 

@@ -28,13 +28,14 @@ fn nodes_to_grow(
     (id, volume): (&VolumeId, &VolumeRecord),
     size_bytes: u64,
 ) -> Result<Vec<AgentId>, Obstacle> {
-    if let Some(owner) = volume.silent_owner(state, reports, id).filter(|it| state.is_reachable(it))
+    if let Some(owner) =
+        volume.silent_owner(state, reports, id).filter(|owner| state.is_reachable(owner))
     {
         return Err((owner.clone(), "the node is not connected. Try again later".into()));
     }
     let mut nodes = Vec::new();
     for node in volume.active_replicas().map(|(node, _)| node).chain(&volume.node) {
-        let report = volume.report_from(reports, node, id).filter(|it| it.data.is_some());
+        let report = volume.report_from(reports, node, id).filter(|report| report.data.is_some());
         match report.map(|report| report.grows_on_request) {
             Some(true) => nodes.push(node.clone()),
             // An earlier version stops serving the volume when the kernel rejects the size.

@@ -60,8 +60,9 @@ pub(in crate::api) async fn get(call: &RequestContext, name: &str) -> Result<Rep
 async fn measured(call: &RequestContext, name: &str) -> Result<VolumeView, ApiError> {
     let mut all = views(call).await;
     all.retain(|view| view.id == name || view.name.as_deref() == Some(name));
-    let best =
-        all.into_iter().min_by_key(|it| (it.name.is_none(), it.state == VolumeState::GivenUp));
+    let best = all.into_iter().min_by_key(|candidate| {
+        (candidate.name.is_none(), candidate.state == VolumeState::GivenUp)
+    });
     best.ok_or_else(|| ApiError::VolumeUnknown(name.into()))
 }
 

@@ -44,7 +44,8 @@ pub(in crate::api) async fn cancel(call: &RequestContext, name: &str) -> Result<
     let (id, volume) = find_to_change(call, name)?;
     // The owner may already have replaced the data.
     let can_cancel = |kind: &OperationKind| !matches!(kind, OperationKind::Rollback { .. });
-    let operation = volume.operation.filter(|it| !it.stops_tasks || can_cancel(&it.kind));
+    let operation =
+        volume.operation.filter(|operation| !operation.stops_tasks || can_cancel(&operation.kind));
     let operation = operation.ok_or_else(|| {
         ApiError::Volume(format!("volume '{}' has no operation that can be cancelled", volume.name))
     })?;
@@ -98,8 +99,11 @@ pub(in crate::api) async fn adopt_from(call: &RequestContext, node: &str) -> Res
             .iter()
             .filter(|(_, volume)| lost.is_some_and(|lost| volume.node.as_ref() == Some(&lost.id)));
         let adoptions = owned.filter_map(|(id, volume)| {
-            let found =
-                call.api().offers.volumes.read(|it| find_data(it, id, volume.node.as_ref()));
+            let found = call
+                .api()
+                .offers
+                .volumes
+                .read(|reports| find_data(reports, id, volume.node.as_ref()));
             let found = found.filter(|found| !volume.replicas.contains_key(&found.agent_id))?;
             Some(VolumeChange::Adopt { id: id.clone(), epoch: volume.epoch, found })
         });

@@ -99,7 +99,7 @@ pub(in crate::api) async fn create(call: &RequestContext, body: Body) -> Result<
             Some((id, volume)) => Ok((id.clone(), None, (volume.size_bytes, volume.replication))),
             None => {
                 let id = VolumeId::new(from);
-                let found = call.api().offers.volumes.read(|it| find_data(it, &id, None));
+                let found = call.api().offers.volumes.read(|reports| find_data(reports, &id, None));
                 let found = found.ok_or_else(|| ApiError::VolumeUnknown(from.into()))?;
                 let size_bytes = found.data.file_bytes / 2;
                 Ok::<_, ApiError>((id, Some(found), (size_bytes, None)))
@@ -166,8 +166,9 @@ pub(in crate::api) async fn remove(call: &RequestContext, name: &str) -> Result<
     // Only data that is out of reach may be taken away from running apps.
     let is_lost = |state: &State| {
         let Some(record) = state.volumes.get(&id) else { return false };
-        let is_missing =
-            |reports: &_| record.owner_report(reports, &id).is_some_and(|it| it.data.is_none());
+        let is_missing = |reports: &_| {
+            record.owner_report(reports, &id).is_some_and(|report| report.data.is_none())
+        };
         record.node.as_ref().is_some_and(|owner| !state.is_reachable(owner))
             || (record.provisioned && call.api().offers.volumes.read(is_missing))
     };

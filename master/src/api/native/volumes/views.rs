@@ -53,7 +53,10 @@ pub(in crate::api) async fn views(call: &RequestContext) -> Vec<VolumeView> {
     // Replicas are not orphans, and a user who sees only some groups sees no orphans.
     call.api().store.read(|state| {
         let is_copy = |(agent_id, id): &Key| {
-            state.volumes.get(id).is_some_and(|it| it.holders().any(|holder| holder == agent_id))
+            state
+                .volumes
+                .get(id)
+                .is_some_and(|volume| volume.holders().any(|holder| holder == agent_id))
         };
         sizes.retain(|key, _| call.api_override.is_none() && !is_copy(key));
     });
@@ -139,10 +142,12 @@ impl Context<'_> {
             failover_after_seconds: replication.failover_after_ms.map(|ms| ms / 1000),
             failover_blocked: failover_blocker(state, id, reports, self.voters),
         });
-        view.replicas = volume.replicas.keys().map(|it| self.replica(id, volume, it)).collect();
+        view.replicas =
+            volume.replicas.keys().map(|holder| self.replica(id, volume, holder)).collect();
         view.operation = volume.operation.as_ref().map(|operation| {
-            let progress =
-                owner.and_then(|it| it.operation.as_ref()).filter(|it| it.id == operation.id);
+            let progress = owner
+                .and_then(|report| report.operation.as_ref())
+                .filter(|progress| progress.id == operation.id);
             OperationView {
                 id: operation.id,
                 kind: operation.kind.name().into(),
@@ -158,12 +163,13 @@ impl Context<'_> {
             message: failure.message.clone(),
         });
         let lost = volume.silent_owner(state, reports, id).into_iter();
-        view.problems = lost.map(|it| format!("{} is unreachable", state.agent_name(it))).collect();
+        view.problems =
+            lost.map(|agent| format!("{} is unreachable", state.agent_name(agent))).collect();
         view.problems.extend(degradation(state, volume));
         let mut snapshots: BTreeMap<Snapshot, Vec<String>> = BTreeMap::new();
         for holder in volume.holders() {
             let (host, report) =
-                (state.agent_name(holder), reports.get(holder).and_then(|it| it.get(id)));
+                (state.agent_name(holder), reports.get(holder).and_then(|volume| volume.get(id)));
             for snapshot in report.iter().flat_map(|report| &report.snapshots) {
                 snapshots.entry(*snapshot).or_default().push(host.clone());
             }
@@ -172,13 +178,14 @@ impl Context<'_> {
             view.problems.extend(own.or(transfer).map(|error| format!("{host}: {error}")));
         }
         view.snapshots =
-            snapshots.into_iter().map(|(it, hosts)| snapshot_view(it, hosts)).collect();
+            snapshots.into_iter().map(|(snapshot, hosts)| snapshot_view(snapshot, hosts)).collect();
     }
 
     fn replica(&self, id: &VolumeId, volume: &VolumeRecord, agent_id: &AgentId) -> ReplicaView {
         let own = self.reports.get(agent_id).and_then(|reports| reports.get(id));
         let newest = own.and_then(|report| newest_scheduled(&report.snapshots));
-        let sent = volume.owner_report(self.reports, id).and_then(|it| it.replicas.get(agent_id));
+        let sent =
+            volume.owner_report(self.reports, id).and_then(|report| report.replicas.get(agent_id));
         let state = match volume.replica_state(agent_id) {
             Some(ReplicaState::Seeding) => "seeding",
             Some(ReplicaState::InSync) => "in-sync",
@@ -212,9 +219,11 @@ pub(in crate::api) fn recorded(
     let (book, now) = (&call.api().offers.volumes, call.api().store.now());
     call.api().store.read(|state| {
         let (mut views, mut users) = (reserved_volumes(state), state.apps_by_volume());
-        for (id, volume) in state.volumes.iter().filter(|(id, _)| only.is_none_or(|it| it == *id)) {
+        for (id, volume) in
+            state.volumes.iter().filter(|(id, _)| only.is_none_or(|only| only == *id))
+        {
             let agent_id = volume.node.clone().unwrap_or(AgentId::new(""));
-            let host = volume.node.as_ref().map(|it| state.agent_name(it)).unwrap_or_default();
+            let host = volume.node.as_ref().map(|node| state.agent_name(node)).unwrap_or_default();
             let unused = view(&agent_id, host, id, VolumeState::Kept);
             let view = views.entry((agent_id, id.clone())).or_insert(unused);
             let name = |id: &AppId| id.owner().to_string();
