@@ -161,7 +161,9 @@ impl Reader<'_> {
         let end = self.rest.find(closing).ok_or_else(|| TranslateError::Unclosed(quote.into()))?;
         self.word.get_or_insert_default().text.push_str(&self.rest[..end]);
         self.rest = &self.rest[end..];
-        self.rest.chars().next().into_iter().for_each(|quote| self.skip(quote));
+        if let Some(quote) = self.rest.chars().next() {
+            self.skip(quote);
+        }
         Ok(())
     }
 

@@ -74,11 +74,9 @@ impl Changes {
                 self.record_app(state, app_id)
             }
             Command::AdvanceDeployment { id, .. } | Command::ReviewRollouts { id } => {
-                state
-                    .deployments
-                    .get(id)
-                    .into_iter()
-                    .for_each(|deployment| self.record_deployment(deployment));
+                if let Some(deployment) = state.deployments.get(id) {
+                    self.record_deployment(deployment);
+                }
             }
             Command::AddInstances { .. }
             | Command::Assign { .. }

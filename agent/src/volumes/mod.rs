@@ -223,7 +223,9 @@ impl Volumes {
                 let mut applied = self.assigned(id).map(|volume| volume.applied.subscribe());
                 let Err(reason) = self.check_usable(id).await else { break };
                 if reason.is_some() && reason != reported {
-                    reason.iter().for_each(|reason| progress(format!("waiting: {reason}")));
+                    if let Some(reason) = &reason {
+                        progress(format!("waiting: {reason}"));
+                    }
                     reported = reason;
                 }
                 match &mut applied {

@@ -153,12 +153,13 @@ impl<'a> Loader<'a> {
         merge::finish(&mut model);
         for (_, service) in model.children_mut("services") {
             paths::default_build_context(service, directory);
-            service
-                .get_mut("environment")
-                .into_iter()
-                .for_each(|value| inherit(value, environment));
+            if let Some(value) = service.get_mut("environment") {
+                inherit(value, environment);
+            }
             let arguments = service.get_mut("build").and_then(|build| build.get_mut("args"));
-            arguments.into_iter().for_each(|value| inherit(value, environment));
+            if let Some(value) = arguments {
+                inherit(value, environment);
+            }
         }
         Ok(model)
     }

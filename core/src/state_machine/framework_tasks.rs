@@ -215,6 +215,8 @@ pub(super) fn reachability_changed(state: &mut State, instance: &Instance, reach
             }
             _ => None,
         };
-        status.into_iter().for_each(|status| record(state, &run.framework, &task_id, status));
+        if let Some(status) = status {
+            record(state, &run.framework, &task_id, status);
+        }
     }
 }

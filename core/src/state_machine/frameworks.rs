@@ -134,7 +134,10 @@ fn launch(
 ) -> Vec<Event> {
     tasks.iter().for_each(|task| networks::create_missing(state, &task.app));
     volumes::follow(state, &tasks.iter().map(|task| task.app.clone()).collect::<Vec<_>>());
-    let (mut events, mut own, mut used) = (Vec::new(), Vec::new(), None);
+    let (mut events, mut own) = (Vec::new(), Vec::new());
+    // Summing the agent's usage for each task would take quadratic time. `grow` keeps the sum
+    // current, and assigning a new executor invalidates it.
+    let mut used = None;
     for task in tasks {
         let Some(framework) = state.frameworks.get(id) else { break };
         // The leader has already refused both with an error, unless two calls raced.

@@ -161,7 +161,9 @@ fn handle_exit(
         return instances::retire(state, id, events);
     };
     if task.state == TaskState::Finished && completes(state, app) {
-        state.instances.get_mut(id).into_iter().for_each(|instance| instance.completed = true);
+        if let Some(instance) = state.instances.get_mut(id) {
+            instance.completed = true;
+        }
     } else if task.state.delays_launch() {
         let (strategy, is_stable_version) = (app.backoff, is_stable && !record.is_current(version));
         delay_launch(state, &app_id, &strategy, is_stable_version);

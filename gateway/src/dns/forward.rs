@@ -73,7 +73,11 @@ impl Forwarder {
                 // The server is unreachable or refused the connection.
                 Ok(Some((_, Err(_)))) => {}
                 Ok(None) => break,
-                Err(_) => latest.into_iter().for_each(|server| self.record_result(server, false)),
+                Err(_) => {
+                    if let Some(server) = latest {
+                        self.record_result(server, false);
+                    }
+                }
             }
         }
         error_response

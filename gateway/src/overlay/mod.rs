@@ -107,7 +107,7 @@ impl Controller {
                 biased;
                 received = receive => {
                     let tunnels = self.session.as_mut().and_then(|session| session.tunnels.as_mut());
-                    tunnels.into_iter().for_each(|tunnels| tunnels.handle(received));
+                    if let Some(tunnels) = tunnels { tunnels.handle(received); }
                 }
                 changed = inputs.changed() => {
                     if changed.is_err() {

@@ -33,8 +33,12 @@ impl Gateways {
     fn update(&self, from: Option<u64>, to: Option<u64>) {
         self.0.send_if_modified(|counts| {
             let before = slowest(counts);
-            to.into_iter().for_each(|number| *counts.entry(number).or_default() += 1);
-            from.into_iter().for_each(|number| _ = counts.entry(number).and_modify(|n| *n -= 1));
+            if let Some(number) = to {
+                *counts.entry(number).or_default() += 1;
+            }
+            if let Some(number) = from {
+                _ = counts.entry(number).and_modify(|n| *n -= 1);
+            }
             counts.retain(|_, count| *count > 0);
             slowest(counts) != before
         });

@@ -50,7 +50,9 @@ impl Calls {
                 };
                 let previous =
                     self.sessions(|sessions| sessions.executors.insert(instance_id, session))?;
-                previous.into_iter().for_each(|previous| previous.outbox.finish());
+                if let Some(previous) = previous {
+                    previous.outbox.finish();
+                }
                 Ok(())
             }
             ExecutorCall::Update(update) => {

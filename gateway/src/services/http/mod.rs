@@ -182,7 +182,9 @@ impl HttpProxy {
 
     /// Sets the certificates, keyed by host.
     pub fn set_certificates(&self, certificates: &BTreeMap<String, Secret>) {
-        self.tls.iter().for_each(|tls| tls.set_certificates(certificates));
+        if let Some(tls) = &self.tls {
+            tls.set_certificates(certificates);
+        }
     }
 
     /// Returns whether the client starts a TLS handshake for a host that has a route.

@@ -82,7 +82,11 @@ impl Node {
             services.add(bramble::prepare(&settings, logs_to_console()));
         }
         match ssh::server(&settings.config.ssh_keys) {
-            Ok(server) => server.into_iter().for_each(|spec| services.add(spec)),
+            Ok(server) => {
+                if let Some(spec) = server {
+                    services.add(spec);
+                }
+            }
             Err(reason) => warnings.push(reason),
         }
         let (wake, wake_writer) = io::pipe()?;

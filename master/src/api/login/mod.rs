@@ -238,7 +238,9 @@ impl Logins {
             }
         };
         let name = passwords.check(store, credentials).await;
-        throttle_address.into_iter().for_each(|address| throttle.record(address, name.is_some()));
+        if let Some(address) = throttle_address {
+            throttle.record(address, name.is_some());
+        }
         Ok(name)
     }
 }

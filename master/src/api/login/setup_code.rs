@@ -71,7 +71,9 @@ pub(crate) fn check(shared: &Shared, peer: Peer, input: &str) -> Result<(), ApiE
     let hash = |code: String| token_hash(&Secret::new(code.into_bytes()));
     let input = hash(input.to_ascii_uppercase());
     let valid = stored_code(shared)?.is_some_and(|code| hash(code) == input);
-    address.into_iter().for_each(|address| throttle.record(address, valid));
+    if let Some(address) = address {
+        throttle.record(address, valid);
+    }
     if valid { Ok(()) } else { Err(ApiError::InvalidCredentials) }
 }
 

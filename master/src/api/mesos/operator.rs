@@ -38,10 +38,9 @@ pub(in crate::api) async fn teardown(call: &RequestContext, body: Body) -> Resul
 pub(in crate::api) fn roles(call: &RequestContext) -> Reply {
     let roles = call.api().store.read(role_views).into_iter().map(|role| {
         let mut limit = json!(role.quota);
-        limit
-            .as_object_mut()
-            .into_iter()
-            .for_each(|limit| limit.retain(|_, value| !value.is_null()));
+        if let Some(limit) = limit.as_object_mut() {
+            limit.retain(|_, value| !value.is_null());
+        }
         json!({
             "name": role.name,
             "weight": role.weight,
