@@ -37,11 +37,12 @@ use bramble_core::model::{
 };
 use bramble_host::SealError;
 use bramble_protocol::message::AssignmentSet;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Maximum lines and bytes of stderr reported for a failed task. They are stored in the cluster
@@ -108,7 +109,7 @@ impl Container for ManagedContainer {
     }
 
     async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
-        self.drain.lock().unwrap_or_else(PoisonError::into_inner).timeout_ms = spec.drain_ms;
+        self.drain.lock().timeout_ms = spec.drain_ms;
         let resized = self.runtime.resize(self.task_id.as_str(), spec).await;
         resized.map_err(|error| runtime_failure(&error))
     }
@@ -126,7 +127,7 @@ impl Container for ManagedContainer {
             let error: &dyn Error = &error;
             tracing::debug!(task_id = %self.task_id, error, "failed to unpublish the ports of a stopping task");
         }
-        let drain = self.drain.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let drain = self.drain.lock().clone();
         if grace_ms > 0 && (drain.has_clients || drain.timeout_ms.is_some()) {
             let ports = self.ip.is_none().then_some(&drain.host_ports[..]);
             drain_connections(self.handle.init().pid, ports, drain.timeout_ms).await;

@@ -24,6 +24,7 @@ use bramble_protocol::message::{CertificateUpdate, ServiceUpdate, ServiceUpdateA
 use bramble_protocol::secret::Secret;
 use cache::GatewayCache;
 use dns::{Redirect, overlay_listener};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
 use std::io;
@@ -31,7 +32,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::process::Command;
@@ -152,7 +153,7 @@ impl Gateway {
 
     /// Applies a service table update from the leader.
     pub fn update_services(&self, update: ServiceUpdate) {
-        let mut assembler = self.assembler.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut assembler = self.assembler.lock();
         self.numbered.send_replace(update.number != 0);
         // Number 0 is reserved for the cached table, which is older than a running gateway's table.
         let number = update.number.max(1);

@@ -8,12 +8,13 @@ mod log;
 pub use log::{LogError, LogReader};
 
 use bramble_core::model::TaskId;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, Metadata};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use thiserror::Error;
 
@@ -120,10 +121,7 @@ impl Sandboxes {
     pub fn create(&self, id: &TaskId) -> Result<(PathBuf, PathBuf), SandboxError> {
         let name = file_name(id)?;
         let (sandbox, work_dir) = (self.sandboxes.join(name), self.work.join(name));
-        self.created_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(id.clone(), Instant::now());
+        self.created_at.lock().insert(id.clone(), Instant::now());
         create(&sandbox, MODE_SANDBOX)?;
         create(&work_dir, MODE_PRIVATE)?;
         Ok((sandbox, work_dir))
@@ -205,7 +203,7 @@ impl Sandboxes {
         at: Instant,
     ) -> Result<Vec<(PathBuf, SystemTime)>, SandboxError> {
         let recent = {
-            let mut created_at = self.created_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut created_at = self.created_at.lock();
             created_at.retain(|_, created_at| {
                 at.saturating_duration_since(*created_at) < GC_GRACE_PERIOD
             });

@@ -1,8 +1,8 @@
 //! Process-wide statistics about slow hardware. The master and the agent record them, and the agent
 //! reports them.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The upper bounds of the latency histogram. One more bucket counts the rest.
@@ -57,7 +57,7 @@ pub fn record_leader_change() {
 }
 
 fn recorder() -> MutexGuard<'static, Recorder> {
-    RECORDER.lock().unwrap_or_else(PoisonError::into_inner)
+    RECORDER.lock()
 }
 
 struct Recorder {

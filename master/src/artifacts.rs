@@ -5,12 +5,13 @@
 //! node and are not replicated to other masters.
 
 use bramble_host::Pacer;
+use parking_lot::Mutex;
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use thiserror::Error;
 use tokio::io::AsyncWriteExt;
 
@@ -161,7 +162,7 @@ impl Artifacts {
     /// # Errors
     /// The artifact does not exist or cannot be removed.
     pub fn remove(&self, path: &ArtifactPath) -> Result<(), ArtifactError> {
-        let _tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
+        let _tree = self.tree.lock();
         let file_path = self.file_path(path);
         let length = file_length(&file_path).ok_or_else(|| ArtifactError::Unknown(path.clone()))?;
         fs::remove_file(&file_path).map_err(io_error("remove"))?;
@@ -195,7 +196,7 @@ impl Artifacts {
 
     /// Moves a completed upload to its path. Returns whether it replaced an existing artifact.
     fn commit(&self, from: &Path, path: &ArtifactPath) -> Result<bool, ArtifactError> {
-        let _tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
+        let _tree = self.tree.lock();
         let destination = self.file_path(path);
         let parent = destination.parent().unwrap_or(&self.files);
         let map_conflict = |error: io::Error| match error.kind() {

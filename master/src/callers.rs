@@ -9,10 +9,10 @@ use bramble_core::model::NodeId;
 use bramble_net::CloseReason;
 use bramble_protocol::native::CloneView;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quinn::Connection;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -54,7 +54,7 @@ struct Clone {
 impl Callers {
     /// Registers a link that a node has opened.
     pub fn register(&self, node: &NodeId, connection: &Connection) {
-        let mut links = self.links();
+        let mut links = self.links.lock();
         let callers = links.entry(node.clone()).or_default();
         callers.retain(|caller| caller.connection.close_reason().is_none());
         if callers.len() < LINKS_MAX {
@@ -64,7 +64,7 @@ impl Callers {
 
     /// Closes every link of a node.
     pub fn disconnect(&self, node: &NodeId, rejection: CloseReason) {
-        let removed = self.links().remove(node).unwrap_or_default();
+        let removed = self.links.lock().remove(node).unwrap_or_default();
         removed.iter().for_each(|caller| rejection.close(&caller.connection));
     }
 
@@ -81,17 +81,14 @@ impl Callers {
         }
         let accepted = self.is_unique(node, incarnation, link).await;
         if accepted {
-            self.incarnations
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(node.clone(), incarnation);
+            self.incarnations.lock().insert(node.clone(), incarnation);
         }
         accepted
     }
 
     /// Returns the incarnation that last acted for a node.
     pub fn incarnation(&self, node: &NodeId) -> Option<u64> {
-        self.incarnations.lock().unwrap_or_else(PoisonError::into_inner).get(node).copied()
+        self.incarnations.lock().get(node).copied()
     }
 
     async fn is_unique(&self, node: &NodeId, incarnation: u64, link: &Connection) -> bool {
@@ -99,7 +96,7 @@ impl Callers {
         if others.is_empty() {
             return true;
         }
-        let clone = self.clones().get(node).copied();
+        let clone = self.clones.lock().get(node).copied();
         if clone.is_some_and(|detected| {
             detected.incarnation == incarnation && detected.at.elapsed() < CLONE_CACHE_TTL
         }) {
@@ -113,7 +110,7 @@ impl Callers {
         };
         let second = link.remote_address();
         let detected = Clone { incarnation, first, second, at: Instant::now() };
-        let before = self.clones().insert(node.clone(), detected);
+        let before = self.clones.lock().insert(node.clone(), detected);
         if before.is_none_or(|before| before.incarnation != incarnation) {
             tracing::error!(node_id = %node, %first, %second,
                 "rejected a second host that uses this node's key (cloned disk?); run \
@@ -125,7 +122,7 @@ impl Callers {
     /// Returns the links of a node's other incarnations at other addresses. If there are none,
     /// records this incarnation for the node.
     fn others(&self, node: &NodeId, incarnation: u64, link: &Connection) -> Vec<Connection> {
-        let mut links = self.links();
+        let mut links = self.links.lock();
         let callers = links.entry(node.clone()).or_default();
         callers.retain(|caller| caller.connection.close_reason().is_none());
         // A node uses a single port, so a process at the same address has replaced the previous
@@ -152,7 +149,7 @@ impl Callers {
 
     /// Returns the recently detected clones.
     pub fn cloned(&self, name: impl Fn(&NodeId) -> String) -> Vec<CloneView> {
-        let mut clones = self.clones();
+        let mut clones = self.clones.lock();
         clones.retain(|_, clone| clone.at.elapsed() < CLONE_RETENTION);
         let view = |(id, clone): (&NodeId, &Clone)| CloneView {
             id: id.to_string(),
@@ -162,14 +159,6 @@ impl Callers {
             seconds_ago: clone.at.elapsed().as_secs(),
         };
         clones.iter().map(view).collect()
-    }
-
-    fn links(&self) -> MutexGuard<'_, BTreeMap<NodeId, Vec<Caller>>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn clones(&self) -> MutexGuard<'_, BTreeMap<NodeId, Clone>> {
-        self.clones.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

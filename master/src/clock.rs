@@ -14,8 +14,9 @@
 //!   whose clock is decades ahead would expire every deadline.
 
 use bramble_core::model::Time;
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
@@ -118,7 +119,7 @@ impl ClusterClock {
 
     /// Returns the current cluster time, which is never before the time of an applied entry.
     pub fn now(&self) -> Time {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.awaits_wall {
             let wall_time = self.wall.now();
             if wall_time >= EARLIEST_VALID_TIME {
@@ -138,12 +139,12 @@ impl ClusterClock {
     /// was off by more than a day when this master became the leader.
     pub fn date(&self) -> Time {
         let now = self.now();
-        if self.lock().wall_is_trusted { self.wall.now() } else { now }
+        if self.inner.lock().wall_is_trusted { self.wall.now() } else { now }
     }
 
     /// Records that an entry with this time was applied.
     pub(crate) fn observe(&self, applied: Time) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if applied > inner.now() {
             inner.rebase(applied);
         }
@@ -151,7 +152,7 @@ impl ClusterClock {
 
     /// Records that another master is the leader; `applied` is its latest known time.
     pub(crate) fn follow(&self, applied: Time) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.awaits_wall = false;
         if !inner.synced {
             inner.synced = true;
@@ -161,7 +162,7 @@ impl ClusterClock {
 
     /// Records that this master became the leader.
     pub(crate) fn become_leader(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let (cluster_time, wall_time) = (inner.now(), self.wall.now());
         inner.awaits_wall &= wall_time < EARLIEST_VALID_TIME;
         let skew_ms = wall_time.since_ms(cluster_time).max(cluster_time.since_ms(wall_time));
@@ -189,10 +190,6 @@ impl ClusterClock {
             inner.rebase(wall_time);
         }
         inner.synced = true;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,9 +5,9 @@
 
 use bramble_core::model::AgentId;
 use bramble_protocol::message::{HELD_IMAGES_MAX, HeldImage};
+use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of holders in one response. The requesting agent tries them in order.
 const HOLDERS_PER_RESPONSE_MAX: usize = 16;
@@ -20,7 +20,7 @@ pub struct ImageLocations {
 
 impl ImageLocations {
     fn held(&self) -> MutexGuard<'_, BTreeMap<AgentId, Vec<HeldImage>>> {
-        self.by_agent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_agent.lock()
     }
 
     /// Replaces an agent's image list.

@@ -3,9 +3,10 @@
 use bramble_core::event::Event;
 use bramble_core::kv::{KeyFilter, parents};
 use bramble_core::model::{KeyChange, SpaceId, Time};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{Notify, oneshot};
 
 type Waiting = BTreeMap<u64, (KeyFilter, oneshot::Sender<Arc<KeyChange>>)>;
@@ -50,7 +51,7 @@ impl Drop for Watcher<'_> {
 
 impl KeyWatchers {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Call this while reading the state, so that no change is missed.

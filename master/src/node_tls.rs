@@ -6,9 +6,10 @@ use bramble_core::model::State;
 use bramble_net::{HttpsCa, HttpsCaError, web_server_with};
 use bramble_protocol::HTTPS_CA_SECRET;
 use nix::ifaddrs::getifaddrs;
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use thiserror::Error;
 
 /// Days after which the certificate is replaced.
@@ -71,7 +72,7 @@ impl ApiTls {
         })?;
         let names = names_of(&self.name, api_addresses(cluster_address));
         let cache_key = (version, names, now / DAY_MS / RENEW_DAYS);
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.lock();
         if let Some(cached) = cached.as_ref().filter(|cached| cached.cache_key == cache_key) {
             return Some(cached.config.clone());
         }

@@ -6,8 +6,8 @@
 
 use crate::volume_reports::VolumeReportBook;
 use bramble_core::model::{AgentId, HeldDevice, Offer, Resources, without_ports};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 /// A task placed on an agent that its last offer may not include yet.
@@ -65,24 +65,20 @@ impl OfferBook {
 }
 
 impl OfferBook {
-    fn agents(&self) -> MutexGuard<'_, BTreeMap<AgentId, AgentOffer>> {
-        self.agents.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes an agent's entry, and records that.
     fn change<R>(
         &self,
         agent_id: &AgentId,
         change: impl FnOnce(&mut BTreeMap<AgentId, AgentOffer>) -> R,
     ) -> R {
-        let result = change(&mut self.agents());
-        self.unread.lock().unwrap_or_else(PoisonError::into_inner).insert(agent_id.clone());
+        let result = change(&mut self.agents.lock());
+        self.unread.lock().insert(agent_id.clone());
         result
     }
 
     /// Returns the agents whose offer has changed since the previous call.
     pub fn take_changed(&self) -> BTreeSet<AgentId> {
-        std::mem::take(&mut self.unread.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.unread.lock())
     }
 
     /// Subscribes to offers being added or removed.
@@ -135,12 +131,12 @@ impl OfferBook {
 
     /// Returns one agent's offer minus pending placements.
     pub fn of(&self, agent_id: &AgentId) -> Option<Offer> {
-        self.agents().get(agent_id)?.effective()
+        self.agents.lock().get(agent_id)?.effective()
     }
 
     /// Returns the current offers minus pending placements, ordered by agent id.
     pub fn current(&self) -> Vec<Offer> {
-        self.agents().values().filter_map(AgentOffer::effective).collect()
+        self.agents.lock().values().filter_map(AgentOffer::effective).collect()
     }
 }
 

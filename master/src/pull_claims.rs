@@ -4,8 +4,8 @@
 
 use bramble_core::model::AgentId;
 use bramble_protocol::message::PullClaim;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -19,13 +19,9 @@ type Claims = BTreeMap<(String, String), (AgentId, Instant)>;
 pub struct PullClaims(Mutex<Claims>);
 
 impl PullClaims {
-    fn claims(&self) -> MutexGuard<'_, Claims> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Acquires, renews or releases a claim. Returns the other agent that holds it, if any.
     pub fn update(&self, agent_id: &AgentId, reference: &str, claim: PullClaim) -> Option<AgentId> {
-        let (mut claims, key) = (self.claims(), (reference.to_string(), claim.platform));
+        let (mut claims, key) = (self.0.lock(), (reference.to_string(), claim.platform));
         claims.retain(|_, (_, renewed_at)| renewed_at.elapsed() < CLAIM_TTL);
         match claims.get(&key) {
             Some((other, _)) if other != agent_id => return Some(other.clone()),
@@ -37,7 +33,7 @@ impl PullClaims {
 
     /// Releases an agent's claims when its session ends.
     pub fn close(&self, agent_id: &AgentId) {
-        self.claims().retain(|_, (holder, _)| holder != agent_id);
+        self.0.lock().retain(|_, (holder, _)| holder != agent_id);
     }
 }
 

@@ -37,8 +37,9 @@ use bramble_core::level::LEVEL;
 use bramble_core::model::{NodeId, NodeRole, State};
 use bramble_net::{Alpn, Endpoint, JoinToken, Link, Links, serve_join};
 use bramble_protocol::rest::event::EventBody;
+use parking_lot::Mutex;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
@@ -429,7 +430,7 @@ impl Master {
 
     /// Transfers leadership, stops the API, ends every session and releases the log.
     pub async fn stop(&self) {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let running = self.running.lock().take();
         let Some(Running { api, tasks }) = running else { return };
         self.consensus.transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT).await;
         self.stop.cancel();

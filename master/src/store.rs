@@ -7,8 +7,9 @@ use bramble_core::command::KeyError;
 use bramble_core::event::Event;
 use bramble_core::kv::KeyFilter;
 use bramble_core::model::{KeyChange, SpaceId, State, Time};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{broadcast, watch};
 
 /// Maximum number of changes buffered for a slow subscriber. A subscriber that falls further behind
@@ -36,7 +37,7 @@ pub enum Topic {
 pub struct Subscription(Arc<Mutex<Changes>>);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// The replicated state. All modules read it, but only `consensus` writes it.
@@ -76,7 +77,7 @@ impl Store {
 
     /// Reads the state. `reader` blocks writes, so it must return quickly.
     pub fn read<R>(&self, reader: impl FnOnce(&State) -> R) -> R {
-        reader(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+        reader(&self.state.read())
     }
 
     /// Returns the current cluster time, which is never before the time in the state. May be called
@@ -181,7 +182,7 @@ impl Store {
     ) -> R {
         let mut changes = Changes::default();
         let (result, index, at, mut events) = {
-            let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.write();
             let (result, events) = change(&mut state, &mut changes);
             changes.record_instances(&mut state);
             lock(&self.subscriptions).retain(|subscription| {

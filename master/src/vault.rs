@@ -13,8 +13,9 @@ use bramble_core::model::{DataKey, NodeId, Sealed, State};
 use bramble_host::{SealError, SealingKey};
 use bramble_net::NodeKey;
 use bramble_protocol::secret::Secret;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -232,7 +233,7 @@ impl Vault {
     }
 
     fn decrypt_data_key(&self, stored: &DataKey) -> Result<DecryptedKey, VaultError> {
-        if let Some(cached) = self.cached().as_ref().filter(|cached| cached.id == stored.id) {
+        if let Some(cached) = self.cached.lock().as_ref().filter(|cached| cached.id == stored.id) {
             return Ok(cached.clone());
         }
         let copy: &Sealed = stored.copies.get(&self.node_id).ok_or(VaultError::NoCopy)?;
@@ -240,12 +241,8 @@ impl Vault {
         let bytes = bytes.map_err(VaultError::Copy)?;
         let key = SealingKey::new(&bytes).map_err(VaultError::Copy)?;
         let cached = DecryptedKey { id: stored.id.clone(), bytes, key: Arc::new(key) };
-        *self.cached() = Some(cached.clone());
+        *self.cached.lock() = Some(cached.clone());
         Ok(cached)
-    }
-
-    fn cached(&self) -> MutexGuard<'_, Option<DecryptedKey>> {
-        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,9 +6,9 @@
 
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_protocol::message::NodeObservation;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 /// Maximum number of addresses per node. The least recently seen is evicted first.
@@ -91,7 +91,7 @@ impl Directory {
 
     /// Records that a node was seen at an address, which is then tried first.
     pub fn record(&self, node_id: &NodeId, role: NodeRole, address: SocketAddr) {
-        let mut inner = self.book();
+        let mut inner = self.addresses.lock();
         if !inner.can_store(node_id) {
             return;
         }
@@ -109,7 +109,7 @@ impl Directory {
     /// Records addresses that another node reported. They are tried after the addresses that this
     /// node observed directly.
     pub fn record_gossip(&self, observation: &NodeObservation) {
-        let mut inner = self.book();
+        let mut inner = self.addresses.lock();
         if !inner.can_store(&observation.node_id) {
             return;
         }
@@ -136,14 +136,14 @@ impl Directory {
 
     /// Records an address whose node is unknown.
     pub fn seed(&self, address: SocketAddr) {
-        if put_first(&mut self.book().seeds, address, SEEDS_MAX) {
+        if put_first(&mut self.addresses.lock().seeds, address, SEEDS_MAX) {
             self.notify(true);
         }
     }
 
     /// Removes a node that has left the cluster.
     pub fn forget(&self, node_id: &NodeId) {
-        if self.book().nodes.remove(node_id).is_some() {
+        if self.addresses.lock().nodes.remove(node_id).is_some() {
             self.notify(true);
         }
     }
@@ -152,7 +152,7 @@ impl Directory {
     /// and further addresses for them are ignored. A node that is no longer in the set is accepted
     /// again.
     pub fn set_removed(&self, removed: BTreeSet<NodeId>) {
-        let mut inner = self.book();
+        let mut inner = self.addresses.lock();
         let before = inner.nodes.len();
         removed.iter().for_each(|id| _ = inner.nodes.remove(id));
         let changed = inner.nodes.len() < before;
@@ -165,12 +165,12 @@ impl Directory {
 
     /// Returns whether a node was removed from the cluster, as far as this node knows.
     pub fn is_removed(&self, node_id: &NodeId) -> bool {
-        self.book().removed.contains(node_id)
+        self.addresses.lock().removed.contains(node_id)
     }
 
     /// Returns the addresses to try for a node: first its own, then the seeds.
     pub fn addresses(&self, node_id: &NodeId) -> Vec<SocketAddr> {
-        let inner = self.book();
+        let inner = self.addresses.lock();
         let observed = inner.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses);
         let mut addresses: Vec<SocketAddr> = observed.copied().collect();
         addresses.extend(
@@ -186,14 +186,14 @@ impl Directory {
 
     /// Returns the addresses at which a node was seen or reported, without the seeds.
     pub fn observed_addresses(&self, node_id: &NodeId) -> Vec<SocketAddr> {
-        let inner = self.book();
+        let inner = self.addresses.lock();
         inner.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses).copied().collect()
     }
 
     /// Returns the addresses to try for masters: first each node's latest address, then older
     /// addresses, then the seeds.
     pub fn masters(&self) -> Vec<(Option<NodeId>, SocketAddr)> {
-        let inner = self.book();
+        let inner = self.addresses.lock();
         let mut masters: Vec<(Option<NodeId>, SocketAddr)> = Vec::new();
         for rank in 0..ADDRESSES_MAX {
             for (node_id, entry) in &inner.nodes {
@@ -207,7 +207,7 @@ impl Directory {
     }
 
     pub fn node_count(&self) -> usize {
-        self.book().nodes.len()
+        self.addresses.lock().nodes.len()
     }
 
     /// Returns all known nodes, ordered by ID.
@@ -220,13 +220,13 @@ impl Directory {
         &self,
         is_included: impl Fn(&NodeId, NodeRole) -> bool,
     ) -> Vec<NodeObservation> {
-        let inner = self.book();
+        let inner = self.addresses.lock();
         let included = inner.nodes.iter().filter(|(id, entry)| is_included(id, entry.role));
         included.map(|(id, entry)| entry.observation(id)).collect()
     }
 
     pub fn observation(&self, node_id: &NodeId) -> Option<NodeObservation> {
-        Some(self.book().nodes.get(node_id)?.observation(node_id))
+        Some(self.addresses.lock().nodes.get(node_id)?.observation(node_id))
     }
 
     /// Returns the addresses to report to node `to`. Loopback and link-local addresses are omitted
@@ -271,10 +271,6 @@ impl Directory {
             self.masters_changed.send_replace(());
         }
         self.changed.send_modify(|n| *n += 1);
-    }
-
-    fn book(&self) -> MutexGuard<'_, AddressBook> {
-        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -13,12 +13,13 @@ use super::tls::{self, NodeTrustStore, SERVER_NAME, TlsError, Trust};
 use super::transport;
 use bramble_core::model::NodeId;
 use bramble_protocol::heartbeat::Heartbeat;
+use parking_lot::RwLock;
 use quinn::{ConnectError, ConnectionError, VarInt};
 use rustls::pki_types::CertificateDer;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -184,7 +185,7 @@ pub struct Endpoint {
     trust_store: RwLock<NodeTrustStore>,
     /// Held while the trust store or the identity is updated and saved, because both the node's
     /// master and its agent can update them.
-    trust_update: std::sync::Mutex<()>,
+    trust_update: parking_lot::Mutex<()>,
     /// Directory in which a renewed identity is stored.
     directory: OnceLock<PathBuf>,
 }
@@ -246,7 +247,7 @@ impl Endpoint {
             heartbeat: watch::Sender::default(),
             dismissal: watch::Sender::new(None),
             trust_store: RwLock::default(),
-            trust_update: std::sync::Mutex::default(),
+            trust_update: parking_lot::Mutex::default(),
             directory: OnceLock::new(),
         };
         if let Some(identity) = identity {
@@ -307,7 +308,7 @@ impl Endpoint {
         alpn: Alpn,
         expected_node: Option<&NodeId>,
     ) -> Result<Link, EndpointError> {
-        let configs = self.identity.read().expect("the lock is not poisoned").clone();
+        let configs = self.identity.read().clone();
         let configs = configs.ok_or(EndpointError::NoIdentity)?;
         let config = match alpn {
             Alpn::Agent => {

@@ -4,6 +4,7 @@
 
 use crate::pki::web_tls::AnyCertificate;
 use crate::resolver::resolve;
+use parking_lot::Mutex;
 use reqwest::ClientBuilder;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use rustls::client::WebPkiServerVerifier;
@@ -16,7 +17,7 @@ use rustls::{
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 const USER_AGENT: &str = concat!("bramble/", env!("CARGO_PKG_VERSION"));
 const NO_ROOTS: &str =
@@ -130,7 +131,7 @@ impl ServerCertVerifier for TrustStore {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.lock();
         let verifier = cached.take().map_or_else(|| self.load(), Ok)?;
         let verified = verifier.verify_server_cert(certificate, intermediates, name, ocsp, now)?;
         *cached = Some(verifier);

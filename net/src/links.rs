@@ -10,12 +10,13 @@ use super::frame::{FrameError, read_frame, write_frame};
 use bramble_core::model::NodeId;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use quinn::{Connection, ConnectionError, RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -256,7 +257,7 @@ impl Links {
     /// Returns the links whose node was last seen at another address, each with that address, and
     /// the IDs of all open links.
     fn suspect_links(&self) -> (Vec<(Connection, SocketAddr)>, BTreeSet<usize>) {
-        let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.slots.lock();
         let open_links = slots.iter().filter_map(|((node, _), slot)| match &*slot.borrow() {
             Slot::Up(link) if link.close_reason().is_none() => Some((node.clone(), link.clone())),
             _ => None,
@@ -284,7 +285,7 @@ impl Links {
 
     /// Closes every link to `node`, for example after its removal.
     pub fn drop_links(&self, node: &NodeId, reason: &str) {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         slots.retain(|(node_id, _), slot| {
             if node_id != node {
                 return true;
@@ -297,7 +298,7 @@ impl Links {
     }
 
     fn slot(&self, node: &NodeId, alpn: Alpn) -> SharedSlot {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         let slot = slots.entry((node.clone(), alpn.as_str()));
         slot.or_insert_with(|| Arc::new(watch::Sender::new(Slot::Idle))).clone()
     }

@@ -1,12 +1,12 @@
 //! Runs each seed in its own process and checks the results.
 
 use bramble_simulation::Planted;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::iter;
 use std::ops::Range;
 use std::path::Path;
 use std::process::{Command, ExitCode, Output};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -75,7 +75,7 @@ fn run_on_threads(
                         return;
                     }
                     let verdict = result_line(&child(seed, planted));
-                    results.lock().expect("no thread panics").insert(seed, verdict);
+                    results.lock().insert(seed, verdict);
                 }
             });
         }

@@ -5,8 +5,8 @@ use crate::config::KvListeners;
 use crate::network::{NamespaceError, listen_on_loopback};
 use bramble_core::kv::PORTS;
 use bramble_core::model::{Assignment, TaskId};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -28,7 +28,7 @@ impl KvSockets {
         };
         let (listeners, closed) =
             (listen_on_loopback(pid, &PORTS).await?, CancellationToken::new());
-        self.lock().insert(owner.task_id.clone(), closed.clone().drop_guard());
+        self.open.lock().insert(owner.task_id.clone(), closed.clone().drop_guard());
         // This fails only while the node shuts down.
         let _ = server.send(KvListeners { space: space.clone(), listeners, closed });
         Ok(())
@@ -36,10 +36,6 @@ impl KvSockets {
 
     /// Closes a task's sockets, which would keep its namespace alive.
     pub(super) fn close(&self, task_id: &TaskId) {
-        self.lock().remove(task_id);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TaskId, DropGuard>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().remove(task_id);
     }
 }

@@ -137,13 +137,13 @@ impl Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     /// Returns the executor's and the agent's ends of a connection.
     fn connected() -> (Peers, UnixStream) {
         // Binding changes the process's working directory, which concurrent tests share.
         static BINDING: Mutex<()> = Mutex::new(());
-        let _guard = BINDING.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let _guard = BINDING.lock();
         let dir = tempfile::tempdir().expect("temporary directory");
         let peers = Peers::bind(dir.path()).expect("binds");
         let agent = UnixStream::connect(dir.path().join(SOCKET_FILE)).expect("connects");

@@ -4,12 +4,13 @@
 //! gets a hard link, so it can still read an evicted file. As in Mesos, a cached URI is never
 //! requested again: changed content needs a new URI.
 
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 /// Maximum cache size in bytes (Mesos' default).
@@ -41,7 +42,7 @@ impl Cache {
 
     /// Returns the lock that serializes downloads of a URI.
     pub(super) fn download_lock(&self, uri: &str) -> DownloadLock {
-        let mut locks = self.download_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.download_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(uri).and_then(Weak::upgrade) {
             return lock;

@@ -5,8 +5,8 @@
 //! may still be stopping here.
 
 use bramble_core::model::{HeldDevice, TaskDevice, TaskId};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use thiserror::Error;
 
 #[derive(Debug, PartialEq, Eq, Error)]
@@ -20,10 +20,6 @@ pub struct InUse {
 pub struct Claims(Mutex<BTreeMap<TaskId, Vec<HeldDevice>>>);
 
 impl Claims {
-    fn tasks(&self) -> MutexGuard<'_, BTreeMap<TaskId, Vec<HeldDevice>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Claims all of the given devices for a task, or none of them.
     ///
     /// # Errors
@@ -32,7 +28,7 @@ impl Claims {
         if devices.is_empty() {
             return Ok(());
         }
-        let mut tasks = self.tasks();
+        let mut tasks = self.0.lock();
         for device in devices {
             let others = tasks.iter().filter(|(id, _)| *id != task_id);
             let mut others =
@@ -48,7 +44,7 @@ impl Claims {
 
     /// Releases the devices of a task.
     pub fn release(&self, task_id: &TaskId) {
-        self.tasks().remove(task_id);
+        self.0.lock().remove(task_id);
     }
 }
 

@@ -6,8 +6,9 @@
 
 use bramble_oci::ImageReference;
 use bramble_protocol::message::{HeldImage, NodeObservation, PullClaim};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
@@ -104,7 +105,7 @@ impl Exchange {
     }
 
     fn pending(&self) -> MutexGuard<'_, PendingQueries> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 

@@ -7,11 +7,12 @@
 use super::{ImageError, Images};
 use bramble_host::Timer;
 use bramble_oci::{Image, ImportError, PullError};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -98,8 +99,7 @@ impl Images {
     /// first, while `needs_space` holds.
     pub(super) async fn collect(&self, needs_space: &(dyn Fn() -> bool + Sync)) {
         let collect = || {
-            let _one_at_a_time =
-                self.collector.running.lock().unwrap_or_else(PoisonError::into_inner);
+            let _one_at_a_time = self.collector.running.lock();
             self.sweep(self.in_use().layers);
             let mut has_removed = false;
             while needs_space() && self.remove_oldest_unused() {

@@ -27,11 +27,12 @@ use bramble_oci::{
 };
 use bramble_protocol::message::{HELD_IMAGES_MAX, HeldImage, ImageSummary};
 use bramble_protocol::peer::PeerImage;
+use parking_lot::{Mutex, MutexGuard};
 use peer_fetcher::{FetchAttempts, PeerFetcher};
 use pulls::Pulls;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncRead;
 
@@ -325,7 +326,7 @@ impl Images {
     }
 
     fn pinned(&self) -> MutexGuard<'_, Vec<(Instant, Vec<PathBuf>)>> {
-        let mut pins = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pins = self.pinned.lock();
         let duration = PIN_DURATION.duration();
         pins.retain(|(since, _)| since.elapsed() < duration);
         pins
@@ -384,7 +385,7 @@ impl Images {
     async fn publish_held(&self) {
         let (store, index_copy) = (Arc::clone(&self.store), Arc::clone(&self.index_copy));
         let list = move || {
-            index_copy.lock().unwrap_or_else(PoisonError::into_inner).save();
+            index_copy.lock().save();
             held(&store)
         };
         if let Ok(images) = tokio::task::spawn_blocking(list).await {

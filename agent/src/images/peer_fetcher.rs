@@ -11,11 +11,12 @@ use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::Links;
 use bramble_oci::{Digest, ImageReference, Import, ImportError, Parts, Store};
 use futures_util::stream::{self, StreamExt};
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -289,7 +290,7 @@ impl PeerFetcher {
     }
 
     fn ban(&self, node: &NodeId, reference: &ImageReference) {
-        let mut bans = self.bans.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bans = self.bans.lock();
         bans.retain(|_, since| since.elapsed() < BAN_DURATION);
         let oldest = bans.iter().min_by_key(|(_, since)| **since).map(|(key, _)| key.clone());
         if bans.len() >= BANS_MAX
@@ -301,7 +302,7 @@ impl PeerFetcher {
     }
 
     fn is_banned(&self, node: &NodeId, reference: &ImageReference) -> bool {
-        let bans = self.bans.lock().unwrap_or_else(PoisonError::into_inner);
+        let bans = self.bans.lock();
         let since = bans.get(&(node.clone(), reference.to_string()));
         since.is_some_and(|since| since.elapsed() < BAN_DURATION)
     }

@@ -3,9 +3,10 @@
 //! A hundred tasks of one app cause a single registry pull, even if that pull fails.
 
 use super::{ImageError, Progress};
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 /// The result of the last completed pull of a reference.
 type Outcome = Result<(), Arc<ImageError>>;
@@ -56,7 +57,7 @@ impl Pulls {
     }
 
     fn slot(&self, reference: &str) -> Arc<Slot> {
-        let mut slots = self.slots.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut slots = self.slots.lock();
         slots.retain(|_, slot| slot.strong_count() > 0);
         if let Some(slot) = slots.get(reference).and_then(Weak::upgrade) {
             return slot;

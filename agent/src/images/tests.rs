@@ -1,9 +1,9 @@
 use super::*;
 use bramble_skip::require_root;
+use parking_lot::Mutex;
 use sha2::Digest as _;
 use std::io;
 use std::pin::Pin;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::io::ReadBuf;
@@ -48,14 +48,14 @@ async fn a_loaded_image_needs_no_registry() {
     require_root();
     let (_dir, images) = open();
     let lines = Mutex::new(Vec::new());
-    let progress = |line: String| lines.lock().unwrap().push(line);
+    let progress = |line: String| lines.lock().push(line);
     let loaded =
         images.load(&archive("hello:1", "hi")[..], &Naming::default(), &progress).await.unwrap();
     assert_eq!(loaded.len(), 1);
     assert_eq!(loaded[0].reference, "docker.io/library/hello:1");
     assert_eq!(loaded[0].size_bytes, 2);
     assert_eq!(images.list(), loaded);
-    assert!(lines.lock().unwrap().iter().any(|line| line.contains("layer 1 of 1")));
+    assert!(lines.lock().iter().any(|line| line.contains("layer 1 of 1")));
 
     let image = images.ensure("hello:1", &[], false, None, &|_| {}).await.unwrap();
     assert_eq!(image.layers.len(), 1);
@@ -77,9 +77,9 @@ async fn a_failed_forced_pull_falls_back_to_the_local_image() {
     assert!(error.reason().contains("cannot be reached"), "{}", error.reason());
     images.load(&archive(&name, "x")[..], &Naming::default(), &|_| {}).await.unwrap();
     let lines = Mutex::new(Vec::new());
-    let progress = |line: String| lines.lock().unwrap().push(line);
+    let progress = |line: String| lines.lock().push(line);
     images.ensure(&name, &[], true, None, &progress).await.unwrap();
-    let lines = lines.into_inner().unwrap();
+    let lines = lines.into_inner();
     assert!(lines.iter().any(|line| line.starts_with("warning: ")), "{lines:?}");
 }
 

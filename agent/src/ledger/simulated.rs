@@ -4,8 +4,9 @@
 use super::record::{Change, EncodedChange, Reader, encode, part_key};
 use super::writer::Request;
 use super::{Contents, Ledger, LedgerError, Requests};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -39,14 +40,10 @@ impl MemoryStorage {
     /// See [`MemoryStorage::open`].
     pub fn read(&self) -> Result<Contents, LedgerError> {
         let mut reader = Reader::default();
-        for (key, value) in self.lock().iter() {
+        for (key, value) in self.records.lock().iter() {
             reader.take(key, value)?;
         }
         reader.finish()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Vec<u8>>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn serve(self, mut requests: mpsc::UnboundedReceiver<Request>) {
@@ -79,7 +76,7 @@ impl MemoryStorage {
 
     fn write(&self, change: &Change) -> Result<(), LedgerError> {
         let encoded = encode(change)?;
-        let mut map = self.lock();
+        let mut map = self.records.lock();
         match encoded {
             EncodedChange::Plain { key, value } => drop(map.insert(key.to_vec(), value)),
             EncodedChange::Remove { prefix } => map.retain(|key, _| !key.starts_with(&prefix)),

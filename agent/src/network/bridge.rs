@@ -10,13 +10,13 @@ use super::publish::{NftPublisher, PortMaps, PortPublisher, PublishError};
 use super::{NetworkConfig, PublishMode};
 use bramble_core::model::{SubnetAssignment, TaskId};
 use bramble_net::{Netlink, NetlinkError, disable_ipv6, enable_forwarding};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -95,26 +95,22 @@ impl Bridge {
         })
     }
 
-    fn addresses(&self) -> std::sync::MutexGuard<'_, AddressPool> {
-        self.addresses.lock().expect("no holder of this lock panics")
-    }
-
     /// Allocates a free address.
     ///
     /// # Errors
     /// All addresses are in use.
     pub fn take_address(&self) -> Result<Ipv4Addr, AddressError> {
-        self.addresses().take()
+        self.addresses.lock().take()
     }
 
     /// Marks an address as used.
     pub fn mark_address(&self, address: Ipv4Addr) {
-        self.addresses().mark(address);
+        self.addresses.lock().mark(address);
     }
 
     /// Releases an address.
     pub fn release_address(&self, address: Ipv4Addr) {
-        self.addresses().release(address);
+        self.addresses.lock().release(address);
     }
 
     /// Connects a container's namespace to the bridge without assigning its interface an address.

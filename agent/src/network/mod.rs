@@ -33,11 +33,12 @@ use bramble_net::NetlinkError;
 use bramble_net::overlay::task_interface;
 use bridge::{Bridge, subnet_is_acceptable};
 use namespace::Namespace;
+use parking_lot::Mutex;
 use port_retry::retry_while_in_use;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use thiserror::Error;
 use tokio::sync::{Semaphore, watch};
 
@@ -209,7 +210,7 @@ impl Network {
     /// The kernel rejects the request.
     pub async fn detach(&self, task_id: &TaskId) -> Result<(), NetworkError> {
         let Some(bridge) = self.existing_bridge().await? else { return Ok(()) };
-        let address = self.tasks().get(task_id).and_then(|attachment| attachment.address);
+        let address = self.tasks.lock().get(task_id).and_then(|attachment| attachment.address);
         self.remove_attachment(&bridge, task_id).await?;
         bridge.publishing.apply().await.map_err(NetworkError::Publish)?;
         if let Some(address) = address {
@@ -225,7 +226,8 @@ impl Network {
     /// The kernel rejects the request.
     pub async fn unpublish(&self, task_id: &TaskId) -> Result<(), NetworkError> {
         let ports = self
-            .tasks()
+            .tasks
+            .lock()
             .get(task_id)
             .map(|attachment| attachment.ports.clone())
             .unwrap_or_default();
@@ -271,7 +273,7 @@ impl Network {
     pub async fn prune(&self, live: &[TaskId]) -> Result<(), NetworkError> {
         let Some(bridge) = self.existing_bridge().await? else { return Ok(()) };
         let live: BTreeSet<&TaskId> = live.iter().collect();
-        let attached: Vec<TaskId> = self.tasks().keys().cloned().collect();
+        let attached: Vec<TaskId> = self.tasks.lock().keys().cloned().collect();
         for task_id in attached.iter().filter(|task_id| !live.contains(task_id)) {
             self.forget(&bridge, task_id);
         }
@@ -294,7 +296,7 @@ impl Network {
             return Ok(false);
         }
         *self.bridge.lock().await = None;
-        self.tasks().clear();
+        self.tasks.lock().clear();
         Ok(true)
     }
 
@@ -342,7 +344,7 @@ impl Network {
         let mut slot = self.bridge.lock().await;
         if let Some(bridge) = slot.as_ref() {
             // The bridge is idle if no other call uses it and no task is connected.
-            let idle = Arc::strong_count(bridge) == 1 && self.tasks().is_empty();
+            let idle = Arc::strong_count(bridge) == 1 && self.tasks.lock().is_empty();
             let needs_new_subnet =
                 idle && !subnet_is_acceptable(bridge.subnet, &self.config, subnet_assignment);
             if !needs_new_subnet || !bridge.remove_if_empty().await.map_err(NetworkError::Bridge)? {
@@ -371,10 +373,6 @@ impl Network {
         self.namespaces.acquire().await.expect("this semaphore is never closed")
     }
 
-    fn tasks(&self) -> std::sync::MutexGuard<'_, BTreeMap<TaskId, Attachment>> {
-        self.tasks.lock().expect("no holder of this lock panics")
-    }
-
     /// Reserves a task's ports. Fails if another task or process is using any of them.
     fn reserve(
         &self,
@@ -383,7 +381,7 @@ impl Network {
         check_host_ports: bool,
     ) -> Result<(), NetworkError> {
         let keys: Vec<_> = targets(ports, Ipv4Addr::UNSPECIFIED).into_keys().collect();
-        let mut tasks = self.tasks();
+        let mut tasks = self.tasks.lock();
         for &(transport, port) in &keys {
             let holder =
                 tasks.iter().find(|(_, attachment)| attachment.ports.contains(&(transport, port)));
@@ -406,7 +404,7 @@ impl Network {
         ports: &[PublishedPort],
     ) -> Result<Attached, NetworkError> {
         let ip = bridge.take_address().map_err(NetworkError::Address)?;
-        if let Some(attachment) = self.tasks().get_mut(task_id) {
+        if let Some(attachment) = self.tasks.lock().get_mut(task_id) {
             attachment.address = Some(ip);
         }
         {
@@ -434,7 +432,7 @@ impl Network {
         link: OverlayLink,
     ) -> Result<Attached, NetworkError> {
         let ip = link.at.address;
-        for (id, attachment) in self.tasks().iter_mut() {
+        for (id, attachment) in self.tasks.lock().iter_mut() {
             // Detaching an earlier task whose interface had the same name must not remove the new
             // interface.
             let is_distinct = |other: &Ipv4Addr| {
@@ -462,7 +460,7 @@ impl Network {
         ip: Ipv4Addr,
         ports: &[PublishedPort],
     ) {
-        if let Some(attachment) = self.tasks().get_mut(task_id) {
+        if let Some(attachment) = self.tasks.lock().get_mut(task_id) {
             attachment.address = Some(ip);
         }
         bridge.publishing.change(|maps| maps.extend(targets(ports, ip)));
@@ -474,7 +472,7 @@ impl Network {
         bridge: &Bridge,
         task_id: &TaskId,
     ) -> Result<(), NetworkError> {
-        let address = self.tasks().get(task_id).and_then(|attachment| attachment.address);
+        let address = self.tasks.lock().get(task_id).and_then(|attachment| attachment.address);
         let removed = match address.filter(|address| !bridge.subnet.contains(*address)) {
             Some(address) => bridge.links.remove(&task_interface(address)).await,
             None => bridge.disconnect(task_id).await,
@@ -485,7 +483,7 @@ impl Network {
     }
 
     fn forget(&self, bridge: &Bridge, task_id: &TaskId) {
-        let Some(attachment) = self.tasks().remove(task_id) else { return };
+        let Some(attachment) = self.tasks.lock().remove(task_id) else { return };
         if let Some(address) = attachment.address {
             bridge.release_address(address);
         }

@@ -5,10 +5,10 @@ use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::{Alpn, ClusterCa, Directory, Endpoint, Identity, Links, NodeKey, read_frame};
 use bramble_protocol::message::NodeObservation;
 use bramble_skip::require_root;
+use parking_lot::Mutex;
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::AsyncReadExt;
 
@@ -93,7 +93,7 @@ impl Node {
     }
 
     fn take_requested_offsets(&self) -> Vec<u64> {
-        std::mem::take(&mut *self.requested_offsets.lock().unwrap())
+        std::mem::take(&mut *self.requested_offsets.lock())
     }
 
     async fn load(&self, name: &str, content: &str) {
@@ -148,7 +148,7 @@ impl Node {
             write_frame(&mut send, &PeerReply::Busy).await.unwrap();
             return send.finish().unwrap();
         }
-        self.requested_offsets.lock().unwrap().push(offset);
+        self.requested_offsets.lock().push(offset);
         write_frame(&mut send, &PeerReply::Blob { size }).await.unwrap();
         let start = offset as usize;
         match mode {
@@ -201,10 +201,10 @@ async fn an_image_fetched_from_a_peer_is_served_to_other_peers() {
     first.load(&name, &large()).await;
     second.discover(&first);
     let lines = Mutex::new(Vec::new());
-    let progress = |line: String| lines.lock().unwrap().push(line);
+    let progress = |line: String| lines.lock().push(line);
     let image = within(second.images.ensure(&name, &[], false, None, &progress)).await.unwrap();
     assert_eq!(file_of(&image), large().as_bytes());
-    let lines = lines.into_inner().unwrap();
+    let lines = lines.into_inner();
     let fetching = format!("{name}: fetching image from first: ");
     assert!(lines.iter().any(|line| line.starts_with(&fetching)), "{lines:?}");
     assert_eq!(second.images.exchange().held().borrow()[0].reference, name);
@@ -382,9 +382,9 @@ async fn a_forced_pull_uses_peers_only_if_the_registry_fails() {
     holder.load(&name, "x").await;
     client.discover(&holder);
     let lines = Mutex::new(Vec::new());
-    let progress = |line: String| lines.lock().unwrap().push(line);
+    let progress = |line: String| lines.lock().push(line);
     within(client.images.ensure(&name, &[], true, None, &progress)).await.unwrap();
-    let lines = lines.into_inner().unwrap();
+    let lines = lines.into_inner();
     let is_expected = |line: &String| {
         line.starts_with("warning: ") && line.ends_with("; using the image from another node")
     };

@@ -9,11 +9,11 @@ use bramble_core::model::{TaskSpec, TaskStatus};
 use bramble_host::SealError;
 use bramble_protocol::executor::ExitRecord;
 use bramble_protocol::message::AssignmentSet;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -56,7 +56,7 @@ pub(crate) struct FakeContainerState {
 
 impl FakeHost {
     pub(crate) fn with<R>(&self, change: impl FnOnce(&mut FakeHostState) -> R) -> R {
-        let result = change(&mut self.state.lock().unwrap());
+        let result = change(&mut self.state.lock());
         self.changed.send_modify(|n| *n += 1);
         result
     }
@@ -72,7 +72,7 @@ impl FakeHost {
     pub(crate) async fn until(&self, mut ready: impl FnMut(&FakeHostState) -> bool) {
         let mut changed = self.changed.subscribe();
         loop {
-            if ready(&self.state.lock().unwrap()) {
+            if ready(&self.state.lock()) {
                 return;
             }
             changed.changed().await.unwrap();

@@ -6,8 +6,9 @@ use super::task_table::Allocated;
 use bramble_core::converge::ObservedState;
 use bramble_core::model::{Assignment, TaskId, VolumeId};
 use bramble_protocol::message::{AssignmentSet, StatusKey};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// The state of each task, for streams that need to know whether a task still runs.
@@ -104,11 +105,11 @@ impl TaskStates {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, TaskStatesInner> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, TaskStatesInner> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.0.write()
     }
 }
 

@@ -2,8 +2,8 @@
 
 use bramble_core::model::TaskStatus;
 use bramble_protocol::message::StatusKey;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 /// Maximum number of statuses in one frame.
@@ -30,7 +30,7 @@ impl Outbox {
     /// Returns up to one frame of statuses that are not in `sent`, in sequence order per task, and
     /// adds them to `sent`.
     pub fn take_unsent(&self, sent: &mut BTreeSet<StatusKey>) -> Vec<TaskStatus> {
-        let statuses = self.lock();
+        let statuses = self.statuses.lock();
         sent.retain(|key| statuses.contains_key(key));
         let unsent: Vec<TaskStatus> = statuses
             .iter()
@@ -44,12 +44,12 @@ impl Outbox {
 
     /// Returns whether all statuses have been acknowledged.
     pub fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.statuses.lock().is_empty()
     }
 
     pub(super) fn put(&self, superseded: &[StatusKey], status: TaskStatus) {
         {
-            let mut statuses = self.lock();
+            let mut statuses = self.statuses.lock();
             for key in superseded {
                 statuses.remove(key);
             }
@@ -59,14 +59,10 @@ impl Outbox {
     }
 
     pub(super) fn remove(&self, keys: &[StatusKey]) {
-        let mut statuses = self.lock();
+        let mut statuses = self.statuses.lock();
         for key in keys {
             statuses.remove(key);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<StatusKey, TaskStatus>> {
-        self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -18,8 +18,9 @@ use crate::checks::InitialCheckState;
 use crate::ledger::StopReason;
 use bramble_core::lease::may_start;
 use bramble_core::model::{Assignment, SizeReport, TaskId, TaskSpec, TaskState, Time};
+use parking_lot::Mutex;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -114,7 +115,7 @@ impl<P: Driver> TaskRunner<P> {
     async fn fetch(&self) -> Result<P::Image, TerminalStatus> {
         let last_report: Mutex<Option<Instant>> = Mutex::new(None);
         let progress = |text: String| {
-            let mut last_report = last_report.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last_report = last_report.lock();
             if last_report.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
                 *last_report = Some(Instant::now());
                 let task_id = self.id().clone();

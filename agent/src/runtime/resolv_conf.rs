@@ -6,13 +6,13 @@
 use super::handle::read_file;
 use super::run_dir::{TASKS_DIR, dir_name, tasks_in};
 use bramble_protocol::codec;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// The generated file and its [`ResolvConf`], in the task's run directory.
@@ -70,7 +70,7 @@ impl ResolvConf {
 
     /// Writes the file in the run directory `dir`, following a symlink if there is one.
     pub fn create(self, dir: &Path) -> io::Result<()> {
-        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = WRITING.lock();
         self.write(dir, &HostFiles::read())
     }
 
@@ -128,7 +128,7 @@ pub(super) struct NodeServer {
 
 /// Points the task in `dir` at the node's DNS server. A bridge container keeps its app's servers.
 pub(super) fn set_dns_server(dir: &Path, server: NodeServer) -> io::Result<()> {
-    let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _writing = WRITING.lock();
     update(dir, &HostFiles::read(), Some(server))
 }
 
@@ -147,7 +147,7 @@ pub(super) async fn watch_host_resolv_conf(run_dir: &Path) {
 }
 
 fn update_all(run_dir: &Path) {
-    let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _writing = WRITING.lock();
     let host = HostFiles::read();
     for task_id in tasks_in(run_dir).unwrap_or_default() {
         let dir = dir_name(&task_id).map(|name| run_dir.join(TASKS_DIR).join(name));

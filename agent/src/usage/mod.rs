@@ -13,9 +13,10 @@ use bramble_net::{read_frame, write_frame};
 use bramble_protocol::gateway::{AppTraffic, FromGateway, GATEWAY_SOCKET, ToGateway};
 use bramble_protocol::usage::{HostUsage, Span, TaskUsage, UsageReport, UsageStep};
 use history::History;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -75,7 +76,7 @@ impl UsageMeter {
     }
 
     fn ended(&self, now: &[TaskUsage]) -> BTreeMap<AppId, u64> {
-        let mut exited = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut exited = self.ended.lock();
         for task in std::mem::replace(&mut exited.last, now.to_vec()) {
             if !now.iter().any(|current| current.id == task.id) {
                 *exited.busy_ms.entry(task.app).or_default() += task.busy_ms;
@@ -87,7 +88,7 @@ impl UsageMeter {
     /// Returns the usage history of an app on this node, or of the host if `app` is `None`, newest
     /// first.
     pub fn steps(&self, app: Option<&AppId>, span: Span) -> Vec<UsageStep> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner).steps(app, span)
+        self.history.lock().steps(app, span)
     }
 
     /// Records usage history for as long as the agent runs.
@@ -98,7 +99,7 @@ impl UsageMeter {
         loop {
             steps.tick().await;
             let now = self.measure().await;
-            self.history.lock().unwrap_or_else(PoisonError::into_inner).record(now);
+            self.history.lock().record(now);
         }
     }
 

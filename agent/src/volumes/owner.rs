@@ -13,7 +13,6 @@ use bramble_core::model::{
 };
 use futures_util::future::join_all;
 use std::path::PathBuf;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -80,7 +79,7 @@ pub(super) async fn serve(volume: &Volume, assignment: &VolumeAssignment, primar
 /// step of a rollback would make its target expire as soon as the rollback fails or is cancelled.
 fn resumed_round(volume: &Volume, epoch: u64, settings: &Primary) -> Round {
     let newest = volume.store.newest().filter(|newest| newest.id.epoch == epoch)?;
-    let last = volume.last_round.lock().unwrap_or_else(PoisonError::into_inner);
+    let last = volume.last_round.lock();
     let last =
         last.as_ref().filter(|sent| sent.snapshot == newest && sent.settings == *settings)?;
     Some((last.snapshot, last.started))
@@ -105,7 +104,7 @@ async fn take_snapshots(
         match taken {
             Ok(snapshot) => {
                 let round = LastRound { settings: settings.clone(), snapshot, started };
-                *volume.last_round.lock().unwrap_or_else(PoisonError::into_inner) = Some(round);
+                *volume.last_round.lock() = Some(round);
                 rounds.send_replace(Some((snapshot, started)));
             }
             Err(error) => {
@@ -375,7 +374,7 @@ async fn roll_back(
     let _exclusive = (volume.deletion_lock.lock().await, volume.snapshot_lock.lock().await);
     let (store, target) = (&volume.store, volume.store.snapshot(id)?);
     let (path, consumed) = (store.path_of(&target), consumed_by_rollback(volume, target)?);
-    *volume.last_round.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    *volume.last_round.lock() = None;
     match store.is_btrfs() {
         true => btrfs::writable_snapshot(&path, &store.next()).await?,
         false => rename(&path, &store.next()).await?,

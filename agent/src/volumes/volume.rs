@@ -6,8 +6,9 @@ use bramble_core::model::{
     OperationKind, Primary, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment, VolumeId,
     VolumeReport, VolumeRole, expired_snapshots, loop_file_bytes,
 };
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{RwLock, watch};
 use tokio::time::Instant;
 
@@ -60,7 +61,7 @@ pub(super) struct Pin<'a>(&'a Volume, pub Snapshot, Purpose);
 
 impl Drop for Pin<'_> {
     fn drop(&mut self) {
-        let mut pins = self.0.pins.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pins = self.0.pins.lock();
         if let Some(at) = pins.iter().position(|pinned| *pinned == (self.1, self.2)) {
             pins.swap_remove(at);
         }
@@ -86,12 +87,12 @@ impl Volume {
     }
 
     fn pin_for(&self, snapshot: Snapshot, purpose: Purpose) -> Pin<'_> {
-        self.pins.lock().unwrap_or_else(PoisonError::into_inner).push((snapshot, purpose));
+        self.pins.lock().push((snapshot, purpose));
         Pin(self, snapshot, purpose)
     }
 
     fn is_pinned(&self, snapshot: Snapshot, purpose: Purpose) -> bool {
-        self.pins.lock().unwrap_or_else(PoisonError::into_inner).contains(&(snapshot, purpose))
+        self.pins.lock().contains(&(snapshot, purpose))
     }
 
     /// Pins a snapshot for replication. It is still deleted if the file system is about to fill up.

@@ -6,9 +6,9 @@ use super::login::{KnownNodes, Login, Logins};
 use super::nodes;
 use crate::output::note;
 use http::Method;
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::io::{IsTerminal, stderr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Shared by the clones of a client.
 #[derive(Debug, Default)]
@@ -22,13 +22,9 @@ struct Current {
 }
 
 impl Session {
-    fn lock(&self) -> MutexGuard<'_, Option<Current>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Connects to any node of a login's cluster.
     pub async fn connect_any(&self, login: &Login) -> Result<NodeConnection, ClientError> {
-        let current = self.lock().clone();
+        let current = self.0.lock().clone();
         let login = current.as_ref().map_or(login, |current| &current.login);
         let last_used = current.as_ref().map(|current| current.address.as_str());
         let connection = failover::connect_any(login, last_used).await?;
@@ -36,7 +32,8 @@ impl Session {
         if connection.address != expected && stderr().is_terminal() {
             note!("{expected} is unavailable; using {}", connection.address);
         }
-        *self.lock() = Some(Current { login: login.clone(), address: connection.address.clone() });
+        *self.0.lock() =
+            Some(Current { login: login.clone(), address: connection.address.clone() });
         Ok(connection)
     }
 
@@ -46,7 +43,7 @@ impl Session {
         address: &str,
         logins: &[Login],
     ) -> Result<(NodeConnection, String), ClientError> {
-        let current = self.lock().clone().map(|current| vec![current.login]);
+        let current = self.0.lock().clone().map(|current| vec![current.login]);
         for mut login in current.unwrap_or_else(|| logins.to_vec()) {
             let mut outcome = failover::connect(&login, address).await;
             // The CA matches, so the node may have joined since the list was refreshed.
@@ -60,7 +57,7 @@ impl Session {
             match outcome {
                 Ok(connection) => {
                     let token = login.token.clone();
-                    *self.lock() = Some(Current { login, address: address.into() });
+                    *self.0.lock() = Some(Current { login, address: address.into() });
                     return Ok((connection, token));
                 }
                 Err(error @ ClientError::Unreachable { .. }) => return Err(error),
@@ -79,7 +76,7 @@ impl Session {
         authorization: Option<&str>,
     ) {
         let now = nodes::now();
-        let stale = self.lock().as_mut().and_then(|current| {
+        let stale = self.0.lock().as_mut().and_then(|current| {
             let known = &mut current.login.nodes;
             nodes::is_stale(known, request, response, now).then(|| known.refreshed_at = now)?;
             Some(current.clone())
@@ -92,7 +89,7 @@ impl Session {
         }
         let authorization = authorization.map_or_else(|| bearer(&login.token), str::to_string);
         if let Some(nodes) = Box::pin(refresh(&login, &address, &authorization)).await
-            && let Some(current) = self.lock().as_mut()
+            && let Some(current) = self.0.lock().as_mut()
         {
             current.login.nodes = nodes;
         }

@@ -11,9 +11,10 @@ use bramble_master::api::{LocalStateSource, TlsSource, UsageSource};
 use bramble_net::web_server_with;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::usage::UsageReport;
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Returns a state source that queries the agent on every call. The state is empty until the agent
@@ -57,7 +58,7 @@ pub fn https(agent: Arc<OnceLock<AgentHandle>>) -> TlsSource {
     let cache: Mutex<Option<(Secret, Arc<ServerConfig>)>> = Mutex::default();
     Arc::new(move || {
         let pem = agent.get()?.api_certificate()?;
-        let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = cache.lock();
         if let Some((_, config)) = cache.as_ref().filter(|(cached_pem, _)| *cached_pem == pem) {
             return Some(config.clone());
         }

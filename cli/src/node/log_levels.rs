@@ -4,9 +4,10 @@ use super::log_writer::LogWriter;
 use crate::output::escape_line;
 use anyhow::{Context, Result};
 use bramble_master::log_levels::{LOGGERS_MAX, LogLevel, LogLevels, LogLevelsError, ROOT_LOGGER};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 use tracing_subscriber::field::RecordFields;
@@ -83,13 +84,9 @@ impl Levels {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reverts a temporary change.
     fn restore(&self, logger: &str) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let Some(temporary) = inner.temporary.remove(logger) else { return };
         inner.put(logger, temporary.before);
         self.apply(&inner);
@@ -133,7 +130,7 @@ impl Inner {
 
 impl LogLevels for Levels {
     fn all(&self) -> BTreeMap<String, LogLevel> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let mut all = inner.loggers.clone();
         all.insert(ROOT_LOGGER.to_string(), inner.root);
         all
@@ -152,7 +149,7 @@ impl LogLevels for Levels {
         // Accept the name of log4j's root logger in any case. Java packages are written with dots,
         // Rust modules with `::`.
         let logger = if logger.eq_ignore_ascii_case(ROOT_LOGGER) { ROOT_LOGGER } else { logger };
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let previous = inner.get(logger);
         if previous.is_none() && inner.loggers.len() >= LOGGERS_MAX {
             return Err(LogLevelsError::Full);

@@ -4,8 +4,9 @@
 //! The caller still waits briefly for its line. While the output works, lines are therefore neither
 //! reordered with other output nor lost when the process aborts.
 
+use parking_lot::{Condvar, Mutex};
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a line may take before the output counts as stalled.
@@ -38,22 +39,17 @@ impl LogWriter {
         Ok(writer)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn serve(&self, mut output: impl Write) {
         loop {
-            let waited =
-                self.changed.wait_while(self.lock(), |queue| queue.written == queue.queued);
-            let mut queue = waited.unwrap_or_else(PoisonError::into_inner);
+            let mut queue = self.queue.lock();
+            self.changed.wait_while(&mut queue, |queue| queue.written == queue.queued);
             let (mut bytes, queued) = (std::mem::take(&mut queue.bytes), queue.queued);
             if let count @ 1.. = std::mem::take(&mut queue.dropped_lines) {
                 bytes.extend(format!("dropped {count} log lines: the output stalled\n").bytes());
             }
             drop(queue);
             let _nowhere_to_report = output.write_all(&bytes);
-            let mut queue = self.lock();
+            let mut queue = self.queue.lock();
             queue.written = queued;
             queue.is_stalled &= queue.queued > queued;
             self.changed.notify_all();
@@ -63,7 +59,7 @@ impl LogWriter {
 
 impl Write for &LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         match queue.bytes.len() < QUEUE_BYTES_MAX {
             true => queue.bytes.extend_from_slice(line),
             false => queue.dropped_lines += 1,
@@ -72,8 +68,7 @@ impl Write for &LogWriter {
         let number = queue.queued;
         self.changed.notify_all();
         let is_pending = |queue: &mut Queue| queue.written < number && !queue.is_stalled;
-        let waited = self.changed.wait_timeout_while(queue, STALLED_AFTER, is_pending);
-        let (mut queue, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        let wait = self.changed.wait_while_for(&mut queue, is_pending, STALLED_AFTER);
         queue.is_stalled |= wait.timed_out();
         Ok(line.len())
     }

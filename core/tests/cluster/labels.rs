@@ -14,7 +14,7 @@ fn labelled(mut app: App, name: &str, value: &str) -> App {
 fn restarts(level: u32, before: App, after: App) -> bool {
     let mut cluster = cluster_of(1);
     cluster.state.level = level;
-    let task = |cluster: &TestCluster| cluster.instances("/a")[0].task.clone().unwrap().id;
+    let task = |cluster: &TestCluster| cluster.instances("/a")[0].task.clone().expect("a task").id;
     deploy(&mut cluster, before);
     let first = task(&cluster);
     deploy(&mut cluster, after);

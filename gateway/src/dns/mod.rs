@@ -14,11 +14,12 @@ use bramble_protocol::gateway::{DnsClients, DnsListener, PortForward};
 use forward::Forwarder;
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -97,11 +98,11 @@ impl Dns {
     /// Replaces the DNS records with the records for this service table.
     pub fn set_table(&self, table: ServiceTable) {
         let names = self.names().updated(table);
-        *self.names.write().unwrap_or_else(PoisonError::into_inner) = names.into();
+        *self.names.write() = names.into();
     }
 
     fn names(&self) -> Arc<DnsRecords> {
-        self.names.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.names.read().clone()
     }
 
     /// Records the gateway's own addresses, so that it never forwards queries to itself.
@@ -210,7 +211,7 @@ impl Dns {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Returns a name in lowercase, without a trailing dot. Bytes that no cluster name contains,

@@ -3,12 +3,13 @@
 use super::plan::{ResolvedBackend, Target};
 use bramble_core::model::AppId;
 use bramble_core::services::Balance;
+use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Open connection counts per backend, and per app that can scale to zero.
 #[derive(Clone, Default)]
@@ -42,7 +43,7 @@ impl Connections {
     /// Counts a connection to a backend of `target`.
     pub fn count(&self, target: &Target, server: SocketAddr) -> ConnectionGuard {
         let app = target.app.clone().filter(|_| target.options.wakes);
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         *state.servers.entry(server).or_default() += 1;
         if let Some(app) = &app {
             let usage = state.apps.entry(app.clone()).or_default();
@@ -53,18 +54,18 @@ impl Connections {
 
     /// Returns the usage of each app that can scale to zero.
     pub fn usage(&self) -> Vec<(AppId, AppUsage)> {
-        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.0.lock();
         state.apps.iter().map(|(app, usage)| (app.clone(), *usage)).collect()
     }
 
     /// Sets the apps whose counts [`Connections::retain_apps`] always retains.
     pub fn set_vip_apps(&self, apps: HashSet<AppId>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).vip_apps = apps;
+        self.0.lock().vip_apps = apps;
     }
 
     /// Drops the counts of deleted apps that have no open connections.
     pub fn retain_apps(&self, exists: impl Fn(&AppId) -> bool) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let ConnectionCounts { apps, vip_apps, .. } = &mut *state;
         apps.retain(|app, usage| usage.open > 0 || exists(app) || vip_apps.contains(app));
     }
@@ -88,7 +89,7 @@ impl Connections {
         match target.options.balance {
             Balance::Random => {}
             Balance::LeastConnections => {
-                let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+                let state = self.0.lock();
                 let state = &state.servers;
                 servers
                     .sort_by_key(|server| state.get(&server.address).copied().unwrap_or_default());
@@ -106,7 +107,7 @@ impl Connections {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        let mut state = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.all.0.lock();
         if let Some(count) = state.servers.get_mut(&self.server) {
             *count -= 1;
             if *count == 0 {
@@ -145,7 +146,7 @@ mod tests {
             .collect();
         assert_eq!(connections.ranked(&target, client)[0], target.servers[0]);
         drop(guards);
-        assert!(connections.0.lock().expect("not poisoned").servers.is_empty());
+        assert!(connections.0.lock().servers.is_empty());
     }
 
     #[test]

@@ -11,12 +11,13 @@ use bramble_protocol::gateway::Traffic;
 use bramble_protocol::secret::Secret;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::{Ip6tOriginalDst, OriginalDst};
+use parking_lot::RwLock;
 use socket2::{SockRef, TcpKeepalive};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -107,7 +108,7 @@ impl Relay {
         self.connections
             .set_vip_apps(vip_targets.filter_map(|target| target.app.clone()).collect());
         self.http.prune(&routing.plan);
-        *self.state.write().unwrap_or_else(PoisonError::into_inner) = routing.into();
+        *self.state.write() = routing.into();
         self.waker.notify();
     }
 
@@ -117,7 +118,7 @@ impl Relay {
     }
 
     fn state(&self) -> Arc<RoutingState> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.state.read().clone()
     }
 
     /// Serves the connections of a listener. `port` is the service port. If it is `None`, the port

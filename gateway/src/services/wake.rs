@@ -8,10 +8,11 @@ use http::{Method, Request};
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -92,7 +93,7 @@ impl Waker {
 
     /// Decides whether to send a wake request, based on the most recent request for the app.
     fn next_action(&self, app: &AppId) -> WakeAction {
-        let mut requested = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut requested = self.requested.lock();
         requested.retain(|_, (at, _)| at.elapsed() < RETRY_DELAY);
         match requested.get(app) {
             Some((_, true)) => WakeAction::Stopped,
@@ -105,7 +106,7 @@ impl Waker {
     }
 
     fn mark_stopped(&self, app: &AppId) {
-        let mut requested = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut requested = self.requested.lock();
         requested.insert(app.clone(), (Instant::now(), true));
     }
 

@@ -4,10 +4,10 @@
 //! other sync would queue behind it. This does not make the data durable. It waits only for its own
 //! files, so other programs' writes do not slow it down.
 
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::os::fd::AsRawFd;
-use std::sync::{Mutex, PoisonError};
 
 /// A file's data is submitted in parts of this size.
 const PART_BYTES: u64 = 256 * 1024;
@@ -45,7 +45,7 @@ impl Writeback {
         let Some(file) = (length > offset).then(|| file.try_clone().ok()).flatten() else { return };
         let part = Part { file, offset, bytes: length - offset };
         part.sync(libc::SYNC_FILE_RANGE_WRITE);
-        let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.0.lock();
         queue.push_back(part);
         while queue.iter().map(|part| part.bytes.max(PART_BYTES_MIN)).sum::<u64>()
             > QUEUED_BYTES_MAX
@@ -86,7 +86,7 @@ mod tests {
                 writeback.finish(&file, &mut submitted, chunks * chunk_bytes);
                 assert_eq!(submitted.0, chunks * chunk_bytes);
             }
-            assert_eq!(writeback.0.lock().unwrap().len(), queued);
+            assert_eq!(writeback.0.lock().len(), queued);
         }
     }
 }

@@ -15,10 +15,11 @@
 use super::blocking;
 use super::watermark::Watermark;
 use bramble_host::{Reserve, StoreFile, SyncTimer, WatermarkFile, is_read_failure, prepare_store};
+use parking_lot::{Mutex, MutexGuard};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -427,7 +428,7 @@ impl Drop for Disk {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Syncs a directory to make its entries durable.

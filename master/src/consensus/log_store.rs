@@ -18,13 +18,14 @@ use bramble_host::record_checksum;
 use bramble_protocol::codec::{self, CodecError};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use thiserror::Error;
 
 /// Maximum number of keys that a purge removes per batch, which bounds its memory usage.
@@ -210,7 +211,7 @@ impl LogStore {
 
     /// Like [`LogStore::read`], but takes recent entries from memory.
     async fn entries(&self, start: u64, end: u64, budget: usize) -> Result<Vec<Entry>, LogError> {
-        let recent = self.recent().between(start, end, budget);
+        let recent = self.recent.lock().between(start, end, budget);
         match recent {
             Some(recent) => Ok(recent),
             None => self.load(move |log| log.read(start, end, budget)).await,
@@ -244,7 +245,7 @@ impl LogStore {
 
     fn write_entries(&self, entries: Vec<Entry>) -> Result<(), LogError> {
         let mut changes = Changes::default();
-        let committed = self.committed.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let committed = self.committed.lock().take();
         if let Some(committed) = committed {
             // The marker refers to earlier entries, so it need not share a batch with these.
             put_marker(&mut changes, COMMITTED_KEY, &committed)?;
@@ -267,20 +268,16 @@ impl LogStore {
             watermark.last = written.last().map(|(entry, _)| entry.log_id).or(watermark.last);
             watermark.checksum = watermark.checksum.wrapping_add(checksum);
         });
-        let mut recent = self.recent();
+        let mut recent = self.recent.lock();
         written.into_iter().for_each(|(entry, bytes)| recent.add(entry, bytes));
         drop(recent);
         self.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }
 
-    fn recent(&self) -> MutexGuard<'_, EntryCache> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Lowers the watermark to the entry before `index`.
     fn forget_from(&self, index: u64) -> Result<(), LogError> {
-        self.recent().0.clear();
+        self.recent.lock().0.clear();
         let before = index.checked_sub(1).map_or(Ok(None), |before| self.id_at(before))?;
         let removed = self.checksum(index, u64::MAX)?;
         self.disk.mark(|watermark| {
@@ -301,7 +298,7 @@ impl LogStore {
     /// Purges the entries up to `upto`. The purge marker is written in the first batch and is
     /// authoritative, so removing the remaining keys can safely be interrupted.
     fn remove_upto(&self, upto: LogId) -> Result<(), LogError> {
-        self.recent().0.retain(|(entry, _)| entry.log_id.index > upto.index);
+        self.recent.lock().0.retain(|(entry, _)| entry.log_id.index > upto.index);
         let removed = self.checksum(0, upto.index + 1)?;
         let mut changes = Changes::default();
         put_marker(&mut changes, PURGED_KEY, &upto)?;
@@ -397,12 +394,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        *self.committed.lock().unwrap_or_else(PoisonError::into_inner) = committed;
+        *self.committed.lock() = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        let pending = *self.committed.lock().unwrap_or_else(PoisonError::into_inner);
+        let pending = *self.committed.lock();
         match pending {
             Some(committed) => Ok(Some(committed)),
             None => self.load(|log| log.marker(COMMITTED_KEY)).await.map_err(read_error),

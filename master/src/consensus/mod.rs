@@ -73,6 +73,7 @@ use bramble_host::Reserve;
 use election_state::ElectionState;
 use engine::{Engine, Voter};
 use lock::DirLock;
+use parking_lot::{Mutex, RwLock};
 use proposer::Proposer;
 use read_gate::HeartbeatRounds;
 use rejoin::WatchedLink;
@@ -80,7 +81,7 @@ use space::DiskSpace;
 use state_machine::Apply;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use types::{Metrics, Raft};
@@ -358,11 +359,11 @@ impl Consensus {
     /// Stops the voter and releases the directory. Queued proposals fail, but the store stays
     /// readable.
     pub async fn shutdown(&self) {
-        let engine = self.engine.write().unwrap_or_else(PoisonError::into_inner).take();
+        let engine = self.engine.write().take();
         let Some(engine) = engine else { return };
         // Order matters: the log must be closed before another process can acquire the lock.
         let is_closed = engine.stop().await;
-        let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let lock = self.lock.lock().take();
         if !is_closed {
             tracing::warn!("raft log still in use, keeping its directory locked until exit");
             std::mem::forget(lock);
@@ -397,8 +398,8 @@ impl Consensus {
     }
 }
 
-fn read<T>(lock: &RwLock<T>) -> std::sync::RwLockReadGuard<'_, T> {
-    lock.read().unwrap_or_else(PoisonError::into_inner)
+fn read<T>(lock: &RwLock<T>) -> parking_lot::RwLockReadGuard<'_, T> {
+    lock.read()
 }
 
 fn shut_down() -> ConsensusError {

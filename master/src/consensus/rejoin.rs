@@ -16,8 +16,9 @@ use super::network::{PeerFuture, PeerLink, RaftReply, RaftRequest};
 use super::types::LogId;
 use bramble_core::model::NodeId;
 use openraft::error::Fatal;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for a readmission request.
@@ -65,7 +66,7 @@ impl WatchedLink {
     }
 
     pub fn lost(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.lost.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lost.lock()
     }
 
     /// Notifies a master that lost its log of its committed removal. If the message is lost, the

@@ -9,13 +9,13 @@ use super::disk::{create_dir, sync_dir};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use bramble_core::model::State;
 use bramble_protocol::codec::{self, CodecError};
+use parking_lot::Mutex;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -227,7 +227,7 @@ impl Snapshots {
     /// Does nothing if a newer snapshot exists.
     pub fn write(&self, meta: &SnapshotMeta, bytes: &[u8]) -> Result<(), SnapshotError> {
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         if self.retained.borrow().files.last().is_some_and(|(newest, _)| *newest > index) {
             return Ok(());
         }

@@ -13,8 +13,9 @@ use bramble_core::event::Event;
 use bramble_core::model::State;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::{AnyError, EntryPayload, OptionalSend};
+use parking_lot::Mutex;
 use std::io::SeekFrom;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 /// The signature of `core::state_machine::apply`.
@@ -51,7 +52,7 @@ impl StateMachine {
     /// Returns the state with a matching position, even while entries are being applied. The
     /// position is read first, and then advanced to the state's index if the state is ahead.
     pub fn contents(&self) -> Contents {
-        let Position { last_applied, membership } = self.position().clone();
+        let Position { last_applied, membership } = self.position.lock().clone();
         let state = self.store.read(State::clone);
         let last_applied = last_applied
             .map(|id| LogId { index: id.index.max(state.applied_index), leader_id: id.leader_id });
@@ -60,11 +61,7 @@ impl StateMachine {
 
     /// Returns the last membership that was applied.
     pub fn membership(&self) -> StoredMembership {
-        self.position().membership.clone()
-    }
-
-    fn position(&self) -> MutexGuard<'_, Position> {
-        self.position.lock().unwrap_or_else(PoisonError::into_inner)
+        self.position.lock().membership.clone()
     }
 
     /// Applies the commands of an entry to the store atomically.
@@ -98,7 +95,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
-        let position = self.position().clone();
+        let position = self.position.lock().clone();
         Ok((position.last_applied, position.membership))
     }
 
@@ -113,13 +110,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 EntryPayload::Normal(batch) => batch,
                 EntryPayload::Blank => Batch::default(),
                 EntryPayload::Membership(membership) => {
-                    self.position().membership =
+                    self.position.lock().membership =
                         StoredMembership::new(Some(entry.log_id), membership);
                     Batch::default()
                 }
             };
             responses.push(self.apply_batch(entry.log_id.index, batch));
-            self.position().last_applied = Some(entry.log_id);
+            self.position.lock().last_applied = Some(entry.log_id);
         }
         Ok(responses)
     }
@@ -164,7 +161,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             move || snapshots.write(&received, &bytes).and_then(|()| snapshots.remove_received());
         write_file(Some(meta), write).await?;
         installation.finish();
-        *self.position() =
+        *self.position.lock() =
             Position { last_applied: meta.last_log_id, membership: meta.last_membership.clone() };
         self.store.write(|state| {
             *state = contents.state;

@@ -3,8 +3,8 @@
 use crate::findings::{AppDiagnostics, QueueEntry};
 use bramble_core::model::{AppId, Offer, TaskId, Time};
 use bramble_core::scheduler::Placement;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 #[derive(Default)]
 pub struct LoopDiagnostics {
@@ -16,26 +16,26 @@ pub struct LoopDiagnostics {
 
 impl AppDiagnostics for LoopDiagnostics {
     fn refusals(&self, app_id: &AppId) -> Option<QueueEntry> {
-        self.pending_apps.lock().unwrap_or_else(PoisonError::into_inner).get(app_id).cloned()
+        self.pending_apps.lock().get(app_id).cloned()
     }
 
     fn metric_error(&self, app_id: &AppId) -> Option<String> {
-        self.metric_errors.lock().unwrap_or_else(PoisonError::into_inner).get(app_id).cloned()
+        self.metric_errors.lock().get(app_id).cloned()
     }
 
     fn prefetch(&self, app_id: &AppId) -> Option<(TaskId, String)> {
-        self.prefetches.lock().unwrap_or_else(PoisonError::into_inner).get(app_id).cloned()
+        self.prefetches.lock().get(app_id).cloned()
     }
 }
 
 impl LoopDiagnostics {
     pub(super) fn record_prefetches(&self, progress: BTreeMap<AppId, (TaskId, String)>) {
-        *self.prefetches.lock().unwrap_or_else(PoisonError::into_inner) = progress;
+        *self.prefetches.lock() = progress;
     }
 
     /// Records the declined offers of this pass, and drops apps that are no longer pending.
     pub(super) fn record_placement(&self, placement: &Placement, offers: &[Offer], now: Time) {
-        let mut entries = self.pending_apps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.pending_apps.lock();
         let mut updated: BTreeMap<AppId, QueueEntry> = BTreeMap::new();
         for unplaced in &placement.refused {
             let previous = entries.remove(&unplaced.app_id);
@@ -52,7 +52,7 @@ impl LoopDiagnostics {
         &self,
         errors: BTreeMap<AppId, String>,
     ) -> Vec<(AppId, String)> {
-        let mut previous = self.metric_errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut previous = self.metric_errors.lock();
         let new = errors.iter().filter(|(app, _)| !previous.contains_key(*app));
         let new = new.map(|(app, why)| (app.clone(), why.clone())).collect();
         *previous = errors;

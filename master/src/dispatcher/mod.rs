@@ -43,10 +43,11 @@ use bramble_protocol::message::{StreamRequest, ToAgent};
 pub use certificates::{Certificates, Origin, ServedCertificate};
 use changes::ClusterFacts;
 use gateways::Gateways;
+use parking_lot::{Mutex, MutexGuard};
 use services::ServiceFeed;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -249,11 +250,11 @@ impl Dispatcher {
     }
 
     fn left(&self) -> MutexGuard<'_, BTreeSet<AgentId>> {
-        self.left.lock().unwrap_or_else(PoisonError::into_inner)
+        self.left.lock()
     }
 
     fn sessions(&self) -> MutexGuard<'_, BTreeMap<AgentId, Session>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 
     /// Ends every session after this master has lost leadership, so that agents reconnect to the

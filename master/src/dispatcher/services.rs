@@ -10,9 +10,10 @@ use bramble_net::{FrameError, encode_chunked};
 use bramble_protocol::message::{NodeObservation, ServiceUpdate, ToAgent};
 use bramble_protocol::secret::Secret;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -56,7 +57,7 @@ pub(super) struct PublishedTable {
 impl PublishedTable {
     /// Returns the frames that lead to this table from `previous`, or from no table.
     pub fn updates_since(&self, previous: Option<&NumberedTable>) -> Result<Bytes, FrameError> {
-        let mut encoded = self.updates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut encoded = self.updates.lock();
         let base = previous.map(|previous| previous.number);
         if let Some(frames) = encoded.get(&base) {
             return Ok(frames.clone());

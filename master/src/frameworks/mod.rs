@@ -17,9 +17,10 @@ use bramble_core::scheduler::Placement;
 use bramble_core::sharing::Allocator;
 use bramble_protocol::mesos::event::{self, event, id};
 use delivery::Countdown;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Maximum number of offers in one event.
@@ -79,7 +80,7 @@ pub struct Connection {
 
 impl Frameworks {
     fn lock(&self) -> MutexGuard<'_, Option<Sessions>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 
     /// Changes the sessions, and wakes the control loops. Returns `None` unless this master leads.

@@ -9,9 +9,10 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use nix::sys::resource::{Resource, getrlimit};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -74,7 +75,7 @@ impl Endpoints {
     }
 
     fn quota(&self, space: &SpaceId) -> Arc<Quota> {
-        let mut quotas = self.quotas.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut quotas = self.quotas.lock();
         quotas.retain(|_, quota| quota.strong_count() > 0);
         let quota: Arc<Quota> = quotas.get(space).and_then(Weak::upgrade).unwrap_or_default();
         quotas.insert(space.clone(), Arc::downgrade(&quota));

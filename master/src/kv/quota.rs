@@ -2,7 +2,8 @@
 
 use super::throttle::Throttle;
 use bramble_core::command::{KeyError, KeyErrorKind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
@@ -59,18 +60,14 @@ impl Quota {
     /// Waits for the turn of a read, whose response must then be passed to [`Self::charge_read`].
     pub(super) async fn read(&self) -> Result<SemaphorePermit<'_>, KeyError> {
         let permit = self.reads.acquire().await.ok();
-        permit.filter(|_| self.throttle().has_room(READ_BURST)).ok_or_else(|| {
+        permit.filter(|_| self.read_bytes.lock().has_room(READ_BURST)).ok_or_else(|| {
             let limit = format!("{} MiB of reads per second", READ_BYTES_PER_SECOND >> 20);
             exceeded(&limit, "Watch keys instead of polling them")
         })
     }
 
     pub(super) fn charge_read(&self, bytes: usize) {
-        self.throttle().charge(bytes.max(READ_BYTES_MIN), READ_BYTES_PER_SECOND);
-    }
-
-    fn throttle(&self) -> MutexGuard<'_, Throttle> {
-        self.read_bytes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.read_bytes.lock().charge(bytes.max(READ_BYTES_MIN), READ_BYTES_PER_SECOND);
     }
 }
 

@@ -11,9 +11,10 @@ use bramble_core::level;
 use bramble_core::model::{KeyChange, KeySpace, SpaceId};
 use bramble_net::{Link, consume_end, read_frame_within, write_frame};
 use bramble_protocol::kv::{KvData, KvQuery, KvRequest, KvResponse, KvResult};
+use parking_lot::Mutex;
 use quinn::{RecvStream, SendStream};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -146,7 +147,7 @@ impl Replica {
         if self.write_rate == 0 {
             return Ok(());
         }
-        let mut throttles = self.throttles.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut throttles = self.throttles.lock();
         let throttle = throttles.entry(space.clone()).or_default();
         if !throttle.has_room(WRITE_BURST) {
             return Err(KeyErrorKind::Throttled.because(format!(

@@ -7,8 +7,9 @@ use bramble_core::command::{KeyError, KeyErrorKind};
 use bramble_core::model::{NodeId, SpaceId};
 use bramble_net::{Alpn, Links, wait_for_silence};
 use bramble_protocol::kv::{KvQuery, KvRequest, KvResponse, KvResult};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -94,7 +95,7 @@ impl Router {
         match route {
             LeaderRoute::Remote(leader) if query.needs_leader() => Some(leader.clone()),
             LeaderRoute::Masters(masters) => {
-                let preferred = self.preferred().clone().filter(|node| masters.contains(node));
+                let preferred = self.preferred.lock().clone().filter(|node| masters.contains(node));
                 preferred.or_else(|| masters.first().cloned())
             }
             _ => None,
@@ -104,17 +105,13 @@ impl Router {
     /// Moves on from a master that could not serve a request, unless another request already has.
     fn prefer(&self, route: &LeaderRoute, failed: Option<&NodeId>, leader: Option<NodeId>) {
         let (LeaderRoute::Masters(masters), Some(failed)) = (route, failed) else { return };
-        let mut preferred = self.preferred();
+        let mut preferred = self.preferred.lock();
         if preferred.as_ref().is_none_or(|node| node == failed || !masters.contains(node)) {
             let next =
                 masters.iter().skip_while(|master| *master != failed).nth(1).or(masters.first());
             *preferred =
                 leader.filter(|node| node != failed && masters.contains(node)).or(next.cloned());
         }
-    }
-
-    fn preferred(&self) -> MutexGuard<'_, Option<NodeId>> {
-        self.preferred.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn attempt(

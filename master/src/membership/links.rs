@@ -8,8 +8,9 @@ use crate::consensus::Consensus;
 use crate::store::Store;
 use bramble_core::model::NodeId;
 use bramble_net::{CloseReason, Link, issued_by};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Minimum interval between log messages about the same node.
@@ -73,7 +74,7 @@ pub(crate) struct LogLimiter(Mutex<BTreeMap<NodeId, Instant>>);
 impl LogLimiter {
     /// Returns whether `node` may be logged at `now`, and if so records that it was.
     pub(super) fn should_log(&self, node: &NodeId, now: Instant) -> bool {
-        let mut last_logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_logged = self.0.lock();
         last_logged.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
         match last_logged.contains_key(node) {
             true => false,

@@ -17,8 +17,9 @@ use crate::peer_contacts::PeerContacts;
 use crate::store::Store;
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::{Alpn, CloseReason, LinkError, Links};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -38,7 +39,7 @@ impl Peers {
 
     /// Returns the masters that responded within `window`.
     pub fn responded_within(&self, window: Duration) -> Vec<NodeId> {
-        let responses = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
+        let responses = self.last_responses.lock();
         responses
             .iter()
             .filter(|(_, (at, _))| at.elapsed() < window)
@@ -80,7 +81,7 @@ impl Peers {
             let reason = "a second host with the same node key responded".to_string();
             return Err(LinkError::Unreachable { node: node.clone(), reason });
         }
-        let mut responses = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut responses = self.last_responses.lock();
         responses.insert(node.clone(), (Instant::now(), level));
         Ok(reply)
     }
@@ -119,12 +120,12 @@ fn others(store: &Store, local_id: &NodeId) -> Vec<NodeId> {
 
 impl PeerContacts for Peers {
     fn last_contact(&self, node: &NodeId) -> Option<Instant> {
-        let responses = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
+        let responses = self.last_responses.lock();
         responses.get(node).map(|(at, _)| *at)
     }
 
     fn level(&self, node: &NodeId) -> u32 {
-        let responses = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
+        let responses = self.last_responses.lock();
         responses.get(node).map_or(0, |(_, level)| *level)
     }
 }

@@ -8,7 +8,7 @@ use bramble_core::model::NodeId;
 use bramble_host::write_private;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 /// File next to the identity that lists the IDs of the pinned masters.
 const PINNED_FILE: &str = "masters";
@@ -19,7 +19,7 @@ impl Endpoint {
     /// # Errors
     /// When the identity is invalid.
     pub fn set_identity(&self, identity: Identity) -> Result<(), EndpointError> {
-        let mut trust_store = self.trust_store.read().expect("the lock is not poisoned").clone();
+        let mut trust_store = self.trust_store.read().clone();
         if !trust_store.cas.contains(&identity.ca) {
             trust_store.cas.insert(0, identity.ca.clone());
         }
@@ -32,7 +32,7 @@ impl Endpoint {
         let (agent, raft) = (client(Alpn::Agent)?, client(Alpn::Raft)?);
         let (api, peer, kv) = (client(Alpn::Api)?, client(Alpn::Peer)?, client(Alpn::Kv)?);
         let configs = Arc::new(ClientConfigs { identity, agent, raft, api, peer, kv });
-        *self.identity.write().expect("the lock is not poisoned") = Some(configs);
+        *self.identity.write() = Some(configs);
         self.quic.set_server_config(Some(server));
         Ok(())
     }
@@ -71,9 +71,9 @@ impl Endpoint {
     /// # Errors
     /// When the identity is invalid.
     pub fn pin(&self, masters: BTreeSet<NodeId>) -> Result<(), EndpointError> {
-        let _one_at_a_time = self.trust_update.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.trust_update.lock();
         let text: String = masters.iter().map(|id| format!("{id}\n")).collect();
-        let cas = self.trust_store.read().expect("the lock is not poisoned").cas.clone();
+        let cas = self.trust_store.read().cas.clone();
         if self.set_trust_store(NodeTrustStore { cas, pinned: masters })?
             && let Some(directory) = self.directory.get()
             && let Err(error) = write_private(&directory.join(PINNED_FILE), text.as_bytes())
@@ -88,15 +88,15 @@ impl Endpoint {
     /// # Errors
     /// When a certificate is invalid.
     pub fn set_extra_cas(&self, cas: Vec<Vec<u8>>) -> Result<(), EndpointError> {
-        let _one_at_a_time = self.trust_update.lock().unwrap_or_else(PoisonError::into_inner);
-        let pinned = self.trust_store.read().expect("the lock is not poisoned").pinned.clone();
+        let _one_at_a_time = self.trust_update.lock();
+        let pinned = self.trust_store.read().pinned.clone();
         self.set_trust_store(NodeTrustStore { cas, pinned }).map(drop)
     }
 
     /// Replaces the trust store and returns whether it changed.
     fn set_trust_store(&self, trust_store: NodeTrustStore) -> Result<bool, EndpointError> {
         {
-            let mut current = self.trust_store.write().expect("the lock is not poisoned");
+            let mut current = self.trust_store.write();
             if *current == trust_store {
                 return Ok(false);
             }
@@ -113,7 +113,7 @@ impl Endpoint {
     /// # Errors
     /// When the certificate is for another key, was not issued by that CA, or cannot be written.
     pub fn renew(&self, certificate: Vec<u8>, ca: Vec<u8>) -> Result<(), EndpointError> {
-        let _one_at_a_time = self.trust_update.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.trust_update.lock();
         let current = self.identity().ok_or(EndpointError::NoIdentity)?;
         if current.certificate == certificate && current.ca == ca {
             return Ok(());
@@ -130,7 +130,7 @@ impl Endpoint {
 
     /// Returns the identity that this node presents.
     pub fn identity(&self) -> Option<Identity> {
-        let configs = self.identity.read().expect("the lock is not poisoned");
+        let configs = self.identity.read();
         configs.as_ref().map(|configs| configs.identity.clone())
     }
 }

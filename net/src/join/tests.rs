@@ -1,7 +1,7 @@
 use super::*;
 use crate::pki::authority::ClusterCa;
 use crate::pki::identity::Identity;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 
 /// Admits hosts that know the secret, and records all requests.
 struct Cluster {
@@ -14,7 +14,7 @@ impl Admit for Cluster {
     fn admit(&self, candidate: Candidate) -> AdmitFuture<'_> {
         Box::pin(async move {
             let Candidate { node, secret_sha256, default_name, .. } = candidate;
-            self.requests.lock().expect("locks").push((node.clone(), secret_sha256.clone()));
+            self.requests.lock().push((node.clone(), secret_sha256.clone()));
             if !self.token.matches(&secret_sha256) {
                 return Err(Refusal::Never("the join token is not this cluster's".to_string()));
             }
@@ -64,7 +64,7 @@ async fn a_host_with_the_token_becomes_a_node() {
     let joined = joined.expect("joins");
     assert_eq!(joined.cluster_id, "c1");
     assert_eq!(joined.ca, cluster.ca.certificate());
-    let request = cluster.requests.lock().expect("locks").pop().expect("a request");
+    let request = cluster.requests.lock().pop().expect("a request");
     assert_eq!(request.1, cluster.token.secret_sha256());
     assert_eq!((request.0.name.as_str(), request.0.role), ("pi-7", NodeRole::Agent));
     assert_eq!((request.0.id, request.0.public_key.as_slice()), (key.node_id(), key.public_key()));
@@ -190,7 +190,7 @@ async fn a_proof_of_another_session_or_key_is_refused() {
             other_key => panic!("{other_key:?} (forged: {forged})"),
         }
     }
-    assert!(cluster.requests.lock().expect("locks").is_empty());
+    assert!(cluster.requests.lock().is_empty());
 }
 
 #[tokio::test]

@@ -1,8 +1,7 @@
 //! Parses arbitrary text as labels, one `NAME=VALUE` per line. Nothing may panic, and a route must
 //! match its own paths.
 
-use bramble_core::label_warning;
-use bramble_core::model::AppPolicy;
+use bramble_core::model::{AppPolicy, label_warning};
 use bramble_core::services::HttpRoute;
 use std::collections::BTreeMap;
 

@@ -9,12 +9,13 @@ use bramble_net::{
 use bramble_protocol::codec;
 use bramble_protocol::message::ToAgent;
 use futures_util::future::select_ok;
+use parking_lot::Mutex;
 use quinn::{Connection, RecvStream};
 use rand::Rng;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::sleep;
@@ -115,7 +116,7 @@ async fn read(stream: &mut RecvStream) -> Result<Arc<ToAgent>> {
     stream.read_exact(&mut header).await?;
     let mut body = vec![0; codec::body_length(&header)?];
     stream.read_exact(&mut body).await?;
-    let mut decoded = DECODED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut decoded = DECODED.lock();
     if let Some((_, message)) = decoded.iter().find(|(known, _)| *known == body) {
         return Ok(message.clone());
     }

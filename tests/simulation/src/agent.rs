@@ -12,8 +12,9 @@ use bramble_agent::session::SessionError;
 use bramble_agent::session::simulated::run_session;
 use bramble_core::model::{Agent, NodeId};
 use bramble_net::Directory;
+use parking_lot::Mutex;
 use rand::Rng;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::split;
 use tokio::sync::mpsc;
@@ -41,7 +42,7 @@ impl AgentNode {
     }
 
     pub fn reconciling(&self) -> Option<ReconcilerHandle> {
-        self.handles.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.handles.lock().clone()
     }
 
     /// Runs until the runtime is dropped.
@@ -59,7 +60,7 @@ impl AgentNode {
         let (driver, boot_id) = (Arc::new(self.host.clone()), self.host.boot_id());
         let (reconciler, reconciling) =
             Reconciler::recover(driver, ledger, contents, boot_id).await;
-        *self.handles.lock().unwrap_or_else(PoisonError::into_inner) = Some(reconciling.clone());
+        *self.handles.lock() = Some(reconciling.clone());
         tokio::spawn(reconciler.run(CancellationToken::new()));
         tokio::spawn(maintain_session(self.record, reconciling, port.clone(), masters, planted));
         while let Some(packet) = inbox.recv().await {

@@ -1,8 +1,9 @@
 //! The speed of a node's disk, which holds its Raft log or its ledger.
 
 use crate::determinism;
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest sync of a fast disk, in milliseconds.
@@ -24,7 +25,7 @@ impl DiskSpeed {
     }
 
     fn speed(&self) -> MutexGuard<'_, Speed> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn set_sync_ms_max(&self, ms: u64) {

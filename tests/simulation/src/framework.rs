@@ -5,12 +5,13 @@ use bramble_core::level;
 use bramble_core::model::FrameworkId;
 use bramble_master::frameworks::{CallError, Calls, Outbox};
 use bramble_protocol::mesos::call::{self, SchedulerRequest};
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -43,7 +44,7 @@ pub struct Schedulers(Arc<Mutex<Record>>);
 
 impl Schedulers {
     pub fn record(&self) -> MutexGuard<'_, Record> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Connects every scheduler to this master whenever it leads.

@@ -10,10 +10,11 @@ use bramble_core::model::{Assignment, Resources, TaskCommand, TaskId, TaskSpec, 
 use bramble_host::SealError;
 use bramble_protocol::executor::ExitRecord;
 use bramble_protocol::message::AssignmentSet;
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -79,11 +80,11 @@ impl SimulatedHost {
     }
 
     fn processes(&self) -> MutexGuard<'_, BTreeMap<TaskId, Process>> {
-        self.0.processes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.processes.lock()
     }
 
     fn boots(&self) -> MutexGuard<'_, u32> {
-        self.0.boots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.boots.lock()
     }
 
     pub fn boot_id(&self) -> String {
@@ -235,7 +236,7 @@ impl Driver for SimulatedHost {
     ) -> Result<SimulatedContainer, TerminalStatus> {
         let delay_ms = rand::rng().random_range(0..=CREATE_MS_MAX);
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-        let created = || self.0.created.lock().unwrap_or_else(PoisonError::into_inner);
+        let created = || self.0.created.lock();
         let restarted = !created().insert(task.task_id.clone());
         if rand::rng().random_ratio(CREATE_FAILURE_PERCENT, 100) {
             return Err(TerminalStatus::failed("no such program"));

@@ -22,9 +22,10 @@ use bramble_master::store::Store;
 use bramble_master::vault::Vault;
 use bramble_net::NodeKey;
 use bramble_protocol::codec;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::split;
 use tokio::sync::mpsc;
@@ -67,14 +68,14 @@ struct LastHeartbeats(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl LastHeartbeats {
     fn note(&self, node: &NodeId) {
-        let mut heartbeats = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heartbeats = self.0.lock();
         heartbeats.insert(node.clone(), Instant::now());
     }
 }
 
 impl PeerContacts for LastHeartbeats {
     fn last_contact(&self, node: &NodeId) -> Option<Instant> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(node).copied()
+        self.0.lock().get(node).copied()
     }
 
     fn level(&self, node: &NodeId) -> u32 {
@@ -112,7 +113,7 @@ impl PeerLink for SimulatedPeerLink {
 
 impl MasterNode {
     pub fn running(&self) -> Option<MasterHandles> {
-        self.handles.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.handles.lock().clone()
     }
 
     /// Runs until the runtime is dropped. The first master bootstraps the cluster on its first
@@ -184,7 +185,7 @@ impl MasterNode {
         tokio::spawn(run_leader_loops(consensus.clone(), control, dispatcher.clone()));
         tokio::spawn(self.reads.run(consensus.clone(), store.clone(), planted));
         let handles = MasterHandles { consensus: consensus.clone(), store };
-        *self.handles.lock().unwrap_or_else(PoisonError::into_inner) = Some(handles);
+        *self.handles.lock() = Some(handles);
         port.net.connect(node_index, sender);
         while let Some(packet) = inbox.recv().await {
             match port.take(packet) {

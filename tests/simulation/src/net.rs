@@ -4,10 +4,11 @@
 
 use crate::trace::{Trace, digest};
 use bramble_core::command::Command;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -173,18 +174,14 @@ impl Net {
         Self(Arc::new(Mutex::new(inner)))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Connects a node. Its packets go to `inbox`.
     pub fn connect(&self, node_index: NodeIndex, inbox: UnboundedSender<Packet>) {
-        self.lock().inboxes[node_index] = Some(inbox);
+        self.0.lock().inboxes[node_index] = Some(inbox);
     }
 
     /// Disconnects a node without notifying its peers.
     pub fn disconnect(&self, node_index: NodeIndex) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.inboxes[node_index] = None;
         let now = inner.now;
         inner.calls.retain(|_, call| call.from != node_index);
@@ -195,7 +192,7 @@ impl Net {
 
     /// Closes the old streams of a node that is restarting.
     pub fn reset(&self, node_index: NodeIndex) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let old: Vec<u64> = inner.streams_of(node_index);
         for line in old {
             inner.drop_stream(line);
@@ -203,16 +200,16 @@ impl Net {
     }
 
     pub fn set_link_quality(&self, quality: LinkQuality) {
-        self.lock().quality = quality;
+        self.0.lock().quality = quality;
     }
 
     pub fn set_uplink(&self, node_index: NodeIndex, uplink: Uplink) {
-        self.lock().uplinks[node_index].0 = uplink;
+        self.0.lock().uplinks[node_index].0 = uplink;
     }
 
     /// Partitions or heals the link in this direction.
     pub fn set_partitioned(&self, from: NodeIndex, to: NodeIndex, partitioned: bool) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         match partitioned {
             true => inner.partitions.insert((from, to)),
             false => inner.partitions.remove(&(from, to)),
@@ -220,18 +217,18 @@ impl Net {
     }
 
     pub fn note(&self, numbers: &[u64], describe: impl FnOnce() -> String) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let now = inner.now;
         inner.trace.note(now, numbers, describe);
     }
 
     pub fn sum(&self) -> (u64, u64) {
-        self.lock().trace.sum()
+        self.0.lock().trace.sum()
     }
 
     /// Sends a Raft request and returns its id. The sender receives a reply or a failure.
     pub fn call(&self, from: NodeIndex, to: NodeIndex, body: Vec<u8>) -> u64 {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.next_call += 1;
         let id = inner.next_call;
         inner.calls.insert(id, Call { from, to, lost_at: None });
@@ -242,7 +239,7 @@ impl Net {
 
     /// Sends a packet that does not belong to a stream.
     pub fn send(&self, from: NodeIndex, to: NodeIndex, packet: Packet) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let (lost, delay) = inner.sample_loss_and_delay();
         if lost || inner.partitions.contains(&(from, to)) {
             return inner.lose(&packet);
@@ -258,7 +255,7 @@ impl Net {
 
     /// Opens a stream from `from` to `to`. The stream times out if `to` is unreachable.
     pub fn open(&self, from: NodeIndex, to: NodeIndex) -> u64 {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let line = inner.next_stream;
         inner.next_stream += 1;
         let in_flight = Default::default();
@@ -271,17 +268,17 @@ impl Net {
 
     /// Sends bytes on a stream from the end at `from`.
     pub fn write(&self, line: u64, from: NodeIndex, bytes: &[u8]) {
-        self.lock().push(line, from, Segment::Bytes(bytes.to_vec()));
+        self.0.lock().push(line, from, Segment::Bytes(bytes.to_vec()));
     }
 
     /// Closes a stream from the end at `from`.
     pub fn finish(&self, line: u64, from: NodeIndex) {
-        self.lock().push(line, from, Segment::End);
+        self.0.lock().push(line, from, Segment::End);
     }
 
     /// Delivers everything that is due by `now`.
     pub fn deliver(&self, now: Duration) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.now = now;
         while let Some(entry) = inner.in_flight.first_entry() {
             if entry.key().0 > now {

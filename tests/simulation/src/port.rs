@@ -2,9 +2,10 @@
 //! as long as the node's runtime.
 
 use crate::net::{Net, NodeIndex, Packet};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
 use tokio::sync::{mpsc, oneshot};
@@ -45,7 +46,7 @@ impl Port {
     }
 
     fn pending(&self) -> MutexGuard<'_, PendingRequests> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     /// Sends a request to another master. Returns `None` if the connection is lost.
@@ -70,7 +71,7 @@ impl Port {
         let (sender, incoming) = mpsc::unbounded_channel();
         let packets = Arc::new(AtomicU64::new(0));
         let local_end = LocalEnd { bytes: sender, packets: packets.clone() };
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner).insert(line, local_end);
+        self.streams.lock().insert(line, local_end);
         tokio::spawn(self.clone().pump(line, remote, incoming));
         (local, packets)
     }
@@ -105,7 +106,7 @@ impl Port {
             () = inward => {}
         }
         self.net.finish(line, self.me);
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner).remove(&line);
+        self.streams.lock().remove(&line);
     }
 
     /// Consumes a packet that belongs to one of this node's requests or streams. Returns any other
@@ -128,7 +129,7 @@ impl Port {
             Packet::End { line } => (line, None),
             other => return Some(other),
         };
-        let lines = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = self.streams.lock();
         if let Some(local) = lines.get(&line) {
             local.packets.fetch_add(1, Ordering::Relaxed);
             // A stream that has just ended receives nothing more.

@@ -4,7 +4,8 @@ use crate::planted::Planted;
 use bramble_master::consensus::Consensus;
 use bramble_master::proof::{ReadError, ReadGate};
 use bramble_master::store::Store;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 const READ_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,7 +26,7 @@ pub struct ReadRecord {
 
 impl Reads {
     pub fn record(&self) -> MutexGuard<'_, ReadRecord> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Reads until the runtime is dropped.

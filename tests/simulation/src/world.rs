@@ -21,11 +21,12 @@ use bramble_master::consensus::simulated::FakeDisk;
 use bramble_master::propose::Propose;
 use bramble_master::raft_members::Membership;
 use bramble_net::NodeKey;
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
@@ -352,11 +353,11 @@ impl World {
         match node_index.checked_sub(MASTERS) {
             None => {
                 let handles = &self.masters[node_index].handles;
-                handles.lock().unwrap_or_else(PoisonError::into_inner).take();
+                handles.lock().take();
             }
             Some(agent) => {
                 let handles = &self.agents[agent].handles;
-                handles.lock().unwrap_or_else(PoisonError::into_inner).take();
+                handles.lock().take();
             }
         }
         drop(runtime);

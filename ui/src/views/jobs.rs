@@ -126,12 +126,12 @@ pub(super) fn outcome(t: Language, outcome: Outcome) -> (Tone, &'static str) {
 /// Says in words when a job runs.
 pub(super) fn trigger(t: Language, record: &JobRecord) -> Markup {
     match &record.job.trigger {
-        Trigger::Schedule(schedule) => {
-            let words = match &schedule.rule {
+        Trigger::Schedule(timing) => {
+            let words = match &timing.rule {
                 Rule::Cron(expression) => t.cron(expression),
                 Rule::Every { period, .. } => t.period(period),
             };
-            let details = [Some(schedule.zone.clone()), record.left.map(|left| t.runs_left(left))];
+            let details = [Some(timing.zone.clone()), record.left.map(|left| t.runs_left(left))];
             let details: Vec<String> =
                 details.into_iter().flatten().filter(|detail| !detail.is_empty()).collect();
             html! {

@@ -12,11 +12,11 @@ pub use proxy::ProxyPublisher;
 use super::PublishMode;
 use bramble_core::model::HostAlert;
 use bramble_net::{Firewall, Hook, NftError};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::net::SocketAddrV4;
-use std::sync::Mutex;
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -171,7 +171,7 @@ impl PortPublisher {
 
     /// Changes the desired ports; [`PortPublisher::apply`] publishes them.
     pub fn change(&self, change: impl FnOnce(&mut PortMaps)) {
-        let mut desired = self.desired.lock().expect("no holder of this lock panics");
+        let mut desired = self.desired.lock();
         change(&mut desired.maps);
         desired.generation += 1;
         self.changes.send_if_modified(|current| {
@@ -195,7 +195,7 @@ impl PortPublisher {
     }
 
     fn desired(&self) -> (u64, PortMaps) {
-        let desired = self.desired.lock().expect("no holder of this lock panics");
+        let desired = self.desired.lock();
         (desired.generation, desired.maps.clone())
     }
 

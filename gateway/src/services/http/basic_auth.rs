@@ -5,9 +5,9 @@ use base64::prelude::BASE64_STANDARD;
 use bramble_core::services::HttpUser;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
+use parking_lot::Mutex;
 use sha_crypt::{PasswordVerifier, ShaCrypt};
 use std::collections::HashSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::task::spawn_blocking;
 
 /// Maximum number of cached credentials. The cache is needed because verification takes
@@ -29,13 +29,13 @@ impl BasicAuth {
     pub async fn authenticate(&self, headers: &HeaderMap, user: &HttpUser) -> bool {
         let Some(password) = password(headers, &user.name) else { return false };
         let credentials = (user.clone(), password);
-        if self.cache().contains(&credentials) {
+        if self.cache.lock().contains(&credentials) {
             return true;
         }
         let _guard = self.checking.lock().await;
         // Another request may have verified the same credentials while this request waited for the
         // lock.
-        if self.cache().contains(&credentials) {
+        if self.cache.lock().contains(&credentials) {
             return true;
         }
         let verification = spawn_blocking(move || {
@@ -43,16 +43,12 @@ impl BasicAuth {
             matches_hash(&user.password, password).then_some(credentials)
         });
         let Ok(Some(credentials)) = verification.await else { return false };
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         if cache.len() >= CACHE_MAX {
             cache.clear();
         }
         cache.insert(credentials);
         true
-    }
-
-    fn cache(&self) -> MutexGuard<'_, HashSet<(HttpUser, Vec<u8>)>> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

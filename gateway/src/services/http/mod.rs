@@ -39,13 +39,14 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::RwLock;
 use pool::Pool;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tls::Tls;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -112,7 +113,7 @@ impl HttpProxy {
     }
 
     fn state(&self) -> Arc<RoutingState> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.state.read().clone()
     }
 
     /// Closes expired idle connections to tasks and releases their memory.

@@ -2,11 +2,12 @@
 
 use bramble_net::{WebTlsError, certified_key, web_server};
 use bramble_protocol::secret::Secret;
+use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// ALPN protocols, most preferred first.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -24,7 +25,7 @@ impl ResolvesServerCert for Keys {
     /// Prefers the host's own certificate to that of its wildcard. Falls back to an arbitrary
     /// certificate if the client sends no SNI or an unknown host, since the client may accept it.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.0.read();
         let by_sni = hello.server_name().and_then(|host| {
             let host = host.trim_end_matches('.').to_ascii_lowercase();
             keys.get(&host).or_else(|| keys.get(&format!("*.{}", host.split_once('.')?.1)))
@@ -50,7 +51,7 @@ impl Tls {
                 }
             }
         }
-        *self.keys.0.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        *self.keys.0.write() = keys;
     }
 }
 

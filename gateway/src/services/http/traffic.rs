@@ -2,9 +2,9 @@
 
 use bramble_core::model::AppId;
 use bramble_protocol::gateway::{AccessLogEntry, AppTraffic, Traffic};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -150,7 +150,7 @@ impl Counters {
     }
 
     fn state(&self) -> MutexGuard<'_, CounterState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records the start of a request to an app.

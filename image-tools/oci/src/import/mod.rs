@@ -18,10 +18,11 @@ use super::store::{
     StoreError, failed,
 };
 use futures_util::stream::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::io::AsyncRead;
 use transfer::ProgressMeter;
 
@@ -268,13 +269,13 @@ impl Import {
             Ok::<_, ImportError>(bytes.map(|bytes| (bytes, session.store().other_blob(&diff_id))))
         });
         if let Some((bytes, existing_blob)) = existing.await? {
-            let was_received = self.received().contains_key(&part.blob.digest);
+            let was_received = self.received.lock().contains_key(&part.blob.digest);
             if is_pulled || was_received || existing_blob.is_some() {
                 meter.skip(part.blob.size);
             } else {
                 // No registry has this image, so this node must be able to serve all of it.
                 let staged = self.blob(&part.blob, stored_blob, source, meter).await?;
-                self.received().insert(staged.digest.clone(), staged);
+                self.received.lock().insert(staged.digest.clone(), staged);
             }
             return Ok(layer(
                 existing_blob.as_ref().filter(|_| !was_received).unwrap_or(&part.blob.digest),
@@ -298,7 +299,7 @@ impl Import {
         for note in unpacked.notes() {
             meter.note(note);
         }
-        self.received().insert(staged.digest.clone(), staged);
+        self.received.lock().insert(staged.digest.clone(), staged);
         Ok(layer(&part.blob.digest, unpacked.bytes))
     }
 
@@ -344,7 +345,7 @@ impl Import {
 
     async fn commit(&self, image: Image, documents: Vec<Vec<u8>>) -> Result<Image, ImportError> {
         let received_blobs: Vec<Staged> =
-            std::mem::take(&mut *self.received()).into_values().collect();
+            std::mem::take(&mut *self.received.lock()).into_values().collect();
         let work = move |session: &Session| {
             for bytes in &documents {
                 session.publish_blob(&session.stage_bytes(bytes)?)?;
@@ -356,10 +357,6 @@ impl Import {
             Ok::<_, ImportError>(image)
         };
         self.session.run_blocking(work).await
-    }
-
-    fn received(&self) -> MutexGuard<'_, BTreeMap<Digest, Staged>> {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -43,7 +43,7 @@ impl Node {
 
     /// Offsets from which large blobs were requested, in order.
     fn offsets(&self) -> Vec<u64> {
-        let opened = std::mem::take(&mut *self.opened.lock().unwrap());
+        let opened = std::mem::take(&mut *self.opened.lock());
         opened.into_iter().map(|(_, offset)| offset).collect()
     }
 }
@@ -63,7 +63,7 @@ impl BlobSource for Node {
         let limit = self.truncate_at.load(Ordering::SeqCst).saturating_sub(offset);
         file.take(limit).read_to_end(&mut bytes).unwrap();
         if size > 1024 {
-            self.opened.lock().unwrap().push((blob.clone(), offset));
+            self.opened.lock().push((blob.clone(), offset));
             if self.corrupt.load(Ordering::SeqCst)
                 && let Some(last) = bytes.last_mut()
             {
@@ -264,10 +264,10 @@ async fn an_image_for_another_platform_is_rejected_unless_mislabelled() {
     import.finish().await.unwrap();
     let lines = Mutex::new(Vec::new());
     let import = Import::begin(&to.store, &"x".parse().unwrap()).await.unwrap();
-    let progress = |line: String| lines.lock().unwrap().push(line);
+    let progress = |line: String| lines.lock().push(line);
     import.from(&from.parts("x"), &from, &progress).await.unwrap();
     import.finish().await.unwrap();
-    let lines = lines.into_inner().unwrap();
+    let lines = lines.into_inner();
     assert!(lines[0].starts_with("warning: "), "{lines:?}");
     assert!(lines[1].contains("fetching image from far: "), "{lines:?}");
 }

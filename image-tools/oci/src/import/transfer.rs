@@ -7,9 +7,9 @@ use super::{BlobSource, ImportError, Progress};
 use crate::reference::ImageReference;
 use crate::store::{AsyncSession, Blob, Partial, Session, Staged, StoreError};
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
@@ -53,7 +53,7 @@ impl<'a> ProgressMeter<'a> {
     /// Records newly received bytes.
     fn add(&self, bytes: u64) {
         let done = self.done.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
-        let mut last_report = self.last_report.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_report = self.last_report.lock();
         if last_report.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
             *last_report = Some(Instant::now());
             let (name, node) = (self.name, self.node);

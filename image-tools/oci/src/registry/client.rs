@@ -4,10 +4,10 @@
 use super::error::PullError;
 use crate::credentials::RegistryAuth;
 use crate::reference::ImageReference;
+use parking_lot::Mutex;
 use reqwest::header::{HeaderMap, RETRY_AFTER, WWW_AUTHENTICATE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use serde::Deserialize;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 /// Maximum bytes read from a token response or an error body.
@@ -60,7 +60,7 @@ impl Client {
         let url = format!("{}/v2/{}/{path}", self.origin, self.image.repository());
         let send = async || {
             let request = self.http.request(method.clone(), &url).headers(headers.clone());
-            let auth = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let auth = self.authorization.lock().clone();
             self.execute(authorized(request, &auth)).await
         };
         let mut response = send().await?;
@@ -69,7 +69,7 @@ impl Client {
         if response.status() == StatusCode::UNAUTHORIZED && same_origin {
             let auth = self.authenticate(response.headers()).await?;
             if auth != RegistryAuth::Anonymous {
-                *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = auth;
+                *self.authorization.lock() = auth;
                 response = send().await?;
             }
         }

@@ -24,9 +24,10 @@ use super::store::{
 };
 use client::Client;
 use futures_util::stream::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use transfer::{fetch_blob, fetch_document, head_digest};
 
@@ -93,7 +94,7 @@ impl Registry {
         pull.session.idle().await;
         let interrupted = result.as_ref().is_err_and(PullError::is_transient);
         let expired: Vec<AsyncSession> = {
-            let mut unfinished = self.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut unfinished = self.unfinished.lock();
             let is_expired =
                 |(since, _): &mut (Instant, AsyncSession)| since.elapsed() >= UNFINISHED_RETENTION;
             let mut expired: Vec<AsyncSession> =

@@ -12,11 +12,11 @@ use hyper::body::{Bytes, Frame, Incoming};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use tokio::net::TcpListener;
 
 type Body = BoxBody<Bytes, std::io::Error>;
@@ -96,7 +96,7 @@ impl FakeRegistry {
         };
         let (authorization, range) = (header("authorization"), header("range"));
         let line = format!("{} {path} {range}", request.method());
-        self.requests.lock().unwrap().push(line.trim().to_owned());
+        self.requests.lock().push(line.trim().to_owned());
         if path == "/token" {
             if self.failure("token").is_some() {
                 return reply(StatusCode::SERVICE_UNAVAILABLE, "");
@@ -127,7 +127,7 @@ impl FakeRegistry {
     }
 
     fn failure(&self, key: &str) -> Option<Failure> {
-        let mut failures = self.failures.lock().unwrap();
+        let mut failures = self.failures.lock();
         failures
             .get_mut(key)
             .filter(|remaining| !remaining.is_empty())
@@ -186,7 +186,7 @@ impl FakeRegistry {
     }
 
     fn count(&self, part: &str) -> usize {
-        self.requests.lock().unwrap().iter().filter(|line| line.contains(part)).count()
+        self.requests.lock().iter().filter(|line| line.contains(part)).count()
     }
 }
 

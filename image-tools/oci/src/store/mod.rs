@@ -36,13 +36,14 @@ use super::budget::{Budget, BudgetError};
 use super::digest::Digest;
 use super::reference::ImageReference;
 use index::Index;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::FlockOperation;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 
 const INDEX_FILE: &str = "images.json";
 const PENDING: &str = "pending";
@@ -266,13 +267,13 @@ impl Store {
     fn state(&self) -> MutexGuard<'_, State> {
         // Poisoning is harmless, because each change under the lock completes before anything can
         // panic.
-        self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.state.lock()
     }
 
     /// Returns a layer's lock. Hold it from before checking for the layer until the layer is
     /// published.
     pub(crate) fn layer_lock(&self, diff_id: &Digest) -> Arc<LayerLock> {
-        let mut locks = self.layer_locks.lock().unwrap_or_else(|p| p.into_inner());
+        let mut locks = self.layer_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(diff_id).and_then(Weak::upgrade) {
             return lock;

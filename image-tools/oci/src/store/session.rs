@@ -10,12 +10,13 @@ use crate::digest::{Digest, HashingReader};
 use crate::tarstream::TarStream;
 use crate::unpack::{UnpackError, Unpacked, unpack_layer};
 use crate::writeback::Submitted;
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 pub(crate) struct Session {
     store: Arc<Store>,
@@ -59,7 +60,7 @@ impl Session {
 
     /// Protects an object from being removed until this session ends.
     pub(crate) fn claim(&self, object: &Object) {
-        let mut claims = self.claims.lock().unwrap_or_else(|p| p.into_inner());
+        let mut claims = self.claims.lock();
         if !claims.contains(object) {
             self.store.claim(object);
             claims.push(object.clone());
@@ -164,7 +165,7 @@ impl Session {
 
     /// Adds the images to the index. Their content must have been published through this session.
     pub(crate) fn commit(&self, images: &[Image]) -> Result<(), StoreError> {
-        let claims = self.claims.lock().unwrap_or_else(|p| p.into_inner()).clone();
+        let claims = self.claims.lock().clone();
         let clone_object = Object::clone;
         let objects: Vec<Object> = claims
             .iter()
@@ -183,7 +184,7 @@ fn image_references(image: &Image, object: &Object) -> bool {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        let claims = std::mem::take(&mut *self.claims.lock().unwrap_or_else(|p| p.into_inner()));
+        let claims = std::mem::take(&mut *self.claims.lock());
         for object in &claims {
             self.store.release(object);
         }

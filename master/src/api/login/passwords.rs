@@ -9,10 +9,11 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bramble_core::model::{State, Time};
 use bramble_protocol::secret::Secret;
+use parking_lot::Mutex;
 use rand::RngCore;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
@@ -72,7 +73,7 @@ impl Passwords {
     /// Returns the user of cached credentials.
     pub fn cached_user(&self, store: &Store, credentials: &Credentials) -> Option<String> {
         let key = self.key(credentials);
-        let cache = self.lock_cache();
+        let cache = self.cache.lock();
         let CacheEntry { user, version, .. } =
             cache.get(&key).filter(|entry| entry.until > Instant::now())?;
         let is_same =
@@ -83,7 +84,7 @@ impl Passwords {
     /// Verifies credentials, caches them if they are valid, and returns their user.
     pub async fn check(&self, store: &Store, credentials: &Credentials) -> Option<String> {
         let (user, version, remaining_ms) = self.find(store, credentials).await?;
-        let mut cache = self.lock_cache();
+        let mut cache = self.cache.lock();
         if cache.len() >= CACHE_ENTRIES_MAX {
             cache.clear();
         }
@@ -92,10 +93,6 @@ impl Passwords {
         let until = Instant::now() + ttl;
         cache.insert(self.key(credentials), CacheEntry { user: user.clone(), version, until });
         Some(user)
-    }
-
-    fn lock_cache(&self) -> MutexGuard<'_, HashMap<[u8; 32], CacheEntry>> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn key(&self, credentials: &Credentials) -> [u8; 32] {

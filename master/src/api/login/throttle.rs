@@ -1,8 +1,8 @@
 //! Rate-limits failed logins by client address, so that an attacker cannot lock out other clients.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ impl Failures {
 impl LoginThrottle {
     /// Returns the seconds until an address may try again, if it is rate-limited.
     pub fn retry_after(&self, address: IpAddr) -> Option<u64> {
-        let failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let failed = self.0.lock();
         let until = failed.get(&network(address))?.until();
         let remaining = until.saturating_duration_since(Instant::now());
         (!remaining.is_zero()).then(|| remaining.as_secs() + 1)
@@ -46,7 +46,7 @@ impl LoginThrottle {
     /// Records the result of a login attempt.
     pub fn record(&self, address: IpAddr, success: bool) {
         let (address, now) = (network(address), Instant::now());
-        let mut failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed = self.0.lock();
         if success {
             failed.remove(&address);
             return;
@@ -103,6 +103,6 @@ mod tests {
         for number in 0..=ADDRESSES_MAX as u32 {
             throttle.record(std::net::Ipv4Addr::from_bits(number).into(), false);
         }
-        assert!(throttle.0.lock().expect("a lock").len() <= ADDRESSES_MAX);
+        assert!(throttle.0.lock().len() <= ADDRESSES_MAX);
     }
 }

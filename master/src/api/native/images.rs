@@ -21,9 +21,10 @@ use bramble_protocol::native::{ImageView, LoadLine};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::StatusCode;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// QUIC error code for an aborted upload.
@@ -411,7 +412,7 @@ impl<'a> Progress<'a> {
 
     fn read(&self, agent_index: usize, bytes: u64) {
         let (before, after) = {
-            let mut positions = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut positions = self.read.lock();
             let before = positions.iter().copied().min();
             positions[agent_index] = bytes;
             (before, positions.iter().copied().min())

@@ -39,7 +39,7 @@ use content::ReplayableContent;
 use forward::forward;
 use http::header::WARNING;
 use http::{HeaderName, HeaderValue, Method};
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Load balancers poll this path and need an explicit response when there is no leader.
@@ -58,12 +58,12 @@ pub(crate) struct LeaderlessSince(Mutex<Option<Instant>>);
 
 impl LeaderlessSince {
     fn begin(&self) -> Instant {
-        let mut since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.0.lock();
         *since.get_or_insert_with(Instant::now)
     }
 
     fn end(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.0.lock().take();
     }
 }
 

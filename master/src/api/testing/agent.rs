@@ -6,7 +6,8 @@ use bramble_core::model::{AgentId, AppId, NodeRole, TaskId, VolumeId};
 use bramble_net::{Alpn, ClusterCa, Endpoint, Identity, Link, NodeKey, read_frame, write_frame};
 use bramble_protocol::message::*;
 use bramble_protocol::usage::{TaskUsage, UsageReport, UsageStep};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// The events of an upload, as the agent sees them.
@@ -120,7 +121,7 @@ async fn handle_stream(
     unfollowed: Arc<tokio::sync::Notify>,
 ) {
     let request: StreamRequest = read_frame(&mut receive).await.unwrap().unwrap();
-    requests.lock().unwrap().push(request.clone());
+    requests.lock().push(request.clone());
     match request {
         StreamRequest::Logs { tail_lines: Some(0), .. } => {
             write_frame(&mut send, &StreamReply::NotFound("no log".into())).await.unwrap();

@@ -5,8 +5,8 @@ use crate::masters::{
 };
 use crate::proof::{ReadError, ReadFuture, ReadGate};
 use bramble_core::model::NodeId;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::duplex;
 use tokio::sync::mpsc::Sender;
@@ -47,7 +47,7 @@ impl FakeMasters {
 
     /// Makes the node `name` reachable through the channel `sender`.
     pub(crate) fn join(&self, name: &str, sender: &Sender<Relayed>) {
-        self.nodes.lock().unwrap().insert(NodeId::new(name), sender.clone());
+        self.nodes.lock().insert(NodeId::new(name), sender.clone());
     }
 }
 
@@ -59,7 +59,7 @@ impl Masters for FakeMasters {
     fn open<'a>(&'a self, node: &'a NodeId) -> OpenFuture<'a> {
         Box::pin(async move {
             self.opened.fetch_add(1, Ordering::SeqCst);
-            let sender = self.nodes.lock().unwrap().get(node).cloned();
+            let sender = self.nodes.lock().get(node).cloned();
             let no_such_node = || OpenError { node: node.clone(), source: "no such node".into() };
             let sender = sender.ok_or_else(no_such_node)?;
             let (local, remote) = duplex(PIPE_BYTES);
@@ -77,7 +77,7 @@ impl Masters for FakeMasters {
 impl ReadGate for FakeMasters {
     fn read_barrier(&self) -> ReadFuture<'_> {
         self.reads.fetch_add(1, Ordering::SeqCst);
-        let error = self.closed.lock().unwrap().clone();
+        let error = self.closed.lock().clone();
         Box::pin(async move { error.map_or(Ok(()), Err) })
     }
 }

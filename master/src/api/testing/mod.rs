@@ -28,11 +28,12 @@ use bramble_net::{CloseReason, HttpsCa, NodeKey, web_server_with};
 use client::{Client, TestResponse};
 use fake_masters::FakeMasters;
 use members::MembershipFixture;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc::{self, Sender};
 use tokio::sync::{Semaphore, watch};
@@ -55,12 +56,12 @@ impl Propose for MemoryLog {
         Box::pin(async move {
             self.arrived.add_permits(1);
             let _open = self.gate.acquire().await.unwrap();
-            let failure = self.fail_next.lock().unwrap().take();
+            let failure = self.fail_next.lock().take();
             if let Some(error) = failure {
                 return Err(error);
             }
-            self.commands.lock().unwrap().push(command.clone());
-            self.requesters.lock().unwrap().extend(requester.clone());
+            self.commands.lock().push(command.clone());
+            self.requesters.lock().extend(requester.clone());
             let now = self.store.now();
             self.store.write(|state| {
                 let entry = Entry {
@@ -86,7 +87,7 @@ pub(crate) struct Refusals(pub(crate) Mutex<BTreeMap<AppId, QueueEntry>>);
 
 impl AppDiagnostics for Refusals {
     fn refusals(&self, app: &AppId) -> Option<QueueEntry> {
-        self.0.lock().unwrap().get(app).cloned()
+        self.0.lock().get(app).cloned()
     }
 
     fn metric_error(&self, _app: &AppId) -> Option<String> {
@@ -115,7 +116,7 @@ impl LogLevels for RecordedLevels {
         if logger == "full" {
             return Err(LogLevelsError::Full);
         }
-        self.0.lock().unwrap().push((logger.to_string(), level, duration));
+        self.0.lock().push((logger.to_string(), level, duration));
         Ok(())
     }
 }

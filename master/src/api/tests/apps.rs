@@ -130,7 +130,7 @@ async fn many_apps_change_in_one_deployment_or_not_at_all() {
     let body = r#"[{"id":"/a","cmd":"sleep 1"},{"id":"g/b","cmd":"sleep 2"}]"#;
     let created = node.request("PUT", "/v2/apps", body).await;
     assert_eq!(created.status, 200, "{}", created.text);
-    let changes = node.memory.commands.lock().unwrap().len();
+    let changes = node.memory.commands.lock().len();
     assert_eq!(changes, 1);
     let ids: Vec<_> = node.get("/v2/apps").await.json()["apps"]
         .as_array()
@@ -325,7 +325,7 @@ async fn rejected_requests_change_nothing() {
 async fn an_unavailable_log_returns_503_with_the_reason() {
     let node = Node::start().await;
     let reason = "no space left on device";
-    *node.memory.fail_next.lock().unwrap() = Some(ProposeError::Unavailable(reason.into()));
+    *node.memory.fail_next.lock() = Some(ProposeError::Unavailable(reason.into()));
     let response = node.request("POST", "/v2/apps", HELLO).await;
     assert_eq!(response.status, 503);
     assert!(response.json()["message"].as_str().unwrap().contains(reason), "{}", response.text);
@@ -361,6 +361,6 @@ async fn deployments_are_listed_rolled_back_and_stopped() {
     let id = created.header("marathon-deployment-id").to_string();
     assert_eq!(node.request("DELETE", &format!("/v2/deployments/{id}"), "").await.status, 200);
     assert_eq!(node.get("/v2/apps/c").await.status, 404, "rolling back a creation removes the app");
-    let last = node.memory.commands.lock().unwrap().last().cloned();
+    let last = node.memory.commands.lock().last().cloned();
     assert!(matches!(last, Some(Command::RollBack { reason: RollbackReason::Requested, .. })));
 }

@@ -106,7 +106,7 @@ async fn invalid_drain_requests_are_rejected() {
         let response = node.request(method, path, "").await;
         assert_eq!(response.status, status, "{method} {path}: {}", response.text);
     }
-    assert!(node.memory.commands.lock().unwrap().is_empty());
+    assert!(node.memory.commands.lock().is_empty());
     // An ambiguous id prefix drains neither agent.
     node.edit(|all| {
         all.agents.insert(AgentId::new("agent-2"), other());

@@ -76,6 +76,6 @@ async fn a_dry_run_proposes_nothing() {
     let duplicate = json!({ "id": "big", "cmd": "true" }).to_string();
     assert_eq!(node.request("POST", "/v2/apps?dryRun=true", &duplicate).await.status, 409);
     assert_eq!(node.request("POST", "/v2/apps?dryRun=true", "{}").await.status, 422);
-    assert!(node.memory.commands.lock().unwrap().is_empty());
+    assert!(node.memory.commands.lock().is_empty());
     assert_eq!(node.get("/v2/apps/new").await.status, 404);
 }

@@ -185,7 +185,7 @@ async fn validation_errors_report_their_path() {
         (json!({ "scaleBy": "x" }), "/scaleBy", "error.expected.jsnumber"),
         (json!({ "groups": [{ "id": "h", "scaleBy": 2 }] }), "/groups(0)/scaleBy", "can be scaled"),
     ];
-    let before = node.memory.commands.lock().unwrap().len();
+    let before = node.memory.commands.lock().len();
     for (body, path, message) in rows {
         let response = put(&node, "/v2/groups/g", body.clone()).await;
         assert_eq!(response.status, 422, "{body}: {}", response.text);
@@ -197,7 +197,7 @@ async fn validation_errors_report_their_path() {
         assert!(reported, "{body}: {details}");
     }
     // Only cycles reach the state machine; the other errors are caught by validation.
-    assert_eq!(node.memory.commands.lock().unwrap().len(), before + 3);
+    assert_eq!(node.memory.commands.lock().len(), before + 3);
     assert_eq!(app_ids(&node).await, ["/g/a"], "no invalid update was applied");
 }
 
@@ -273,7 +273,7 @@ async fn a_dry_run_changes_nothing() {
         { "actions": web.map(|id| action("ScaleApplication", id)) },
     ] });
     assert_eq!(dry_run.json(), steps);
-    assert!(node.memory.commands.lock().unwrap().is_empty());
+    assert!(node.memory.commands.lock().is_empty());
     assert_eq!(dry_run.header("marathon-deployment-id"), "");
     let done = put(&node, "/v2/groups/g", body).await;
     assert_eq!(done.status, 200, "{}", done.text);
@@ -366,7 +366,7 @@ async fn a_thousand_apps_are_one_command() {
     assert_eq!(created.status, 200, "{}", created.text);
     assert_eq!(app_ids(&node).await.len(), 1000);
     {
-        let commands = node.memory.commands.lock().unwrap();
+        let commands = node.memory.commands.lock();
         assert!(matches!(&commands[..], [Command::ChangeGroup { apps, .. }] if apps.len() == 1000));
     }
     let ports: std::collections::BTreeSet<u16> = node

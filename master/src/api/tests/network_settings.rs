@@ -72,7 +72,7 @@ async fn an_invalid_value_changes_nothing() {
     node.edit(|state| state.level = level::NETWORKS - 1);
     let both = json!({ "dropout-tolerance": "9s", "network-transport": "plain" });
     assert_eq!(patch(&node, "", &both).await.status, 409);
-    assert!(node.memory.commands.lock().unwrap().is_empty());
+    assert!(node.memory.commands.lock().is_empty());
     assert_eq!(patch(&node, "", &json!({ "dropout-tolerance": "9s" })).await.status, 200);
 }
 

@@ -89,7 +89,7 @@ async fn invalid_networks_are_rejected() {
     node.edit(|state| state.level = level::NETWORKS - 1);
     let response = node.request("POST", NETWORKS, r#"{"name":"a"}"#).await;
     assert!(response.status == 409 && response.text.contains("upgraded"), "{response:?}");
-    assert!(node.memory.commands.lock().unwrap().is_empty());
+    assert!(node.memory.commands.lock().is_empty());
 }
 
 #[tokio::test]

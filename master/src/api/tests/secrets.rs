@@ -21,7 +21,7 @@ async fn put(node: &Node, name: &str, kind: &str, body: impl Into<Vec<u8>>) -> (
 
 /// The bytes that the log and a snapshot would contain.
 fn stored(node: &Node) -> Vec<u8> {
-    let commands = node.memory.commands.lock().unwrap().clone();
+    let commands = node.memory.commands.lock().clone();
     let mut bytes = codec::to_bytes(&commands).unwrap();
     bytes.extend(node.store.read(|state| codec::to_bytes(state).unwrap()));
     bytes.extend(format!("{commands:?}").into_bytes());
@@ -91,7 +91,7 @@ async fn invalid_secrets_are_rejected_without_echoing_the_value() {
     assert!(node.store.read(|state| state.secrets.is_empty()));
     let largest = put(&node, "a", "", vec![b'x'; SECRET_BYTES_MAX]).await;
     assert_eq!(largest.0, 201, "{}", largest.1);
-    *node.memory.fail_next.lock().unwrap() = Some(ProposeError::Unavailable(String::new()));
+    *node.memory.fail_next.lock() = Some(ProposeError::Unavailable(String::new()));
     assert_eq!(put(&node, "b", "", VALUE).await.0, 503);
 }
 
@@ -102,7 +102,7 @@ async fn concurrent_requests_create_one_data_key() {
     for (status, text) in futures_util::future::join_all(puts).await {
         assert_eq!(status, 201, "{text}");
     }
-    let commands = node.memory.commands.lock().unwrap();
+    let commands = node.memory.commands.lock();
     let keys = commands.iter().filter(|c| format!("{c:?}").starts_with("StoreDataKey"));
     assert_eq!((keys.count(), commands.len()), (1, 5));
 }
@@ -151,7 +151,7 @@ async fn why_and_the_queue_name_a_missing_secret() {
         per_agent: vec![(agent_id, vec![Reason::SecretMissing { name: "prod/db".into() }])],
     };
     entry.refuse(&unplaced, &[offer], Time(1));
-    node.refusals.0.lock().unwrap().insert(AppId::new("/web"), entry);
+    node.refusals.0.lock().insert(AppId::new("/web"), entry);
     let queue = node.get("/v2/queue?embed=lastUnusedOffers").await.json();
     let reasons = queue["queue"][0]["lastUnusedOffers"][0]["reason"].clone();
     assert_eq!(reasons, json!(["UnfulfilledConstraint"]));

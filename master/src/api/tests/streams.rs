@@ -37,7 +37,7 @@ async fn logs_come_from_the_tasks_agent() {
         assert_eq!((logs.status, logs.text.as_str()), (200, "one\ntwo\n"), "{name}");
         assert_eq!(logs.header("content-type"), "text/plain; charset=utf-8");
     }
-    let requests = node.agents.requests.lock().unwrap().clone();
+    let requests = node.agents.requests.lock().clone();
     let expected = StreamRequest::Logs {
         since: None,
         timestamps: false,
@@ -124,7 +124,7 @@ async fn exec_relays_frames_both_ways() {
         let last_frame: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
         assert_eq!(last_frame, None);
     }
-    let requests = node.agents.requests.lock().unwrap().clone();
+    let requests = node.agents.requests.lock().clone();
     let expected = StreamRequest::Exec {
         task_id: bramble_core::model::TaskId::new(TASK),
         command: ["sh", "-c", "echo hi"].map(str::to_string).to_vec(),
@@ -293,7 +293,7 @@ async fn os_images_are_listed_staged_and_tried() {
     assert!(response.text.contains("the spare slot is empty"), "{}", response.text);
     let response = node.request("POST", "/v1/bramble/agents/node1/os/confirm", "").await;
     assert_eq!(response.status, 200, "{}", response.text);
-    let requests = node.agents.requests.lock().unwrap().clone();
+    let requests = node.agents.requests.lock().clone();
     assert!(
         requests
             .contains(&StreamRequest::Os(OsRequest::Try { self_confirm: true, drained: false })),

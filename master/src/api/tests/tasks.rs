@@ -144,7 +144,7 @@ async fn invalid_kills_are_rejected() {
         let text = response.json()["message"].as_str().unwrap().to_string();
         assert!(text.starts_with(message), "{path}: {text}");
     }
-    assert!(node.memory.commands.lock().unwrap().is_empty());
+    assert!(node.memory.commands.lock().is_empty());
 }
 
 fn offer() -> Offer {
@@ -188,7 +188,7 @@ async fn the_queue_reports_declined_offers_and_their_resources() {
                 }],
             )],
         };
-        let mut entries = node.refusals.0.lock().unwrap();
+        let mut entries = node.refusals.0.lock();
         let entry = entries.entry(AppId::new("/big")).or_default();
         entry.refuse(&unplaced, &[offer()], Time(7000));
     });
@@ -233,7 +233,7 @@ async fn a_delay_is_shown_and_reset() {
     assert_eq!(delay, json!({ "timeLeftSeconds": 5, "overdue": false }));
     let reset = node.request("DELETE", "/v2/queue//g/a/delay", "").await;
     assert_eq!((reset.status, reset.text.as_str()), (204, ""));
-    let last = node.memory.commands.lock().unwrap().last().cloned();
+    let last = node.memory.commands.lock().last().cloned();
     assert_eq!(last, Some(Command::ResetDelay { app_id: AppId::new("/g/a") }));
     let not_found = node.request("DELETE", "/v2/queue/b/delay", "").await;
     let text = r#"{"message":"Application /b not found in tasks queue."}"#;

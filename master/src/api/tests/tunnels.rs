@@ -124,9 +124,9 @@ async fn old_and_unreachable_nodes_fail_the_check() {
     );
     // Masters of the previous version could not read the command.
     node.edit(|state| state.level = level::NETWORKS - 1);
-    node.memory.commands.lock().unwrap().clear();
+    node.memory.commands.lock().clear();
     assert_eq!(problems(&node.request("POST", CHECK, "").await.json()), ["cluster unsupported"]);
-    assert!(node.memory.commands.lock().unwrap().is_empty());
+    assert!(node.memory.commands.lock().is_empty());
 }
 
 #[tokio::test]

@@ -128,7 +128,7 @@ async fn users_change_their_groups_and_see_no_others() {
         [("Authorization", joe.as_str()), ("Connection", "upgrade"), ("Upgrade", "bramble-exec/1")];
     let rejected = Client::tcp(node.http).await.request("POST", exec, &headers, "").await;
     assert_eq!(rejected.status, 404, "{rejected:?}");
-    let requesters = node.memory.requesters.lock().expect("a lock").clone();
+    let requesters = node.memory.requesters.lock().clone();
     let requesters: Vec<_> =
         requesters.iter().map(|requesters| requesters.user.as_deref()).collect();
     assert!(requesters.contains(&Some("joe")) && requesters.contains(&None), "{requesters:?}");

@@ -5,8 +5,9 @@ use crate::store::Store;
 use bramble_core::model::{AgentId, Permissions};
 use bramble_ui::{Language, Query, Request, Transition, Usage};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -68,7 +69,7 @@ impl WebUi {
                     Err(RecvError::Lagged(_)) => continue,
                     Err(RecvError::Closed) => return,
                 };
-                let mut recorded = recorded.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut recorded = recorded.lock();
                 recorded.extend(
                     published.events.iter().filter_map(|event| Transition::of(event, published.at)),
                 );

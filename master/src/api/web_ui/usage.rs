@@ -8,7 +8,6 @@ use bramble_protocol::usage::{Span, UsageReport};
 use bramble_ui::{Request, Used};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -31,8 +30,7 @@ pub(super) fn refresh(call: &RequestContext, request: Request<'_>) {
         }
         _ => return,
     };
-    let mut requested =
-        call.shared.web_ui.usage_requested.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut requested = call.shared.web_ui.usage_requested.lock();
     requested.retain(|_, at| at.elapsed() < INTERVAL);
     for subject in wanted {
         requested.entry(subject.clone()).or_insert_with(|| {

@@ -10,7 +10,6 @@ use bramble_core::model::{GroupId, State};
 use bramble_ui::{ClusterSnapshot, Page};
 use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, HOST, LOCATION};
 use http::{HeaderValue, StatusCode};
-use std::sync::PoisonError;
 
 /// `GET /ui/...`.
 pub(crate) async fn view(call: &RequestContext, path: &str) -> Result<Reply, ApiError> {
@@ -69,7 +68,7 @@ pub(super) async fn render(call: &RequestContext, key: &Key) -> Page {
     }
     let (offers, is_leader) = (call.api().offers.current(), shared.is_leader());
     let render = |state: &State, unfiltered: &State| {
-        let transitions = shared.web_ui.transitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let transitions = shared.web_ui.transitions.lock();
         let snapshot = ClusterSnapshot {
             state,
             unfiltered,

@@ -4,9 +4,9 @@ use super::super::disk::VALUE_BYTES_MAX;
 use super::super::record::{self, ENTRIES_BEGIN, ENTRIES_END, VOTE_KEY};
 use super::super::types::Vote;
 use bramble_protocol::codec;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -45,18 +45,14 @@ impl FakeDisk {
         Self { content, votes_unsynced, full, syncing, sync_time: Box::new(sync_time) }
     }
 
-    fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(in super::super) fn write(&self, changes: Changes) {
-        let mut content = self.content();
+        let mut content = self.content.lock();
         apply(&mut content.now, &changes);
         content.unsynced.push(changes);
     }
 
     pub(in super::super) fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.content().now.get(key).cloned()
+        self.content.lock().now.get(key).cloned()
     }
 
     pub(in super::super) fn scan(
@@ -64,7 +60,7 @@ impl FakeDisk {
         from: &[u8],
         to: &[u8],
     ) -> std::vec::IntoIter<(Vec<u8>, Vec<u8>)> {
-        let content = self.content();
+        let content = self.content.lock();
         let range = content.now.range(from.to_vec()..to.to_vec());
         range.map(|(k, v)| (k.clone(), v.clone())).collect::<Vec<_>>().into_iter()
     }
@@ -72,14 +68,14 @@ impl FakeDisk {
     /// Returns once all earlier writes are durable.
     pub(in super::super) async fn sync(&self) {
         let upto = {
-            let content = self.content();
+            let content = self.content.lock();
             if self.votes_unsynced && content.unsynced.iter().all(is_vote) {
                 return;
             }
             content.synced + content.unsynced.len()
         };
         tokio::time::sleep((self.sync_time)()).await;
-        self.content().sync(upto);
+        self.content.lock().sync(upto);
     }
 
     /// Returns the term and the candidate's Raft id of the stored vote, whether or not it is
@@ -93,7 +89,7 @@ impl FakeDisk {
 
     /// Simulates power loss. Only the first `surviving` unsynced batches survive.
     pub fn crash(&self, surviving: usize) {
-        let mut content = self.content();
+        let mut content = self.content.lock();
         let upto = content.synced + surviving.min(content.unsynced.len());
         content.sync(upto);
         content.unsynced.clear();
@@ -103,7 +99,7 @@ impl FakeDisk {
     /// Simulates corruption while the master is down by deleting the key at `position` (modulo the
     /// number of keys). With `tail`, all later keys are deleted too.
     pub fn corrupt(&self, position: usize, tail: bool) {
-        let mut content = self.content();
+        let mut content = self.content.lock();
         let keys: Vec<Vec<u8>> = content.durable.keys().cloned().collect();
         let from = keys.iter().skip(position % keys.len().max(1));
         for key in from.take(if tail { usize::MAX } else { 1 }) {
@@ -113,7 +109,7 @@ impl FakeDisk {
     }
 
     pub(in super::super) fn erase(&self) {
-        *self.content() = Content::default();
+        *self.content.lock() = Content::default();
     }
 
     pub fn set_full(&self, full: bool) {

@@ -15,11 +15,11 @@ pub(super) struct Mesh {
 
 impl Mesh {
     fn get(&self, node: &NodeId) -> Option<Arc<Consensus>> {
-        self.voters.lock().expect("not poisoned").get(node).cloned()
+        self.voters.lock().get(node).cloned()
     }
 
     pub(super) fn set(&self, n: u64, voter: Option<Arc<Consensus>>) {
-        let mut voters = self.voters.lock().expect("not poisoned");
+        let mut voters = self.voters.lock();
         match voter {
             Some(voter) => voters.insert(node_id(n), voter),
             None => voters.remove(&node_id(n)),

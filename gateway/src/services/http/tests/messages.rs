@@ -124,7 +124,7 @@ async fn redirects_allow_lists_and_the_log_use_the_client_of_a_trusted_proxy() {
 
     let trusted_proxies = vec![Cidr::parse("127.0.0.1").unwrap()];
     let plan = Plan { trusted_proxies, ..fixture.proxy.state().plan.clone() };
-    *fixture.proxy.state.write().unwrap() = Arc::new(RoutingState { plan, ..<_>::default() });
+    *fixture.proxy.state.write() = Arc::new(RoutingState { plan, ..<_>::default() });
     let forged = request("192.0.2.1, 198.51.100.7", "https");
     assert_eq!(fixture.client(&forged).await.status().await, 403);
     let head = fixture.client(&request("192.0.2.1", "http")).await.head().await;

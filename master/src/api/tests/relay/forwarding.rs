@@ -170,7 +170,7 @@ async fn forwarding_loops_are_prevented() {
     let response = first.request("POST", "/v2/apps", APP).await;
     assert_eq!(response.status, 503, "{}", response.text);
     assert_eq!(other.masters.opened.load(Ordering::SeqCst), 0, "a request is forwarded only once");
-    assert!(other.memory.commands.lock().unwrap().is_empty());
+    assert!(other.memory.commands.lock().is_empty());
     // Through a proxy outside the cluster that sends the request back.
     let via = format!("1.1 one:{}", first.http.port());
     let response =
@@ -199,13 +199,13 @@ async fn a_request_is_retried_on_the_new_leader() {
     }
     follower.masters.set(at("leader"));
     assert_eq!(pending.await.unwrap().status, 201);
-    assert_eq!(leader.memory.commands.lock().unwrap().len(), 1, "applied exactly once");
+    assert_eq!(leader.memory.commands.lock().len(), 1, "applied exactly once");
 
     // The leader loses its leadership while it handles the request.
-    *leader.memory.fail_next.lock().unwrap() = Some(crate::propose::ProposeError::NotLeader);
+    *leader.memory.fail_next.lock() = Some(crate::propose::ProposeError::NotLeader);
     let second_app = r#"{"id":"b","cmd":"true"}"#;
     assert_eq!(follower.request("POST", "/v2/apps", second_app).await.status, 201);
-    *leader.memory.fail_next.lock().unwrap() = Some(crate::propose::ProposeError::NotLeader);
+    *leader.memory.fail_next.lock() = Some(crate::propose::ProposeError::NotLeader);
     assert_eq!(leader.request("PUT", "/v2/apps/b", second_app).await.status, 200);
     assert_eq!(leader.masters.leader_route().borrow().clone(), LeaderRoute::Local { term: 1 });
 }

@@ -28,7 +28,7 @@ async fn reads_are_marked_stale_and_writes_are_refused_with_the_reason() {
     let rejected = node.request("POST", "/v2/apps", APP).await;
     assert_eq!((rejected.status, rejected.header("retry-after")), (503, "1"));
     assert_eq!(rejected.text, r#"{"message":"no leader: 1 of 3 masters answers"}"#);
-    assert!(node.memory.commands.lock().unwrap().is_empty());
+    assert!(node.memory.commands.lock().is_empty());
     let ping = node.get("/ping").await;
     assert_eq!((ping.status, ping.header("x-bramble-stale")), (200, ""));
 }
@@ -44,7 +44,7 @@ async fn a_removed_node_does_not_forward_and_reports_no_changes() {
     {
         assert!(rejected.text.contains(fragment), "{fragment:?}: {}", rejected.text);
     }
-    assert!(leader.memory.commands.lock().unwrap().is_empty());
+    assert!(leader.memory.commands.lock().is_empty());
     let list = follower.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, "true"));
     assert!(list.header("warning").contains("removed from the cluster"), "{list:?}");
@@ -90,13 +90,13 @@ async fn a_write_during_an_election_is_slow_and_succeeds() {
 async fn a_leader_without_a_quorum_marks_reads_stale() {
     let node = Node::start().await;
     node.edit(|all| state::add_app(all, "/a", 1));
-    *node.masters.closed.lock().unwrap() = Some(ReadError::NoQuorum);
+    *node.masters.closed.lock() = Some(ReadError::NoQuorum);
     let list = node.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, "true"));
     // A 404 is also derived from the state, so it needs a quorum too.
     let missing = node.request("DELETE", "/v2/apps/x/tasks", "").await;
     assert_eq!(missing.status, 503, "{}", missing.text);
-    *node.masters.closed.lock().unwrap() = None;
+    *node.masters.closed.lock() = None;
     assert_eq!(node.request("DELETE", "/v2/apps/x/tasks", "").await.status, 404);
     assert_eq!(node.get("/v2/apps").await.header("x-bramble-stale"), "");
 }
@@ -105,7 +105,7 @@ async fn a_leader_without_a_quorum_marks_reads_stale() {
 async fn a_follower_serves_the_read_when_the_leader_has_no_quorum() {
     let Pair { leader, follower } = Pair::start().await;
     follower.edit(|all| state::add_app(all, "/here", 1));
-    *leader.masters.closed.lock().unwrap() = Some(ReadError::NoQuorum);
+    *leader.masters.closed.lock() = Some(ReadError::NoQuorum);
     let list = follower.get("/v2/apps").await;
     assert_eq!(list.json()["apps"][0]["id"], "/here", "served by the follower");
     assert_eq!(list.header("x-bramble-stale"), "true");

@@ -123,7 +123,7 @@ async fn logging() {
     .await;
     let node = Node::start().await;
     send(&node, "POST /logging", &[], changed).await;
-    let requested = node.levels.0.lock().unwrap().clone();
+    let requested = node.levels.0.lock().clone();
     let half_a_minute = Some(Duration::from_secs(30));
     assert_eq!(requested, [("ROOT".to_string(), LogLevel::Debug, half_a_minute)]);
 }
