@@ -113,9 +113,10 @@ impl IndexReader {
         let (mut low, mut high) = (0, entry_count(&self.file).unwrap_or(0));
         while low < high {
             let middle = low.midpoint(high);
-            match read_entry(&self.file, middle).is_some_and(&is_before) {
-                true => low = middle + 1,
-                false => high = middle,
+            if read_entry(&self.file, middle).is_some_and(&is_before) {
+                low = middle + 1
+            } else {
+                high = middle
             }
         }
         low

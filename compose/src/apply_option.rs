@@ -159,10 +159,13 @@ impl AppDraft {
         location: &str,
     ) -> Result<Vec<Port>, TranslateError> {
         match parsed {
-            Ok(ports) => match self.published.len() + self.exposed.len() > PORTS_MAX {
-                true => Err(TranslateError::at(location, format!("more than {PORTS_MAX} ports"))),
-                false => Ok(ports),
-            },
+            Ok(ports) => {
+                if self.published.len() + self.exposed.len() > PORTS_MAX {
+                    Err(TranslateError::at(location, format!("more than {PORTS_MAX} ports")))
+                } else {
+                    Ok(ports)
+                }
+            }
             Err(PortError::Invalid(problem)) => Err(TranslateError::at(location, problem)),
             Err(PortError::Unsupported(reason)) => {
                 self.notes.add(format!("{location}: ignored: {reason}"));

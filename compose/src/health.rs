@@ -49,9 +49,12 @@ impl Health {
 /// Joins arguments into a shell command line, quoting them as needed.
 pub(crate) fn line(words: &[String]) -> String {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || "_-./:=@%+,".contains(c);
-    let quoted = |word: &String| match !word.is_empty() && word.chars().all(is_safe) {
-        true => word.clone(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
+    let quoted = |word: &String| {
+        if !word.is_empty() && word.chars().all(is_safe) {
+            word.clone()
+        } else {
+            format!("'{}'", word.replace('\'', r"'\''"))
+        }
     };
     words.iter().map(quoted).collect::<Vec<_>>().join(" ")
 }

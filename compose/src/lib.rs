@@ -87,9 +87,10 @@ impl Translation {
             id.rsplit_once('/').map_or_else(String::new, |(parent, _)| parent.to_string())
         };
         let group = apps.first().map(parent).unwrap_or_default();
-        match !group.is_empty() && apps.iter().all(|app| parent(app) == group) {
-            true => json!({ "id": group, "apps": apps }),
-            false => Value::Array(apps),
+        if !group.is_empty() && apps.iter().all(|app| parent(app) == group) {
+            json!({ "id": group, "apps": apps })
+        } else {
+            Value::Array(apps)
         }
     }
 }

@@ -107,9 +107,10 @@ impl Input<'_> {
     }
 
     fn wants_networks(self, draft: &AppDraft) -> bool {
-        match self.is_project() {
-            true => draft.network_mode != NetworkMode::Host,
-            false => !draft.named_networks.is_empty() || draft.is_isolated(),
+        if self.is_project() {
+            draft.network_mode != NetworkMode::Host
+        } else {
+            !draft.named_networks.is_empty() || draft.is_isolated()
         }
     }
 

@@ -62,13 +62,14 @@ pub(crate) fn check(
 }
 
 fn api_conflict(draft: &AppDraft, mapping: &PortMapping, number: u16) -> String {
-    let fix = match mapping.published && !draft.is_host_network() {
-        true => format!(
+    let fix = if mapping.published && !draft.is_host_network() {
+        format!(
             "Publish another port, as in {}:{}",
             number.checked_add(1).unwrap_or(number - 1),
             mapping.container_port
-        ),
-        false => "Make the app listen on another port".into(),
+        )
+    } else {
+        "Make the app listen on another port".into()
     };
     format!(
         "port {number} is used by bramble's API on every node. {fix}, or move the API with the \
@@ -94,9 +95,10 @@ fn app_conflict(number: u16, other: &str) -> String {
 impl AppDraft {
     /// Returns the port that a mapping takes on the nodes, unless bramble chooses it.
     fn fixed_port(&self, mapping: &PortMapping) -> Option<u16> {
-        match self.is_host_network() {
-            true => Some(mapping.container_port),
-            false => mapping.service.or(mapping.host).filter(|port| *port != 0),
+        if self.is_host_network() {
+            Some(mapping.container_port)
+        } else {
+            mapping.service.or(mapping.host).filter(|port| *port != 0)
         }
     }
 }

@@ -26,14 +26,16 @@ impl AppDraft {
             self.notes.add(format!("{name}: {label} is ignored: publish the port instead"));
         }
         let routers = traefik.routers();
-        let routes = match routers.is_empty() {
-            true => Vec::from_iter(self.nginx_route()),
-            false => self.traefik_routes(&traefik, &routers),
+        let routes = if routers.is_empty() {
+            Vec::from_iter(self.nginx_route())
+        } else {
+            self.traefik_routes(&traefik, &routers)
         };
         for route in routes {
-            match self.is_host_network() {
-                true => self.note_unpublished(&route.hosts, "the app uses the host's network"),
-                false => self.add_route(route),
+            if self.is_host_network() {
+                self.note_unpublished(&route.hosts, "the app uses the host's network")
+            } else {
+                self.add_route(route)
             }
         }
     }

@@ -49,9 +49,10 @@ pub(crate) fn draft(
     }
     draft.apply_build(service, &location, file)?;
     if draft.image.is_empty() {
-        let hint = match file.project.has_files {
-            true => "",
-            false => ". If another file defines it, deploy with `bramble deploy`",
+        let hint = if file.project.has_files {
+            ""
+        } else {
+            ". If another file defines it, deploy with `bramble deploy`"
         };
         return Err(TranslateError::at(&location, format!("missing image{hint}")));
     }

@@ -128,9 +128,10 @@ pub(crate) fn resolve(
             resolver.mount(draft, &mount)?;
         }
         for (upload, hint) in std::mem::take(&mut draft.secret_uploads) {
-            match resolver.can_upload(&upload.source) {
-                true => resolver.add_secret(upload),
-                false => draft.notes.list(Topic::RequiredSecrets, hint),
+            if resolver.can_upload(&upload.source) {
+                resolver.add_secret(upload)
+            } else {
+                draft.notes.list(Topic::RequiredSecrets, hint)
             }
         }
         let holds_data = |volume: &Volume| match volume {
@@ -223,9 +224,10 @@ impl Resolver<'_> {
         let PendingMount { mount, declaration, location } = pending;
         let source = mount.source.as_str();
         if let Some(config) = &declaration.config {
-            match self.can_upload(config) {
-                true => self.upload(draft, &mount.target, config.clone(), true),
-                false => draft.mount_secret(source, mount.target.clone(), Some(config.clone())),
+            if self.can_upload(config) {
+                self.upload(draft, &mount.target, config.clone(), true)
+            } else {
+                draft.mount_secret(source, mount.target.clone(), Some(config.clone()))
             }
             return Ok(());
         }

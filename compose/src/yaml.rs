@@ -235,9 +235,10 @@ fn source_number(
 fn resolve_merge_keys(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, TranslateError> {
     let (merges, mut entries): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(name, _)| name == "<<");
-    let mut keys: BTreeSet<String> = match merges.is_empty() {
-        true => return Ok(entries),
-        false => entries.iter().map(|(name, _)| name.clone()).collect(),
+    let mut keys: BTreeSet<String> = if merges.is_empty() {
+        return Ok(entries);
+    } else {
+        entries.iter().map(|(name, _)| name.clone()).collect()
     };
     for (_, merge) in merges {
         let line = merge.line;

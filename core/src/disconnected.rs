@@ -73,10 +73,7 @@ pub fn delay_after(
     strategy: &BackoffStrategy,
     now_ms: u64,
 ) -> LaunchDelay {
-    match state.delays_launch() {
-        true => after_failure(previous, strategy, Time(now_ms)),
-        false => previous,
-    }
+    if state.delays_launch() { after_failure(previous, strategy, Time(now_ms)) } else { previous }
 }
 
 #[cfg(test)]

@@ -211,9 +211,12 @@ impl Parameters {
             value: value.to_string(),
             expected,
         };
-        let text = || match value.is_empty() {
-            true => Err(invalid("it must not be empty")),
-            false => Ok(value.to_string()),
+        let text = || {
+            if value.is_empty() {
+                Err(invalid("it must not be empty"))
+            } else {
+                Ok(value.to_string())
+            }
         };
         match key {
             "env" | "e" => {
@@ -230,10 +233,8 @@ impl Parameters {
                     Some(dir.ok_or_else(|| invalid("use an absolute path"))?.to_string());
             }
             "entrypoint" => {
-                self.entrypoint = Some(match value.is_empty() {
-                    true => Vec::new(),
-                    false => vec![value.to_string()],
-                });
+                self.entrypoint =
+                    Some(if value.is_empty() { Vec::new() } else { vec![value.to_string()] });
             }
             "user" | "u" => self.user = Some(text()?),
             "group-add" => self.groups.push(text()?),
@@ -376,9 +377,10 @@ pub fn validate_ignored_option(option: &(String, String)) -> Result<(), Paramete
         "stop-signal" => (is_signal(value), "use a name like SIGTERM"),
         _ => (true, ""),
     };
-    match is_accepted {
-        true => Ok(()),
-        false => Err(ParameterError::Value { key: key.into(), value: value.into(), expected }),
+    if is_accepted {
+        Ok(())
+    } else {
+        Err(ParameterError::Value { key: key.into(), value: value.into(), expected })
     }
 }
 

@@ -161,9 +161,12 @@ impl LoadHistory {
         let covers_window = now.since_ms(self.samples.front()?.at) >= SCALE_DOWN_WINDOW_MS;
         let complete = covers_window && self.samples.iter().all(|sample| sample.complete);
         // The average does not reflect the most recent samples yet.
-        let need = |sample: &LoadSample| match now.since_ms(sample.at) < AVERAGE_WINDOW_MS {
-            true => sample.average.max(sample.need),
-            false => sample.average,
+        let need = |sample: &LoadSample| {
+            if now.since_ms(sample.at) < AVERAGE_WINDOW_MS {
+                sample.average.max(sample.need)
+            } else {
+                sample.average
+            }
         };
         complete.then(|| self.samples.iter().map(need).fold(0.0, f64::max))
     }

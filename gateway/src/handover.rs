@@ -99,9 +99,10 @@ fn receive(stream: &UnixStream, count: usize) -> Result<Vec<OwnedFd>, HandoverEr
             sockets.extend(received.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }));
         }
     }
-    match sockets.len() == count {
-        true => Ok(sockets),
-        false => Err(HandoverError::Missing { got: sockets.len(), want: count }),
+    if sockets.len() == count {
+        Ok(sockets)
+    } else {
+        Err(HandoverError::Missing { got: sockets.len(), want: count })
     }
 }
 

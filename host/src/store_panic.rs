@@ -53,8 +53,9 @@ pub fn restart_on_unreadable_store() {
 
 /// Fails with [`io::ErrorKind::InvalidData`] if the hook has marked the store.
 pub(crate) fn check(store: &Path) -> io::Result<()> {
-    match store.join(MARKER).exists() {
-        true => Err(io::Error::new(io::ErrorKind::InvalidData, "its file is unreadable")),
-        false => Ok(()),
+    if store.join(MARKER).exists() {
+        Err(io::Error::new(io::ErrorKind::InvalidData, "its file is unreadable"))
+    } else {
+        Ok(())
     }
 }

@@ -151,9 +151,10 @@ impl Artifacts {
         };
         let file = tokio::fs::File::open(self.file_path(path)).await.map_err(unknown)?;
         let metadata = file.metadata().await.map_err(io_error("read"))?;
-        match metadata.is_file() {
-            true => Ok((file, metadata.len())),
-            false => Err(ArtifactError::Unknown(path.clone())),
+        if metadata.is_file() {
+            Ok((file, metadata.len()))
+        } else {
+            Err(ArtifactError::Unknown(path.clone()))
         }
     }
 

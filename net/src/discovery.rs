@@ -269,15 +269,16 @@ async fn watch_address_changes(
         if retry_while_busy(|| daemon.set_ip_check_interval(interval_s)).await.is_err() {
             return;
         }
-        let changed = match is_idle {
-            true => watcher.changed().await,
-            false => match tokio::time::timeout(FAST_POLL_DURATION, watcher.changed()).await {
+        let changed = if is_idle {
+            watcher.changed().await
+        } else {
+            match tokio::time::timeout(FAST_POLL_DURATION, watcher.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => {
                     is_idle = true;
                     continue;
                 }
-            },
+            }
         };
         if changed.is_none() {
             tracing::debug!("stopped receiving address changes from the kernel");

@@ -241,12 +241,13 @@ impl Links {
                 }
                 has_suspects |= !suspect.is_alive;
             }
-            let changed = match !has_suspects {
-                true => changes.changed().await,
-                false => match tokio::time::timeout(POLL_INTERVAL, changes.changed()).await {
+            let changed = if !has_suspects {
+                changes.changed().await
+            } else {
+                match tokio::time::timeout(POLL_INTERVAL, changes.changed()).await {
                     Ok(changed) => changed,
                     Err(_) => Ok(()),
-                },
+                }
             };
             if changed.is_err() {
                 return;
@@ -368,9 +369,10 @@ async fn race(
             Err(error) => reasons.push(error_chain(&error)),
         }
     }
-    match reasons.is_empty() {
-        true => Err(LinkError::NoAddress(node.clone())),
-        false => Err(LinkError::Unreachable { node: node.clone(), reason: reasons.join("; ") }),
+    if reasons.is_empty() {
+        Err(LinkError::NoAddress(node.clone()))
+    } else {
+        Err(LinkError::Unreachable { node: node.clone(), reason: reasons.join("; ") })
     }
 }
 

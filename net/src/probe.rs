@@ -65,10 +65,7 @@ pub async fn probe(
     tokio::select! {
         () = connected => NodeProbeResult::Reachable,
         // The host check always takes its full timeout, so the handshakes have had just as long.
-        responses = responses => match responses.into_iter().any(|responses| responses) {
-            true => NodeProbeResult::HostOnly,
-            false => NodeProbeResult::NoResponse,
-        },
+        responses = responses => if responses.into_iter().any(|responses| responses) { NodeProbeResult::HostOnly } else { NodeProbeResult::NoResponse },
     }
 }
 

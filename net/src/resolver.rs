@@ -56,13 +56,14 @@ pub async fn resolve(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
             let config = parse_resolv_conf(read(RESOLV_CONF));
             query_dns(host, config.map_err(|_| ResolveError::NoServer(host.into()))?).await
         };
-        addresses = match normalized(host).ends_with(".local") {
+        addresses = if normalized(host).ends_with(".local") {
             // Some networks serve `.local` from unicast DNS.
-            true => match select_ok([query_mdns(host).boxed(), dns.boxed()]).await {
+            match select_ok([query_mdns(host).boxed(), dns.boxed()]).await {
                 Ok((addresses, _)) => addresses,
                 Err(_) => return Err(ResolveError::NotOnLink(host.into())),
-            },
-            false => dns.await?,
+            }
+        } else {
+            dns.await?
         };
     }
     addresses.sort_by_key(IpAddr::is_ipv6);

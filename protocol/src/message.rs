@@ -234,12 +234,11 @@ impl ServiceUpdateAssembler {
         let mut table = self.0.take().unwrap_or_else(|| current.clone());
         let has_more = update.more;
         update.apply(&mut table);
-        match has_more {
-            true => {
-                self.0 = Some(table);
-                None
-            }
-            false => Some(table),
+        if has_more {
+            self.0 = Some(table);
+            None
+        } else {
+            Some(table)
         }
     }
 }

@@ -80,7 +80,7 @@ fn run_on_threads(
             });
         }
     });
-    results.into_inner().expect("no thread panics")
+    results.into_inner()
 }
 
 pub fn run(plan: &Plan) -> ExitCode {

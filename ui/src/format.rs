@@ -78,10 +78,8 @@ pub fn document(markup: Markup) -> String {
 
 /// Escapes the characters of a JSON text that [`document`] would replace.
 pub fn json(text: &str) -> String {
-    let escape = |c: char| match is_bidi_control(c) {
-        true => format!("\\u{:04x}", u32::from(c)),
-        false => c.into(),
-    };
+    let escape =
+        |c: char| if is_bidi_control(c) { format!("\\u{:04x}", u32::from(c)) } else { c.into() };
     text.chars().map(escape).collect()
 }
 

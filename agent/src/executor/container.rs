@@ -84,9 +84,10 @@ pub fn create(
         .with_root_path(state)
         .map_err(|e| ExecutorError::Create(Box::new(e)))?;
     let own_score = oom_score::Saved::read();
-    let created = match spec.tty {
-        true => create_with_terminal(builder, &bundle, task_dir)?,
-        false => create_with_pipes(builder, &bundle, &identity)?,
+    let created = if spec.tty {
+        create_with_terminal(builder, &bundle, task_dir)?
+    } else {
+        create_with_pipes(builder, &bundle, &identity)?
     };
     own_score.restore();
     if network.is_some() {

@@ -50,10 +50,7 @@ fn join(exec_dir: &Path) -> Result<Pid, ExecutorError> {
     let process = exec_dir.join("process.json");
     let text = process_of(&task_dir.join(BUNDLE_DIR).join("config.json"), &exec)?;
     session::write_atomically(&process, text.as_bytes())?;
-    let secret_env = match task.secrets {
-        true => secrets::read_container_env(task_dir)?,
-        false => Vec::new(),
-    };
+    let secret_env = if task.secrets { secrets::read_container_env(task_dir)? } else { Vec::new() };
     let filter = read_filter(task.seccomp_bpf.as_deref())?;
     let mut builder = ContainerBuilder::new(CONTAINER_ID.to_string(), SyscallType::default())
         .with_executor(Workload::new(filter, secret_env))

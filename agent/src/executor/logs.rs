@@ -82,9 +82,10 @@ impl LogFile {
     /// Records the time of the first line that starts in `bytes`. This precedes the write, so that
     /// a reader finds a time for every line that it sees.
     fn index_first_line(&mut self, bytes: &[u8]) {
-        let start = match self.mid_line {
-            true => bytes.iter().position(|byte| *byte == b'\n').map(|newline| newline + 1),
-            false => Some(0),
+        let start = if self.mid_line {
+            bytes.iter().position(|byte| *byte == b'\n').map(|newline| newline + 1)
+        } else {
+            Some(0)
         };
         self.mid_line = bytes.last().map_or(self.mid_line, |byte| *byte != b'\n');
         if let (Some(index), Some(start)) = (&mut self.index, start.filter(|at| *at < bytes.len()))

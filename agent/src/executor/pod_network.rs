@@ -22,9 +22,10 @@ impl Network {
         let network_gone = |_| ExecutorError::NetworkGone { pid: key.pid };
         let namespace = File::open(format!("/proc/{}/ns/net", key.pid)).map_err(network_gone)?;
         // Check after opening: if the process is still alive, its pid cannot have been reused.
-        match process::is_alive(key) {
-            true => Ok(Network { namespace }),
-            false => Err(ExecutorError::NetworkGone { pid: key.pid }),
+        if process::is_alive(key) {
+            Ok(Network { namespace })
+        } else {
+            Err(ExecutorError::NetworkGone { pid: key.pid })
         }
     }
 

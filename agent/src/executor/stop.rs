@@ -37,10 +37,7 @@ impl Stop {
             let awaited = vec![target.init];
             return Self { deadline: deadline_after(grace), awaited, killed: false };
         }
-        let recipients = match target.all {
-            true => target.cgroup.processes(),
-            false => vec![target.init.pid],
-        };
+        let recipients = if target.all { target.cgroup.processes() } else { vec![target.init.pid] };
         let awaited = signal_handlers::find(&recipients, target.signal, grace / 2);
         // If no process handles the signal, skip it and send only SIGKILL. Otherwise a shell that
         // briefly outlived its child would run its next command.

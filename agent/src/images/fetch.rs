@@ -25,10 +25,11 @@ impl Images {
             return Ok(());
         }
         // The digests to accept from other nodes. An empty list accepts any, and `None` none.
-        let digests = match force_pull {
-            true => (self.registry.digest(&self.store, reference, login).await)
-                .map(|digest| digest.map(|digest| vec![digest.to_string()])),
-            false => Ok(Some(Vec::new())),
+        let digests = if force_pull {
+            (self.registry.digest(&self.store, reference, login).await)
+                .map(|digest| digest.map(|digest| vec![digest.to_string()]))
+        } else {
+            Ok(Some(Vec::new()))
         };
         if let (Some(image), Ok(Some(digests))) = (&local, &digests)
             && matches_digests(image, digests)
@@ -58,11 +59,10 @@ impl Images {
             return Err(error);
         }
         let Some(peers) = self.peers.get() else { return Err(error) };
-        let fetched = match force_pull {
-            true => peers.fetch(&self.store, reference, &[], &mut attempts, progress).await?,
-            false => {
-                peers.fetch_from_untried(&self.store, reference, &mut attempts, progress).await?
-            }
+        let fetched = if force_pull {
+            peers.fetch(&self.store, reference, &[], &mut attempts, progress).await?
+        } else {
+            peers.fetch_from_untried(&self.store, reference, &mut attempts, progress).await?
         };
         if fetched {
             if force_pull {

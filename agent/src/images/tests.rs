@@ -140,9 +140,10 @@ impl AsyncRead for BrokenReader {
         if let Some(read) = self.read.take() {
             let _ = read.send(());
         }
-        match self.fails {
-            true => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
-            false => Poll::Pending,
+        if self.fails {
+            Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()))
+        } else {
+            Poll::Pending
         }
     }
 }

@@ -194,9 +194,10 @@ fn open_verified(
     let db = db.map_err(|source| LedgerError::Open { path: directory.clone(), source })?;
     let records = db.iter().map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec())));
     let records: Records = records.collect::<Result<_, _>>().map_err(LedgerError::Read)?;
-    match stored.is_none_or(|stored| stored.accepts(&records)) {
-        true => Ok((db, records)),
-        false => Err(LedgerError::ChecksumMismatch),
+    if stored.is_none_or(|stored| stored.accepts(&records)) {
+        Ok((db, records))
+    } else {
+        Err(LedgerError::ChecksumMismatch)
     }
 }
 

@@ -94,9 +94,10 @@ pub(crate) struct FakeContainer {
 impl Container for FakeContainer {
     async fn start(&self) -> Result<(), TerminalStatus> {
         self.host.note("start", &self.id);
-        match self.host.with(|state| state.refuse_start.as_ref() == Some(&self.id)) {
-            true => Err(TerminalStatus::failed("no such program")),
-            false => Ok(()),
+        if self.host.with(|state| state.refuse_start.as_ref() == Some(&self.id)) {
+            Err(TerminalStatus::failed("no such program"))
+        } else {
+            Ok(())
         }
     }
 

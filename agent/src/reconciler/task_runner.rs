@@ -128,9 +128,10 @@ impl<P: Driver> TaskRunner<P> {
             self.driver.wait_for_volumes(&self.assignment, &progress).await;
             // `acquire` fails only on a closed semaphore, and this one is never closed. A command
             // task has no image, so it does not queue behind pulls from an unresponsive registry.
-            let _permit = match has_image(&self.assignment.spec) {
-                true => Some(self.limits.fetches.acquire().await),
-                false => None,
+            let _permit = if has_image(&self.assignment.spec) {
+                Some(self.limits.fetches.acquire().await)
+            } else {
+                None
             };
             self.driver.fetch(&self.assignment, &progress).await
         };

@@ -189,9 +189,10 @@ impl TaskTable {
         record.ip = update.ip.or(record.ip.take());
         record.running_since_ms = update.running_since_ms.or(record.running_since_ms);
         let pod = self.assignments.get(id).map_or(&[][..], |task| &task.spec.pod);
-        let message = match update.message.is_empty() && !state.is_terminal() {
-            true => restart_message(record),
-            false => truncate_message(update.message),
+        let message = if update.message.is_empty() && !state.is_terminal() {
+            restart_message(record)
+        } else {
+            truncate_message(update.message)
         };
         if state.is_terminal() {
             record.last_exit.clone_from(&message);

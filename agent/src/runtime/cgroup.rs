@@ -153,9 +153,10 @@ impl Hierarchies {
 
     /// Returns whether the host has a controller (Raspberry Pi OS boots without `memory`).
     pub fn has(&self, controller: &str) -> bool {
-        match self.is_unified() {
-            true => self.unified_controllers.iter().any(|c| c == controller),
-            false => self.v1_mount(controller).is_some(),
+        if self.is_unified() {
+            self.unified_controllers.iter().any(|c| c == controller)
+        } else {
+            self.v1_mount(controller).is_some()
         }
     }
 
@@ -205,9 +206,10 @@ impl TaskCgroup<'_> {
 
     /// Returns the task's directory in a controller's hierarchy, whether or not it exists.
     pub(super) fn controller_dir(&self, controller: &str) -> Option<PathBuf> {
-        let mount = match self.is_unified() {
-            true => self.hierarchies.unified.as_deref(),
-            false => self.hierarchies.v1_mount(controller),
+        let mount = if self.is_unified() {
+            self.hierarchies.unified.as_deref()
+        } else {
+            self.hierarchies.v1_mount(controller)
         };
         Some(mount?.join(&self.path))
     }
@@ -302,11 +304,10 @@ impl TaskCgroup<'_> {
         let unified = self.hierarchies.is_unified();
         let unlimited = if unified { "max" } else { "-1" };
         let quota = quota_us.map_or(unlimited.to_string(), |quota| quota.to_string());
-        let writes: &[(&str, String)] = match unified {
-            true => &[("cpu.max", format!("{quota} {CPU_PERIOD_US}"))],
-            false => {
-                &[("cpu.cfs_period_us", CPU_PERIOD_US.to_string()), ("cpu.cfs_quota_us", quota)]
-            }
+        let writes: &[(&str, String)] = if unified {
+            &[("cpu.max", format!("{quota} {CPU_PERIOD_US}"))]
+        } else {
+            &[("cpu.cfs_period_us", CPU_PERIOD_US.to_string()), ("cpu.cfs_quota_us", quota)]
         };
         for (name, value) in writes {
             let file = self.controller_file("cpu", name, name);

@@ -236,10 +236,8 @@ fn capabilities(
         let bit = docker::CAPABILITIES.iter().position(|c| c == name);
         bit.is_some_and(|bit| host.capability_bound & (1 << bit) != 0)
     };
-    let mut set: Vec<&'static str> = match privileged {
-        true => docker::CAPABILITIES.to_vec(),
-        false => DEFAULT_CAPABILITIES.to_vec(),
-    };
+    let mut set: Vec<&'static str> =
+        if privileged { docker::CAPABILITIES.to_vec() } else { DEFAULT_CAPABILITIES.to_vec() };
     let drop_all = parameters.cap_drop.iter().any(|c| c == "ALL");
     set.retain(|c| !drop_all && !parameters.cap_drop.iter().any(|d| d == c));
     for added in &parameters.cap_add {

@@ -99,10 +99,7 @@ impl ExecLauncher<'_> {
         request: ExecRequest,
     ) -> Result<ExecSession, RuntimeError> {
         let dir = ExecDir::make(task_dir, &request)?;
-        match request.tty {
-            true => self.exec_terminal(dir, &request).await,
-            false => self.exec_pipes(dir),
-        }
+        if request.tty { self.exec_terminal(dir, &request).await } else { self.exec_pipes(dir) }
     }
 
     fn command(&self, dir: &Path) -> Command {

@@ -68,10 +68,11 @@ fn write_readable(path: &Path, text: &str) -> io::Result<()> {
 fn hosts(launch: &Launch, parameters: &Parameters, hostname: &str) -> String {
     let default_hosts =
         || "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_string();
-    let mut text = match mounts::own_network(launch) {
-        true => default_hosts(),
+    let mut text = if mounts::own_network(launch) {
+        default_hosts()
+    } else {
         // With host networking, the container uses the host's `/etc/hosts`.
-        false => fs::read_to_string("/etc/hosts").unwrap_or_else(|_| default_hosts()),
+        fs::read_to_string("/etc/hosts").unwrap_or_else(|_| default_hosts())
     };
     if !text.ends_with('\n') {
         text.push('\n');

@@ -120,9 +120,10 @@ fn shrink_unified(path: &Path, limit: u64) -> Result<(), CgroupError> {
     put(high.clone(), limit.to_string())?;
     let current = path.with_file_name("memory.current");
     let used = read(&current).and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
-    let result = match used > limit {
-        true => Err(in_use(&current, limit)),
-        false => put(path.to_path_buf(), limit.to_string()),
+    let result = if used > limit {
+        Err(in_use(&current, limit))
+    } else {
+        put(path.to_path_buf(), limit.to_string())
     };
     put(high, "max".into())?;
     result

@@ -118,9 +118,10 @@ impl Runtime {
         // Precompile the default profile, so that typical container starts do not have to.
         seccomp::compiled(&config.run_dir, &[])?;
         if !host.hierarchies.has("memory") {
-            let fix = match host.hierarchies.root_has_memory() {
-                true => "enable memory in cgroup.subtree_control of every parent cgroup",
-                false => "add cgroup_enable=memory cgroup_memory=1 to the kernel command line",
+            let fix = if host.hierarchies.root_has_memory() {
+                "enable memory in cgroup.subtree_control of every parent cgroup"
+            } else {
+                "add cgroup_enable=memory cgroup_memory=1 to the kernel command line"
             };
             tracing::warn!(fix, "no memory cgroup: tasks run without a hard memory limit");
         }
@@ -146,9 +147,12 @@ impl Runtime {
     /// The tasks are above the limit, or the kernel rejects it.
     pub async fn limit_memory(&self) -> Result<(), RuntimeError> {
         let shared = self.shared.clone();
-        run_blocking(move || match tasks_in(&shared.config.run_dir)?.is_empty() {
-            true => Ok(()),
-            false => Ok(shared.limit_memory()?),
+        run_blocking(move || {
+            if tasks_in(&shared.config.run_dir)?.is_empty() {
+                Ok(())
+            } else {
+                Ok(shared.limit_memory()?)
+            }
         })
         .await
     }
@@ -398,11 +402,10 @@ impl Shared {
 
     fn limit_memory(&self) -> Result<(), cgroup::CgroupError> {
         let RuntimeConfig { cgroup_parent, memory_bytes, run_dir, .. } = &self.config;
-        match self.host.hierarchies.has("memory") {
-            true => {
-                self.host.hierarchies.task(cgroup_parent).limit_all_tasks(*memory_bytes, run_dir)
-            }
-            false => Ok(()),
+        if self.host.hierarchies.has("memory") {
+            self.host.hierarchies.task(cgroup_parent).limit_all_tasks(*memory_bytes, run_dir)
+        } else {
+            Ok(())
         }
     }
 

@@ -370,9 +370,10 @@ fn bind_volume(
 
 /// Returns the absolute container path. As in Mesos, a relative path is relative to the sandbox.
 fn destination(container_path: &str) -> Result<String, ConfigError> {
-    let destination = match container_path.starts_with('/') {
-        true => container_path.to_string(),
-        false => format!("{SANDBOX}/{container_path}"),
+    let destination = if container_path.starts_with('/') {
+        container_path.to_string()
+    } else {
+        format!("{SANDBOX}/{container_path}")
     };
     if !Path::new(&destination).components().any(|c| matches!(c, Component::Normal(_))) {
         return Err(ConfigError::VolumeTarget { path: container_path.to_string() });

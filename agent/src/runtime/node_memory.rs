@@ -86,9 +86,10 @@ impl TaskCgroup<'_> {
     }
 
     fn unreclaimable_bytes(&self, directory: &Path) -> u64 {
-        let (usage, prefix) = match self.is_unified() {
-            true => ("memory.current", ""),
-            false => ("memory.usage_in_bytes", "total_"),
+        let (usage, prefix) = if self.is_unified() {
+            ("memory.current", "")
+        } else {
+            ("memory.usage_in_bytes", "total_")
         };
         let used = fs::read_to_string(directory.join(usage)).unwrap_or_default();
         let cached =

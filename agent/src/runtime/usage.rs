@@ -15,10 +15,8 @@ pub struct CgroupUsage {
 
 /// Returns a task's usage, or `None` if its cgroup does not exist.
 pub(super) fn read(cgroup: &TaskCgroup<'_>) -> Option<CgroupUsage> {
-    let (busy_ms, memory_bytes) = match cgroup.is_unified() {
-        true => read_v2(cgroup)?,
-        false => read_v1(cgroup)?,
-    };
+    let (busy_ms, memory_bytes) =
+        if cgroup.is_unified() { read_v2(cgroup)? } else { read_v1(cgroup)? };
     // Raspberry Pi OS boots without the memory controller.
     let process_total = || cgroup.processes().into_iter().filter_map(proportional_bytes).sum();
     Some(CgroupUsage { busy_ms, memory_bytes: memory_bytes.unwrap_or_else(process_total) })

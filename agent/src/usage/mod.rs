@@ -56,9 +56,10 @@ impl UsageMeter {
             let ids = tasks.into_iter().flat_map(|local| {
                 let (assignment, pod) = (&local.assignment, &local.assignment.spec.pod);
                 let app = assignment.app_id.clone();
-                let ids = match pod.is_empty() {
-                    true => vec![assignment.task_id.clone()],
-                    false => pod.iter().map(|container| container.task_id.clone()).collect(),
+                let ids = if pod.is_empty() {
+                    vec![assignment.task_id.clone()]
+                } else {
+                    pod.iter().map(|container| container.task_id.clone()).collect()
                 };
                 ids.into_iter().map(move |id| (id, app.clone()))
             });

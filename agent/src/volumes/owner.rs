@@ -144,9 +144,10 @@ async fn watch_space(volume: &Volume, early: &Notify) {
                      snapshots"
                         .to_string()
                 });
-                report.error = match volume.is_undersized.load(Ordering::Relaxed) {
-                    true => report.error.take(),
-                    false => almost_full,
+                report.error = if volume.is_undersized.load(Ordering::Relaxed) {
+                    report.error.take()
+                } else {
+                    almost_full
                 };
             }),
             // A snapshot cannot be deleted while it is being sent.
@@ -375,9 +376,10 @@ async fn roll_back(
     let (store, target) = (&volume.store, volume.store.snapshot(id)?);
     let (path, consumed) = (store.path_of(&target), consumed_by_rollback(volume, target)?);
     *volume.last_round.lock() = None;
-    match store.is_btrfs() {
-        true => btrfs::writable_snapshot(&path, &store.next()).await?,
-        false => rename(&path, &store.next()).await?,
+    if store.is_btrfs() {
+        btrfs::writable_snapshot(&path, &store.next()).await?
+    } else {
+        rename(&path, &store.next()).await?
     }
     for snapshot in consumed.iter().filter(|other| **other != target) {
         store.delete(&store.path_of(snapshot)).await?;

@@ -91,9 +91,10 @@ async fn import(
     sync(directory).await?;
     let _exclusive = volume.snapshot_lock.lock().await;
     let snapshot = store.new_snapshot(epoch, SnapshotKind::Imported);
-    match store.is_btrfs() {
-        true => btrfs::snapshot(directory, &store.path_of(&snapshot)).await?,
-        false => rename(directory, &store.path_of(&snapshot)).await?,
+    if store.is_btrfs() {
+        btrfs::snapshot(directory, &store.path_of(&snapshot)).await?
+    } else {
+        rename(directory, &store.path_of(&snapshot)).await?
     }
     Ok(snapshot)
 }

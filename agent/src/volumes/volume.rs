@@ -114,9 +114,10 @@ impl Volume {
 
     /// Fails while an export or a move reads the snapshot.
     pub fn check_unread(&self, snapshot: Snapshot) -> Result<(), VolumeError> {
-        match self.is_pinned(snapshot, Purpose::Input) {
-            true => Err(VolumeError::SnapshotInUse(snapshot.id)),
-            false => Ok(()),
+        if self.is_pinned(snapshot, Purpose::Input) {
+            Err(VolumeError::SnapshotInUse(snapshot.id))
+        } else {
+            Ok(())
         }
     }
 

@@ -79,9 +79,10 @@ impl EnvFile {
         let mut variables = Variables::new(&lookup);
         // Other messages would quote the value, which may be a password.
         let value = variables.expand(text, 0).map_err(|problem| {
-            match problem.starts_with("variable ") {
-                true => problem,
-                false => "invalid ${...}: put a value with a literal $ in single quotes".into(),
+            if problem.starts_with("variable ") {
+                problem
+            } else {
+                "invalid ${...}: put a value with a literal $ in single quotes".into()
             }
         })?;
         self.unset.extend(variables.unset);

@@ -285,8 +285,9 @@ fn normalize_root(mut root: Node) -> Result<Node, TranslateError> {
         return Err(TranslateError::at("the file", problem));
     }
     let is_version_1 = root.entries_mut().any(|(_, node)| is_service(node));
-    Ok(match is_version_1 {
-        true => Node::new(root.line, Value::Mapping(vec![("services".into(), root)])),
-        false => root,
+    Ok(if is_version_1 {
+        Node::new(root.line, Value::Mapping(vec![("services".into(), root)]))
+    } else {
+        root
     })
 }

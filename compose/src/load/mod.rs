@@ -187,11 +187,12 @@ fn remove_inactive(
         inactive.insert(name.clone());
         false
     });
-    match services.is_empty() {
-        true => Err(TranslateError::at(
+    if services.is_empty() {
+        Err(TranslateError::at(
             "services",
             "every service has an inactive profile: select one with --profile",
-        )),
-        false => Ok(inactive),
+        ))
+    } else {
+        Ok(inactive)
     }
 }

@@ -28,9 +28,10 @@ pub(super) fn to_count(state: &State, app: &App, sets: &InstanceSets<'_>) -> Mov
     let is_exclusive = app.is_single_instance() || app.stops_before_start();
     let still_stopping = if is_exclusive { sets.stopping } else { 0 };
     // The app's bounds apply during a migration, so a stopping task counts until it has exited.
-    let headroom = match sets.leaving {
-        false => u32::MAX,
-        true => Bounds::of(app).max_capacity.saturating_sub(current.saturating_add(sets.stopping)),
+    let headroom = if !sets.leaving {
+        u32::MAX
+    } else {
+        Bounds::of(app).max_capacity.saturating_sub(current.saturating_add(sets.stopping))
     };
     let add = app.instances.saturating_sub(current.saturating_add(still_stopping)).min(headroom);
     Moves { add, stop: choose_to_stop(state, app, sets, surplus), ..Moves::default() }

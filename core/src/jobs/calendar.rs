@@ -67,14 +67,16 @@ pub fn parse(text: &str, zone: &str, now: Time) -> Result<Schedule, ScheduleErro
     let [repeats, start, period] = parts.as_slice() else {
         return Err(ScheduleError::Form(text.into()));
     };
-    let times = match repeats.is_empty() {
-        true => None,
-        false => Some(repeats.parse().map_err(|_| ScheduleError::Repeats((*repeats).into()))?),
+    let times = if repeats.is_empty() {
+        None
+    } else {
+        Some(repeats.parse().map_err(|_| ScheduleError::Repeats((*repeats).into()))?)
     };
     read_period(period)?;
-    let (start, start_zone) = match start.is_empty() {
-        true => (now, String::new()),
-        false => read_start(start, (!zone.is_empty()).then_some(&time_zone))?,
+    let (start, start_zone) = if start.is_empty() {
+        (now, String::new())
+    } else {
+        read_start(start, (!zone.is_empty()).then_some(&time_zone))?
     };
     let zone = if zone.is_empty() { start_zone } else { zone.to_string() };
     let rule = Rule::Every { start, period: period.to_uppercase() };
@@ -303,9 +305,10 @@ fn next_repeat(start: &Zoned, period: &Span, after: Time) -> Option<Time> {
 /// once, and a match in a gap fires at the end of the gap.
 fn next_match(cron: &Cron, zone: &TimeZone, after: Time) -> Option<Time> {
     let after = Timestamp::from_millisecond(i64::try_from(after.0).ok()?).ok()?;
-    let found = match cron.pattern.hours.is_all_set() {
-        true => next_by_elapsed_time(cron, zone, after)?,
-        false => next_by_wall_clock(cron, zone, after)?,
+    let found = if cron.pattern.hours.is_all_set() {
+        next_by_elapsed_time(cron, zone, after)?
+    } else {
+        next_by_wall_clock(cron, zone, after)?
     };
     u64::try_from(found.as_millisecond()).ok().map(Time)
 }
@@ -333,10 +336,11 @@ fn next_by_wall_clock(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<
         let found = zone.to_ambiguous_timestamp(local);
         let is_gap = matches!(found.offset(), AmbiguousOffset::Gap { .. });
         let found = found.compatible().ok()?;
-        let found = match is_gap {
+        let found = if is_gap {
             // The most recent transition is the one that created the gap.
-            true => zone.preceding(found + SECOND).next()?.timestamp(),
-            false => found,
+            zone.preceding(found + SECOND).next()?.timestamp()
+        } else {
+            found
         };
         // When clocks go back, an hour repeats. Only its first occurrence counts.
         if found > after {

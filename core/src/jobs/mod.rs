@@ -115,9 +115,10 @@ fn overdue(state: &State, now: Time) -> (Vec<InstanceId>, Option<Time>) {
         let Some(until) = started.zip(run.stop_after_ms).map(|(at, ms)| at.plus_ms(ms)) else {
             continue;
         };
-        match until <= now {
-            true => overdue_ids.push(instance.id.clone()),
-            false => next = Some(next.map_or(until, |next| next.min(until))),
+        if until <= now {
+            overdue_ids.push(instance.id.clone())
+        } else {
+            next = Some(next.map_or(until, |next| next.min(until)))
         }
     }
     (overdue_ids, next)

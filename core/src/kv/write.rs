@@ -157,16 +157,18 @@ impl KeySpace {
         .into_iter()
         .chain(other_index.map(|expected| format!("[{expected} != {}]", record.modified)))
         .collect();
-        match mismatches.is_empty() {
-            true => Ok(()),
-            false => Err(self.error(Kind::CompareFailed, &mismatches.join(" "))),
+        if mismatches.is_empty() {
+            Ok(())
+        } else {
+            Err(self.error(Kind::CompareFailed, &mismatches.join(" ")))
         }
     }
 
     fn plan_create(&self, key: &str, content: &KeyContent, now: Time) -> Result<Plan, KeyError> {
-        match self.keys.contains_key(key) {
-            true => Err(self.error(Kind::Exists, key)),
-            false => self.plan_record(KeyAction::Create, key, content, now),
+        if self.keys.contains_key(key) {
+            Err(self.error(Kind::Exists, key))
+        } else {
+            self.plan_record(KeyAction::Create, key, content, now)
         }
     }
 

@@ -37,8 +37,9 @@ pub fn run_pending_reason(
         format!("{}: {}", name(id), reasons.join(", "))
     });
     let reasons: Vec<String> = reasons.collect();
-    match reasons.is_empty() {
-        true => "no nodes available".into(),
-        false => format!("no node can run it ({})", reasons.join("; ")),
+    if reasons.is_empty() {
+        "no nodes available".into()
+    } else {
+        format!("no node can run it ({})", reasons.join("; "))
     }
 }

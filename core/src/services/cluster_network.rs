@@ -54,11 +54,12 @@ impl ClusterNetwork {
     /// Returns the nodes to which a node opens tunnels during a check.
     pub fn check_peers(&self, id: &AgentId) -> BTreeSet<&AgentId> {
         let is_relay = self.relays().any(|relay| relay.id == *id);
-        let mut peers: BTreeSet<&AgentId> =
-            match is_relay || self.nodes.len() <= FULL_CHECK_NODES_MAX {
-                true => self.nodes.iter().map(|node| &node.id).collect(),
-                false => self.relays().map(|node| &node.id).collect(),
-            };
+        let mut peers: BTreeSet<&AgentId> = if is_relay || self.nodes.len() <= FULL_CHECK_NODES_MAX
+        {
+            self.nodes.iter().map(|node| &node.id).collect()
+        } else {
+            self.relays().map(|node| &node.id).collect()
+        };
         peers.remove(id);
         peers
     }

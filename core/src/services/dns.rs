@@ -56,9 +56,10 @@ impl DnsRecords {
 
     /// Like [`Self::of`], but reuses the index of app names if no app was added or removed.
     pub fn updated(&self, table: ServiceTable) -> DnsRecords {
-        match self.table.services.keys().eq(table.services.keys()) {
-            true => DnsRecords { table, apps: self.apps.clone(), ..Self::default() },
-            false => Self::of(table),
+        if self.table.services.keys().eq(table.services.keys()) {
+            DnsRecords { table, apps: self.apps.clone(), ..Self::default() }
+        } else {
+            Self::of(table)
         }
     }
 

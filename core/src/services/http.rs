@@ -96,15 +96,17 @@ impl HttpRoute {
 
     /// Returns the length of the matched path prefix; `None` if the route does not match.
     pub fn matches(&self, path: &str) -> Option<usize> {
-        let has_prefix = |prefix: &&String| match self.any_case {
-            true => {
+        let has_prefix = |prefix: &&String| {
+            if self.any_case {
                 path.get(..prefix.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(prefix))
+            } else {
+                path.starts_with(prefix.as_str())
             }
-            false => path.starts_with(prefix.as_str()),
         };
-        match self.paths.is_empty() {
-            true => Some(0),
-            false => self.paths.iter().filter(has_prefix).map(String::len).max(),
+        if self.paths.is_empty() {
+            Some(0)
+        } else {
+            self.paths.iter().filter(has_prefix).map(String::len).max()
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::model::{
     VIP_PREFIX,
 };
 use ::core::net::Ipv4Addr;
+use ::core::str::FromStr;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,6 +50,19 @@ pub enum PortExposure {
     /// The nodes and their containers.
     Cluster,
     Nobody,
+}
+
+impl FromStr for PortExposure {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<PortExposure, ()> {
+        match text {
+            "network" => Ok(PortExposure::Network),
+            "cluster" => Ok(PortExposure::Cluster),
+            "off" => Ok(PortExposure::Nobody),
+            _ => Err(()),
+        }
+    }
 }
 
 /// A virtual address from a DC/OS label such as `VIP_0`: `/name:port` or `address:port`.

@@ -66,10 +66,8 @@ impl Topology {
         }
         let publishers = nodes_of(&published);
         let everyone = || cluster.nodes.iter().map(|node| &node.id);
-        let mut peers: BTreeSet<&AgentId> = match publishers.contains(id) {
-            true => everyone().collect(),
-            false => publishers.clone(),
-        };
+        let mut peers: BTreeSet<&AgentId> =
+            if publishers.contains(id) { everyone().collect() } else { publishers.clone() };
         peers.extend(spans.iter().filter(|span| span.contains(id)).flatten());
         if cluster.check {
             peers.extend(cluster.check_peers(id));
@@ -77,9 +75,10 @@ impl Topology {
         let mut is_relay = false;
         // With NAT in the cluster, every node that has a tunnel also needs one to the relays.
         if cluster.nodes.iter().any(|node| node.observed_ip.is_some()) {
-            let active: BTreeSet<&AgentId> = match publishers.is_empty() {
-                true => spans.iter().filter(|span| span.len() > 1).flatten().copied().collect(),
-                false => everyone().collect(),
+            let active: BTreeSet<&AgentId> = if publishers.is_empty() {
+                spans.iter().filter(|span| span.len() > 1).flatten().copied().collect()
+            } else {
+                everyone().collect()
             };
             if active.contains(id) {
                 peers.extend(cluster.relays().map(|relay| &relay.id));

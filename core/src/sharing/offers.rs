@@ -244,9 +244,10 @@ impl Allocator {
             let subscriber = self.subscribers.get(client)?;
             let allowed = free.within(&holdings.quota_left(state, role));
             let room = limit.minus(&holdings.held(client)).covering(&OFFER_MIN);
-            let resources = match subscriber.needs_more {
-                true => allowed,
-                false => allowed.within(&room.covering(&subscriber.shape.unwrap_or_default())),
+            let resources = if subscriber.needs_more {
+                allowed
+            } else {
+                allowed.within(&room.covering(&subscriber.shape.unwrap_or_default()))
             };
             let is_eligible = serves_role(agent, role)
                 && holdings.is_below(client, limit)

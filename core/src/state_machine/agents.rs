@@ -34,9 +34,10 @@ pub(super) fn change(
     if existing.cloned().unwrap_or_default() == settings {
         return Ok(Vec::new());
     }
-    match settings.attributes.is_empty() && settings.roles.is_empty() {
-        true => state.agent_settings.remove(agent_id),
-        false => state.agent_settings.insert(agent_id.clone(), settings),
+    if settings.attributes.is_empty() && settings.roles.is_empty() {
+        state.agent_settings.remove(agent_id)
+    } else {
+        state.agent_settings.insert(agent_id.clone(), settings)
     };
     mark_misplaced(state, agent_id);
     Ok(vec![Event::AgentChanged { agent_id: agent_id.clone() }])

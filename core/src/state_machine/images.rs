@@ -6,12 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn name(state: &mut State, images: &BTreeMap<String, BTreeSet<String>>) -> Vec<Event> {
     for (name, digests) in images {
-        match digests.is_empty() {
-            true => drop(state.image_names.remove(name)),
-            false => {
-                let image = ImageName { digests: digests.clone(), since: state.now };
-                state.image_names.insert(name.clone(), image);
-            }
+        if digests.is_empty() {
+            drop(state.image_names.remove(name))
+        } else {
+            let image = ImageName { digests: digests.clone(), since: state.now };
+            state.image_names.insert(name.clone(), image);
         }
     }
     while state.image_names.len() > IMAGE_NAMES_MAX as usize {

@@ -237,9 +237,10 @@ fn failed_attempt(task: &Task, message: String) -> FailedAttempt {
 
 fn exit_message(task: &Task, status: &TaskStatus) -> String {
     let last_line = status.last_output.trim().lines().last().unwrap_or_default();
-    match last_line.is_empty() {
-        true => task.message.clone(),
-        false => format!("{}: {last_line}", task.message),
+    if last_line.is_empty() {
+        task.message.clone()
+    } else {
+        format!("{}: {last_line}", task.message)
     }
 }
 

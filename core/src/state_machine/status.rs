@@ -183,9 +183,10 @@ fn delay_launch(
     is_stable_version: bool,
 ) {
     let now = state.now;
-    let delay = match is_stable_version {
-        true => state.rollout_mut(app_id).map(|rollout| &mut rollout.stable_delay),
-        false => state.apps.get_mut(app_id).map(|record| &mut record.delay),
+    let delay = if is_stable_version {
+        state.rollout_mut(app_id).map(|rollout| &mut rollout.stable_delay)
+    } else {
+        state.apps.get_mut(app_id).map(|record| &mut record.delay)
     };
     if let Some(delay) = delay {
         *delay = backoff::after_failure(*delay, strategy, now);

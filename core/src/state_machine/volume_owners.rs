@@ -111,8 +111,8 @@ fn change_owner(state: &mut State, id: &VolumeId, to: &AgentId, previous: Replic
 pub(super) fn evict(state: &mut State, id: &VolumeId, reason: &str) -> Vec<Event> {
     let (mut statuses, mut job_runs) = (Vec::new(), Vec::new());
     for (instance, task) in state.tasks_mounting(id) {
-        match instance.owner.is_app() {
-            true => statuses.push(TaskStatus {
+        if instance.owner.is_app() {
+            statuses.push(TaskStatus {
                 message: reason.into(),
                 restarts: task.restarts,
                 ..TaskStatus::new(
@@ -120,8 +120,9 @@ pub(super) fn evict(state: &mut State, id: &VolumeId, reason: &str) -> Vec<Event
                     task.last_sequence.saturating_add(1),
                     TaskState::Killed,
                 )
-            }),
-            false => job_runs.push(instance.id.clone()),
+            })
+        } else {
+            job_runs.push(instance.id.clone())
         }
     }
     let mut events = status::record(state, &statuses);

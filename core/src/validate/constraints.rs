@@ -37,11 +37,10 @@ pub(super) fn one(constraint: &Constraint, path: &str, violations: &mut Violatio
             None => violations.add(path, "A regular expression value must be provided"),
             Some(pattern) => {
                 if let Err(problem) = Pattern::new(pattern) {
-                    let message = match problem == TOO_LARGE {
-                        true => problem,
-                        false => {
-                            format!("'{pattern}' is not a valid regular expression: {problem}")
-                        }
+                    let message = if problem == TOO_LARGE {
+                        problem
+                    } else {
+                        format!("'{pattern}' is not a valid regular expression: {problem}")
                     };
                     violations.add(path, message);
                 }

@@ -123,9 +123,10 @@ fn persistent(app: &App, pod_volume: &PodVolume, path: &str, violations: &mut Vi
     volume::persistent(app, &app_volume, path, &mut volume_violations);
     let field_path = format!("{path}/containerPath");
     violations.0.extend(volume_violations.0.into_iter().map(|violation| {
-        match violation.path == field_path {
-            true => Violation { path: format!("{path}/name"), ..violation },
-            false => violation,
+        if violation.path == field_path {
+            Violation { path: format!("{path}/name"), ..violation }
+        } else {
+            violation
         }
     }));
 }

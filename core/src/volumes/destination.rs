@@ -88,9 +88,10 @@ impl<'a> Relocation<'a> {
         {
             return Err(reject(to, &format!("it does not meet the constraints of {}", app.id)));
         }
-        match free.holds(&self.task_resources) {
-            true => Ok(()),
-            false => Err(reject(to, "it lacks the CPU or memory for the volume's tasks")),
+        if free.holds(&self.task_resources) {
+            Ok(())
+        } else {
+            Err(reject(to, "it lacks the CPU or memory for the volume's tasks"))
         }
     }
 

@@ -104,13 +104,12 @@ impl Change {
                 UpgradeStrategy { min_health_ppm: self.min_ppm, max_over_ppm: self.over_ppm };
             return App { upgrade, ..pod("/a", instances, cmd, self.checked) };
         }
-        let mut app = match self.resident {
-            true => resident("/a", instances, 1),
-            false => app("/a", instances),
-        };
-        match self.vertical {
-            true => app.resources.mem_bytes += cmd.len() as u64 * BYTES_PER_MIB,
-            false => app.cmd = Some(cmd.into()),
+        let mut app =
+            if self.resident { resident("/a", instances, 1) } else { app("/a", instances) };
+        if self.vertical {
+            app.resources.mem_bytes += cmd.len() as u64 * BYTES_PER_MIB
+        } else {
+            app.cmd = Some(cmd.into())
         }
         app.upgrade = UpgradeStrategy { min_health_ppm: self.min_ppm, max_over_ppm: self.over_ppm };
         if self.checked {

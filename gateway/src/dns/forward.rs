@@ -49,9 +49,10 @@ impl Forwarder {
         let mut servers = servers.to_vec();
         servers.sort_by_key(|server| self.is_unresponsive(*server));
         let exchange = |server| async move {
-            match tcp {
-                true => (server, over_tcp(server, request).await),
-                false => (server, over_udp(server, request).await),
+            if tcp {
+                (server, over_tcp(server, request).await)
+            } else {
+                (server, over_udp(server, request).await)
             }
         };
         let (mut servers, mut pending) = (servers.into_iter(), FuturesUnordered::new());

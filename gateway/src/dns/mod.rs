@@ -164,9 +164,10 @@ impl Dns {
             return refuse(ResponseCode::Refused);
         }
         let (names, name) = (self.names(), name_text(query.name()));
-        let client = match context.recursive {
-            true => names.member(context.client_ip).map_or(DnsClient::Local, DnsClient::Member),
-            false => DnsClient::Remote,
+        let client = if context.recursive {
+            names.member(context.client_ip).map_or(DnsClient::Local, DnsClient::Member)
+        } else {
+            DnsClient::Remote
         };
         // Such a client gets the node's address, as hosts on the LAN do.
         let needs_node_address = matches!(client, DnsClient::Local)
@@ -196,11 +197,10 @@ impl Dns {
         };
         // A slow query must not keep an outdated table in memory.
         drop(names);
-        let response = match multicast::is_local_name(&name) {
-            true => {
-                multicast::resolve(&self.forwarder, &servers, &request, bytes, context.tcp).await
-            }
-            false => self.forwarder.forward(servers.or_fallback(), bytes, context.tcp).await,
+        let response = if multicast::is_local_name(&name) {
+            multicast::resolve(&self.forwarder, &servers, &request, bytes, context.tcp).await
+        } else {
+            self.forwarder.forward(servers.or_fallback(), bytes, context.tcp).await
         };
         match response {
             Some(response) if is_member => Some(zone::with_short_negative_ttl(response)),
@@ -217,9 +217,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Returns a name in lowercase, without a trailing dot. Bytes that no cluster name contains,
 /// including dots within a label, become `?`.
 fn name_text(name: &Name) -> String {
-    let character = |byte: &u8| match byte.is_ascii_alphanumeric() || b"-_".contains(byte) {
-        true => char::from(byte.to_ascii_lowercase()),
-        false => '?',
+    let character = |byte: &u8| {
+        if byte.is_ascii_alphanumeric() || b"-_".contains(byte) {
+            char::from(byte.to_ascii_lowercase())
+        } else {
+            '?'
+        }
     };
     let labels = name.iter().map(|label| label.iter().map(character).collect());
     labels.collect::<Vec<String>>().join(".")
@@ -230,9 +233,10 @@ fn name_text(name: &Name) -> String {
 fn encode_or_truncate(response: &Message, request: &Message, tcp: bool) -> Option<Vec<u8>> {
     let bytes = response.to_vec().ok()?;
     let max_bytes = request.edns.as_ref().map_or(PLAIN_BYTES_MAX, |edns| edns.max_payload().into());
-    match tcp || bytes.len() <= max_bytes.max(PLAIN_BYTES_MAX) {
-        true => Some(bytes),
-        false => response.truncate().to_vec().ok(),
+    if tcp || bytes.len() <= max_bytes.max(PLAIN_BYTES_MAX) {
+        Some(bytes)
+    } else {
+        response.truncate().to_vec().ok()
     }
 }
 

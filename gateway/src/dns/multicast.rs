@@ -44,10 +44,11 @@ async fn first_positive(
 ) -> Option<Vec<u8>> {
     let query = request.queries.first()?;
     let unicast = async {
-        match query.name().num_labels() > 2 {
-            true => unicast.await,
+        if query.name().num_labels() > 2 {
+            unicast.await
+        } else {
             // Some routers ignore queries for `HOST.local`, which must not delay the result.
-            false => timeout(MULTICAST_TIMEOUT, unicast).await.ok().flatten(),
+            timeout(MULTICAST_TIMEOUT, unicast).await.ok().flatten()
         }
     };
     let mut exists = false;

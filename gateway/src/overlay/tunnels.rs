@@ -266,9 +266,10 @@ fn first_address(from: Ipv4Addr, relayed: bool) -> Ipv4Addr {
 /// Returns the endpoints at which `node` may be reachable from `local`, the most likely first.
 fn candidates(local: &OverlayNode, node: &OverlayNode, seen: &[IpAddr]) -> Vec<SocketAddr> {
     // Nodes behind the same NAT reach each other at their own addresses.
-    let from_table = match node.observed_ip == local.observed_ip {
-        true => [node.ip, node.observed_ip],
-        false => [node.observed_ip, node.ip],
+    let from_table = if node.observed_ip == local.observed_ip {
+        [node.ip, node.observed_ip]
+    } else {
+        [node.observed_ip, node.ip]
     };
     let needs_scope = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
     let mut endpoints = Vec::new();

@@ -84,9 +84,10 @@ impl RoutingState {
         // app that has the same port on the node.
         let was_vip =
             VIP_RANGE.contains(*address.ip()) && !self.plan.addresses.is_host(destination.ip());
-        match was_vip || self.plan.vips.addresses.contains(address.ip()) {
-            true => Frontend::Vip(address),
-            false => Frontend::Port(address.port()),
+        if was_vip || self.plan.vips.addresses.contains(address.ip()) {
+            Frontend::Vip(address)
+        } else {
+            Frontend::Port(address.port())
         }
     }
 }

@@ -216,9 +216,10 @@ impl Ruleset {
         }
         rules.extend(self.dnat_rule(plan, host, transport, target));
         // Services that only use the relay share its chain.
-        let chain = match rules.is_empty() {
-            true => format!("{transport}_relay_{relay}"),
-            false => format!("{transport}_{port}"),
+        let chain = if rules.is_empty() {
+            format!("{transport}_relay_{relay}")
+        } else {
+            format!("{transport}_{port}")
         };
         rules.extend(relay_rules(plan, transport, relay));
         self.add_elements(services, [format!("{port} : goto {chain}")]);
@@ -233,11 +234,13 @@ impl Ruleset {
         targets: &VipTargets,
     ) {
         let Some(relay) = host.relays.of(transport, Frontend::Vip(address)) else { return };
-        let mut route = |target: &Target| match is_served(target) {
-            true => self
-                .dnat_rule(plan, host, transport, target)
-                .map_or_else(|| relay_rules(plan, transport, relay), |rule| vec![rule]),
-            false => vec!["return".to_string().into()],
+        let mut route = |target: &Target| {
+            if is_served(target) {
+                self.dnat_rule(plan, host, transport, target)
+                    .map_or_else(|| relay_rules(plan, transport, relay), |rule| vec![rule])
+            } else {
+                vec!["return".to_string().into()]
+            }
         };
         let mut rules = Vec::new();
         for (clients, target) in &targets.scoped {

@@ -83,9 +83,10 @@ impl Device {
             Some(Link::Tun) => false,
             Some(Link::Other) => return Err(DeviceError::NameInUse { name: name.into() }),
         };
-        Ok(Device(match in_kernel {
-            true => Implementation::Kernel(KernelDevice::open(name, private_key, port)?),
-            false => Implementation::Userspace(UserspaceDevice::open(name, private_key, port)?),
+        Ok(Device(if in_kernel {
+            Implementation::Kernel(KernelDevice::open(name, private_key, port)?)
+        } else {
+            Implementation::Userspace(UserspaceDevice::open(name, private_key, port)?)
         }))
     }
 

@@ -209,9 +209,10 @@ impl RecordState {
     fn read_legacy(text: &str) -> (RecordState, String) {
         let device = text.split_once("on the card that was ").map_or("", |(_, rest)| rest);
         let device = device.split(". ").next().unwrap_or_default().lines().next();
-        let state = match text.starts_with("unfinished") {
-            true => RecordState::Unfinished,
-            false => RecordState::Complete,
+        let state = if text.starts_with("unfinished") {
+            RecordState::Unfinished
+        } else {
+            RecordState::Complete
         };
         (state, device.unwrap_or_default().to_string())
     }

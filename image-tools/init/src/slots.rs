@@ -67,9 +67,10 @@ impl Slots {
         let mut slots = Slots { disk, running, loader, release, deadline: None };
         slots.clear_boot_once();
         if slots.default_slot() != running {
-            match is_fallback() {
-                true => slots.replace_unreadable(),
-                false => slots.deadline = Some(Instant::now() + TRIAL_TIMEOUT),
+            if is_fallback() {
+                slots.replace_unreadable()
+            } else {
+                slots.deadline = Some(Instant::now() + TRIAL_TIMEOUT)
             }
         }
         slots

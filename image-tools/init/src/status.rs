@@ -92,9 +92,10 @@ pub fn query(open_api: bool) -> io::Result<ClusterStatus> {
     let connected = connected.map(|agent| agent.id).collect();
     let StatusResponse { version, leader, .. } = cluster_status;
     // bramble rejects this request once a user exists.
-    let code = match open_api || leader.is_none() {
-        true => None,
-        false => send::<FirstUser>("POST", "/v1/bramble/first-user")?.map(|first| first.code),
+    let code = if open_api || leader.is_none() {
+        None
+    } else {
+        send::<FirstUser>("POST", "/v1/bramble/first-user")?.map(|first| first.code)
     };
     Ok(ClusterStatus {
         version,

@@ -130,10 +130,8 @@ fn start(
     progress.step("image");
     let (existing, new): (Vec<_>, Vec<_>) =
         to_start.iter().partition(|machine| has_disk(&machine.name));
-    let base = match new.is_empty() {
-        true => None,
-        false => Some(disks::base(lab_dir, options.image.as_deref())?),
-    };
+    let base =
+        if new.is_empty() { None } else { Some(disks::base(lab_dir, options.image.as_deref())?) };
     interrupt.check()?;
     progress.step("accelerator and network");
     let accel = Accel::select(options.accel, lab_dir, interrupt)?;
@@ -148,14 +146,13 @@ fn start(
         Ok::<_, LabError>(())
     };
     existing.into_iter().try_for_each(|machine| start(changes, machine, &keys))?;
-    let keys = match bootstrapped && !new.is_empty() {
+    let keys = if bootstrapped && !new.is_empty() {
         // New machines need the current token, which only a master knows. Restarted machines keep
         // running even if this fails.
-        true => {
-            changes.machines.clear();
-            keys.join(&lab_dir.keys(), newest_token(options, lab_dir, interrupt, &progress)?)?
-        }
-        false => keys,
+        changes.machines.clear();
+        keys.join(&lab_dir.keys(), newest_token(options, lab_dir, interrupt, &progress)?)?
+    } else {
+        keys
     };
     new.into_iter().try_for_each(|machine| start(changes, machine, &keys))?;
     interrupt.check()

@@ -63,9 +63,12 @@ pub(super) fn check(
 }
 
 fn decide(requirement: Requirement, target: &RouteMatch, rights: &Permissions) -> Decision {
-    let require = |role, path: String| match role_at(rights, &path) >= Some(role) {
-        true => Decision::Allowed,
-        false => Decision::Denied(role, path),
+    let require = |role, path: String| {
+        if role_at(rights, &path) >= Some(role) {
+            Decision::Allowed
+        } else {
+            Decision::Denied(role, path)
+        }
     };
     match requirement {
         Requirement::View if rights.is_empty() => {
@@ -110,9 +113,10 @@ pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), Api
             UserChange::Put { permissions: rights, .. } => rights.is_none(),
             UserChange::Remove => false,
         };
-        return match *name == login.name && self_service {
-            true => Ok(()),
-            false => require_role(login, Role::Admin, CLUSTER_SCOPE),
+        return if *name == login.name && self_service {
+            Ok(())
+        } else {
+            require_role(login, Role::Admin, CLUSTER_SCOPE)
         };
     }
     if role_at(&login.permissions, CLUSTER_SCOPE) >= Some(Role::Admin) {
@@ -155,9 +159,10 @@ fn key_space_scopes(state: &State, space: &SpaceId) -> Vec<String> {
         SpaceId::Network(name) => state.network_users().remove(name).unwrap_or_default(),
         SpaceId::Host => Default::default(),
     };
-    match members.is_empty() {
-        true => vec![CLUSTER_SCOPE.into()],
-        false => members.into_iter().map(|app| app.to_string()).collect(),
+    if members.is_empty() {
+        vec![CLUSTER_SCOPE.into()]
+    } else {
+        members.into_iter().map(|app| app.to_string()).collect()
     }
 }
 
@@ -190,9 +195,10 @@ fn joins_orphaned_key_space(state: &State, app: &App) -> bool {
 /// Checks that the user may change `path`: an app or group id (with a leading slash), or a secret
 /// name.
 fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
-    match is_cluster_secret(path) {
-        true => require_role(login, Role::Admin, CLUSTER_SCOPE),
-        false => require_role(login, Role::Operate, path),
+    if is_cluster_secret(path) {
+        require_role(login, Role::Admin, CLUSTER_SCOPE)
+    } else {
+        require_role(login, Role::Operate, path)
     }
 }
 
@@ -212,9 +218,10 @@ fn app_of(task: &str) -> String {
 }
 
 fn require_role(login: &Login, role: Role, path: &str) -> Result<(), ApiError> {
-    match role_at(&login.permissions, path) >= Some(role) {
-        true => Ok(()),
-        false => Err(permission_denied(login, role, path)),
+    if role_at(&login.permissions, path) >= Some(role) {
+        Ok(())
+    } else {
+        Err(permission_denied(login, role, path))
     }
 }
 

@@ -390,9 +390,8 @@ impl ApiError {
 }
 
 fn format_candidates(candidates: &[String], unreachable: &[String]) -> String {
-    let label = |id: &String| match unreachable.contains(id) {
-        true => format!("{id} (unreachable)"),
-        false => id.clone(),
+    let label = |id: &String| {
+        if unreachable.contains(id) { format!("{id} (unreachable)") } else { id.clone() }
     };
     candidates.iter().map(label).collect::<Vec<_>>().join(", ")
 }

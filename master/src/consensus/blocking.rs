@@ -40,16 +40,18 @@ mod in_place {
 
     impl SnapshotFile {
         pub fn from_std(file: std::fs::File) -> Self {
-            match super::super::simulated::is_active() {
-                true => SnapshotFile::InPlace { file, at: 0 },
-                false => SnapshotFile::Real(tokio::fs::File::from_std(file)),
+            if super::super::simulated::is_active() {
+                SnapshotFile::InPlace { file, at: 0 }
+            } else {
+                SnapshotFile::Real(tokio::fs::File::from_std(file))
             }
         }
 
         pub async fn open(path: impl AsRef<Path>) -> io::Result<Self> {
-            match super::super::simulated::is_active() {
-                true => std::fs::File::open(path).map(Self::from_std),
-                false => tokio::fs::File::open(path).await.map(SnapshotFile::Real),
+            if super::super::simulated::is_active() {
+                std::fs::File::open(path).map(Self::from_std)
+            } else {
+                tokio::fs::File::open(path).await.map(SnapshotFile::Real)
             }
         }
     }

@@ -136,9 +136,10 @@ impl Voter {
     /// Without them, no leader could be elected, and reads and leases would fail too.
     async fn wait_until_replaceable(&self) {
         let disk_works = |peer: NodeId| async move {
-            let request = match self.store.read(|state| state.level) >= level::DISK_CHECKS {
-                true => RaftRequest::CheckDisk,
-                false => RaftRequest::PreVote(None),
+            let request = if self.store.read(|state| state.level) >= level::DISK_CHECKS {
+                RaftRequest::CheckDisk
+            } else {
+                RaftRequest::PreVote(None)
             };
             let reply = timeout(DISK_CHECK_TIMEOUT, self.peers.call(&peer, request)).await;
             matches!(reply, Ok(Ok(RaftReply::DiskWorks | RaftReply::PreVote(_))))

@@ -57,11 +57,10 @@ impl DiskSpace {
                 }
                 DiskPriority::Essential => free_bytes + self.reserve.available() > ENTRY_BYTES,
             };
-        match has_room {
-            true => Ok(()),
-            false => {
-                Err(SpaceError::Full { dir: dir(), free: free_bytes, reserve: self.free_bytes_min })
-            }
+        if has_room {
+            Ok(())
+        } else {
+            Err(SpaceError::Full { dir: dir(), free: free_bytes, reserve: self.free_bytes_min })
         }
     }
 }

@@ -40,9 +40,10 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                     continue;
                 }
                 let next = pass.next.map(|at| Duration::from_millis(at.since_ms(now).max(1)));
-                Some(match failed {
-                    true => Duration::from_millis(RETRY_MS),
-                    false => next.unwrap_or(POLL_INTERVAL_MAX).min(POLL_INTERVAL_MAX),
+                Some(if failed {
+                    Duration::from_millis(RETRY_MS)
+                } else {
+                    next.unwrap_or(POLL_INTERVAL_MAX).min(POLL_INTERVAL_MAX)
                 })
             }
         };

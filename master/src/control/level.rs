@@ -17,12 +17,11 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut since = None;
     while control.store.read(|state| state.level) < LEVEL {
         let all_support = control.store.read(|state| all_support_level(control, state));
-        let since = match all_support {
-            true => *since.get_or_insert_with(Instant::now),
-            false => {
-                since = None;
-                Instant::now()
-            }
+        let since = if all_support {
+            *since.get_or_insert_with(Instant::now)
+        } else {
+            since = None;
+            Instant::now()
         };
         if all_support && since.elapsed() >= control.update_grace {
             match control.propose.propose(Command::RaiseLevel { level: LEVEL }).await {

@@ -63,9 +63,10 @@ pub(super) async fn read(
     };
     let sample: Vec<f64> =
         join_all(urls.into_iter().map(scrape)).await.into_iter().collect::<Result<_, _>>()?;
-    Ok(match metric.shared {
-        true => sample.into_iter().fold(0.0, f64::max),
-        false => sample.into_iter().sum(),
+    Ok(if metric.shared {
+        sample.into_iter().fold(0.0, f64::max)
+    } else {
+        sample.into_iter().sum()
     })
 }
 
@@ -103,9 +104,10 @@ fn value(text: &str, name: &str) -> Result<f64, String> {
         _ => Err(format!("{name} is {raw:?}, expected a non-negative number")),
     };
     let amounts = series.map(amount).collect::<Result<Vec<f64>, String>>()?;
-    match amounts.is_empty() {
-        true => Err(format!("metric {name} not found")),
-        false => Ok(amounts.iter().sum()),
+    if amounts.is_empty() {
+        Err(format!("metric {name} not found"))
+    } else {
+        Ok(amounts.iter().sum())
     }
 }
 

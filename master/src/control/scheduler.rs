@@ -88,9 +88,10 @@ fn schedule(
         // Use the clock, because a launch delay may end while no entry is applied.
         let now = control.store.now();
         let mut demands = state.demands(now);
-        let mut offers = match demands.is_empty() && !control.frameworks.has_schedulers() {
-            true => Cow::default(),
-            false => Cow::from(offers.current(&control.offers, state)),
+        let mut offers = if demands.is_empty() && !control.frameworks.has_schedulers() {
+            Cow::default()
+        } else {
+            Cow::from(offers.current(&control.offers, state))
         };
         if demands
             .iter()

@@ -39,9 +39,10 @@ pub(super) fn combine_probes(
     if is_alive(&direct) || neighbours.iter().any(is_alive) {
         return Reachability::Alive;
     }
-    match neighbours.contains(&NodeProbeResult::NoResponse) {
-        true => Reachability::Down,
-        false => Reachability::Unconfirmed,
+    if neighbours.contains(&NodeProbeResult::NoResponse) {
+        Reachability::Down
+    } else {
+        Reachability::Unconfirmed
     }
 }
 

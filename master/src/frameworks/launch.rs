@@ -121,31 +121,29 @@ impl Launcher {
         };
         problem.map_or(Ok(()), Err)?;
         let (mut needed, mut needed_ports) = (resources, ports.clone());
-        let (app, executor) = match executor.is_set() {
-            false => (self.definition(state, framework, info, (resources, &ports))?, None),
-            true => {
-                let (executor_id, description) =
-                    (executor.get("executor_id").id()?, executor.value.to_string());
-                let (own, own_ports) = task::resources(&executor.get("resources"))?;
-                let existing = framework
-                    .executor(&self.offer.agent_id, &executor_id)
-                    .map(|entry| &entry.1.info);
-                match existing.or(self.executors.get(&executor_id)) {
-                    Some(known)
-                        if serde_json::from_str(known).ok().as_ref() != Some(executor.value) =>
-                    {
-                        return Err(TaskError::OtherExecutor);
-                    }
-                    Some(_) => {}
-                    None => {
-                        needed = needed.plus(&own);
-                        needed_ports.extend(&own_ports);
-                    }
+        let (app, executor) = if !executor.is_set() {
+            (self.definition(state, framework, info, (resources, &ports))?, None)
+        } else {
+            let (executor_id, description) =
+                (executor.get("executor_id").id()?, executor.value.to_string());
+            let (own, own_ports) = task::resources(&executor.get("resources"))?;
+            let existing =
+                framework.executor(&self.offer.agent_id, &executor_id).map(|entry| &entry.1.info);
+            match existing.or(self.executors.get(&executor_id)) {
+                Some(known)
+                    if serde_json::from_str(known).ok().as_ref() != Some(executor.value) =>
+                {
+                    return Err(TaskError::OtherExecutor);
                 }
-                let app = self.definition(state, framework, &executor, (own, &own_ports))?;
-                let launch = ExecutorLaunch { id: executor_id, info: description, task: json };
-                (self.as_executor(app, &launch.id)?, Some(launch))
+                Some(_) => {}
+                None => {
+                    needed = needed.plus(&own);
+                    needed_ports.extend(&own_ports);
+                }
             }
+            let app = self.definition(state, framework, &executor, (own, &own_ports))?;
+            let launch = ExecutorLaunch { id: executor_id, info: description, task: json };
+            (self.as_executor(app, &launch.id)?, Some(launch))
         };
         let (name, labels) = (info.get("name").name()?, task::labels(info)?);
         self.take(needed, &needed_ports)?;
@@ -222,12 +220,10 @@ impl Launcher {
         }
         (app.resources, app.role) = (resources, Some(self.offer.role.clone()));
         (app.id, app.accepted_resource_roles) = (self.offer.framework.path(), None);
-        app.unreachable = match framework.info.is_partition_aware() {
-            true => UnreachableStrategy::Disabled,
-            false => UnreachableStrategy::After {
-                inactive_ms: UNREACHABLE_MS,
-                expunge_ms: UNREACHABLE_MS,
-            },
+        app.unreachable = if framework.info.is_partition_aware() {
+            UnreachableStrategy::Disabled
+        } else {
+            UnreachableStrategy::After { inactive_ms: UNREACHABLE_MS, expunge_ms: UNREACHABLE_MS }
         };
         Ok(app)
     }

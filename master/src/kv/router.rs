@@ -79,9 +79,10 @@ impl Router {
             }
             attempts += 1;
             if Instant::now() >= *deadline.get_or_insert(started + LEADER_TIMEOUT) {
-                return Err(KeyErrorKind::NoLeader.because(match request.query.needs_leader() {
-                    true => "no leader is reachable, so the request was not executed",
-                    false => "no master is reachable",
+                return Err(KeyErrorKind::NoLeader.because(if request.query.needs_leader() {
+                    "no leader is reachable, so the request was not executed"
+                } else {
+                    "no master is reachable"
                 }));
             }
             if attempts > 1 {

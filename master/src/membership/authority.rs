@@ -107,9 +107,10 @@ impl Authority {
                 succeeded = self.reconcile() => succeeded,
             };
             let retry = async {
-                match succeeded {
-                    true => std::future::pending().await,
-                    false => tokio::time::sleep(RETRY_DELAY).await,
+                if succeeded {
+                    std::future::pending().await
+                } else {
+                    tokio::time::sleep(RETRY_DELAY).await
                 }
             };
             tokio::select! {

@@ -91,9 +91,10 @@ impl Keys {
         if let Some(identity) = &existing
             && !ca_path.exists()
         {
-            return match peer_of(&identity.certificate)?.is_master() {
-                true => Keys::joined(identity.clone()),
-                false => Err(BootstrapError::AgentOnly { path: data_dir.into() }),
+            return if peer_of(&identity.certificate)?.is_master() {
+                Keys::joined(identity.clone())
+            } else {
+                Err(BootstrapError::AgentOnly { path: data_dir.into() })
             };
         }
         for path in [&identity_dir, &data_dir.join("master")] {

@@ -60,9 +60,10 @@ impl MemberLinks {
             let address = link.connection.remote_address();
             tracing::warn!(%node_id, %address, "rejected connection from a removed node");
         }
-        match self.consensus.is_leader() {
-            true => CloseReason::Removed.close(&link.connection),
-            false => CloseReason::reject_unconfirmed(&link.connection),
+        if self.consensus.is_leader() {
+            CloseReason::Removed.close(&link.connection)
+        } else {
+            CloseReason::reject_unconfirmed(&link.connection)
         }
     }
 }
@@ -76,9 +77,10 @@ impl LogLimiter {
     pub(super) fn should_log(&self, node: &NodeId, now: Instant) -> bool {
         let mut last_logged = self.0.lock();
         last_logged.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
-        match last_logged.contains_key(node) {
-            true => false,
-            false => last_logged.insert(node.clone(), now).is_none(),
+        if last_logged.contains_key(node) {
+            false
+        } else {
+            last_logged.insert(node.clone(), now).is_none()
         }
     }
 }

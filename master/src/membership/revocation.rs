@@ -55,9 +55,10 @@ impl Revocation {
             let removal_pending = self.purge_removed_addresses(&removed);
             revoked = removed;
             let retry_timer = async {
-                match removal_pending {
-                    true => tokio::time::sleep(POLL_INTERVAL).await,
-                    false => std::future::pending().await,
+                if removal_pending {
+                    tokio::time::sleep(POLL_INTERVAL).await
+                } else {
+                    std::future::pending().await
                 }
             };
             tokio::select! {

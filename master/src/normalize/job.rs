@@ -75,9 +75,10 @@ pub fn job(
     let retained_schedule =
         existing.as_ref().and_then(|record| same_schedule(record, object, dialect));
     let earliest_start =
-        match existing.is_some() && !(retained_schedule.is_none() && starts_now(object)) {
-            true => now,
-            false => Time(now.0.saturating_sub(late_ms.max(1))),
+        if existing.is_some() && !(retained_schedule.is_none() && starts_now(object)) {
+            now
+        } else {
+            Time(now.0.saturating_sub(late_ms.max(1)))
         };
     let resumes = retained_schedule.is_some()
         && existing.as_ref().is_some_and(|existing| !existing.runs.is_empty());
@@ -120,9 +121,10 @@ pub fn job(
         ),
     }
     let counts = reader.counts();
-    match reader.errors.is_empty() {
-        true => Ok(JobRequest { job, next, left: remaining, counts }),
-        false => Err(reader.errors),
+    if reader.errors.is_empty() {
+        Ok(JobRequest { job, next, left: remaining, counts })
+    } else {
+        Err(reader.errors)
     }
 }
 
@@ -155,19 +157,16 @@ fn invocation(
     let command = Some(fetched.as_deref().unwrap_or(command)).filter(|command| !command.is_empty());
     let arguments = arguments.iter().map(String::as_str).filter(|arg| !shell || !arg.is_empty());
     let parts = command.into_iter().chain(arguments);
-    match shell {
-        true => {
-            let mut line = parts.collect::<Vec<_>>().join(" ");
-            // App validation rejects a one-character command, and a trailing space is harmless.
-            if line.chars().count() == 1 {
-                line.push(' ');
-            }
-            (Some(line).filter(|line| !line.is_empty() || !has_image), None)
+    if shell {
+        let mut line = parts.collect::<Vec<_>>().join(" ");
+        // App validation rejects a one-character command, and a trailing space is harmless.
+        if line.chars().count() == 1 {
+            line.push(' ');
         }
-        false => {
-            let args: Vec<String> = parts.map(str::to_string).collect();
-            (None, Some(args).filter(|args| !args.is_empty()))
-        }
+        (Some(line).filter(|line| !line.is_empty() || !has_image), None)
+    } else {
+        let args: Vec<String> = parts.map(str::to_string).collect();
+        (None, Some(args).filter(|args| !args.is_empty()))
     }
 }
 

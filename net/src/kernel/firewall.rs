@@ -144,10 +144,8 @@ impl Firewall {
 
 fn docker_rules(bridge: &str) -> [String; 2] {
     // The overlay's own table filters new connections to its interfaces.
-    let state = match bridge == ALL_INTERFACES {
-        true => "",
-        false => " -m conntrack --ctstate RELATED,ESTABLISHED",
-    };
+    let state =
+        if bridge == ALL_INTERFACES { "" } else { " -m conntrack --ctstate RELATED,ESTABLISHED" };
     [format!("-o {bridge}{state} -j ACCEPT"), format!("-i {bridge} -j ACCEPT")]
 }
 

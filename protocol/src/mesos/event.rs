@@ -19,11 +19,10 @@ const UUID_PREFIX: &[u8; 8] = b"bramble\0";
 pub fn record(event: &Value) -> Vec<u8> {
     let mut text = String::new();
     for c in event.to_string().chars() {
-        match c.is_ascii() {
-            true => text.push(c),
-            false => {
-                text.extend(c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")))
-            }
+        if c.is_ascii() {
+            text.push(c)
+        } else {
+            text.extend(c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")))
         }
     }
     format!("{}\n{text}", text.len()).into_bytes()
@@ -111,9 +110,10 @@ pub fn container_status(instance_id: &InstanceId, status: &MesosStatus) -> Value
 
 /// Returns the host name and the address of an agent. Schedulers expect the name to resolve.
 fn address_of(agent: &Agent) -> (&str, &str) {
-    match agent.reach.ip.is_empty() {
-        true => ("localhost", "127.0.0.1"),
-        false => (&agent.reach.host, &agent.reach.ip),
+    if agent.reach.ip.is_empty() {
+        ("localhost", "127.0.0.1")
+    } else {
+        (&agent.reach.host, &agent.reach.ip)
     }
 }
 

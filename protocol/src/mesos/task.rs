@@ -73,9 +73,10 @@ pub fn app(info: &Field<'_>, user: &str) -> Result<Value, Invalid> {
     )?;
     let (command, container) = (info.get("command"), info.get("container"));
     let is_docker = container.get("type").text()? == "DOCKER";
-    let image = match is_docker {
-        true => container.get("docker.image").required()?.text()?,
-        false => container.get("mesos.image.docker.name").text()?,
+    let image = if is_docker {
+        container.get("docker.image").required()?.text()?
+    } else {
+        container.get("mesos.image.docker.name").text()?
     };
     refuse(&container, &["mesos.image.appc"])?;
     let mut app = json!({ "env": environment(&command)?, "fetch": fetch(&command)? });

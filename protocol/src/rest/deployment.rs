@@ -93,9 +93,10 @@ pub fn step(step: &Step) -> StepJson {
 
 fn action(action: &DeploymentAction) -> ActionJson {
     let id = action.app_id.to_string();
-    match action.pod {
-        true => ActionJson { action: action.kind.on_pod(), of: ActionTargetJson::Pod(id) },
-        false => ActionJson { action: action.kind.as_str(), of: ActionTargetJson::App(id) },
+    if action.pod {
+        ActionJson { action: action.kind.on_pod(), of: ActionTargetJson::Pod(id) }
+    } else {
+        ActionJson { action: action.kind.as_str(), of: ActionTargetJson::App(id) }
     }
 }
 

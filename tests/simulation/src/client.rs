@@ -145,9 +145,10 @@ impl Client {
                         self.acknowledged.push(Acknowledged { index, marker });
                     }
                     Intent::App(id, desired) => {
-                        let expected = match request.lost {
-                            true => ExpectedApp::Indeterminate,
-                            false => ExpectedApp::Confirmed(desired),
+                        let expected = if request.lost {
+                            ExpectedApp::Indeterminate
+                        } else {
+                            ExpectedApp::Confirmed(desired)
                         };
                         self.apps.insert(id, expected);
                     }
@@ -239,10 +240,7 @@ impl Client {
         }
         let app = kind.app(id.clone(), &mut self.rng);
         let desired = Some((app.instances, app.cmd.clone()));
-        let change = match exists {
-            true => AppChange::Update(app),
-            false => AppChange::Create(app),
-        };
+        let change = if exists { AppChange::Update(app) } else { AppChange::Create(app) };
         (id, change, desired)
     }
 }

@@ -195,10 +195,8 @@ impl Faults {
     }
 
     fn down(&mut self, now: Duration, until: Duration, node: usize) {
-        let fault = match self.rng.random_ratio(1, 3) {
-            true => Fault::Reboot(node),
-            false => Fault::Crash(node),
-        };
+        let fault =
+            if self.rng.random_ratio(1, 3) { Fault::Reboot(node) } else { Fault::Crash(node) };
         self.planned.push((now, fault));
         self.planned.push((until, Fault::Restart(node)));
     }

@@ -210,9 +210,10 @@ impl Net {
     /// Partitions or heals the link in this direction.
     pub fn set_partitioned(&self, from: NodeIndex, to: NodeIndex, partitioned: bool) {
         let mut inner = self.0.lock();
-        match partitioned {
-            true => inner.partitions.insert((from, to)),
-            false => inner.partitions.remove(&(from, to)),
+        if partitioned {
+            inner.partitions.insert((from, to))
+        } else {
+            inner.partitions.remove(&(from, to))
         };
     }
 
@@ -340,9 +341,10 @@ impl Inner {
     /// Fails each lost call when its peer is reachable again, or after the idle timeout.
     fn fail_lost_calls(&mut self) {
         let has_failed = |call: &Call| {
-            let timeout = match self.is_connected(call.from, call.to) {
-                true => Duration::from_millis(RETRANSMIT_MS.start),
-                false => IDLE_TIMEOUT,
+            let timeout = if self.is_connected(call.from, call.to) {
+                Duration::from_millis(RETRANSMIT_MS.start)
+            } else {
+                IDLE_TIMEOUT
             };
             call.lost_at.is_some_and(|at| self.now - at >= timeout)
         };

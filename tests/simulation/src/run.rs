@@ -210,10 +210,7 @@ impl Run {
     fn check_invariants(&mut self, last: bool) -> Result<(), String> {
         let view = WorldView { world: &self.world };
         for invariant in &mut self.invariants {
-            let result = match last {
-                true => invariant.check_final(&view),
-                false => invariant.check(&view),
-            };
+            let result = if last { invariant.check_final(&view) } else { invariant.check(&view) };
             if let Err(why) = result {
                 let name = invariant.name();
                 return Err(self.failed(name, &why));

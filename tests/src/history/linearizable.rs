@@ -102,9 +102,10 @@ impl Timeline {
         let mut positions = vec![(HEAD, HEAD); requests.len()];
         let mut events = vec![(usize::MAX, false)];
         for (_, is_end, number) in times {
-            match is_end {
-                false => positions[number].0 = events.len(),
-                true => positions[number].1 = events.len(),
+            if !is_end {
+                positions[number].0 = events.len()
+            } else {
+                positions[number].1 = events.len()
             }
             events.push((number, is_end));
         }

@@ -75,9 +75,10 @@ pub fn none_lost(history: &[Operation], initial: Value, last: Value) -> Result<(
         .iter()
         .filter(|w| w.written().is_some() && w.completed_at().is_some() && w.invoked > began_last)
         .collect();
-    match lost.is_empty() {
-        true => Ok(()),
-        false => Err(format!("{last} is there at the end, but these came after it: {lost:?}")),
+    if lost.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("{last} is there at the end, but these came after it: {lost:?}"))
     }
 }
 

@@ -72,9 +72,8 @@ pub fn cpus() -> usize {
 
 impl Options {
     pub fn selects(&self, job: &Job) -> bool {
-        let matches = |filter: &String| match self.exact {
-            true => job.name == *filter,
-            false => job.name.contains(filter),
+        let matches = |filter: &String| {
+            if self.exact { job.name == *filter } else { job.name.contains(filter) }
         };
         let is_in_tier = self.tier == Tier::Full || job.full == (self.tier == Tier::Extra);
         is_in_tier

@@ -66,13 +66,14 @@ pub fn segments(counts: &[(Tone, usize)]) -> Markup {
     let total: usize = counts.iter().map(|(_, count)| count).sum();
     // A single failure among a thousand objects must stay visible.
     let weight = |count: usize| (count as f64).max(total as f64 / 30.0);
-    let weights: Vec<(Tone, f64)> = match total <= SEGMENTS_MAX {
-        true => counts.iter().flat_map(|(tone, count)| vec![(*tone, 1.0); *count]).collect(),
-        false => counts
+    let weights: Vec<(Tone, f64)> = if total <= SEGMENTS_MAX {
+        counts.iter().flat_map(|(tone, count)| vec![(*tone, 1.0); *count]).collect()
+    } else {
+        counts
             .iter()
             .filter(|entry| entry.1 > 0)
             .map(|(tone, count)| (*tone, weight(*count)))
-            .collect(),
+            .collect()
     };
     let unit = (100.0 + GAP) / weights.iter().map(|(_, weight)| weight).sum::<f64>();
     let starts =

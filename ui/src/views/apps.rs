@@ -117,13 +117,12 @@ pub(super) fn summary(
 fn matches_search(app: &App, query: &str) -> bool {
     query.split_whitespace().all(|term| {
         let has_term = |text: &str| text.to_lowercase().contains(term);
-        match term.starts_with('/') {
-            true => app.id.as_str().starts_with(term),
-            false => {
-                has_term(app.id.as_str())
-                    || format::image(app).is_some_and(has_term)
-                    || app.labels.iter().any(|(name, value)| has_term(&format!("{name}={value}")))
-            }
+        if term.starts_with('/') {
+            app.id.as_str().starts_with(term)
+        } else {
+            has_term(app.id.as_str())
+                || format::image(app).is_some_and(has_term)
+                || app.labels.iter().any(|(name, value)| has_term(&format!("{name}={value}")))
         }
     })
 }

@@ -13,9 +13,10 @@ fn memory(mib: f64) -> String {
 }
 
 fn status(context: &Context<'_>, framework: &FrameworkView) -> Markup {
-    match framework.connected {
-        true => badge(Tone::Ok, context.t.framework_connected()),
-        false => badge(Tone::Warn, context.t.framework_disconnected()),
+    if framework.connected {
+        badge(Tone::Ok, context.t.framework_connected())
+    } else {
+        badge(Tone::Warn, context.t.framework_disconnected())
     }
 }
 

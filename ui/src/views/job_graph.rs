@@ -67,12 +67,11 @@ fn edge((x, top): (usize, usize), (to_x, to_top): (usize, usize)) -> String {
     let curve = |x: usize, y: usize, to_y: usize| {
         format!("C{0} {y} {0} {to_y} {1} {to_y}", x + bend, x + GAP)
     };
-    let line = match to_x.saturating_sub(x) > GAP {
-        true => {
-            let lane = top - ROW_GAP / 2;
-            format!("{}H{}{}", curve(x, y, lane), to_x - GAP, curve(to_x - GAP, lane, to_y))
-        }
-        false => curve(x, y, to_y),
+    let line = if to_x.saturating_sub(x) > GAP {
+        let lane = top - ROW_GAP / 2;
+        format!("{}H{}{}", curve(x, y, lane), to_x - GAP, curve(to_x - GAP, lane, to_y))
+    } else {
+        curve(x, y, to_y)
     };
     format!("M{x} {y}{line}m-6 -4l6 4l-6 4")
 }

@@ -48,9 +48,10 @@ impl<P: Driver> Reconciler<P> {
     /// Records that a session with a leader started or ended.
     pub(super) fn set_connected(&mut self, connected: bool) {
         let disconnected_at_ms = &mut self.connectivity.disconnected_at_ms;
-        match connected {
-            true => *disconnected_at_ms = None,
-            false => drop(disconnected_at_ms.get_or_insert_with(crate::clock::uptime_ms)),
+        if connected {
+            *disconnected_at_ms = None
+        } else {
+            disconnected_at_ms.get_or_insert_with(crate::clock::uptime_ms);
         }
     }
 

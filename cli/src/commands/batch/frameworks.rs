@@ -100,7 +100,7 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
             let mut table =
                 Table::new(&["FRAMEWORK", "STATUS", "ROLES", "TASKS", "CPUS", "MEMORY", "ID"]);
             for framework in all {
-                let status = if it.connected { "connected" } else { "disconnected" };
+                let status = if framework.connected { "connected" } else { "disconnected" };
                 let [cpus, memory] = cells(framework.used);
                 table.row(vec![
                     framework.name,

@@ -149,9 +149,10 @@ impl State {
     pub fn fits(&self, reservation: &Reservation, app: &App) -> bool {
         let mut reserved =
             reservation.volumes.iter().map(|v| (v.container_path.as_str(), v.size_bytes));
-        match self.level >= level::VOLUMES {
-            true => reserved.any(|(path, _)| app.local_volumes().any(|(other, _)| other == path)),
-            false => reserved.eq(app.local_volumes()),
+        if self.level >= level::VOLUMES {
+            reserved.any(|(path, _)| app.local_volumes().any(|(other, _)| other == path))
+        } else {
+            reserved.eq(app.local_volumes())
         }
     }
 

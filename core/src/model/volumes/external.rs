@@ -155,9 +155,10 @@ impl NetworkShare {
 pub fn split_mount_options(text: &str) -> Vec<&str> {
     let (mut entries, mut rest) = (Vec::new(), text.trim_start());
     while !rest.is_empty() {
-        let end = match rest.starts_with("password=") {
-            true => rest.replace(",,", "__").find(','),
-            false => rest.find(','),
+        let end = if rest.starts_with("password=") {
+            rest.replace(",,", "__").find(',')
+        } else {
+            rest.find(',')
         };
         let (entry, others) = rest.split_at(end.unwrap_or(rest.len()));
         entries.push(entry.trim_end());

@@ -191,10 +191,7 @@ impl VolumeRecord {
 
     /// The disk space that one copy reserves.
     pub fn reserved_bytes(&self) -> u64 {
-        match self.needs_btrfs() {
-            true => loop_file_bytes(self.size_bytes),
-            false => self.size_bytes,
-        }
+        if self.needs_btrfs() { loop_file_bytes(self.size_bytes) } else { self.size_bytes }
     }
 
     pub fn needs_btrfs(&self) -> bool {

@@ -209,14 +209,11 @@ impl HttpProxy {
         let Ok(Ok(1..)) = timeout(HEADER_READ_TIMEOUT, stream.peek(&mut first)).await else {
             return;
         };
-        match first == HTTP2_PREFACE {
-            true => Box::pin(self.serve_http2(stream, client_info)).await,
-            false => {
-                keep_alive::serve(stream, |stream, first| {
-                    self.serve_http1(stream, first, client_info)
-                })
+        if first == HTTP2_PREFACE {
+            Box::pin(self.serve_http2(stream, client_info)).await
+        } else {
+            keep_alive::serve(stream, |stream, first| self.serve_http1(stream, first, client_info))
                 .await
-            }
         }
     }
 

@@ -13,9 +13,10 @@ pub(super) fn page(
     text: &str,
 ) -> Response<ResponseBody> {
     let accepts = accept.and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    let (kind, text) = match accepts.contains("text/html") {
-        true => ("text/html; charset=utf-8", html(status, text)),
-        false => ("text/plain; charset=utf-8", format!("{text}\n")),
+    let (kind, text) = if accepts.contains("text/html") {
+        ("text/html; charset=utf-8", html(status, text))
+    } else {
+        ("text/plain; charset=utf-8", format!("{text}\n"))
     };
     let mut response = Response::new(ResponseBody::Page(Some(Bytes::from(text))));
     *response.status_mut() = status;

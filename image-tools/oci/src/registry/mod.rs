@@ -99,9 +99,10 @@ impl Registry {
                 |(since, _): &mut (Instant, AsyncSession)| since.elapsed() >= UNFINISHED_RETENTION;
             let mut expired: Vec<AsyncSession> =
                 unfinished.extract_if(.., is_expired).map(|(_, session)| session).collect();
-            match interrupted {
-                true => unfinished.push((Instant::now(), pull.session)),
-                false => expired.push(pull.session),
+            if interrupted {
+                unfinished.push((Instant::now(), pull.session))
+            } else {
+                expired.push(pull.session)
             }
             expired
         };

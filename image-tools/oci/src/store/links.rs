@@ -103,9 +103,10 @@ fn create_link(
         Ok(()) => Ok(()),
         // Another image already created this link, possibly over different lower layers.
         Err(rustix::io::Errno::EXIST) => {
-            match same_content(parent.as_fd(), name, from.as_fd(), &file).map_err(link_error())? {
-                true => Ok(()),
-                false => Err(StoreError::LinkDiffers { path: text(path), target: text(target) }),
+            if same_content(parent.as_fd(), name, from.as_fd(), &file).map_err(link_error())? {
+                Ok(())
+            } else {
+                Err(StoreError::LinkDiffers { path: text(path), target: text(target) })
             }
         }
         Err(error) => Err(link_error()(error.into())),

@@ -94,10 +94,7 @@ impl Store {
 
     fn parts_of(&self, image: &Image) -> Option<Parts> {
         let named_by_config = image.digest == image.config_digest;
-        let manifest = match named_by_config {
-            true => None,
-            false => Some(self.blob(&image.digest)?),
-        };
+        let manifest = if named_by_config { None } else { Some(self.blob(&image.digest)?) };
         let layers = image.layers.iter().map(|layer| {
             let primary = self.blob(&layer.blob);
             let blob = primary.or_else(|| self.blob(&self.other_blob(&layer.diff_id)?));

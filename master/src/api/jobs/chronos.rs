@@ -15,11 +15,10 @@ const DEFAULT_SEARCH_LIMIT: usize = 10;
 
 /// `GET leader`.
 pub(in crate::api) fn leader(call: &RequestContext) -> Result<Reply, ApiError> {
-    match call.shared.is_leader() {
-        true => {
-            Ok(reply::json(StatusCode::OK, &json!({ "leader": call.shared.advertised_address() })))
-        }
-        false => Err(ApiError::NoLeader),
+    if call.shared.is_leader() {
+        Ok(reply::json(StatusCode::OK, &json!({ "leader": call.shared.advertised_address() })))
+    } else {
+        Err(ApiError::NoLeader)
     }
 }
 

@@ -173,9 +173,10 @@ pub(in crate::api) async fn put(
         return Err(ApiError::NotValid { details });
     }
     change::put(call, &body).await?;
-    match call.query.flag("dryRun", false) {
-        true => Ok(reply::empty(StatusCode::NO_CONTENT)),
-        false => one(call, name),
+    if call.query.flag("dryRun", false) {
+        Ok(reply::empty(StatusCode::NO_CONTENT))
+    } else {
+        one(call, name)
     }
 }
 

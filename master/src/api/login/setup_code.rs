@@ -50,9 +50,8 @@ pub(crate) async fn code(call: &RequestContext) -> Result<String, ApiError> {
 /// This master cannot decrypt the code.
 pub(crate) fn stored_code(shared: &Shared) -> Result<Option<String>, ApiError> {
     let api = &shared.api;
-    let code = api.store.read(|state| match state.users.is_empty() {
-        true => api.vault.open(state, FIRST_USER_CODE),
-        false => Ok(None),
+    let code = api.store.read(|state| {
+        if state.users.is_empty() { api.vault.open(state, FIRST_USER_CODE) } else { Ok(None) }
     })?;
     Ok(code.map(|code| String::from_utf8_lossy(code.expose()).into_owned()))
 }

@@ -213,11 +213,10 @@ fn masters(call: &RequestContext) -> Vec<Master> {
             master_nodes.map(|node| &node.id).chain(Some(local_id).filter(|_| is_leader)).collect();
         let master = |id: &NodeId| {
             let agent_ip = state.agents.get(&id.agent()).map(|agent| agent.reach.ip.clone());
-            let address = match id == local_id {
-                true => call.host(),
-                false => {
-                    addresses.get(id.as_str()).map(|address| (*address).clone()).unwrap_or_default()
-                }
+            let address = if id == local_id {
+                call.host()
+            } else {
+                addresses.get(id.as_str()).map(|address| (*address).clone()).unwrap_or_default()
             };
             let ip = agent_ip.filter(|ip| !ip.is_empty()).unwrap_or_else(|| host_of(&address));
             Master { is_leader: is_leader && id == local_id, ip }
@@ -295,9 +294,10 @@ impl View<'_> {
         let total = resources(&agent.total, &ranges(&agent.ports));
         let attributes = self.state.attributes_of(&agent.id);
         let member = self.state.nodes.values().find(|node| node.id.agent() == agent.id);
-        let (host, ip) = match agent.reach.ip.is_empty() {
-            true => (&agent.name, &agent.name),
-            false => (&agent.reach.host, &agent.reach.ip),
+        let (host, ip) = if agent.reach.ip.is_empty() {
+            (&agent.name, &agent.name)
+        } else {
+            (&agent.reach.host, &agent.reach.ip)
         };
         let runs = self.state.tasks_on(&agent.id).filter_map(|entry| entry.0.owner.framework());
         let frameworks: BTreeSet<&str> = runs.map(|run| run.framework.as_str()).collect();
@@ -404,11 +404,10 @@ impl View<'_> {
         let protocol = if address.contains(':') { "IPv6" } else { "IPv4" };
         let network = json!({ "ip_addresses": [{ "ip_address": address, "protocol": protocol }] });
         let named = |name: String| json!({ "name": name, "ip_addresses": network["ip_addresses"] });
-        let networks: Vec<Value> = match allocated.is_some() {
-            true => {
-                app.attachments().into_iter().map(|attachment| named(attachment.network)).collect()
-            }
-            false => vec![network],
+        let networks: Vec<Value> = if allocated.is_some() {
+            app.attachments().into_iter().map(|attachment| named(attachment.network)).collect()
+        } else {
+            vec![network]
         };
         let closed = services::closed_host_ports(self.state, instance);
         let mut status = json!({
@@ -467,12 +466,11 @@ impl View<'_> {
 
 /// Returns a task's open host ports with their names from the definition.
 fn ports(app: &App, task: &Task, closed: &[u16]) -> Vec<Value> {
-    let defined: Vec<_> = match app.is_host_network() {
-        true => app.port_definitions.iter().map(|p| (p.protocol, &p.name)).collect(),
-        false => {
-            let mapped = app.port_mappings().iter().filter(|m| m.host_port.is_some());
-            mapped.map(|m| (m.protocol, &m.name)).collect()
-        }
+    let defined: Vec<_> = if app.is_host_network() {
+        app.port_definitions.iter().map(|p| (p.protocol, &p.name)).collect()
+    } else {
+        let mapped = app.port_mappings().iter().filter(|m| m.host_port.is_some());
+        mapped.map(|m| (m.protocol, &m.name)).collect()
     };
     let pairs = task.ports.iter().zip(defined).filter(|(number, _)| !closed.contains(number));
     pairs

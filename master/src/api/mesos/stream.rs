@@ -38,9 +38,10 @@ impl Subscription {
     }
 
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
-        let pause = match self.needs_flush && self.outbox.is_empty() {
-            true => Duration::ZERO,
-            false => Duration::from_secs(HEARTBEAT_SECONDS),
+        let pause = if self.needs_flush && self.outbox.is_empty() {
+            Duration::ZERO
+        } else {
+            Duration::from_secs(HEARTBEAT_SECONDS)
         };
         let next = tokio::select! {
             () = self.call.access.revoked.cancelled() => return None,
@@ -56,9 +57,10 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         let (api, call) = (&self.call.shared.api, &self.call);
-        let grace_ms = match call.shared.shutdown.is_cancelled() {
-            true => Calls::FAILOVER_GRACE_MS,
-            false => call.forward_target.map_or(0, |_| FORWARDED_GRACE_MS),
+        let grace_ms = if call.shared.shutdown.is_cancelled() {
+            Calls::FAILOVER_GRACE_MS
+        } else {
+            call.forward_target.map_or(0, |_| FORWARDED_GRACE_MS)
         };
         api.store.read(|state| api.frameworks.disconnect(state, &self.outbox, grace_ms));
     }

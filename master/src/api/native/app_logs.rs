@@ -136,9 +136,10 @@ pub(in crate::api) fn sources(state: &State, id: &AppId) -> Vec<Source> {
         let container_source = |container: &bramble_core::model::TaskContainer| {
             task.id.of_container(&container.status.name).map(source)
         };
-        match task.containers.is_empty() {
-            true => vec![source(task.id.clone())],
-            false => task.containers.iter().filter_map(container_source).collect(),
+        if task.containers.is_empty() {
+            vec![source(task.id.clone())]
+        } else {
+            task.containers.iter().filter_map(container_source).collect()
         }
     });
     all.collect()

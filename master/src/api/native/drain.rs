@@ -32,10 +32,8 @@ pub(in crate::api) async fn change(
         super::volumes::require_level(call)?;
     }
     let evacuate = Command::ChangeVolume(VolumeChange::Evacuate { agent_id: agent_id.clone() });
-    let command = match draining {
-        true => Command::Drain { agent_id },
-        false => Command::Undrain { agent_id },
-    };
+    let command =
+        if draining { Command::Drain { agent_id } } else { Command::Undrain { agent_id } };
     change::commit(call, command).await?;
     if moves_volumes {
         change::commit(call, evacuate).await?;
@@ -90,11 +88,10 @@ fn describe_drain_status(state: &State, agent_id: &AgentId, status: &DrainStatus
         DrainStatus::NoCapacity(agents) => {
             let others = agents.iter().filter(|(id, _)| id != agent_id);
             let others: Vec<String> = others.map(|(id, why)| refusal(state, id, why)).collect();
-            match others.is_empty() {
-                true => "cannot migrate: there is no other agent".into(),
-                false => {
-                    format!("cannot migrate: no other agent can run it: {}", others.join("; "))
-                }
+            if others.is_empty() {
+                "cannot migrate: there is no other agent".into()
+            } else {
+                format!("cannot migrate: no other agent can run it: {}", others.join("; "))
             }
         }
     }

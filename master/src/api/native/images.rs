@@ -86,9 +86,10 @@ pub(in crate::api) async fn load(call: &RequestContext, archive: Body) -> Result
     let mut opened = Vec::new();
     let mut unreachable = Vec::new();
     for agent in agents {
-        let mut stream = match name.is_some() || file.is_some() {
-            true => open(call.api(), &agent, named_request.clone()).await,
-            false => open(call.api(), &agent, StreamRequest::LoadImage).await,
+        let mut stream = if name.is_some() || file.is_some() {
+            open(call.api(), &agent, named_request.clone()).await
+        } else {
+            open(call.api(), &agent, StreamRequest::LoadImage).await
         };
         if stream.is_err() && name.is_none() && file.is_some() {
             // Fall back for older agents, which only read image names from the archive.
@@ -157,10 +158,7 @@ pub(in crate::api) async fn prune(call: &RequestContext) -> Result<Reply, ApiErr
     let referenced = call.api().store.read(referenced_images);
     let unused: Vec<String> =
         agent_images.into_iter().filter(|name| !referenced.contains(name)).collect();
-    let images = match unused.is_empty() {
-        true => BTreeMap::new(),
-        false => remove_all(call, unused).await?,
-    };
+    let images = if unused.is_empty() { BTreeMap::new() } else { remove_all(call, unused).await? };
     Ok(reply::json(StatusCode::OK, &images))
 }
 

@@ -121,11 +121,10 @@ pub(super) fn check_address(
         network.ok_or_else(|| format!("{address} is not in a network of any node. {ADVICE}"))?;
     let broadcast =
         network.address().to_bits() | u32::MAX.checked_shr(network.prefix().into()).unwrap_or(0);
-    match address == network.address() || address.to_bits() == broadcast {
-        true => {
-            Err(format!("{address} is the network or broadcast address of {network}. {ADVICE}"))
-        }
-        false => Ok(()),
+    if address == network.address() || address.to_bits() == broadcast {
+        Err(format!("{address} is the network or broadcast address of {network}. {ADVICE}"))
+    } else {
+        Ok(())
     }
 }
 

@@ -30,9 +30,10 @@ const LABEL_BYTES_MAX: usize = 2048;
 /// `GET networks`.
 pub(in crate::api) fn list(call: &RequestContext) -> Reply {
     let networks = views(call, |_| true);
-    let members = match call.query.flag("members", false) {
-        true => call.api().store.read(members),
-        false => BTreeMap::new(),
+    let members = if call.query.flag("members", false) {
+        call.api().store.read(members)
+    } else {
+        BTreeMap::new()
     };
     reply::json(StatusCode::OK, &Networks { networks, members })
 }

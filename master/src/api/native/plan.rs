@@ -95,10 +95,7 @@ fn has_retained_data(state: &State, app: &App) -> bool {
 }
 
 fn definition(app: &App) -> Value {
-    match app.is_pod() {
-        true => json!(pod::pod(app)),
-        false => json!(app::canonical(app)),
-    }
+    if app.is_pod() { json!(pod::pod(app)) } else { json!(app::canonical(app)) }
 }
 
 /// Collects the paths at which two definitions differ. An array counts as one value.

@@ -170,10 +170,8 @@ pub(in crate::api) async fn put_token(
 ) -> Result<Reply, ApiError> {
     let (user, name) = (validate_name(user)?, validate_name(name)?);
     let bytes = body::read(&call.headers, body).await?;
-    let TokenChange { days, current_password } = match bytes.is_empty() {
-        true => TokenChange::default(),
-        false => read(&bytes, r#"{"days": 30}"#)?,
-    };
+    let TokenChange { days, current_password } =
+        if bytes.is_empty() { TokenChange::default() } else { read(&bytes, r#"{"days": 30}"#)? };
     if days.is_some_and(|days| !(1..=DAYS_MAX).contains(&days)) {
         let text = format!(
             "days must be between 1 and {DAYS_MAX}. Omit it for a token that never expires"

@@ -28,9 +28,10 @@ const PROGRESS_MAX: usize = 10;
 pub(in crate::api) async fn why(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
     let offers = call.api().offers.current();
     let store = &call.api().store;
-    let mut lacking = match store.read(|state| is_on_networks(state, id)) {
-        true => without_addresses(call),
-        false => BTreeMap::new(),
+    let mut lacking = if store.read(|state| is_on_networks(state, id)) {
+        without_addresses(call)
+    } else {
+        BTreeMap::new()
     };
     // Only the scheduler knows which frameworks are waiting.
     for (agent_id, reasons) in
@@ -133,9 +134,12 @@ fn explain(
         }
         let resize = sizes.iter().find(|(id, _)| *id == instance.id).map(|(_, resize)| resize);
         let resident = instance_app.has_local_data();
-        let describe_move = |why: &String| match resident {
-            true => format!("cannot move because its data is on this node, although {why}"),
-            false => format!("will move when another node is available: {why}"),
+        let describe_move = |why: &String| {
+            if resident {
+                format!("cannot move because its data is on this node, although {why}")
+            } else {
+                format!("will move when another node is available: {why}")
+            }
         };
         let message = task
             .misplaced

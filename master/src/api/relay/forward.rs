@@ -44,13 +44,14 @@ pub(super) async fn forward(
         }
         Err(_) => return Attempt::NotExecuted,
     };
-    let permit = match content.upgrade.is_some() {
+    let permit = if content.upgrade.is_some() {
         // An upgraded connection outlives its request, so it counts as a stream.
-        true => match call.shared.streams.clone().try_acquire_owned() {
+        match call.shared.streams.clone().try_acquire_owned() {
             Ok(permit) => Some(permit),
             Err(_) => return Attempt::Completed(Err(ApiError::TooManyStreams)),
-        },
-        false => None,
+        }
+    } else {
+        None
     };
     let Ok((mut sender, connection)) = connect(pipe).await else { return Attempt::NotExecuted };
     let response = sender.send_request(request(call, content, forward_target));

@@ -240,9 +240,10 @@ async fn serve_without_leader(
         Some(local_state) => local_state().await,
         None => State::default(),
     };
-    let stale = match api.has_cluster_state() {
-        true => stale_state::merge_local_tasks(api.store.read(State::clone), local_state),
-        false => local_state,
+    let stale = if api.has_cluster_state() {
+        stale_state::merge_local_tasks(api.store.read(State::clone), local_state)
+    } else {
+        local_state
     };
     let mut response = match dispatch::serve_locally(
         target,

@@ -81,12 +81,11 @@ async fn one_task_is_wiped_by_its_id() {
     for by_path in [true, false] {
         let node = node().await;
         let id = "db.instance-1._app.1";
-        let wiped = match by_path {
-            true => node.request("DELETE", &format!("/v2/apps/db/tasks/{id}?wipe=true"), "").await,
-            false => {
-                let body = format!(r#"{{"ids":["{id}"]}}"#);
-                node.request("POST", "/v2/tasks/delete?wipe=true", &body).await
-            }
+        let wiped = if by_path {
+            node.request("DELETE", &format!("/v2/apps/db/tasks/{id}?wipe=true"), "").await
+        } else {
+            let body = format!(r#"{{"ids":["{id}"]}}"#);
+            node.request("POST", "/v2/tasks/delete?wipe=true", &body).await
         };
         assert_eq!(wiped.status, 200, "{}", wiped.text);
         assert_eq!(goals(&node), [Goal::Decommissioned, Goal::Stopped]);

@@ -53,9 +53,10 @@ pub(crate) fn segments(path: &str) -> Vec<String> {
     // Malformed sequences are left unchanged.
     let path = percent_decode_str(path).decode_utf8_lossy();
     let parts = split(&path);
-    match is_pod_path(&parts) {
-        true => split(&path.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"))),
-        false => parts,
+    if is_pod_path(&parts) {
+        split(&path.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}")))
+    } else {
+        parts
     }
 }
 

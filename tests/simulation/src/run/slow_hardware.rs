@@ -95,17 +95,19 @@ impl Run {
 
     fn replace_leader(&mut self, is_stuck: bool, before: &Symptoms) -> Result<(), String> {
         let old = self.world.leaders().next().ok_or_else(|| self.failed(NAME, "no leader"))?;
-        self.world.inject(match is_stuck {
-            true => Fault::PauseDisk(old, STUCK_FOR),
-            false => Fault::Crash(old),
+        self.world.inject(if is_stuck {
+            Fault::PauseDisk(old, STUCK_FOR)
+        } else {
+            Fault::Crash(old)
         });
         self.until(STUCK_FOR, "another master becomes the only leader", |world| {
             world.leaders().any(|leader| leader != old) && world.leaders().count() == 1
         })?;
         let terms = Symptoms::of(&self.world).term - before.term;
-        match terms <= FAILOVER_TERMS_MAX {
-            true => Ok(()),
-            false => Err(self.failed(NAME, &format!("the failover took {terms} terms"))),
+        if terms <= FAILOVER_TERMS_MAX {
+            Ok(())
+        } else {
+            Err(self.failed(NAME, &format!("the failover took {terms} terms")))
         }
     }
 }

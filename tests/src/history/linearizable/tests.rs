@@ -82,10 +82,8 @@ fn any_history() -> impl Strategy<Value = Vec<Operation>> {
         let numbered = all.into_iter().enumerate();
         numbered
             .map(|(number, (is_write, value, from, duration, outcome_roll))| {
-                let kind = match is_write {
-                    true => Kind::Write(number as u64 + 1),
-                    false => Kind::Read(value),
-                };
+                let kind =
+                    if is_write { Kind::Write(number as u64 + 1) } else { Kind::Read(value) };
                 let outcome = match (is_write, outcome_roll) {
                     (true, 0..3) => End::Unknown,
                     (true, 3) => End::Refused,

@@ -10,9 +10,10 @@ use maud::{Markup, html};
 
 pub fn render(context: &Context<'_>, app: &App) -> Markup {
     let (t, state) = (context.t, context.state);
-    let json = match app.is_pod() {
-        true => serde_json::to_string_pretty(&pod(app)),
-        false => serde_json::to_string_pretty(&canonical(app)),
+    let json = if app.is_pod() {
+        serde_json::to_string_pretty(&pod(app))
+    } else {
+        serde_json::to_string_pretty(&canonical(app))
     };
     let command = app.cmd.clone().or_else(|| Some(app.args.as_ref()?.join(" ")));
     let networks = state

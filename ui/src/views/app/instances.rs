@@ -117,10 +117,7 @@ fn actions(context: &Context<'_>, record: &AppRecord, instance: &Instance) -> Ma
                 }
             }
             @if !app.is_pod() { a href=(terminal(&task.id)) { (t.open_terminal()) } }
-            @let path = match app.is_pod() {
-                true => format!("{path}::instances/{}", links::encode(instance.id.as_str())),
-                false => format!("{path}/tasks/{}", links::encode(task.id.as_str())),
-            };
+            @let path = if app.is_pod() { format!("{path}::instances/{}", links::encode(instance.id.as_str())) } else { format!("{path}/tasks/{}", links::encode(task.id.as_str())) };
             (Action::delete(t.stop_instance(), path, &format::instance(&instance.id), t.confirm_kill())
                 .item())
         }

@@ -253,9 +253,10 @@ pub(crate) async fn delete(call: &RequestContext, id: AppId) -> Result<Reply, Ap
 
 /// Rejects a pod id, because the app endpoints do not treat pods as apps.
 fn refuse_pod(call: &RequestContext, id: &AppId) -> Result<(), ApiError> {
-    match call.api().store.read(|state| state.pod(id).is_some()) {
-        true => Err(ApiError::AppUnknown(id.clone())),
-        false => Ok(()),
+    if call.api().store.read(|state| state.pod(id).is_some()) {
+        Err(ApiError::AppUnknown(id.clone()))
+    } else {
+        Ok(())
     }
 }
 

@@ -77,8 +77,9 @@ fn address(
 
 fn is_shown(app: &App, mapping: &PortMapping, networks: &[&str]) -> bool {
     let is_selected = |name: &String| networks.contains(&"*") || networks.contains(&name.as_str());
-    match mapping.network_names.is_empty() {
-        true => app.attachments().iter().any(|attachment| is_selected(&attachment.network)),
-        false => mapping.network_names.iter().any(is_selected),
+    if mapping.network_names.is_empty() {
+        app.attachments().iter().any(|attachment| is_selected(&attachment.network))
+    } else {
+        mapping.network_names.iter().any(is_selected)
     }
 }

@@ -41,18 +41,20 @@ async fn wait_for_first_agent(call: &RequestContext) {
 /// `GET volumes`: the volumes in the cluster state, merged with those that connected agents find on
 /// disk.
 pub(in crate::api) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
-    let views = match call.query.flag("usage", true) {
-        true => views(call).await,
-        false => views::recorded(call, None).into_values().collect(),
+    let views = if call.query.flag("usage", true) {
+        views(call).await
+    } else {
+        views::recorded(call, None).into_values().collect()
     };
     Ok(reply::json(StatusCode::OK, &views))
 }
 
 /// `GET volumes/{volume}?usage=`. Measuring the usage walks all files of the volume.
 pub(in crate::api) async fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
-    match call.query.flag("usage", true) {
-        true => Ok(reply::json(StatusCode::OK, &measured(call, name).await?)),
-        false => respond(call, StatusCode::OK, &find(call, name)?.0),
+    if call.query.flag("usage", true) {
+        Ok(reply::json(StatusCode::OK, &measured(call, name).await?))
+    } else {
+        respond(call, StatusCode::OK, &find(call, name)?.0)
     }
 }
 
