@@ -35,7 +35,7 @@ use bramble_core::model::{
     Assignment, ExitReason, HealthCheck, PublishedPort, TaskId, TaskImage, TaskNetwork, TaskSpec,
     VolumeId,
 };
-use bramble_host::SealError;
+use bramble_portable::SealError;
 use bramble_protocol::message::AssignmentSet;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,8 +6,8 @@
 
 use crate::images::Login;
 use bramble_core::model::{Assignment, Sealed, SecretUse, TaskId, TaskSecret, TaskSpec};
-use bramble_host::{SealError, SealingKey};
 use bramble_net::NodeKey;
+use bramble_portable::{SealError, SealingKey};
 use bramble_protocol::executor::ExecutorSecrets;
 use bramble_protocol::message::AssignmentSet;
 use bramble_protocol::secret::Secret;

@@ -1,4 +1,4 @@
-//! Local resources of a node: durable files, paced writes, encryption at rest, the safeguards around
+//! Local resources of a node: durable files, paced writes, the safeguards around
 //! sled stores, heap trimming, sync statistics, and timers that tests can shorten.
 
 mod durable;
@@ -6,7 +6,6 @@ mod memory;
 mod pacer;
 mod prepare_store;
 mod reserve;
-mod seal;
 mod shadow_dir;
 mod spare_copy;
 mod statistics;
@@ -20,7 +19,6 @@ pub use memory::{total_memory, trim_memory};
 pub use pacer::{Pacer, write_and_sync};
 pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, set_aside};
 pub use reserve::Reserve;
-pub use seal::{SealError, SealingKey};
 pub use spare_copy::BackupCopy;
 pub use statistics::{SYNC_BUCKETS_MS, Statistics, SyncTimer, record_leader_change};
 pub use store_file::StoreFile;

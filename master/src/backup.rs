@@ -6,50 +6,30 @@
 //! explicitly opts out. A backup contains no images, volumes or task logs.
 
 mod automatic;
-mod file;
 mod restore;
 
 pub use automatic::AutomaticBackups;
-pub use file::{BACKUP_BYTES_MAX, Header, is_sealed, open, seal};
 pub use restore::{Restored, restore};
 
 use crate::consensus::{Consensus, ConsensusError, StateSnapshot};
 use crate::membership::authority::{Authority, ClusterKeysError};
 use crate::membership::bootstrap::BootstrapError;
 use crate::vault::{Vault, VaultError};
-use bramble_core::model::Time;
-use bramble_host::SealError;
 use bramble_net::{CaError, IdentityError, TokenError};
-use bramble_protocol::codec::CodecError;
+use bramble_portable::SealError;
+use bramble_portable::backup::{Backup, FileError, write};
 use bramble_protocol::secret::Secret;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use thiserror::Error;
 
 #[derive(Debug, Error)]
 pub enum BackupError {
-    #[error("the file is not a bramble backup, or it is truncated")]
-    NotABackup,
-    #[error("backup format {0} is not supported: this version reads formats up to {known}. \
-         Upgrade bramble",
-        known = file::FORMAT)]
-    Format(u32),
-    #[error("the backup is damaged: checksum mismatch")]
-    Damaged,
-    #[error("the backup is encrypted. Provide its passphrase with --passphrase-file FILE")]
-    Sealed,
-    #[error("cannot decrypt the backup: wrong passphrase")]
-    Passphrase(#[source] SealError),
-    #[error("failed to encrypt the backup")]
-    Seal(#[source] SealError),
-    #[error("failed to encode the backup")]
-    Encode(#[source] CodecError),
+    #[error(transparent)]
+    File(#[from] FileError),
     #[error("failed to write the backup")]
     Write(#[source] bramble_host::DurableError),
     #[error("failed to read the backup")]
     Read(#[source] std::io::Error),
-    #[error("failed to decode the backup")]
-    Decode(#[source] CodecError),
     #[error("cannot restore the backup: it contains no {0}")]
     Missing(&'static str),
     #[error("failed to access the cluster state")]
@@ -74,48 +54,6 @@ pub enum BackupError {
     Key(#[from] IdentityError),
     #[error("failed to write the node's keys")]
     Keys(#[from] BootstrapError),
-}
-
-/// The contents of a backup. The field names are part of the file format, and new fields must be
-/// optional.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Backup {
-    pub cluster_id: String,
-    /// Cluster time at which the backup was created.
-    #[serde(rename = "made_at")]
-    pub created_at: Time,
-    /// Index of the last log entry included in the backup.
-    pub index: u64,
-    /// The version of bramble that created the backup.
-    pub bramble: String,
-    /// A snapshot file in the format of [`crate::consensus`].
-    #[serde(with = "octets")]
-    pub snapshot: Vec<u8>,
-    /// The CA's key (PKCS#8) and certificate (DER).
-    #[serde(default)]
-    #[serde(rename = "authority_key")]
-    pub ca_key: Option<Secret>,
-    #[serde(default, with = "octets")]
-    #[serde(rename = "authority_certificate")]
-    pub ca_certificate: Vec<u8>,
-    #[serde(default)]
-    pub join_token: Option<Secret>,
-    /// The key that encrypts the secrets in the state; `None` if the cluster never had one.
-    #[serde(default)]
-    pub data_key: Option<Secret>,
-}
-
-/// Serializes bytes as one byte string.
-mod octets {
-    use serde::{Deserializer, Serializer};
-
-    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(bytes)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
-        bramble_core::model::bytes(deserializer)
-    }
 }
 
 /// Creates backups of this master's cluster.
@@ -152,9 +90,6 @@ impl Backups {
             data_key: data_key.map(|(_, key)| key),
             snapshot,
         };
-        file::write(&backup)
+        Ok(write(&backup)?)
     }
 }
-
-#[cfg(test)]
-bramble_golden::encodings!(backup: Backup);

@@ -11,6 +11,7 @@ use super::kernel::address_watcher::AddressWatcher;
 use super::kernel::cluster_address;
 use super::pki::certificate::{role_from_text, role_text};
 use bramble_core::model::{NodeId, NodeRole};
+use bramble_portable::SERVICE_TYPE;
 use mdns_sd::{
     DaemonEvent, Error, IP_CHECK_INTERVAL_IN_SECS_DEFAULT, IfKind, IfPredicate, Receiver,
     ResolvedService, ScopedIp, ServiceDaemon, ServiceEvent, ServiceInfo,
@@ -20,9 +21,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tokio::sync::watch;
-
-/// The service type of bramble nodes.
-pub const SERVICE_TYPE: &str = "_bramble._udp.local.";
 
 /// The service type of the web UI, so that browsers and phones list the node.
 const WEB_UI_TYPE: &str = "_http._tcp.local.";

@@ -2,8 +2,8 @@
 //!
 //! The trust store is read at the first TLS handshake, so plain HTTP works on a host without one.
 
-use crate::pki::web_tls::AnyCertificate;
-use crate::resolver::resolve;
+use bramble_portable::AnyCertificate;
+use bramble_portable::resolve;
 use parking_lot::Mutex;
 use reqwest::ClientBuilder;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};

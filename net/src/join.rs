@@ -5,13 +5,13 @@
 //! that the request cannot be replayed. The CA never sees a private key.
 
 use super::endpoint::{Alpn, Endpoint, EndpointError, Link, peer_certificates};
-use super::frame::{FrameError, read_frame_within, write_frame};
 use super::pki::certificate::{CertificateError, cluster_id_of, peer_of};
 use super::pki::identity::{NodeKey, node_id_of, verify_signature};
 use super::pki::token::{JoinToken, secret_digest};
 use super::tls::{TlsError, verify_issued};
 use bramble_core::level::LEVEL;
 use bramble_core::model::{Node, NodeRole, Time};
+use bramble_portable::{FrameError, read_frame_within, write_frame};
 use quinn::{ConnectionError, TransportErrorCode, VarInt};
 use rustls::AlertDescription;
 use serde::{Deserialize, Serialize};

@@ -11,40 +11,37 @@ mod discovery;
 mod echo;
 mod endpoint;
 mod forward;
-mod frame;
 mod http_client;
 mod join;
-mod keepalive;
 mod kernel;
 mod links;
 mod pki;
 mod port;
 mod probe;
-mod resolver;
 mod silence;
 mod tls;
 mod transport;
 
 pub use bootstrap_file::{BootstrapFile, BootstrapFileError};
+pub use bramble_portable::{
+    AnyCertificate, FrameError, ResolveError, SERVICE_TYPE, certificate_pem, connect,
+    encode_chunked, keep_alive, read_chunked, read_frame, read_frame_within, resolve,
+    resolve_address, split_address, write_chunked, write_frame,
+};
 pub use chunks::{end_data, read_data, write_data};
 pub use close_reason::CloseReason;
 pub use directory::Directory;
 pub use discovery::{
     Announcement, AnnouncementGuard, BootstrapCandidate, BootstrapCandidates, Browse,
-    DiscoveredNode, Discovery, DiscoveryError, SERVICE_TYPE,
+    DiscoveredNode, Discovery, DiscoveryError,
 };
 pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, issued_by};
 pub use forward::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
-pub use frame::{
-    FrameError, encode_chunked, read_chunked, read_frame, read_frame_within, write_chunked,
-    write_frame,
-};
 pub use http_client::{Trust, certificate_valid_from, http_client};
 pub use join::{
     Admit, AdmitFuture, Admitted, Candidate, JoinError, JoinResult, JoiningNode, Refusal, join,
     serve_join,
 };
-pub use keepalive::keep_alive;
 pub use kernel::cluster_address;
 pub use kernel::conntrack::{Flow, delete_flows, delete_flows_where};
 pub use kernel::firewall::{Firewall, Hook};
@@ -61,11 +58,10 @@ pub use kernel::sock_diag::{SocketOwner, connection_owner};
 pub use links::{LinkError, Links, consume_end};
 pub use pki::authority::{CaError, ClusterCa};
 pub use pki::certificate::{CertificateError, Peer, cluster_id_of, peer_of};
-pub use pki::https_ca::{HttpsCa, HttpsCaError, certificate_of, certificate_pem, validity};
+pub use pki::https_ca::{HttpsCa, HttpsCaError, certificate_of, validity};
 pub use pki::identity::{Identity, IdentityError, NodeKey, node_id_of};
 pub use pki::token::{JoinToken, TokenError, short_ca};
-pub use pki::web_tls::{AnyCertificate, WebTlsError, certified_key, web_server, web_server_with};
+pub use pki::web_tls::{WebTlsError, certified_key, web_server, web_server_with};
 pub use port::Port;
 pub use probe::{NodeProbeResult, probe};
-pub use resolver::{ResolveError, connect, resolve, resolve_address, split_address};
 pub use silence::wait_for_silence;

@@ -6,8 +6,8 @@
 use super::close_reason::CloseReason;
 use super::directory::Directory;
 use super::endpoint::{Alpn, Endpoint, EndpointError};
-use super::frame::{FrameError, read_frame, write_frame};
 use bramble_core::model::NodeId;
+use bramble_portable::{FrameError, read_frame, write_frame};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;

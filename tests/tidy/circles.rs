@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Modules whose children must have no cycles: the crate, the module, and whether the rule also
 /// applies within each child, recursively.
 const ACYCLIC_PARENTS: [(&str, &str, bool); 3] =
-    [("agent", "reconciler", false), ("agent", "runtime", false), ("cli", "commands", true)];
+    [("agent", "reconciler", false), ("agent", "runtime", false), ("client", "commands", true)];
 
 /// The sibling modules that each module uses.
 type Uses = BTreeMap<String, BTreeSet<String>>;

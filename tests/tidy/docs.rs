@@ -5,7 +5,9 @@ use crate::sources::{Source, pages, sources, top};
 
 /// Paths of the source tree that a page names in code, such as `core/src/lib.rs`.
 fn paths(page: &Source) -> impl Iterator<Item = &str> {
-    const TOP: [&str; 15] = [
+    const TOP: [&str; 17] = [
+        "portable/",
+        "client/",
         "compose/",
         "host/",
         "core/",

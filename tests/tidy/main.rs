@@ -14,16 +14,19 @@ use std::collections::{BTreeMap, BTreeSet};
 const FILE_LINES_MAX: usize = 600;
 
 /// Which of our crates each crate may depend on.
-const IMPORTS: [(&str, &[&str]); 18] = [
+const IMPORTS: [(&str, &[&str]); 20] = [
     ("compose", &["bramble-core"]),
     ("host", &["bramble-core", "bramble-protocol"]),
     ("core", &[]),
     ("protocol", &["bramble-core"]),
-    ("net", &["bramble-host", "bramble-core", "bramble-protocol"]),
+    ("portable", &["bramble-core", "bramble-protocol"]),
+    ("client", &["bramble-core", "bramble-protocol", "bramble-portable", "bramble-compose"]),
+    ("net", &["bramble-portable", "bramble-host", "bramble-core", "bramble-protocol"]),
     (
         "agent",
         &[
             "bramble-core",
+            "bramble-portable",
             "bramble-protocol",
             "bramble-host",
             "bramble-net",
@@ -36,6 +39,7 @@ const IMPORTS: [(&str, &[&str]); 18] = [
         "master",
         &[
             "bramble-core",
+            "bramble-portable",
             "bramble-protocol",
             "bramble-host",
             "bramble-net",
@@ -48,13 +52,14 @@ const IMPORTS: [(&str, &[&str]); 18] = [
         "cli",
         &[
             "bramble-core",
+            "bramble-portable",
             "bramble-protocol",
             "bramble-host",
             "bramble-net",
             "bramble-agent",
             "bramble-gateway",
             "bramble-master",
-            "bramble-compose",
+            "bramble-client",
         ],
     ),
     ("image-tools/format", &[]),
@@ -68,6 +73,7 @@ const IMPORTS: [(&str, &[&str]); 18] = [
         "tests/simulation",
         &[
             "bramble-core",
+            "bramble-portable",
             "bramble-protocol",
             "bramble-host",
             "bramble-net",
@@ -242,9 +248,10 @@ fn names_are_resolved_and_clients_are_built_in_one_place() {
         path.contains("/src/") && !path.contains("test") && !path.starts_with("image-tools/lab/")
     };
     let nss = ["lookup_host", "to_socket_addrs", "getaddrinfo", "User::from_", "Group::from_"];
-    offending("NSS crashes the static binary; use net/src/resolver.rs", uses(&nss, is_node));
+    offending("NSS crashes the static binary; use portable/src/resolver.rs", uses(&nss, is_node));
     // These pass socket addresses, never names.
-    let by_address = ["net/src/", "gateway/src/", "agent/src/checks/", "agent/src/network/"];
+    let by_address =
+        ["portable/src/", "net/src/", "gateway/src/", "agent/src/checks/", "agent/src/network/"];
     let by_name = |path: &str| is_node(path) && !by_address.iter().any(|top| path.starts_with(top));
     offending("use bramble_net::connect", uses(&["TcpStream::connect("], by_name));
     let constructors = ["Client::builder(", "ClientBuilder::new(", "reqwest::Client::new("];

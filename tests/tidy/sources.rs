@@ -33,6 +33,8 @@ pub fn sources() -> &'static [Source] {
         for crate_dir in [
             "core",
             "protocol",
+            "portable",
+            "client",
             "net",
             "master",
             "agent",

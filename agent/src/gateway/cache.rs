@@ -3,8 +3,8 @@
 
 use bramble_core::model::{AppId, Sealed};
 use bramble_core::services::ServiceTable;
-use bramble_host::SealingKey;
 use bramble_net::NodeKey;
+use bramble_portable::SealingKey;
 use bramble_protocol::codec;
 use bramble_protocol::secret::Secret;
 use std::collections::BTreeMap;

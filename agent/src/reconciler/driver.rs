@@ -5,7 +5,7 @@ use super::exit::{ContainerExit, PodExits};
 use super::terminal_status::TerminalStatus;
 use crate::checks::CommandRunner;
 use bramble_core::model::{Assignment, HealthCheck, TaskId, TaskSpec, VolumeId};
-use bramble_host::SealError;
+use bramble_portable::SealError;
 use bramble_protocol::message::AssignmentSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

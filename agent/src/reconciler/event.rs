@@ -5,7 +5,7 @@ use crate::ledger::LedgerError;
 use bramble_core::model::{
     Assignment, ContainerStatus, ProbeReport, SizeReport, TaskId, TaskState, Time, VolumeId,
 };
-use bramble_host::SealError;
+use bramble_portable::SealError;
 use bramble_protocol::message::{AssignmentSet, StatusKey};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use crate::checks::CommandRunner;
 use crate::ledger::Ledger;
 use bramble_core::model::{Assignment, TaskId, TaskState, VolumeId};
 use bramble_core::model::{TaskSpec, TaskStatus};
-use bramble_host::SealError;
+use bramble_portable::SealError;
 use bramble_protocol::executor::ExitRecord;
 use bramble_protocol::message::AssignmentSet;
 use parking_lot::Mutex;

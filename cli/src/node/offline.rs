@@ -8,11 +8,12 @@ use crate::config::NodeConfig;
 use crate::output::{print, print_json};
 use anyhow::{Context, Result, bail, ensure};
 use bramble_core::model::{NodeId, Time};
-use bramble_master::backup::{self, AutomaticBackups, BACKUP_BYTES_MAX, is_sealed};
+use bramble_master::backup::{self, AutomaticBackups};
 use bramble_master::clock::WallClock;
 use bramble_master::consensus::{self, ConsensusConfig};
 use bramble_master::membership::bootstrap::identity_dir;
 use bramble_net::{Identity, cluster_id_of};
+use bramble_portable::backup::{BACKUP_BYTES_MAX, is_sealed, open};
 use bramble_protocol::timestamp;
 use http::StatusCode;
 use serde_json::json;
@@ -44,7 +45,7 @@ pub async fn restore(config: NodeConfig, options: Restore, as_json: bool) -> Res
             let passphrase_file = options.passphrase_file.as_deref();
             let passphrase =
                 if sealed { passphrase::read(passphrase_file, false).await? } else { None };
-            backup::open(&bytes, passphrase.as_ref())?
+            open(&bytes, passphrase.as_ref())?
         }
         (None, Some(identity)) => {
             let backup = AutomaticBackups::of(data_dir, &identity.key).newest();

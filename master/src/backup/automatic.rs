@@ -3,12 +3,14 @@
 //!
 //! They are encrypted with a key derived from the node key, so other nodes cannot use them.
 
-use super::{Backup, BackupError, Backups, file};
+use super::{BackupError, Backups};
 use crate::consensus::StateSnapshot;
 use crate::store::Store;
 use bramble_core::model::Sealed;
-use bramble_host::{SealingKey, trim_memory, write_private};
+use bramble_host::{trim_memory, write_private};
 use bramble_net::NodeKey;
+use bramble_portable::SealingKey;
+use bramble_portable::backup::{Backup, FileError, open};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -103,7 +105,7 @@ impl AutomaticBackups {
     /// verified.
     fn write(&self, index: u64, backup: &[u8]) -> Result<(), BackupError> {
         let path = self.directory.join(format!("{index:020}.{EXTENSION}"));
-        let Sealed(sealed) = self.key.seal(&[], backup).map_err(BackupError::Seal)?;
+        let Sealed(sealed) = self.key.seal(&[], backup).map_err(FileError::Seal)?;
         write_private(&path, &sealed).map_err(BackupError::Write)?;
         self.read(&path).inspect_err(|_| drop(fs::remove_file(&path)))?;
         for old in self.files().iter().rev().skip(BACKUPS_RETAINED) {
@@ -114,8 +116,8 @@ impl AutomaticBackups {
 
     fn read(&self, path: &Path) -> Result<Backup, BackupError> {
         let sealed = Sealed(read_from_disk(path).map_err(BackupError::Read)?);
-        let bytes = self.key.open(&[], &sealed).map_err(|_| BackupError::Damaged)?;
-        let backup = file::open(bytes.expose(), None)?;
+        let bytes = self.key.open(&[], &sealed).map_err(|_| FileError::Damaged)?;
+        let backup = open(bytes.expose(), None)?;
         StateSnapshot::decode(&backup.snapshot)?;
         Ok(backup)
     }

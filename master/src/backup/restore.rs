@@ -2,12 +2,13 @@
 //! gets a new identity. A master that has lost its log keeps its identity, and therefore its tasks
 //! and volumes.
 
-use super::{Backup, BackupError};
+use super::BackupError;
 use crate::consensus::{ConsensusConfig, StateSnapshot, restore_snapshot};
 use crate::membership::bootstrap::{Keys, identity_dir};
 use crate::vault::copy_for;
 use bramble_core::model::{Node, NodeId, NodeRole, Sealed, State, Time};
 use bramble_net::{ClusterCa, Identity, JoinToken, NodeKey};
+use bramble_portable::backup::Backup;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -100,13 +101,14 @@ fn add_node(state: &mut State, node: Node, copy: Option<Sealed>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::{Backups, open};
+    use crate::backup::Backups;
     use crate::consensus::{Consensus, ConsensusConfig, NoPeers};
     use crate::membership::authority::Authority;
     use crate::propose::Propose;
     use crate::store::Store;
     use crate::vault::Vault;
     use bramble_core::command::Command;
+    use bramble_portable::backup::open;
     use bramble_protocol::secret::Secret;
     use std::sync::Arc;
     use std::time::Duration;

@@ -1,8 +1,8 @@
 use super::*;
-use crate::frame::{read_frame, write_frame};
 use crate::pki::authority::ClusterCa;
 use crate::pki::identity::NodeKey;
 use bramble_core::model::NodeRole;
+use bramble_portable::{read_frame, write_frame};
 use std::net::Ipv4Addr;
 use tokio::net::UdpSocket;
 

@@ -7,7 +7,8 @@
 use super::certificate::{CertificateError, cluster_id_of, role_text};
 use super::identity::{IdentityError, NodeKey};
 use bramble_core::model::{NodeId, NodeRole, Sealed};
-use bramble_host::{DurableError, SealError, write_private};
+use bramble_host::{DurableError, write_private};
+use bramble_portable::SealError;
 use bramble_protocol::codec::{CodecError, from_bytes, to_bytes};
 use bramble_protocol::secret::Secret;
 use rcgen::{

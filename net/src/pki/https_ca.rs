@@ -166,14 +166,6 @@ pub fn certificate_of(text: &str) -> Option<String> {
     block(text, "CERTIFICATE")
 }
 
-/// Encodes a DER certificate as PEM.
-pub fn certificate_pem(der: &[u8]) -> String {
-    pem::encode_config(
-        &pem::Pem::new("CERTIFICATE", der),
-        pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF),
-    )
-}
-
 /// Returns the start and end of the validity period of the first certificate in a PEM text, in Unix
 /// seconds.
 pub fn validity(pem: &[u8]) -> Option<(i64, i64)> {
@@ -254,6 +246,7 @@ fn name_of(certificate: &str) -> Option<DistinguishedName> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bramble_portable::certificate_pem;
 
     #[test]
     fn a_ca_cross_signs_its_successors() {

@@ -6,7 +6,8 @@
 use super::certificate::{CertificateError, peer_of};
 use crate::tls::{TlsError, verify_issued};
 use bramble_core::model::NodeId;
-use bramble_host::{DurableError, SealingKey, write_private};
+use bramble_host::{DurableError, write_private};
+use bramble_portable::SealingKey;
 use bramble_protocol::codec::{CodecError, from_bytes, to_bytes};
 use ring::rand::SystemRandom;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};

@@ -7,7 +7,7 @@ use bramble_agent::reconciler::{
     Container, ContainerExit, Driver, Progress, RecoveredTask, TerminalStatus,
 };
 use bramble_core::model::{Assignment, Resources, TaskCommand, TaskId, TaskSpec, VolumeId};
-use bramble_host::SealError;
+use bramble_portable::SealError;
 use bramble_protocol::executor::ExitRecord;
 use bramble_protocol::message::AssignmentSet;
 use parking_lot::{Mutex, MutexGuard};

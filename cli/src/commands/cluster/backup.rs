@@ -6,7 +6,7 @@ use crate::commands::args::GlobalArgs;
 use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_host::write_private;
-use bramble_master::backup::{BACKUP_BYTES_MAX, Header, is_sealed, seal};
+use bramble_portable::backup::{BACKUP_BYTES_MAX, Header, is_sealed, seal};
 use bramble_protocol::timestamp;
 use clap::Args;
 use http::Method;

@@ -3,7 +3,8 @@
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
-use crate::backup;
+use crate::backup::BackupError;
+use bramble_portable::backup;
 use bramble_protocol::secret::Secret;
 use http::StatusCode;
 
@@ -35,7 +36,8 @@ async fn create(call: &RequestContext, passphrase: Option<Secret>) -> Result<Vec
     // Encoding a large state takes a while.
     let export = move || {
         let plaintext = source()?;
-        passphrase.map_or(Ok(plaintext.clone()), |passphrase| backup::seal(&plaintext, &passphrase))
+        let Some(passphrase) = passphrase else { return Ok(plaintext) };
+        backup::seal(&plaintext, &passphrase).map_err(BackupError::File)
     };
     let export = tokio::task::spawn_blocking(export).await;
     let failed = |error: &dyn std::error::Error| {

@@ -1,16 +1,16 @@
 //! The backup file format: a plaintext header followed by the backup, which may be encrypted.
 
-use super::{Backup, BackupError, octets};
+use crate::seal::{SealError, SealingKey};
 use bramble_core::model::{Sealed, Time};
-use bramble_host::SealingKey;
-use bramble_protocol::codec;
+use bramble_protocol::codec::{self, CodecError};
 use bramble_protocol::secret::Secret;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::num::NonZeroU32;
+use thiserror::Error;
 
 /// File format version. bramble reads this version and all earlier ones.
-pub(super) const FORMAT: u32 = 1;
+const FORMAT: u32 = 1;
 /// Identifies a file as a backup.
 const MAGIC: &str = "bramble backup";
 /// Maximum size of a backup file in bytes.
@@ -20,6 +20,70 @@ const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).expect("not zero");
 /// Maximum number of rounds accepted in a file, so that a forged file cannot stall the reader
 /// indefinitely.
 const ROUNDS_MAX: u32 = 20_000_000;
+
+#[derive(Debug, Error)]
+pub enum FileError {
+    #[error("the file is not a bramble backup, or it is truncated")]
+    NotABackup,
+    #[error("backup format {0} is not supported: this version reads formats up to {known}. \
+         Upgrade bramble",
+        known = FORMAT)]
+    Format(u32),
+    #[error("the backup is damaged: checksum mismatch")]
+    Damaged,
+    #[error("the backup is encrypted. Provide its passphrase with --passphrase-file FILE")]
+    Sealed,
+    #[error("cannot decrypt the backup: wrong passphrase")]
+    Passphrase(#[source] SealError),
+    #[error("failed to encrypt the backup")]
+    Seal(#[source] SealError),
+    #[error("failed to encode the backup")]
+    Encode(#[source] CodecError),
+    #[error("failed to decode the backup")]
+    Decode(#[source] CodecError),
+}
+
+/// The contents of a backup. The field names are part of the file format, and new fields must be
+/// optional.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Backup {
+    pub cluster_id: String,
+    /// Cluster time at which the backup was created.
+    #[serde(rename = "made_at")]
+    pub created_at: Time,
+    /// Index of the last log entry included in the backup.
+    pub index: u64,
+    /// The version of bramble that created the backup.
+    pub bramble: String,
+    /// A snapshot file in the format of the master's `consensus` module.
+    #[serde(with = "octets")]
+    pub snapshot: Vec<u8>,
+    /// The CA's key (PKCS#8) and certificate (DER).
+    #[serde(default)]
+    #[serde(rename = "authority_key")]
+    pub ca_key: Option<Secret>,
+    #[serde(default, with = "octets")]
+    #[serde(rename = "authority_certificate")]
+    pub ca_certificate: Vec<u8>,
+    #[serde(default)]
+    pub join_token: Option<Secret>,
+    /// The key that encrypts the secrets in the state; `None` if the cluster never had one.
+    #[serde(default)]
+    pub data_key: Option<Secret>,
+}
+
+/// Serializes bytes as one byte string.
+mod octets {
+    use serde::{Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(bytes)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+        bramble_core::model::bytes(deserializer)
+    }
+}
 
 /// Backup metadata that is readable without the passphrase.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,29 +122,29 @@ impl File {
         Self { magic: MAGIC.into(), format: FORMAT, header, sealing, sha256, body }
     }
 
-    fn read(bytes: &[u8]) -> Result<Self, BackupError> {
+    fn read(bytes: &[u8]) -> Result<Self, FileError> {
         /// The fields that every format version has.
         #[derive(Deserialize)]
         struct FormatHeader {
             magic: String,
             format: u32,
         }
-        let head: FormatHeader = codec::from_bytes(bytes).map_err(|_| BackupError::NotABackup)?;
+        let head: FormatHeader = codec::from_bytes(bytes).map_err(|_| FileError::NotABackup)?;
         if head.magic != MAGIC {
-            return Err(BackupError::NotABackup);
+            return Err(FileError::NotABackup);
         }
         if head.format > FORMAT {
-            return Err(BackupError::Format(head.format));
+            return Err(FileError::Format(head.format));
         }
-        let file: File = codec::from_bytes(bytes).map_err(BackupError::Decode)?;
+        let file: File = codec::from_bytes(bytes).map_err(FileError::Decode)?;
         if Sha256::digest(&file.body).as_slice() != file.sha256 {
-            return Err(BackupError::Damaged);
+            return Err(FileError::Damaged);
         }
         Ok(file)
     }
 
-    fn encode(&self) -> Result<Vec<u8>, BackupError> {
-        codec::to_bytes(self).map_err(BackupError::Encode)
+    fn encode(&self) -> Result<Vec<u8>, FileError> {
+        codec::to_bytes(self).map_err(FileError::Encode)
     }
 }
 
@@ -92,14 +156,17 @@ fn context(header: &Header) -> [String; 5] {
 }
 
 /// Encodes an unencrypted backup file.
-pub(super) fn write(backup: &Backup) -> Result<Vec<u8>, BackupError> {
+///
+/// # Errors
+/// The backup cannot be encoded.
+pub fn write(backup: &Backup) -> Result<Vec<u8>, FileError> {
     let header = Header {
         cluster_id: backup.cluster_id.clone(),
         created_at: backup.created_at,
         index: backup.index,
         bramble: backup.bramble.clone(),
     };
-    let body = codec::to_bytes(backup).map_err(BackupError::Encode)?;
+    let body = codec::to_bytes(backup).map_err(FileError::Encode)?;
     File::new(header, None, body).encode()
 }
 
@@ -107,7 +174,7 @@ pub(super) fn write(backup: &Backup) -> Result<Vec<u8>, BackupError> {
 ///
 /// # Errors
 /// The file is not a backup, or is already encrypted.
-pub fn seal(file: &[u8], passphrase: &Secret) -> Result<Vec<u8>, BackupError> {
+pub fn seal(file: &[u8], passphrase: &Secret) -> Result<Vec<u8>, FileError> {
     seal_with_rounds(file, passphrase, ROUNDS)
 }
 
@@ -115,16 +182,16 @@ fn seal_with_rounds(
     file: &[u8],
     passphrase: &Secret,
     rounds: NonZeroU32,
-) -> Result<Vec<u8>, BackupError> {
+) -> Result<Vec<u8>, FileError> {
     let file = File::read(file)?;
     if file.sealing.is_some() {
-        return Err(BackupError::Sealed);
+        return Err(FileError::Sealed);
     }
-    let salt = SealingKey::generate().map_err(BackupError::Seal)?.expose().to_vec();
+    let salt = SealingKey::generate().map_err(FileError::Seal)?.expose().to_vec();
     let key = SealingKey::from_passphrase(passphrase, &salt, rounds);
     let context = context(&file.header);
     let parts = context.each_ref().map(String::as_str);
-    let Sealed(body) = key.seal(&parts, &file.body).map_err(BackupError::Seal)?;
+    let Sealed(body) = key.seal(&parts, &file.body).map_err(FileError::Seal)?;
     File::new(file.header, Some(KdfParams { salt, rounds: rounds.get() }), body).encode()
 }
 
@@ -132,7 +199,7 @@ fn seal_with_rounds(
 ///
 /// # Errors
 /// The file is not a backup, is damaged, or has a newer format.
-pub fn is_sealed(file: &[u8]) -> Result<(Header, bool), BackupError> {
+pub fn is_sealed(file: &[u8]) -> Result<(Header, bool), FileError> {
     File::read(file).map(|file| (file.header, file.sealing.is_some()))
 }
 
@@ -140,19 +207,19 @@ pub fn is_sealed(file: &[u8]) -> Result<(Header, bool), BackupError> {
 ///
 /// # Errors
 /// The file is not a backup, is damaged, has a newer format, or the passphrase is wrong.
-pub fn open(file: &[u8], passphrase: Option<&Secret>) -> Result<Backup, BackupError> {
+pub fn open(file: &[u8], passphrase: Option<&Secret>) -> Result<Backup, FileError> {
     let file = File::read(file)?;
     let Some(sealing) = file.sealing else {
-        return codec::from_bytes(&file.body).map_err(BackupError::Decode);
+        return codec::from_bytes(&file.body).map_err(FileError::Decode);
     };
-    let passphrase = passphrase.ok_or(BackupError::Sealed)?;
+    let passphrase = passphrase.ok_or(FileError::Sealed)?;
     let rounds = NonZeroU32::new(sealing.rounds).filter(|rounds| rounds.get() <= ROUNDS_MAX);
     let key =
-        SealingKey::from_passphrase(passphrase, &sealing.salt, rounds.ok_or(BackupError::Damaged)?);
+        SealingKey::from_passphrase(passphrase, &sealing.salt, rounds.ok_or(FileError::Damaged)?);
     let context = context(&file.header);
     let parts = context.each_ref().map(String::as_str);
-    let body = key.open(&parts, &Sealed(file.body)).map_err(BackupError::Passphrase)?;
-    codec::from_bytes(body.expose()).map_err(BackupError::Decode)
+    let body = key.open(&parts, &Sealed(file.body)).map_err(FileError::Passphrase)?;
+    codec::from_bytes(body.expose()).map_err(FileError::Decode)
 }
 
 #[cfg(test)]
@@ -202,10 +269,10 @@ mod tests {
         assert_eq!(opened.snapshot, [1, 2, 3]);
         assert!(matches!(
             open(&sealed, Some(&test_passphrase("q"))),
-            Err(BackupError::Passphrase(_))
+            Err(FileError::Passphrase(_))
         ));
-        assert!(matches!(open(&sealed, None), Err(BackupError::Sealed)));
-        assert!(matches!(seal(&sealed, &test_passphrase("p")), Err(BackupError::Sealed)));
+        assert!(matches!(open(&sealed, None), Err(FileError::Sealed)));
+        assert!(matches!(seal(&sealed, &test_passphrase("p")), Err(FileError::Sealed)));
         assert!(open(&plaintext, None).is_ok());
     }
 
@@ -221,29 +288,26 @@ mod tests {
         let tampered = file.encode().expect("encodes");
         assert!(matches!(
             open(&tampered, Some(&test_passphrase("p"))),
-            Err(BackupError::Passphrase(_))
+            Err(FileError::Passphrase(_))
         ));
     }
 
     #[test]
     fn invalid_damaged_and_newer_files_have_distinct_errors() {
         let plaintext = write(&backup()).expect("writes");
-        assert!(matches!(open(b"junk", None), Err(BackupError::NotABackup)));
-        assert!(matches!(open(&[], None), Err(BackupError::NotABackup)));
+        assert!(matches!(open(b"junk", None), Err(FileError::NotABackup)));
+        assert!(matches!(open(&[], None), Err(FileError::NotABackup)));
         assert!(matches!(
             open(&plaintext[..plaintext.len() / 2], None),
-            Err(BackupError::NotABackup)
+            Err(FileError::NotABackup)
         ));
         let mut file = File::read(&plaintext).expect("reads");
         file.body[3] ^= 1;
         let damaged = file.encode().expect("encodes");
-        assert!(matches!(open(&damaged, None), Err(BackupError::Damaged)));
+        assert!(matches!(open(&damaged, None), Err(FileError::Damaged)));
         let mut file = File::read(&plaintext).expect("reads");
         file.format = 2;
-        assert!(matches!(
-            open(&file.encode().expect("encodes"), None),
-            Err(BackupError::Format(2))
-        ));
+        assert!(matches!(open(&file.encode().expect("encodes"), None), Err(FileError::Format(2))));
     }
 
     /// Backups written by this version must remain readable by all later versions.
@@ -262,4 +326,4 @@ mod tests {
 }
 
 #[cfg(test)]
-bramble_golden::encodings!(backup_file: File);
+bramble_golden::encodings!(backup: Backup, backup_file: File);
