@@ -1,7 +1,7 @@
 //! `bramble cluster new`: generates a cluster's keys offline, before any of its nodes exists.
 
-use crate::output::{print, print_json};
 use anyhow::{Context, Result, bail};
+use bramble_client::output::{print, print_json};
 use bramble_net::BootstrapFile;
 use clap::{Args, Subcommand};
 use serde_json::json;

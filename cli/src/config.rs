@@ -8,6 +8,7 @@ pub use args::NodeArgs;
 use anyhow::{Context, Result, anyhow, bail};
 use bramble_agent::DnsAccess;
 use bramble_agent::inventory::{ResourceOverrides, parse_attributes, parse_resources};
+use bramble_client::commands::RUN_DIR;
 use bramble_core::services::PortExposure;
 use bramble_core::text;
 use bramble_master::acme::AcmeServer;
@@ -22,10 +23,6 @@ use std::time::Duration;
 
 /// The WireGuard port if none follows from the QUIC port.
 const WIREGUARD_PORT: u16 = 7444;
-/// Default for `--run-dir`. It is on tmpfs because its contents are invalid after a reboot.
-pub const RUN_DIR: &str = "/run/bramble";
-/// Sets the run directory for both nodes and client commands.
-pub const RUN_DIR_VARIABLE: &str = "BRAMBLE_RUN_DIR";
 const CONFIG_FILE: &str = "/etc/bramble/bramble.toml";
 
 /// Default for `--data-dir`.
@@ -386,7 +383,7 @@ impl Settings {
 
     /// Renders a table with the key, value and origin of each setting.
     pub fn render(&self) -> String {
-        let mut table = crate::table::Table::new(&["KEY", "VALUE", "ORIGIN"]);
+        let mut table = bramble_client::table::Table::new(&["KEY", "VALUE", "ORIGIN"]);
         for (key, (value, origin)) in &self.values {
             let value = format!("{:?}", Self::redacted(key, value));
             table.row(vec![(*key).into(), value, origin.clone()]);

@@ -3,42 +3,28 @@
 // All printing must go through `output`, which escapes control characters.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-mod client;
 mod cluster;
-mod commands;
 mod config;
-mod help;
 mod node;
-mod output;
 mod priority;
-mod signals;
-mod table;
+mod traffic;
 
 use anyhow::{Context, Result};
+use bramble_client::commands::{self, ClientCommand, GlobalArgs};
+use bramble_client::help;
+use bramble_client::output::{print, print_json};
+use bramble_client::program::{self, CompletionArgs, VERSION, block_on};
 use bramble_core::model::NodeRole;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use clap_complete::Shell;
-use commands::{ClientCommand, GlobalArgs};
 use config::NodeArgs;
-use output::{note, print, print_json};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// The version string. `cross/build.sh` supplies a version that includes the commit.
-const VERSION: &str = match option_env!("BRAMBLE_BUILD_VERSION") {
-    Some(version) => version,
-    None => concat!(env!("CARGO_PKG_VERSION"), " (development build)"),
-};
-
 /// Container orchestrator for Raspberry Pi and small x86 clusters
 #[derive(Parser, Debug)]
 #[command(name = "bramble", version = VERSION, max_term_width = 100)]
-#[command(
-    after_help = "Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 API unreachable, 4 \
-     --wait timed out, 5 --wait stopped at a canary or blue/green deployment that needs \
-     `promote` or `withdraw`. `exec` returns the command's exit code."
-)]
+#[command(after_help = help::EXIT_CODES)]
 struct Cli {
     #[command(flatten)]
     common: GlobalArgs,
@@ -99,21 +85,19 @@ enum Command {
     /// Creates a bridge, nftables rules and mounts in temporary namespaces, and changes nothing on
     /// the host. Requires root.
     CheckKernel,
+    /// Show HTTP requests proxied by this node
+    Traffic(traffic::TrafficArgs),
     /// Stop the node and its containers at host shutdown
     ///
     /// Used by bramble-shutdown.service.
     #[command(hide = true)]
     StopForShutdown(NodeArgs),
-    /// Generate a shell completion script
-    #[command(
-        after_help = "Examples:\n  bramble completion bash | sudo tee /etc/bash_completion.d/bramble\n  \
-        bramble completion zsh > ~/.zfunc/_bramble\n  bramble completion fish > \
-        ~/.config/fish/completions/bramble.fish"
-    )]
-    Completion { shell: Shell },
+    Completion(CompletionArgs),
     /// Generate man pages in a directory
     #[command(hide = true)]
-    Manual { directory: PathBuf },
+    Manual {
+        directory: PathBuf,
+    },
     #[command(flatten)]
     Client(ClientCommand),
 }
@@ -180,14 +164,7 @@ fn main() -> ExitCode {
     bramble_host::restart_on_unreadable_store();
     let matches = help::with_groups(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    match run(cli) {
-        Ok(code) => ExitCode::from(code),
-        Err(error) => {
-            note!("bramble: {error:#}");
-            let client = error.downcast_ref::<client::ClientError>();
-            ExitCode::from(client.map_or(client::EXIT_REFUSED, client::ClientError::exit_code))
-        }
-    }
+    program::exit_code(run(cli))
 }
 
 fn exit(code: i32) -> ExitCode {
@@ -203,43 +180,40 @@ fn run(cli: Cli) -> Result<u8> {
         Command::Cluster(subcommand) => cluster::run(subcommand, global.json),
         Command::Down(args) => {
             let Some(config) = node_config(&args, &global)? else { return Ok(0) };
-            client(node::down(config))
+            block_on(node::down(config))
         }
         Command::ResetIdentity(args) => {
             let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
-            client(node::reset_identity(config, args.yes))
+            block_on(node::reset_identity(config, args.yes))
         }
         Command::Restore(args) => {
             let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
             let RestoreArgs { file, passphrase_file, yes, .. } = args;
             let options = node::Restore { file, passphrase_file, yes };
-            client(node::restore(config, options, global.json))
+            block_on(node::restore(config, options, global.json))
         }
         Command::Recover(args) => {
             let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
-            client(node::recover(config, args.yes, global.json))
+            block_on(node::recover(config, args.yes, global.json))
         }
         Command::Uninstall(args) => {
             let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
             let options = node::UninstallOptions { yes: args.yes, keep_data: args.keep_data };
-            client(node::uninstall(config, options, global.json))
+            block_on(node::uninstall(config, options, global.json))
         }
-        Command::CheckKernel => client(node::check_kernel(global.json)),
+        Command::CheckKernel => block_on(node::check_kernel(global.json)),
         Command::StopForShutdown(args) => {
             let Some(config) = node_config(&args, &global)? else { return Ok(0) };
-            client(node::stop_for_shutdown(config))
+            block_on(node::stop_for_shutdown(config))
         }
-        Command::Completion { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "bramble", &mut script);
-            output::write(&script).map(|_| 0)
-        }
+        Command::Traffic(args) => block_on(traffic::run(&global, args)),
+        Command::Completion(args) => program::completion(args, Cli::command()),
         Command::Manual { directory } => {
             clap_mangen::generate_to(Cli::command(), &directory)
                 .with_context(|| format!("failed to write man pages to {}", directory.display()))?;
             Ok(0)
         }
-        Command::Client(subcommand) => client(commands::run(&global, subcommand)),
+        Command::Client(subcommand) => block_on(commands::run(&global, subcommand)),
     }
 }
 
@@ -263,12 +237,5 @@ fn node_config(args: &NodeArgs, global: &GlobalArgs) -> Result<Option<config::No
     Ok(Some(settings.node()?))
 }
 
-/// Runs a command to completion on this thread.
-fn client(command: impl Future<Output = Result<u8>>) -> Result<u8> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = runtime.block_on(command);
-    // Dropping the runtime would block on an uninterruptible terminal read: `exec -t` would hang
-    // after its command exits until a key is pressed.
-    runtime.shutdown_background();
-    result
-}
+#[cfg(test)]
+mod help_tests;

@@ -1,6 +1,7 @@
 //! Tests of resolving settings from flags, environment variables and files.
 
 use super::*;
+use bramble_client::commands::RUN_DIR_VARIABLE;
 use clap::Args;
 
 fn resolve(args: &NodeArgs, env: &[(&str, &str)], file: &str) -> Result<Settings> {

@@ -2,10 +2,10 @@
 
 use super::directories;
 use crate::config::{NodeConfig, short_name};
-use crate::output::print_best_effort;
 use anyhow::Result;
 use bramble_agent::config::{KvListeners, LOG_BYTES_MAX};
 use bramble_agent::{Agent, AgentConfig, AgentHandle};
+use bramble_client::output::print_best_effort;
 use bramble_net::{Endpoint, Identity, Links};
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;

@@ -1,9 +1,9 @@
 //! `bramble check-kernel`: exercises the kernel features that a node uses, inside temporary
 //! namespaces, so that a missing module is found before a task needs it.
 
-use crate::output::{print, print_json};
 use anyhow::{Context, Result};
 use bramble_agent::runtime::device_filter;
+use bramble_client::output::{print, print_json};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use serde_json::json;

@@ -4,8 +4,8 @@
 use super::agent::stop_tasks;
 use super::directories::{DataDirLock, try_claim, write_down_marker};
 use crate::config::NodeConfig;
-use crate::output::print;
 use anyhow::{Context, Result, bail};
+use bramble_client::output::print;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::time::{Duration, Instant};

@@ -3,8 +3,8 @@
 use super::peer_finder::PeerFinder;
 use super::waiting::JoinProgress;
 use crate::config::NodeConfig;
-use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, bail};
+use bramble_client::signals::ShutdownSignals;
 use bramble_core::model::NodeRole;
 use bramble_host::write_private;
 use bramble_master::membership::bootstrap::{self, Keys};

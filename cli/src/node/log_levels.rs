@@ -1,8 +1,8 @@
 //! The log levels of this process, which are set at startup and can be changed through the API.
 
 use super::log_writer::LogWriter;
-use crate::output::escape_line;
 use anyhow::{Context, Result};
+use bramble_client::output::escape_line;
 use bramble_master::log_levels::{LOGGERS_MAX, LogLevel, LogLevels, LogLevelsError, ROOT_LOGGER};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -25,11 +25,11 @@ pub use reset_identity::{ResetArgs, run as reset_identity};
 pub use uninstall::{UninstallOptions, run as uninstall};
 
 use crate::config::NodeConfig;
-use crate::signals::ShutdownSignals;
 use agent::RunningAgent;
 use anyhow::{Context, Result};
 use bootstrap::Bootstrapper;
 use bramble_agent::{AgentHandle, streams};
+use bramble_client::signals::ShutdownSignals;
 use bramble_core::model::NodeRole;
 use bramble_master::api::{self, ApiConfig, LocalAccess};
 use bramble_master::artifacts::Artifacts;
@@ -215,7 +215,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         false => None,
     };
     bootstrap::withdraw_candidacy_later(candidacy);
-    crate::output::print_best_effort(&banner::up(&config, role, http, master.as_deref()));
+    bramble_client::output::print_best_effort(&banner::up(&config, role, http, master.as_deref()));
 
     let failed = async {
         match &master {

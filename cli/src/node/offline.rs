@@ -2,11 +2,11 @@
 
 use super::directories::{self, DataDirLock};
 use super::down;
-use crate::client::{Client, Target};
-use crate::commands::cluster::passphrase;
 use crate::config::NodeConfig;
-use crate::output::{print, print_json};
 use anyhow::{Context, Result, bail, ensure};
+use bramble_client::api::{Client, Target};
+use bramble_client::commands::passphrase;
+use bramble_client::output::{print, print_json};
 use bramble_core::model::{NodeId, Time};
 use bramble_master::backup::{self, AutomaticBackups};
 use bramble_master::clock::WallClock;

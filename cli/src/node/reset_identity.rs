@@ -3,8 +3,8 @@
 use super::agent::stop_tasks;
 use super::directories::try_claim;
 use crate::config::NodeConfig;
-use crate::output::print;
 use anyhow::{Context, Error, Result, anyhow, bail};
+use bramble_client::output::print;
 use bramble_master::membership::bootstrap;
 use clap::Args;
 use std::path::{Path, PathBuf};

@@ -6,9 +6,9 @@
 
 use super::down;
 use crate::config::{DATA_DIR, NodeConfig};
-use crate::output::{print, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_agent::runtime::executors_cgroup;
+use bramble_client::output::{print, print_json};
 use bramble_net::restore_forwarding;
 use serde_json::json;
 use std::io::{BufRead, ErrorKind, IsTerminal, Write, stderr, stdin};

@@ -1,8 +1,0 @@
-//! Commands for monitoring and troubleshooting.
-
-pub(super) mod doctor;
-pub(super) mod events;
-pub(super) mod support;
-pub(super) mod top;
-pub(super) mod traffic;
-pub(super) mod why;

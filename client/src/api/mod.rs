@@ -1,0 +1,417 @@
+//! API client: HTTP/1.1 over the local Unix socket, or over TCP to any node.
+
+pub mod compat;
+mod error;
+mod failover;
+mod https;
+mod kv_api;
+mod login;
+pub mod marathon;
+mod marathon_api;
+mod native_api;
+mod nodes;
+mod paths;
+mod response;
+mod session;
+mod validation;
+mod volume_api;
+
+pub use error::{ClientError, EXIT_REFUSED};
+pub use https::{fetch_unverified_ca, is_fingerprint};
+pub use kv_api::KeyQuery;
+pub use login::{KnownNodes, Login, Logins, fingerprint};
+pub use paths::encode;
+#[cfg(test)]
+pub use response::fixture;
+pub use response::{ApiResponse, ApiResult};
+
+use anyhow::Result;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bramble_portable::keep_alive;
+use bytes::Bytes;
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use http_body_util::{BodyExt, Full, combinators::BoxBody};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use session::{Session, bearer};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
+
+/// API token for remote automation, used instead of a login.
+const TOKEN_VARIABLE: &str = "BRAMBLE_TOKEN";
+/// Fingerprint of the cluster's HTTPS CA, used with the token.
+const FINGERPRINT_VARIABLE: &str = "BRAMBLE_FINGERPRINT";
+
+/// How long to retry an interrupted stream.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The body of a request: in memory, or streamed from a file.
+pub type Body = BoxBody<Bytes, std::io::Error>;
+
+/// The address of the API.
+#[derive(Clone, Debug)]
+pub enum Target {
+    /// The local node's Unix socket, which root can always use for administration.
+    Socket(PathBuf),
+    /// `host:port` of any node.
+    Tcp(String),
+    /// A cluster to which the user has logged in: the login's node, or another if that is down.
+    Https(Box<Login>),
+    /// One node, which must prove that it belongs to the cluster of one of these logins.
+    Node { address: String, logins: Vec<Login> },
+    /// A node whose CA has this fingerprint.
+    Fingerprint { address: String, fingerprint: String },
+}
+
+impl Target {
+    /// Selects the first available target: `url` (from the flag or `BRAMBLE_URL`), the local node's
+    /// socket, the most recent login, or the default address.
+    pub fn choose(url: Option<&str>, run_dir: &Path) -> Result<Self> {
+        if let Some(url) = url {
+            return Ok(Self::from_url(url, &Logins::read()?)?);
+        }
+        if let Some(socket) = Self::socket(run_dir) {
+            return Ok(socket);
+        }
+        let login = Logins::read()?.logins.into_iter().next();
+        let login = login.map(|login| Target::Https(login.into()));
+        Ok(login.unwrap_or_else(|| Target::Tcp("127.0.0.1:8080".into())))
+    }
+
+    /// Returns the local node's socket, if it exists.
+    pub fn socket(run_dir: &Path) -> Option<Self> {
+        Some(run_dir.join("bramble.sock")).filter(|socket| socket.exists()).map(Target::Socket)
+    }
+
+    fn from_url(url: &str, logins: &Logins) -> Result<Self, ClientError> {
+        let (secure, address) = address(url)?;
+        let fingerprint = variable(FINGERPRINT_VARIABLE);
+        match logins.at(&address) {
+            Some(login) => Ok(Target::Https(login.clone().into())),
+            None if fingerprint.is_none()
+                && !logins.logins.is_empty()
+                && (secure || logins.with_node(&address).is_some()) =>
+            {
+                Ok(Target::Node { address, logins: logins.logins.clone() })
+            }
+            // A fingerprint implies HTTPS, so the token is never sent in plain text.
+            None if secure || fingerprint.is_some() => match fingerprint {
+                Some(fingerprint) => Ok(Target::Fingerprint { address, fingerprint }),
+                None => Err(ClientError::Url {
+                    url: url.into(),
+                    reason: format!(
+                        "not logged in. Run `bramble login https://{address}`, or set \
+                         {TOKEN_VARIABLE} and {FINGERPRINT_VARIABLE}"
+                    ),
+                }),
+            },
+            None => Ok(Target::Tcp(address)),
+        }
+    }
+
+    /// The target's name in messages.
+    pub fn name(&self) -> String {
+        match self {
+            Target::Socket(path) => path.display().to_string(),
+            Target::Tcp(address) => format!("http://{address}"),
+            Target::Https(login) => format!("https://{}", login.address),
+            Target::Node { address, .. } | Target::Fingerprint { address, .. } => {
+                format!("https://{address}")
+            }
+        }
+    }
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns whether a URL uses HTTPS, and its `host:port`.
+///
+/// # Errors
+/// The URL is not a valid API URL.
+pub fn address(url: &str) -> Result<(bool, String), ClientError> {
+    let invalid = |reason: &str| ClientError::Url { url: url.into(), reason: reason.into() };
+    let text = if url.contains("://") { url.to_string() } else { format!("http://{url}") };
+    let uri: Uri = text.parse().map_err(|_| invalid("malformed URL"))?;
+    let secure = match uri.scheme_str() {
+        Some("http") => false,
+        Some("https") => true,
+        _ => return Err(invalid("unsupported scheme; use https://HOST:PORT")),
+    };
+    let host = uri.host().ok_or_else(|| invalid("missing host"))?;
+    Ok((secure, format!("{host}:{}", uri.port_u16().unwrap_or(8080))))
+}
+
+/// Retries a request for a limited time, for example during a leader election.
+///
+/// # Errors
+/// Returns the error of the last attempt.
+pub async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
+    request: impl Fn() -> F,
+) -> Result<T, ClientError> {
+    let started_at = Instant::now();
+    loop {
+        match request().await {
+            Err(error)
+                if started_at.elapsed() < RETRY_TIMEOUT
+                    && error.status().is_none_or(|status| status.is_server_error()) =>
+            {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            response => return response,
+        }
+    }
+}
+
+/// API client. Opens one connection per request, because commands are short-lived and a node may
+/// restart between requests.
+#[derive(Clone, Debug)]
+pub struct Client {
+    target: Target,
+    /// Value of the `Authorization` header, unless the token of a login is used.
+    authorization: Option<String>,
+    session: Arc<Session>,
+}
+
+/// An open connection to the API.
+struct Connection {
+    io: Box<dyn Transport>,
+    /// Value of the `Host` header.
+    host: String,
+    /// The token of the login against which the node was verified.
+    token: Option<String>,
+}
+
+trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
+
+impl Client {
+    pub fn new(target: Target) -> Self {
+        let token = variable(TOKEN_VARIABLE).filter(|_| !matches!(target, Target::Socket(_)));
+        Self { target, authorization: token.as_deref().map(bearer), session: Arc::default() }
+    }
+
+    /// Creates a client that authenticates with a password, for a login that has no token yet.
+    pub fn with_password(login: Login, password: &str) -> Self {
+        let credentials = BASE64_STANDARD.encode(format!("{}:{password}", login.user));
+        let target = Target::Https(login.into());
+        Self {
+            target,
+            authorization: Some(format!("Basic {credentials}")),
+            session: Arc::default(),
+        }
+    }
+
+    /// Whether the client talks to the node on this host.
+    pub fn is_local(&self) -> bool {
+        matches!(self.target, Target::Socket(_))
+    }
+
+    async fn connect(&self) -> Result<Connection, ClientError> {
+        let unreachable = |source| ClientError::Unreachable { target: self.target.name(), source };
+        match &self.target {
+            Target::Socket(path) => {
+                let stream = UnixStream::connect(path).await.map_err(unreachable)?;
+                Ok(Connection { io: Box::new(stream), host: "localhost".into(), token: None })
+            }
+            Target::Tcp(address) => {
+                let stream = bramble_portable::connect(address).await.map_err(unreachable)?;
+                keep_alive(&stream);
+                Ok(Connection { io: Box::new(stream), host: address.clone(), token: None })
+            }
+            Target::Https(login) => {
+                let node = self.session.connect_any(login).await?;
+                let token = Some(login.token.clone());
+                Ok(Connection { io: Box::new(node.stream), host: node.address, token })
+            }
+            Target::Node { address, logins } => {
+                let (node, token) = self.session.connect_to(address, logins).await?;
+                Ok(Connection { io: Box::new(node.stream), host: node.address, token: Some(token) })
+            }
+            Target::Fingerprint { address, fingerprint } => {
+                let mismatch = |source| ClientError::FingerprintMismatch {
+                    address: address.clone(),
+                    variable: FINGERPRINT_VARIABLE,
+                    source,
+                };
+                let stream = bramble_portable::connect(address).await.map_err(unreachable)?;
+                let ca = https::fetch_pinned_ca(stream, fingerprint).await.map_err(mismatch)?;
+                let stream = bramble_portable::connect(address).await.map_err(unreachable)?;
+                keep_alive(&stream);
+                let stream = https::handshake(stream, &ca).await.map_err(mismatch)?;
+                Ok(Connection { io: Box::new(stream), host: address.clone(), token: None })
+            }
+        }
+    }
+
+    /// Sends a request with extra headers and returns the response without reading its body.
+    ///
+    /// # Errors
+    /// The API is unreachable or the connection is lost. An HTTP error status is not an error.
+    pub async fn open(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Body,
+    ) -> Result<Response<Incoming>, ClientError> {
+        // The TLS state is large, and every caller's future would hold copies of it.
+        let Connection { io, host, token } = Box::pin(self.connect()).await?;
+        let mut request = Request::builder().method(method).uri(path).header("Host", host);
+        if let Some(authorization) = self.authorization.clone().or(token.as_deref().map(bearer)) {
+            request = request.header("Authorization", authorization);
+        }
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        send(io, request.body(body).map_err(ClientError::Request)?).await
+    }
+
+    /// Sends an optional JSON body and returns the JSON response.
+    ///
+    /// # Errors
+    /// As [`Client::open`], or the API returned an error status.
+    pub async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, ClientError> {
+        self.exchange(method, path, body).await.map(|(_, value)| value)
+    }
+
+    /// Like [`Client::call`], but also returns the response headers.
+    async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<(HeaderMap, Value), ClientError> {
+        let body = body.map(Value::to_string).unwrap_or_default();
+        self.request_json(method, path, "application/json", body.as_bytes()).await
+    }
+
+    async fn request_json(
+        &self,
+        method: Method,
+        path: &str,
+        content_type: &str,
+        body: &[u8],
+    ) -> Result<(HeaderMap, Value), ClientError> {
+        let headers = [("Content-Type", content_type), ("Accept", "application/json")];
+        let response = self.open(method.clone(), path, &headers, full_body(body)).await?;
+        let (status, headers) = (response.status(), response.headers().clone());
+        let bytes = response.into_body().collect().await.map_err(ClientError::Http)?.to_bytes();
+        let value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
+        let uses_token = match &self.authorization {
+            Some(sent) => sent.starts_with("Bearer "),
+            None => matches!(self.target, Target::Https(_) | Target::Node { .. }),
+        };
+        if status.is_success() {
+            if uses_token {
+                self.session.observe((&method, path), &value, self.authorization.as_deref()).await;
+            }
+            Ok((headers, value))
+        } else if status == StatusCode::UNAUTHORIZED && uses_token {
+            let target = self.target.name();
+            Err(match variable(TOKEN_VARIABLE) {
+                Some(_) => ClientError::TokenRefused { target, variable: TOKEN_VARIABLE },
+                None => ClientError::SessionExpired { target },
+            })
+        } else {
+            Err(ClientError::refused(status, value, &bytes))
+        }
+    }
+
+    /// Returns the untyped JSON at a path.
+    pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
+        self.call(Method::GET, path, None).await
+    }
+}
+
+/// Sends one request on a new connection.
+async fn send(
+    io: impl Transport + 'static,
+    request: Request<Body>,
+) -> Result<Response<Incoming>, ClientError> {
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(io)).await.map_err(ClientError::Http)?;
+    tokio::spawn(async move {
+        // Connection errors reach the caller through the response.
+        let _ = connection.with_upgrades().await;
+    });
+    let response = sender.send_request(request);
+    // In hyper 1.12, a request can hang forever if its connection closes while the sender is still
+    // alive.
+    drop(sender);
+    response.await.map_err(ClientError::Http)
+}
+
+/// Creates a request body from in-memory bytes.
+pub fn full_body(bytes: &[u8]) -> Body {
+    Full::new(Bytes::copy_from_slice(bytes)).map_err(|never| match never {}).boxed()
+}
+
+/// Converts an error response to a streaming request into an error.
+pub async fn response_error(response: Response<Incoming>) -> ClientError {
+    let status: StatusCode = response.status();
+    match response.into_body().collect().await {
+        Ok(body) => {
+            let bytes = body.to_bytes();
+            let value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
+            ClientError::refused(status, value, &bytes)
+        }
+        Err(error) => ClientError::Http(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_selects_the_login_that_knows_the_node() {
+        // Earlier versions saved no nodes.
+        let saved = r#"{"logins": [{"address": "pi-1:8080", "user": "joe", "token_name": "login",
+            "token": "token", "authority": "PEM"}]}"#;
+        let mut logins: Logins = serde_json::from_str(saved).expect("parses");
+        logins.logins[0].nodes.names = vec!["pi-1".into(), "pi-2".into()];
+        logins.logins[0].nodes.addresses = vec!["10.0.0.2:8080".into()];
+        let target = |url| Target::from_url(url, &logins).expect(url);
+        assert!(matches!(target("https://pi-1"), Target::Https(_)));
+        for url in ["10.0.0.2", "http://PI-2.local:8080", "pi-2", "https://new-node"] {
+            assert!(matches!(target(url), Target::Node { .. }), "{url}");
+        }
+        for url in ["10.0.0.3", "pi-2:8081"] {
+            assert!(matches!(target(url), Target::Tcp(_)), "{url}");
+        }
+    }
+
+    #[test]
+    fn parses_urls_and_reports_invalid_ones() {
+        for (url, expected) in [
+            ("http://pi:8080", Some("pi:8080")),
+            ("pi", Some("pi:8080")),
+            ("http://10.0.0.1:80/", Some("10.0.0.1:80")),
+            ("https://pi", None),
+            ("http://", None),
+            ("ftp://pi", None),
+        ] {
+            let target = Target::from_url(url, &Logins::default());
+            match (target, expected) {
+                (Ok(Target::Tcp(address)), Some(expected)) => assert_eq!(address, expected),
+                (Err(error), None) => assert!(error.to_string().contains(url), "{error}"),
+                (target, _) => panic!("{url}: {target:?}"),
+            }
+        }
+    }
+}

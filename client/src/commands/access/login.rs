@@ -1,0 +1,177 @@
+//! `login` and `logout`: remote access to a cluster. The user confirms the cluster's HTTPS CA once,
+//! and it is pinned from then on.
+
+use crate::api::{
+    Client, KnownNodes, Login, Logins, Target, address, fetch_unverified_ca, fingerprint,
+    is_fingerprint,
+};
+use crate::commands::args::GlobalArgs;
+use crate::commands::terminal::prompt_hidden;
+use crate::output::print;
+use anyhow::{Context, Result, bail};
+use bramble_portable::certificate_pem;
+use clap::Args;
+use nix::unistd::gethostname;
+use serde_json::json;
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Lifetime of a login, in days.
+const LOGIN_DAYS: u32 = 90;
+/// Timeout for revoking the token of a replaced login, whose cluster may no longer exist.
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Args, Debug)]
+pub struct LoginArgs {
+    /// URL of any node, e.g. `https://HOST:8080`
+    #[arg(value_name = "URL")]
+    node: String,
+    /// User name [default: prompt]
+    #[arg(long)]
+    user: Option<String>,
+    /// Expected CA fingerprint, from `bramble ca --fingerprint` on a node [default: prompt for
+    /// confirmation]
+    #[arg(long, value_name = "SHA256")]
+    fingerprint: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub struct LogoutArgs {
+    /// URL used to log in [default: the most recent login]
+    #[arg(value_name = "URL")]
+    node: Option<String>,
+}
+
+pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
+    let (_, address) = address(&args.node)?;
+    let stream = bramble_portable::connect(&address)
+        .await
+        .with_context(|| format!("cannot connect to bramble at {address}"))?;
+    let ca = fetch_unverified_ca(stream).await.with_context(|| {
+        format!(
+            "{address} does not serve HTTPS. HTTPS is enabled once the cluster has a user \
+             (`bramble user add`)"
+        )
+    })?;
+    let presented = fingerprint(&ca);
+    match &args.fingerprint {
+        Some(expected) if is_fingerprint(&ca, expected) => {}
+        Some(_) => bail!("CA fingerprint mismatch: the server presented {presented}"),
+        None => confirm(&address, &presented)?,
+    }
+    let user = match args.user {
+        Some(user) => user,
+        None => prompt_line("user: ")?,
+    };
+    let password = match stdin().is_terminal() {
+        true => prompt_hidden(&format!("password for {user}: ")).await?,
+        false => {
+            let mut text = String::new();
+            stdin().take(4096).read_to_string(&mut text).context("failed to read the password")?;
+            text.trim_end_matches(['\r', '\n']).to_string()
+        }
+    };
+    let host = gethostname().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let sanitize =
+        |c: char| if c.is_ascii_alphanumeric() || c == '-' || c == '.' { c } else { '-' };
+    // Add a random part, because two hosts may have the same name.
+    let suffix = RandomState::new().build_hasher().finish() as u32;
+    let token_name = format!("login-{suffix:08x}-{host}");
+    let token_name: String = token_name.chars().map(sanitize).take(64).collect();
+    let mut login = Login {
+        address: address.clone(),
+        user: user.clone(),
+        token_name: token_name.clone(),
+        token: String::new(),
+        authority: certificate_pem(&ca),
+        nodes: KnownNodes::default(),
+    };
+    let client = Client::with_password(login.clone(), &password);
+    let response = client.create_token(None, &token_name, &json!({ "days": LOGIN_DAYS })).await?;
+    login.token = response.parse()?.token;
+    let previous = Logins::edit(|logins| {
+        let previous = logins.at(&address).cloned();
+        logins.put(login.clone());
+        previous
+    })?;
+    // The first request with the new token also fetches the cluster's nodes.
+    let identity = Client::new(Target::Https(login.into())).whoami().await;
+    if let Some(previous) = previous {
+        // Revoke the previous token. If that fails, it expires eventually.
+        let token_name = previous.token_name.clone();
+        let client = Client::new(Target::Https(previous.into()));
+        let _ = timeout(REVOKE_TIMEOUT, client.revoke_token(None, &token_name)).await;
+    }
+    if !global.json {
+        let identity = identity?.parse()?;
+        let user = identity.user.unwrap_or(user);
+        print(&format!(
+            "{user} is logged in to https://{address} for {LOGIN_DAYS} days; try `bramble status`\n"
+        ))?;
+    }
+    Ok(0)
+}
+
+pub async fn logout(global: &GlobalArgs, args: LogoutArgs) -> Result<u8> {
+    let logins = Logins::read()?;
+    let saved = match &args.node {
+        Some(url) => {
+            let (_, address) = address(url)?;
+            logins.at(&address).or_else(|| logins.with_node(&address))
+        }
+        None => logins.logins.first(),
+    };
+    let Some(login) = saved.cloned() else { bail!("no matching login") };
+    Logins::edit(|logins| logins.logins.retain(|other| other.token != login.token))?;
+    let (address, token_name) = (login.address.clone(), login.token_name.clone());
+    let removed = Client::new(Target::Https(login.into())).revoke_token(None, &token_name).await;
+    removed.with_context(|| {
+        format!("removed the local login, but failed to revoke its token at {address}")
+    })?;
+    if !global.json {
+        print(&format!("logged out of https://{address}\n"))?;
+    }
+    Ok(0)
+}
+
+fn confirm(address: &str, presented: &str) -> Result<()> {
+    if !stdin().is_terminal() {
+        bail!(
+            "--fingerprint is required without a terminal. Run `bramble ca --fingerprint` \
+             on a node to get it"
+        );
+    }
+    let message = format!(
+        "The CA of {address} has the fingerprint\n  {presented}\nDoes it match the output of \
+         `bramble ca --fingerprint` on a cluster node? [y/N] "
+    );
+    match prompt_line(&message)?.to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => bail!("not logged in"),
+    }
+}
+
+fn prompt_line(message: &str) -> Result<String> {
+    let mut prompt = stderr();
+    write!(prompt, "{message}")
+        .and_then(|()| prompt.flush())
+        .context("failed to write the prompt")?;
+    let mut line = String::new();
+    stdin().lock().read_line(&mut line).context("failed to read input")?;
+    Ok(line.trim().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fingerprint_comparison_ignores_formatting() {
+        let presented = fingerprint(b"a");
+        assert!(presented.starts_with("CA:97:81:12:") && presented.len() == 95, "{presented}");
+        assert!(is_fingerprint(b"a", &presented.replace(':', "").to_lowercase()));
+        assert!(!is_fingerprint(b"b", &presented));
+    }
+}

@@ -1,0 +1,327 @@
+//! `user`: manages API users, passwords and tokens. Passwords are typed or piped, never passed on
+//! the command line, where every user of the host could see them.
+
+use crate::api::{ApiResponse, Client};
+use crate::commands::args::GlobalArgs;
+use crate::commands::terminal::prompt_hidden;
+use crate::output::{note, print};
+use crate::table::Table;
+use anyhow::{Context, Result, bail};
+use bramble_core::model::{GroupId, Role, is_user_name};
+use bramble_protocol::native::{UserView, Users, WhoAmI};
+use bramble_protocol::timestamp;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{BufRead, IsTerminal, Read, stdin};
+use std::time::SystemTime;
+
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
+#[derive(Args, Debug)]
+pub struct UserArgs {
+    #[command(subcommand)]
+    command: UserCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum UserCommand {
+    /// Add a user or change a user's permissions
+    ///
+    /// Prompts for a new user's password, or reads it from a pipe.
+    ///
+    /// `bramble user add ann` gives ann read access to everything. `bramble user add joe
+    /// operate:/shop view` lets joe change apps under /shop and view all others.
+    Add(AddArgs),
+    /// List users with their roles and tokens
+    ///
+    /// Without the admin role, only your own user is listed.
+    Ls,
+    /// Change a password and revoke the user's login sessions
+    ///
+    /// Changing your own password requires the current one. With piped input, the first line is the
+    /// new password and the second is the current one.
+    Passwd(PasswdArgs),
+    /// Remove a user and all of their tokens
+    Rm(NameArgs),
+    /// Create an API token
+    ///
+    /// Programs send the token instead of a password. It is shown only once.
+    Token(TokenArgs),
+    /// Revoke an API token
+    RmToken(TokenNameArgs),
+}
+
+#[derive(Args, Debug)]
+struct AddArgs {
+    /// User name: letters, digits and `._-@`
+    #[arg(value_parser = user_name)]
+    name: String,
+    /// Roles: `view`, `operate` or `admin`, optionally limited to a group, e.g. `operate:/shop`
+    /// [default for a new user: view]
+    #[arg(value_name = "ROLES")]
+    rights: Vec<String>,
+    /// Allow token authentication only, and remove any existing password
+    #[arg(long)]
+    no_password: bool,
+}
+
+#[derive(Args, Debug)]
+struct PasswdArgs {
+    /// User name [default: the logged-in user]
+    #[arg(value_parser = user_name)]
+    name: Option<String>,
+}
+
+#[derive(Args, Debug)]
+struct NameArgs {
+    /// Name of the user
+    #[arg(value_parser = user_name)]
+    name: String,
+}
+
+#[derive(Args, Debug)]
+struct TokenArgs {
+    /// User whose permissions the token has
+    #[arg(value_parser = user_name)]
+    user: String,
+    /// Token name, e.g. the program that uses it
+    #[arg(value_parser = user_name)]
+    name: String,
+    /// Lifetime in days [default: no expiry]
+    #[arg(long)]
+    days: Option<u32>,
+    /// Prompt for your password, so that the token does not expire with your login session
+    #[arg(long)]
+    confirm_password: bool,
+}
+
+#[derive(Args, Debug)]
+struct TokenNameArgs {
+    /// Name of the user
+    #[arg(value_parser = user_name)]
+    user: String,
+    /// Name of the token
+    #[arg(value_parser = user_name)]
+    name: String,
+}
+
+pub async fn run(client: &Client, global: &GlobalArgs, args: UserArgs) -> Result<u8> {
+    match args.command {
+        UserCommand::Add(args) => add(client, global, args).await,
+        UserCommand::Ls => list(client, global).await,
+        UserCommand::Passwd(args) => passwd(client, global, args.name).await,
+        UserCommand::Rm(args) => {
+            client.remove_user(&args.name).await?;
+            done(global, &format!("removed user {}\n", args.name))
+        }
+        UserCommand::Token(args) => token(client, global, args).await,
+        UserCommand::RmToken(args) => {
+            let owner = token_owner(client, &args.user).await?;
+            client.revoke_token(owner, &args.name).await?;
+            done(global, &format!("revoked token {} of user {}\n", args.name, args.user))
+        }
+    }
+}
+
+/// Returns the owner to name in a token request, or `None` for the caller's own tokens, which do
+/// not require the admin role.
+async fn token_owner<'a>(client: &Client, user: &'a str) -> Result<Option<&'a str>> {
+    let is_self = client.whoami().await?.parse()?.user.as_deref() == Some(user);
+    Ok((!is_self).then_some(user))
+}
+
+/// Returns the users that the caller is allowed to see.
+async fn users(client: &Client) -> Result<ApiResponse<Users>> {
+    let WhoAmI { user, rights: roles } = client.whoami().await?.parse()?;
+    if user.is_none() || roles.get(&GroupId::root()) == Some(&Role::Admin) {
+        return Ok(client.users().await?);
+    }
+    Ok(client.own_user().await?)
+}
+
+fn done(global: &GlobalArgs, text: &str) -> Result<u8> {
+    if !global.json {
+        print(text)?;
+    }
+    Ok(0)
+}
+
+async fn add(client: &Client, global: &GlobalArgs, args: AddArgs) -> Result<u8> {
+    let exists = user(client, &args.name).await?.is_some();
+    if exists && args.rights.is_empty() && !args.no_password {
+        bail!(
+            "user {0} already exists. Specify new roles, or change the password with \
+             `bramble user passwd {0}`",
+            args.name
+        );
+    }
+    let mut change = json!({});
+    if !args.rights.is_empty() {
+        change["rights"] = parse_roles(&args.rights)?;
+    } else if !exists {
+        change["rights"] = json!({ "/": "view" });
+    }
+    if args.no_password {
+        change["password"] = "".into();
+    } else if !exists {
+        change["password"] = password(&args.name).await?.into();
+    }
+    let Some(user) = global.print_or_parse(client.put_user(&args.name, &change).await?)? else {
+        return Ok(0);
+    };
+    done(global, &format!("{} has roles: {}\n", user.name, format_roles(&user)))
+}
+
+async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
+    let users = users(client).await?.parse()?;
+    Ok(users.users.into_iter().find(|user| user.name == name))
+}
+
+/// Parses roles such as `operate:/shop` into JSON. The highest role for a group wins.
+fn parse_roles(specs: &[String]) -> Result<Value> {
+    const ROLES: [&str; 3] = ["view", "operate", "admin"];
+    let mut roles: BTreeMap<String, usize> = BTreeMap::new();
+    for spec in specs {
+        let (role, group) = spec.split_once(':').unwrap_or((spec, "/"));
+        let Some(role) = ROLES.iter().position(|entry| *entry == role) else {
+            bail!(
+                "invalid role {spec:?}: expected view, operate or admin, optionally with a \
+                 group, such as operate:/shop"
+            );
+        };
+        let entry = roles.entry(format!("/{}", group.trim_matches('/'))).or_default();
+        *entry = role.max(*entry);
+    }
+    Ok(roles.into_iter().map(|(group, role)| (group, ROLES[role])).collect())
+}
+
+/// Validates a user or token name against the API's rules.
+fn user_name(text: &str) -> Result<String, &'static str> {
+    match is_user_name(text) {
+        true => Ok(text.to_string()),
+        false => Err("use at most 64 letters, digits and '._-@'"),
+    }
+}
+
+fn format_roles(user: &UserView) -> String {
+    let format_role = |(group, role): (&GroupId, &Role)| {
+        let role = format!("{role:?}").to_lowercase();
+        if group.is_root() { role } else { format!("{role}:{group}") }
+    };
+    user.rights.iter().map(format_role).collect::<Vec<_>>().join(" ")
+}
+
+async fn passwd(client: &Client, global: &GlobalArgs, name: Option<String>) -> Result<u8> {
+    let current_user = client.whoami().await?.parse()?.user;
+    let Some(name) = name.filter(|name| Some(name) != current_user.as_ref()) else {
+        let Some(current_user) = current_user else { bail!("not logged in; specify a user name") };
+        let mut change = json!({ "password": password(&current_user).await? });
+        change["currentPassword"] = current_password().await?.into();
+        client.update_own_user(&change).await?;
+        return done(global, "password changed; run `bramble login` again\n");
+    };
+    if user(client, &name).await?.is_none() {
+        bail!("user '{name}' does not exist. Create it with `bramble user add`");
+    }
+    let change = json!({ "password": password(&name).await? });
+    client.put_user(&name, &change).await?;
+    done(global, &format!("changed the password of {name}\n"))
+}
+
+/// Prompts twice for a new password, or reads one line from a pipe.
+async fn password(name: &str) -> Result<String> {
+    if !stdin().is_terminal() {
+        return piped_line();
+    }
+    let input = prompt_hidden(&format!("password for {name}: ")).await?;
+    if prompt_hidden("confirm password: ").await? != input {
+        bail!("the passwords do not match; nothing was changed");
+    }
+    Ok(input)
+}
+
+async fn current_password() -> Result<String> {
+    if stdin().is_terminal() {
+        prompt_hidden("your current password: ").await
+    } else {
+        piped_line()
+    }
+}
+
+fn piped_line() -> Result<String> {
+    let mut line = String::new();
+    stdin().lock().take(4096).read_line(&mut line).context("failed to read the password")?;
+    Ok(line.trim_end_matches(['\r', '\n']).to_string())
+}
+
+async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<u8> {
+    let tokens = user(client, &args.user).await?.map(|user| user.tokens).unwrap_or_default();
+    if tokens.iter().any(|token| token.name == args.name) {
+        bail!(
+            "{0} already has a token named {1}, which may be in use. Revoke it first with \
+             `bramble user rm-token {0} {1}`",
+            args.user,
+            args.name
+        );
+    }
+    let owner = token_owner(client, &args.user).await?;
+    let mut body = json!({ "days": args.days });
+    if args.confirm_password {
+        body["currentPassword"] = current_password().await?.into();
+    }
+    let response = client.create_token(owner, &args.name, &body).await?;
+    let lifetime = args.days.map(|days| u64::from(days) * DAY_MS);
+    if let Some(expires_at) = response.parse().ok().and_then(|token| token.expires_at)
+        && lifetime.is_none_or(|lifetime| expires_sooner(&expires_at, lifetime))
+    {
+        note!(
+            "note: the token expires with your login, at {expires_at}. Use --confirm-password to avoid that"
+        );
+    }
+    let Some(token) = global.print_or_parse(response)? else { return Ok(0) };
+    print(&format!("{}\n", token.token))?;
+    Ok(0)
+}
+
+/// Returns whether a token that expires at `expires_at` has a much shorter lifetime than requested.
+fn expires_sooner(expires_at: &str, lifetime_ms: u64) -> bool {
+    let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() * 1000);
+    timestamp::parse(expires_at)
+        .is_some_and(|expires_at| expires_at.0 + DAY_MS / 2 < now + lifetime_ms)
+}
+
+async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let Some(all) = global.print_or_parse(users(client).await?)? else { return Ok(0) };
+    let mut table = Table::new(&["NAME", "ROLES", "PASSWORD", "TOKENS"]);
+    for user in &all.users {
+        let tokens = user.tokens.iter().map(|token| match &token.expires_at {
+            Some(expires_at) => format!("{} (until {expires_at})", token.name),
+            None => token.name.clone(),
+        });
+        let password = if user.has_password { "yes" } else { "no" };
+        let tokens = tokens.collect::<Vec<_>>().join(", ");
+        table.row(vec![user.name.clone(), format_roles(user), password.into(), tokens]);
+    }
+    table.sorted().print()?;
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_roles_with_optional_groups() {
+        let parse =
+            |specs: &[&str]| parse_roles(&specs.iter().map(|w| w.to_string()).collect::<Vec<_>>());
+        assert_eq!(parse(&["view"]).expect("valid roles"), json!({"/": "view"}));
+        let both = parse(&["operate:/shop/", "view"]).expect("valid roles");
+        assert_eq!(both, json!({"/": "view", "/shop": "operate"}));
+        let highest = parse(&["operate:/shop", "view:shop"]).expect("valid roles");
+        assert_eq!(highest, json!({"/shop": "operate"}));
+        for invalid in ["all", "View", "/shop", ""] {
+            assert!(parse(&[invalid]).is_err(), "{invalid}");
+        }
+    }
+}

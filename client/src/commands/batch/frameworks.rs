@@ -1,0 +1,199 @@
+//! `frameworks` and `roles`: Mesos frameworks, and how they share the cluster with apps and jobs.
+
+use crate::api::Client;
+use crate::commands::args::GlobalArgs;
+use crate::output::print;
+use crate::table::Table;
+use anyhow::Result;
+use bramble_protocol::native::{Amounts, Quota, RoleUpdate, RoleView};
+use clap::{Args, Subcommand};
+
+#[derive(Args, Debug)]
+pub struct FrameworksArgs {
+    #[command(subcommand)]
+    command: Option<FrameworksCommand>,
+}
+
+#[derive(Subcommand, Debug)]
+enum FrameworksCommand {
+    /// List a framework's active and recent tasks
+    Tasks {
+        /// Framework name or id
+        framework: String,
+    },
+    /// Remove a framework and kill its tasks
+    Teardown {
+        /// Framework name or id
+        framework: String,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct RolesArgs {
+    #[command(subcommand)]
+    command: Option<RolesCommand>,
+}
+
+#[derive(Subcommand, Debug)]
+enum RolesCommand {
+    /// Change a role's weight, quota or mounts
+    Set(SetArgs),
+    /// Remove a role's weight, quota and mounts
+    Reset {
+        /// Role name
+        role: String,
+    },
+}
+
+#[derive(Args, Debug)]
+struct SetArgs {
+    /// Role name
+    role: String,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+#[derive(Args, Debug)]
+#[group(required = true)]
+struct Settings {
+    /// Share relative to other roles, which have 1 by default
+    #[arg(long, value_parser = amount)]
+    weight: Option<f64>,
+    /// Maximum number of cores that the role's tasks may reserve
+    #[arg(long, value_parser = amount)]
+    cpus: Option<f64>,
+    /// Maximum memory that the role's tasks may reserve
+    #[arg(long, value_name = "MIB", value_parser = amount)]
+    mem: Option<f64>,
+    /// Maximum disk space that the role's tasks may reserve
+    #[arg(long, value_name = "MIB", value_parser = amount)]
+    disk: Option<f64>,
+    /// Maximum number of GPUs that the role's tasks may reserve
+    #[arg(long)]
+    gpus: Option<u32>,
+    /// Mount a host path in the role's framework tasks that have no image (repeatable; replaces the list)
+    #[arg(long = "mount", value_name = "PATH[:ro]")]
+    mounts: Vec<String>,
+}
+
+fn amount(text: &str) -> Result<f64, &'static str> {
+    text.parse()
+        .ok()
+        .filter(|number: &f64| number.is_finite())
+        .ok_or("expected a number without a unit")
+}
+
+fn mib(amount: f64) -> String {
+    format!("{amount:.0} MiB")
+}
+
+fn cells(amounts: Amounts) -> [String; 2] {
+    [amounts.cpus.to_string(), mib(amounts.mem)]
+}
+
+pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksArgs) -> Result<u8> {
+    match args.command {
+        None => {
+            let Some(all) = global.print_or_parse(client.frameworks().await?)? else {
+                return Ok(0);
+            };
+            let mut table =
+                Table::new(&["FRAMEWORK", "STATUS", "ROLES", "TASKS", "CPUS", "MEMORY", "ID"]);
+            for framework in all {
+                let status = if framework.connected { "connected" } else { "disconnected" };
+                let [cpus, memory] = cells(framework.used);
+                table.row(vec![
+                    framework.name,
+                    status.into(),
+                    framework.roles.join(","),
+                    framework.active_tasks.to_string(),
+                    cpus,
+                    memory,
+                    framework.id,
+                ]);
+            }
+            table.sorted().print()?;
+        }
+        Some(FrameworksCommand::Tasks { framework }) => {
+            let Some(found) = global.print_or_parse(client.framework(&framework).await?)? else {
+                return Ok(0);
+            };
+            let mut table =
+                Table::new(&["TASK", "NAME", "STATE", "NODE", "CPUS", "MEMORY", "MESSAGE"]);
+            for task in found.tasks {
+                let [cpus, memory] = cells(task.resources);
+                table.row(vec![
+                    task.id,
+                    task.name,
+                    task.state,
+                    task.node,
+                    cpus,
+                    memory,
+                    task.message,
+                ]);
+            }
+            table.print()?;
+        }
+        Some(FrameworksCommand::Teardown { framework }) => {
+            if let Some(removed) =
+                global.print_or_parse(client.remove_framework(&framework).await?)?
+            {
+                print(&format!(
+                    "removed framework {}; tasks killed: {}\n",
+                    removed.id, removed.active_tasks
+                ))?;
+            }
+        }
+    }
+    Ok(0)
+}
+
+pub async fn roles(client: &Client, global: &GlobalArgs, args: RolesArgs) -> Result<u8> {
+    let (role, update) = match args.command {
+        None => return print_roles(global.print_or_parse(client.roles().await?)?),
+        Some(RolesCommand::Reset { role }) => (role, RoleUpdate::default()),
+        Some(RolesCommand::Set(SetArgs { role, settings: new })) => {
+            let current =
+                client.roles().await?.parse()?.into_iter().find(|other| other.name == role);
+            let (weight, old, mounts) = current
+                .map(|current| (Some(current.weight), current.quota, current.mounts))
+                .unwrap_or_default();
+            let mounts = if new.mounts.is_empty() { mounts } else { new.mounts };
+            let quota = Quota {
+                cpus: new.cpus.or(old.cpus),
+                mem: new.mem.or(old.mem),
+                disk: new.disk.or(old.disk),
+                gpus: new.gpus.or(old.gpus),
+            };
+            (role, RoleUpdate { weight: new.weight.or(weight), quota, mounts })
+        }
+    };
+    print_roles(
+        global.print_or_parse(client.put_role(&role, &update).await?)?.map(|role| vec![role]),
+    )
+}
+
+fn print_roles(roles: Option<Vec<RoleView>>) -> Result<u8> {
+    let Some(roles) = roles else { return Ok(0) };
+    let mut table = Table::new(&["ROLE", "WEIGHT", "SHARE", "CPUS", "MEMORY", "QUOTA", "MOUNTS"]);
+    for RoleView { name, weight, quota, used, dominant_share, mounts, .. } in roles {
+        let limits = [
+            quota.cpus.map(|cpus| format!("{cpus} cpus")),
+            quota.mem.map(|mem| format!("{} memory", mib(mem))),
+            quota.disk.map(|disk| format!("{} disk", mib(disk))),
+            quota.gpus.map(|gpus| format!("{gpus} gpus")),
+        ];
+        let ([cpus, memory], limits) = (cells(used), Vec::from_iter(limits.into_iter().flatten()));
+        let share = format!("{:.0}%", dominant_share * 100.0);
+        table.row(vec![
+            name,
+            weight.to_string(),
+            share,
+            cpus,
+            memory,
+            limits.join(", "),
+            mounts.join(", "),
+        ]);
+    }
+    table.print().map(|()| 0)
+}

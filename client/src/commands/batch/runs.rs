@@ -1,0 +1,127 @@
+//! Follows a job run: streams its output and reports its result.
+
+use crate::api::{Client, compat, encode, with_retries};
+use crate::commands::workloads::logs;
+use crate::output::note;
+use crate::signals::ShutdownSignals;
+use anyhow::{Context, Result};
+use bramble_core::model::ExitReason;
+use bramble_protocol::native::{JobDetails, RunStarted, RunView};
+use http::Method;
+use std::time::Duration;
+
+/// Interval between status checks of a run.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Exit code for a run that produced no exit code. Docker uses the same value for a container that
+/// failed to start.
+pub const EXIT_NO_RUN: u8 = 125;
+/// Exit codes after SIGKILL and after Ctrl-C.
+const EXIT_KILLED: u8 = 128 + 9;
+const EXIT_INTERRUPTED: u8 = 128 + 2;
+
+/// Returns the API path of a job.
+pub fn path(job: &str) -> String {
+    format!("/v1/bramble/jobs/{}", encode(job))
+}
+
+/// Fetches a job and its runs.
+pub async fn details(client: &Client, job: &str) -> Result<JobDetails> {
+    let response = client.get(&path(job)).await?;
+    serde_json::from_value(response).context("failed to parse the response")
+}
+
+/// Streams a run's output and returns its exit code. Ctrl-C stops the run.
+pub async fn attach(client: &Client, started: &RunStarted) -> Result<u8> {
+    let mut signals = ShutdownSignals::listen()?;
+    tokio::select! {
+        code = follow(client, started) => code,
+        () = signals.received() => {
+            let run_path = format!("{}/runs?run={}", path(&started.job), encode(&started.run));
+            client.call(Method::DELETE, &run_path, None).await?;
+            note!("run stopped");
+            Ok(EXIT_INTERRUPTED)
+        }
+    }
+}
+
+async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
+    let mut printed: Option<String> = None;
+    let mut last_reported = (0, String::new());
+    let path = path(&started.job);
+    loop {
+        // Retry, because the run continues during a leader election.
+        let response = with_retries(|| client.get(&path)).await?;
+        let details: JobDetails =
+            serde_json::from_value(response).context("failed to parse the response")?;
+        let Some(run) = details.runs.into_iter().find(|run| run.id == started.run) else {
+            note!("the run no longer exists");
+            return Ok(EXIT_NO_RUN);
+        };
+        let finished = run.ended.is_some();
+        // A run that is waiting for a retry still has the output of its last attempt.
+        let has_output = run.state != "starting";
+        if let Some(task) =
+            run.task.clone().filter(|task| has_output && printed.as_ref() != Some(task))
+        {
+            // A task that never started has no output.
+            if run.started.is_some() {
+                logs::of_task(client, &task).await?;
+            }
+            printed = Some(task);
+            continue;
+        }
+        if finished {
+            return Ok(exit_code(&run));
+        }
+        // Compare without digits. Otherwise, every change in the retry countdown or in free
+        // resources would print the message again.
+        let reason = pending_reason(&run);
+        let report_key = (run.tries, reason.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
+        if report_key != last_reported && !reason.is_empty() {
+            note!("{reason}");
+        }
+        last_reported = report_key;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the user-facing reason why a run has not started.
+fn pending_reason(run: &RunView) -> &str {
+    match run.state.as_str() {
+        "starting" | "waiting" => &run.message,
+        _ => "",
+    }
+}
+
+/// Returns the user-facing explanation of a run's state.
+pub(super) fn message(run: &RunView) -> &str {
+    match compat::exit_reason(run) == Some(ExitReason::TimeLimitExceeded) {
+        true => "the run exceeded its time limit (maxCompletionTime)",
+        false => &run.message,
+    }
+}
+
+fn exit_code(run: &RunView) -> u8 {
+    let task_code = run.exit_code.and_then(|code| u8::try_from(code).ok());
+    match run.state.as_str() {
+        "succeeded" | "unreported" => task_code.unwrap_or(0),
+        "killed" => EXIT_KILLED,
+        _ if compat::exit_reason(run) == Some(ExitReason::TimeLimitExceeded) => {
+            note!("{}", message(run));
+            EXIT_KILLED
+        }
+        _ => match task_code.filter(|code| *code != 0) {
+            Some(code) => {
+                // A plain nonzero exit needs no message besides the command's own output.
+                if compat::exit_reason(run) != Some(ExitReason::Exited) {
+                    note!("{}", run.message);
+                }
+                code
+            }
+            None => {
+                note!("{}", run.message);
+                EXIT_NO_RUN
+            }
+        },
+    }
+}

@@ -1,0 +1,224 @@
+//! `agents`: lists agents, and sets their attributes (for constraints) and roles (which apps may
+//! use them).
+
+use crate::api::{ApiResponse, Client};
+use crate::commands::args::GlobalArgs;
+use crate::table::Table;
+use anyhow::{Result, bail};
+use bramble_protocol::native::{AgentPatch, AgentView};
+use clap::{Args, Subcommand};
+
+#[derive(Args, Debug)]
+pub struct AgentsArgs {
+    #[command(subcommand)]
+    command: Option<AgentsCommand>,
+}
+
+#[derive(Subcommand, Debug)]
+enum AgentsCommand {
+    /// Set an agent's attributes and roles
+    ///
+    /// Example: `bramble agents set pi-1 rack=r1 --role gpu`
+    ///
+    /// These values override the agent's startup settings and persist across restarts. Tasks whose
+    /// constraints are no longer met are migrated, one per app at a time.
+    Set(SetArgs),
+    /// List devices and the tasks that use them
+    ///
+    /// Apps request devices with the BRAMBLE_DEVICES label.
+    Devices(DevicesArgs),
+    /// Remove attributes, including those set at agent startup
+    Unset(UnsetArgs),
+}
+
+#[derive(Args, Debug)]
+struct SetArgs {
+    /// Agent name, ID or ID prefix
+    #[arg(value_parser = crate::commands::args::name)]
+    agent: String,
+    /// Attributes to set, as NAME=VALUE
+    #[arg(value_parser = attribute)]
+    attributes: Vec<(String, String)>,
+    /// Reserve the agent for apps that have or accept this resource role (repeatable). `*` allows
+    /// all apps
+    #[arg(long = "role", value_name = "ROLE")]
+    roles: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+struct UnsetArgs {
+    /// Agent name, ID or ID prefix
+    #[arg(value_parser = crate::commands::args::name)]
+    agent: String,
+    /// Names of the attributes to remove
+    attributes: Vec<String>,
+    /// Remove all role restrictions
+    #[arg(long)]
+    roles: bool,
+}
+
+#[derive(Args, Debug)]
+struct DevicesArgs {
+    /// Agent name, ID or ID prefix [default: all agents]
+    #[arg(value_parser = crate::commands::args::name)]
+    agent: Option<String>,
+}
+
+fn attribute(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.into(), value.into())),
+        _ => Err("expected NAME=VALUE".into()),
+    }
+}
+
+pub async fn run(client: &Client, global: &GlobalArgs, args: AgentsArgs) -> Result<u8> {
+    let (agent, patch) = match args.command {
+        None => return list(client, global).await,
+        Some(AgentsCommand::Devices(args)) => return devices(client, global, args.agent).await,
+        Some(AgentsCommand::Set(args)) => {
+            let attributes = args.attributes.into_iter().map(|(name, value)| (name, Some(value)));
+            let roles = (!args.roles.is_empty()).then_some(args.roles);
+            (args.agent, AgentPatch { attributes: attributes.collect(), roles })
+        }
+        Some(AgentsCommand::Unset(args)) => {
+            let attributes = args.attributes.into_iter().map(|name| (name, None));
+            let roles = args.roles.then(Vec::new);
+            (args.agent, AgentPatch { attributes: attributes.collect(), roles })
+        }
+    };
+    if patch == AgentPatch::default() {
+        bail!("nothing to change: specify attributes or roles");
+    }
+    show(global, client.update_agent(&agent, &patch).await?.into_list())
+}
+
+async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    show(global, client.agents().await?)
+}
+
+async fn devices(client: &Client, global: &GlobalArgs, agent: Option<String>) -> Result<u8> {
+    let response = match agent {
+        None => client.agents().await?,
+        Some(agent) => client.agent(&agent).await?.into_list(),
+    };
+    let Some(agents) = global.print_or_parse(response)? else { return Ok(0) };
+    let mut table = Table::new(&["AGENT", "DEVICE", "ALIASES", "TASKS"]);
+    for (agent, device) in agents.iter().flat_map(|a| a.devices.iter().map(move |d| (a, d))) {
+        let (first, aliases) =
+            device.ids.split_first().map_or(("", &[][..]), |(f, a)| (f.as_str(), a));
+        let tasks = if device.tasks.is_empty() { "-".into() } else { device.tasks.join(" ") };
+        table.row(vec![agent.name.clone(), first.to_string(), aliases.join(" "), tasks]);
+    }
+    table.sorted().print()?;
+    Ok(0)
+}
+
+fn show(global: &GlobalArgs, response: ApiResponse<Vec<AgentView>>) -> Result<u8> {
+    let Some(agents) = global.print_or_parse(response)? else { return Ok(0) };
+    table(&agents).print()?;
+    Ok(0)
+}
+
+fn table(agents: &[AgentView]) -> Table {
+    let headers = [
+        "AGENT",
+        "ID",
+        "STATE",
+        "CPUS",
+        "MEM MIB",
+        "DISK MIB",
+        "TASKS",
+        "ROLES",
+        "TEMP",
+        "ATTRIBUTES",
+    ];
+    let mut table = Table::new(&headers);
+    for agent in agents {
+        let attributes: Vec<String> =
+            agent.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        table.row(vec![
+            agent.name.clone(),
+            agent.id.chars().take(ID_CHARS).collect(),
+            state(agent),
+            used(agent.used.cpus, agent.total.cpus),
+            used(agent.used.mem, agent.total.mem),
+            used(agent.used.disk, agent.total.disk),
+            agent.tasks.to_string(),
+            agent.roles.join(","),
+            temperature(agent),
+            attributes.join(" "),
+        ]);
+    }
+    table.sorted()
+}
+
+fn temperature(agent: &AgentView) -> String {
+    let degrees = agent.hardware.as_ref().and_then(|hardware| hardware.temperature);
+    degrees.map_or_else(|| "-".into(), |degrees| format!("{degrees}C"))
+}
+
+/// Formats an agent's connection and drain state.
+pub(crate) fn state(agent: &AgentView) -> String {
+    match (agent.connected, agent.drain.as_deref()) {
+        (true, None) => "connected".into(),
+        (true, Some(drain)) => drain.to_uppercase(),
+        (false, None) => "unreachable".into(),
+        (false, Some(drain)) => format!("unreachable,{}", drain.to_uppercase()),
+    }
+}
+
+/// Number of ID characters shown, which is enough to identify an agent.
+const ID_CHARS: usize = 12;
+
+pub(crate) fn used(used: f64, total: f64) -> String {
+    format!("{}/{}", (used * 10.0).round() / 10.0, (total * 10.0).round() / 10.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_protocol::native::{Amounts, HardwareView};
+
+    #[test]
+    fn attributes_are_read_and_shown() {
+        assert_eq!(attribute("rack=r1=a"), Ok(("rack".into(), "r1=a".into())));
+        assert_eq!(attribute("rack="), Ok(("rack".into(), String::new())));
+        for bad in ["rack", "=r1", ""] {
+            assert!(attribute(bad).is_err(), "{bad:?}");
+        }
+        let agent = AgentView {
+            named_volumes: true,
+            host_volumes: false,
+            id: "0123456789abcdef".into(),
+            name: "pi-1".into(),
+            reachable: true,
+            connected: true,
+            total: Amounts { cpus: 4.0, mem: 1000.0, disk: 0.0, gpus: 0 },
+            used: Amounts { cpus: 0.1, ..Amounts::default() },
+            tasks: 1,
+            ports: vec![],
+            attributes: [("a", "1"), ("rack", "r1")].map(|(k, v)| (k.into(), v.into())).into(),
+            roles: vec!["gpu".into()],
+            drain: None,
+            hardware: Some(HardwareView { temperature: Some(61), ..HardwareView::default() }),
+            devices: vec![],
+            occupied_ports: vec![],
+        };
+        for (connected, drain, expected) in [
+            (true, None, "connected"),
+            (true, Some("draining"), "DRAINING"),
+            (true, Some("drained"), "DRAINED"),
+            (false, None, "unreachable"),
+            (false, Some("drained"), "unreachable,DRAINED"),
+        ] {
+            let drain = drain.map(str::to_string);
+            assert_eq!(state(&AgentView { connected, drain, ..agent.clone() }), expected);
+        }
+        let text = table(&[agent]).render();
+        let row = text.lines().nth(1).expect("a row");
+        let cells: Vec<&str> = row.split_whitespace().collect();
+        let expected_cells = ["0.1/4", "0/1000", "0/0", "1", "gpu", "61C", "a=1", "rack=r1"];
+        assert_eq!(cells[..3], ["pi-1", "0123456789ab", "connected"]);
+        assert_eq!(cells[3..], expected_cells);
+    }
+}

@@ -1,0 +1,175 @@
+//! `masters`, `rm-node` and `token`: manage cluster membership and the join token.
+
+use crate::api::Client;
+use crate::commands::args::GlobalArgs;
+use crate::commands::data::volumes;
+use crate::output::{note, print};
+use crate::table::{Table, age};
+use anyhow::{Result, bail};
+use bramble_protocol::native::{MasterView, RemovedNode};
+use clap::{Args, Subcommand};
+use std::io::{IsTerminal, Write};
+
+/// Number of ID characters shown, which is enough to identify a node.
+const ID_CHARS: usize = 12;
+
+#[derive(Args, Debug)]
+pub struct RemoveArgs {
+    /// Node name, ID or ID prefix
+    #[arg(value_parser = crate::commands::args::name)]
+    node: String,
+    /// Do not prompt for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct TokenArgs {
+    #[command(subcommand)]
+    command: Option<TokenCommand>,
+}
+
+#[derive(Subcommand, Debug)]
+enum TokenCommand {
+    /// Generate a new join token and invalidate the old one
+    Rotate,
+}
+
+pub async fn masters(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let Some(masters) = global.print_or_parse(client.masters().await?)? else { return Ok(0) };
+    masters_table(&masters).print()?;
+    print(&duplicate_name_notes(&masters))?;
+    Ok(0)
+}
+
+fn masters_table(masters: &[MasterView]) -> Table {
+    let headers = ["MASTER", "ID", "STATUS", "LEADER", "LAST SEEN", "LAG", "ADDRESSES"];
+    let mut table = Table::new(&headers);
+    for master in masters {
+        let last_seen = match (master.answers, master.heard_seconds_ago) {
+            (true, _) => "now".into(),
+            (false, Some(seconds)) => format!("{} ago", age(seconds)),
+            (false, None) => "never".into(),
+        };
+        table.row(vec![
+            master.name.clone(),
+            master.id.chars().take(ID_CHARS).collect(),
+            master.standing.clone(),
+            if master.leader { "yes" } else { "-" }.into(),
+            last_seen,
+            master.lag.map_or_else(|| "-".into(), |entries| entries.to_string()),
+            master.addresses.join(" "),
+        ]);
+    }
+    table.sorted()
+}
+
+fn duplicate_name_notes(masters: &[MasterView]) -> String {
+    let mut text = String::new();
+    for master in masters.iter().filter(|master| !master.same_name.is_empty()) {
+        let short_id: String = master.id.chars().take(ID_CHARS).collect();
+        text.push_str(&format!(
+            "\n{short_id}: another node is also named {}. Reinstalling a node leaves its old \
+             entry behind; remove that by ID with `bramble rm-node`\n",
+            master.name
+        ));
+    }
+    text
+}
+
+pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
+    let volumes = volumes::on_node(client, &args.node).await?;
+    if !volumes.is_empty() {
+        note!(
+            "These volumes are on {}. Their data stays on its disk, but their apps restart on other \
+             nodes with empty volumes:\n{}",
+            args.node,
+            volumes.trim_end()
+        );
+    }
+    if !args.yes && !confirm(&args.node)? {
+        bail!("nothing was removed. Use --yes to skip the confirmation");
+    }
+    let Some(removed) = global.print_or_parse(client.remove_node(&args.node).await?)? else {
+        return Ok(0);
+    };
+    print(&render_removal(&removed))?;
+    Ok(0)
+}
+
+fn render_removal(removed: &RemovedNode) -> String {
+    let id: String = removed.id.chars().take(ID_CHARS).collect();
+    let mut text = format!("removed {} ({id})", removed.name);
+    match removed.tasks {
+        0 => {}
+        1 => text.push_str("; its task will be replaced on another node"),
+        more => text.push_str(&format!("; its {more} tasks will be replaced on other nodes")),
+    }
+    text.push_str(
+        "\nthe join token was rotated. Get the new one with `bramble token`, and update the \
+         NAME.token file used by `bramble-image flash --cluster NAME`\n",
+    );
+    if removed.master {
+        text.push_str("the node was a master, so the CA and the data key are being rotated\n");
+    }
+    text
+}
+
+/// Prompts for confirmation. Fails without a terminal.
+fn confirm(node: &str) -> Result<bool> {
+    if !std::io::stdin().is_terminal() {
+        bail!(
+            "removing {node} stops its tasks and abandons its volumes. Rerun with --yes to \
+             confirm"
+        );
+    }
+    let mut out = std::io::stdout();
+    write!(out, "Remove {node}, stop its tasks and abandon its volumes? [y/N] ")?;
+    out.flush()?;
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line)?;
+    Ok(matches!(line.trim(), "y" | "Y" | "yes"))
+}
+
+pub async fn token(client: &Client, global: &GlobalArgs, args: TokenArgs) -> Result<u8> {
+    let response = match args.command {
+        None => client.join_token().await?,
+        Some(TokenCommand::Rotate) => client.rotate_join_token().await?,
+    };
+    let Some(token) = global.print_or_parse(response)? else { return Ok(0) };
+    print(&format!("{}\n", token.token))?;
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renders_masters_and_removals() {
+        let view = |id: &str, reachable| MasterView {
+            id: id.into(),
+            name: "pi-1".into(),
+            standing: "voter".into(),
+            leader: reachable,
+            answers: reachable,
+            heard_seconds_ago: (!reachable).then_some(3),
+            lag: Some(0),
+            addresses: vec!["10.0.0.1:7443".into()],
+            same_name: if reachable { vec![] } else { vec!["other".into()] },
+        };
+        let masters = [view("0123456789abcdef", true), view("fedcba9876543210", false)];
+        let text = masters_table(&masters).render() + &duplicate_name_notes(&masters);
+        let row = |n: usize| text.lines().nth(n).expect("a row").split_whitespace();
+        let first: Vec<&str> = row(1).collect();
+        assert_eq!(first, ["pi-1", "0123456789ab", "voter", "yes", "now", "0", "10.0.0.1:7443"]);
+        assert_eq!(row(2).nth(3), Some("-"));
+        assert!(text.contains("fedcba987654: another node is also named pi-1"), "{text}");
+
+        let removed =
+            |master, tasks| RemovedNode { id: "x".into(), name: "a".into(), master, tasks };
+        assert!(render_removal(&removed(true, 2)).contains("its 2 tasks"));
+        assert!(render_removal(&removed(true, 0)).contains("data key"));
+        assert!(!render_removal(&removed(false, 0)).contains("data key"));
+    }
+}

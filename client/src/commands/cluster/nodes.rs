@@ -1,0 +1,88 @@
+//! `nodes`: lists masters and agents in a single table.
+
+use crate::api::Client;
+use crate::commands::args::GlobalArgs;
+use crate::output::print_json;
+use crate::table::Table;
+use anyhow::Result;
+use bramble_protocol::native::{AgentView, MasterView};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// Number of node ID characters shown.
+const ID_CHARS: usize = 12;
+
+/// A node, which runs a master, an agent or both.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Node {
+    pub id: String,
+    pub name: String,
+    master: Option<MasterView>,
+    agent: Option<AgentView>,
+}
+
+impl Node {
+    fn role(&self) -> &'static str {
+        match (&self.master, &self.agent) {
+            (Some(_), Some(_)) => "master,agent",
+            (Some(_), None) => "master",
+            (None, _) => "agent",
+        }
+    }
+
+    fn status(&self) -> &'static str {
+        match (&self.agent, &self.master) {
+            (Some(agent), _) if !agent.reachable => "unreachable",
+            (Some(agent), _) if !agent.connected => "disconnected",
+            (Some(AgentView { drain: Some(state), .. }), _) if state == "draining" => "draining",
+            (Some(AgentView { drain: Some(_), .. }), _) => "drained",
+            (None, Some(master)) if !master.answers => "unreachable",
+            _ => "ready",
+        }
+    }
+
+    fn raft_role(&self) -> &str {
+        let master = self.master.as_ref();
+        master.map_or("-", |master| if master.leader { "leader" } else { &master.standing })
+    }
+}
+
+/// Returns all nodes, sorted by name.
+pub(crate) async fn fetch(client: &Client) -> Result<Vec<Node>> {
+    let masters = client.masters().await?.parse()?;
+    let agents = client.agents().await?.with_subject("agent list").parse()?;
+    let mut nodes = BTreeMap::new();
+    for master in masters {
+        let (id, name) = (master.id.clone(), master.name.clone());
+        nodes.insert(id.clone(), Node { id, name, master: Some(master), agent: None });
+    }
+    for agent in agents {
+        let node = nodes.entry(agent.id.clone()).or_default();
+        (node.id, node.name) = (agent.id.clone(), agent.name.clone());
+        node.agent = Some(agent);
+    }
+    let mut nodes: Vec<Node> = nodes.into_values().collect();
+    nodes.sort_by(|left, right| left.name.cmp(&right.name));
+    Ok(nodes)
+}
+
+pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let nodes = fetch(client).await?;
+    if global.json {
+        print_json(&serde_json::to_value(nodes)?)?;
+        return Ok(0);
+    }
+    let mut table = Table::new(&["NAME", "ID", "STATUS", "ROLE", "RAFT", "TASKS"]);
+    for node in &nodes {
+        table.row(vec![
+            node.name.clone(),
+            node.id.chars().take(ID_CHARS).collect(),
+            node.status().into(),
+            node.role().into(),
+            node.raft_role().into(),
+            node.agent.as_ref().map_or_else(|| "-".into(), |agent| agent.tasks.to_string()),
+        ]);
+    }
+    table.sorted().print()?;
+    Ok(0)
+}

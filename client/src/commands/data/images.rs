@@ -1,0 +1,231 @@
+//! `load` and `images`: upload, list and remove container images.
+
+use crate::api::{Body, Client, encode, response_error};
+use crate::commands::args::GlobalArgs;
+use crate::output::{note, print, print_json};
+use crate::table::{Table, age, size};
+use anyhow::{Context, Result, bail};
+use bramble_protocol::native::{ImageView, LoadLine};
+use bytes::{Bytes, BytesMut};
+use clap::{Args, Subcommand};
+use futures_util::StreamExt;
+use http::Method;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use indicatif::{ProgressBar, ProgressStyle};
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use thiserror::Error;
+use tokio_util::io::ReaderStream;
+
+/// Maximum length of a progress line; the API never sends longer lines.
+const LINE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Bytes read from the archive at a time.
+const CHUNK_BYTES: usize = 256 * 1024;
+
+/// Prefix of progress lines that remain visible afterwards.
+const WARNING: &str = "warning: ";
+/// Maximum upload attempts after a lost connection, and the delay between them.
+const ATTEMPTS_MAX: u32 = 4;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Args, Debug)]
+pub struct LoadArgs {
+    /// Image archive (plain, gzip, zstd, bzip2 or xz). Use `-` for standard input
+    file: PathBuf,
+    /// Additional name and tag for the image
+    #[arg(long, value_name = "NAME[:TAG]", value_parser = crate::commands::args::name)]
+    name: Option<String>,
+    /// Load onto this agent only (name or ID); other nodes fetch the image from it on demand
+    #[arg(long, value_parser = crate::commands::args::name)]
+    agent: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub struct ImagesArgs {
+    #[command(subcommand)]
+    command: Option<ImagesCommand>,
+}
+
+#[derive(Subcommand, Debug)]
+enum ImagesCommand {
+    /// Remove an image from all nodes
+    Rm {
+        /// Image name, as shown by `bramble images` or used in an app
+        #[arg(value_parser = crate::commands::args::name)]
+        name: String,
+        /// Remove the image even if apps use it; their next tasks must pull it from a registry
+        #[arg(long)]
+        force: bool,
+    },
+    /// Remove images that no app version uses
+    Prune,
+}
+
+pub async fn load(client: &Client, global: &GlobalArgs, args: LoadArgs) -> Result<u8> {
+    let images = load_with_retries(client, &args).await?;
+    if global.json {
+        print_json(&serde_json::to_value(&images)?)?;
+    } else {
+        for image in images {
+            print(&format!("loaded {} ({})\n", image.reference, size(image.size_bytes)))?;
+        }
+    }
+    Ok(0)
+}
+
+/// Loads the only image of an archive under this name.
+pub(crate) async fn load_archive(
+    client: &Client,
+    file: PathBuf,
+    name: &str,
+) -> Result<Vec<ImageView>> {
+    load_with_retries(client, &LoadArgs { file, name: Some(name.into()), agent: None }).await
+}
+
+async fn load_with_retries(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
+    for _ in 1..ATTEMPTS_MAX {
+        match load_once(client, args).await {
+            Err(error) if error.is::<UploadInterrupted>() && args.file.is_file() => {
+                note!("bramble: {error}; retrying");
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            result => return result,
+        }
+    }
+    load_once(client, args).await
+}
+
+async fn load_once(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
+    let stdin = args.file.as_os_str() == "-";
+    let (body, bytes) = if stdin {
+        (streamed(tokio::io::stdin()), None)
+    } else {
+        let file = tokio::fs::File::open(&args.file)
+            .await
+            .with_context(|| format!("failed to open {}", args.file.display()))?;
+        let metadata = file.metadata().await.context("failed to read the archive size")?;
+        if metadata.is_dir() {
+            bail!("{} is a directory; expected an archive", args.file.display());
+        }
+        // A pipe has no known size.
+        (streamed(file), metadata.is_file().then_some(metadata.len()))
+    };
+    let bar = progress_bar(bytes);
+    let headers = [("Content-Type", "application/x-tar")];
+    let file = args.file.file_name().filter(|_| !stdin).map(|name| name.to_string_lossy());
+    let query: Vec<String> = [
+        ("agent", args.agent.as_deref()),
+        ("name", args.name.as_deref()),
+        ("file", file.as_deref()),
+    ]
+    .into_iter()
+    .filter_map(|(key, value)| Some(format!("{key}={}", encode(value?))))
+    .collect();
+    let path = format!("/v1/bramble/images?{}", query.join("&"));
+    let response = client.open(Method::POST, &path, &headers, body).await?;
+    if !response.status().is_success() {
+        bar.finish_and_clear();
+        return Err(response_error(response).await.into());
+    }
+    let images = follow(response.into_body(), &bar).await;
+    bar.finish_and_clear();
+    images
+}
+
+pub(crate) fn streamed(reader: impl tokio::io::AsyncRead + Send + Sync + 'static) -> Body {
+    let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES);
+    BodyExt::boxed(StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data))))
+}
+
+pub(crate) fn progress_bar(bytes: Option<u64>) -> ProgressBar {
+    let (bar, template) = match bytes {
+        Some(bytes) => (ProgressBar::new(bytes), "{bar:32} {bytes}/{total_bytes} {eta} {wide_msg}"),
+        None => (ProgressBar::new_spinner(), "{spinner} {bytes} {wide_msg}"),
+    };
+    match ProgressStyle::with_template(template) {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
+}
+
+/// The node rejected the upload.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[error("{0}")]
+pub(crate) struct UploadRejected(String);
+
+/// The connection to the node was lost before the upload completed.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[error("{0}")]
+struct UploadInterrupted(String);
+
+/// Reads progress lines until the upload completes, and returns the loaded images.
+///
+/// # Errors
+/// The node rejected the upload ([`UploadRejected`]), or the connection was lost.
+pub(crate) async fn follow(
+    mut body: hyper::body::Incoming,
+    bar: &ProgressBar,
+) -> Result<Vec<ImageView>> {
+    let mut pending = BytesMut::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            UploadInterrupted(format!("upload interrupted, nothing was stored: {error}"))
+        })?;
+        let Ok(data) = frame.into_data() else { continue };
+        pending.extend_from_slice(&data);
+        if pending.len() > LINE_BYTES_MAX {
+            bail!("unexpected response: progress line is too long");
+        }
+        while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
+            let line: Bytes = pending.split_to(end + 1).freeze();
+            match serde_json::from_slice(&line).context("failed to parse upload progress")? {
+                LoadLine::Read(bytes) => bar.set_position(bytes),
+                LoadLine::Note(note) if note.starts_with(WARNING) => {
+                    bar.suspend(|| note!("bramble: {note}"));
+                }
+                LoadLine::Note(note) => bar.set_message(note),
+                LoadLine::Done(images) => return Ok(images),
+                LoadLine::Lost(reason) => return Err(UploadInterrupted(reason).into()),
+                LoadLine::Failed(reason) => return Err(UploadRejected(reason).into()),
+            }
+        }
+    }
+    bail!("upload interrupted, nothing was stored")
+}
+
+pub async fn run(client: &Client, global: &GlobalArgs, args: ImagesArgs) -> Result<u8> {
+    let response = match args.command {
+        None => return list(client, global).await,
+        Some(ImagesCommand::Rm { name, force }) => client.remove_image(&name, force).await?,
+        Some(ImagesCommand::Prune) => client.prune_images().await?,
+    };
+    let Some(removed) = global.print_or_parse(response)? else { return Ok(0) };
+    if removed.is_empty() {
+        print("no unused images\n")?;
+    }
+    for (image, agents) in removed {
+        let noun = if agents.len() == 1 { "node" } else { "nodes" };
+        print(&format!("removed {image} from {} {noun}\n", agents.len()))?;
+    }
+    Ok(0)
+}
+
+async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let Some(images) = global.print_or_parse(client.images().await?)? else { return Ok(0) };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let mut table = Table::new(&["IMAGE", "DIGEST", "PLATFORM", "SIZE", "AGE", "AGENTS"]);
+    for image in images {
+        let digest = image.digest.trim_start_matches("sha256:");
+        table.row(vec![
+            image.reference,
+            digest.chars().take(12).collect(),
+            image.platform,
+            size(image.size_bytes),
+            age(now.saturating_sub(image.created_unix_s)),
+            image.agents.len().to_string(),
+        ]);
+    }
+    table.sorted().print()?;
+    Ok(0)
+}

@@ -1,0 +1,100 @@
+//! `volume export` and `volume import`.
+
+use super::operations::{finish, replace_data};
+use crate::api::Client;
+use crate::commands::args::GlobalArgs;
+use crate::commands::data::images::progress_bar;
+use crate::output::{note, write};
+use anyhow::{Context, Result, bail};
+use bramble_protocol::native::{VolumeSettings, VolumeState};
+use bytes::Bytes;
+use http::StatusCode;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use indicatif::ProgressBar;
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use tokio::sync::mpsc;
+
+/// Bytes read from the archive at a time, and the number of such chunks in flight.
+const CHUNK_BYTES: usize = 128 * 1024;
+const CHUNKS_MAX: usize = 4;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+pub(super) async fn export(client: &Client, name: &str, snapshot: Option<&str>) -> Result<u8> {
+    if io::stdout().is_terminal() {
+        bail!(
+            "refusing to write an archive to a terminal. Run `bramble volume export {name} > FILE.tar`"
+        );
+    }
+    let volume = client.volume(name, io::stderr().is_terminal()).await?.parse()?;
+    if snapshot.is_none() && volume.replication.is_none() && volume.state == VolumeState::Used {
+        note!("note: {name} is in use, so files that change during the export may be inconsistent");
+    }
+    let mut archive = client.export_volume(name, snapshot).await?;
+    let bar = progress_bar(volume.used_bytes.filter(|_| snapshot.is_none()));
+    while let Some(frame) = archive.frame().await {
+        let frame = frame.context("the export was interrupted, and the archive is incomplete")?;
+        let Ok(data) = frame.into_data() else { continue };
+        bar.inc(data.len() as u64);
+        if !write(&data)? {
+            break;
+        }
+    }
+    bar.finish_and_clear();
+    Ok(0)
+}
+
+pub(super) async fn import(client: &Client, global: &GlobalArgs, name: &str) -> Result<u8> {
+    if io::stdin().is_terminal() {
+        bail!(
+            "expected a tar archive on standard input. Run `bramble volume import {name} < FILE.tar`"
+        );
+    }
+    let is_new = match client.volume(name, false).await {
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => true,
+        response => response.map(|_| false)?,
+    };
+    if is_new {
+        client.create_volume(&VolumeSettings { name: Some(name.into()), ..<_>::default() }).await?;
+    }
+    let file = std::fs::metadata("/dev/stdin").ok().filter(std::fs::Metadata::is_file);
+    let bar = progress_bar(file.map(|metadata| metadata.len()));
+    let (chunks, mut received) = mpsc::channel(CHUNKS_MAX);
+    let reader_bar = bar.clone();
+    // A blocking task of the runtime would delay the exit until standard input is closed.
+    std::thread::spawn(move || {
+        if let Err(error) = read_archive(&reader_bar, &chunks) {
+            note!("bramble: failed to read the archive: {error}");
+            let _upload_ended = chunks.blocking_send(Err(error));
+        }
+    });
+    let body =
+        StreamBody::new(futures_util::stream::poll_fn(move |context| received.poll_recv(context)));
+    let response = client.import_volume(name, BodyExt::boxed(body)).await;
+    bar.finish_and_clear();
+    if response.is_err() && is_new {
+        // The import's error matters more than a failure to clean up.
+        let _ = client.remove_volume(name, false).await;
+    }
+    let response = response.context("nothing was imported")?.collect().await?.to_bytes();
+    replace_data(client, serde_json::from_slice(&response)?).await?;
+    finish(client, global, name, &format!("imported {name}\n")).await
+}
+
+fn read_archive(
+    bar: &ProgressBar,
+    chunks: &mpsc::Sender<io::Result<Frame<Bytes>>>,
+) -> io::Result<()> {
+    let mut input = BufReader::with_capacity(CHUNK_BYTES, bar.wrap_read(io::stdin()));
+    let mut archive: Box<dyn Read> = match input.fill_buf()?.starts_with(&GZIP_MAGIC) {
+        true => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
+        false => Box::new(input),
+    };
+    loop {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        archive.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+        if chunk.is_empty() || chunks.blocking_send(Ok(Frame::data(chunk.into()))).is_err() {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Starts volume operations and follows their progress.
+
+use super::list::is_complete;
+use crate::api::{Client, with_retries};
+use crate::commands::args::GlobalArgs;
+use crate::commands::data::images::progress_bar;
+use crate::output::{note, print, print_json};
+use crate::table::age;
+use anyhow::{Result, bail};
+use bramble_core::model::LABEL_PROJECT;
+use bramble_protocol::native::{VolumeAction, VolumeView};
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Prints `message`, or the volume as JSON.
+pub(super) async fn finish(
+    client: &Client,
+    global: &GlobalArgs,
+    name: &str,
+    message: &str,
+) -> Result<u8> {
+    match global.json {
+        true => print_json(&client.volume(name, false).await?.json).map(|()| 0),
+        false => print(message).map(|()| 0),
+    }
+}
+
+/// Shows the progress of a volume's operation until it ends. Ctrl-C cancels the operation.
+pub(super) async fn follow(client: &Client, mut volume: VolumeView) -> Result<VolumeView> {
+    let Some(id) = volume.operation.as_ref().map(|operation| operation.id) else {
+        return Ok(volume);
+    };
+    let (mut bar, mut interrupted) = (progress_bar(None), std::pin::pin!(tokio::signal::ctrl_c()));
+    while let Some(operation) = volume.operation.as_ref().filter(|operation| operation.id == id) {
+        if operation.total_bytes > 0 && bar.length().is_none() {
+            bar.finish_and_clear();
+            bar = progress_bar(Some(operation.total_bytes));
+        }
+        bar.set_position(operation.copied_bytes);
+        let phase = if operation.tasks_stopped { "apps are stopped" } else { "apps keep running" };
+        bar.set_message(format!("{}, {phase}", operation.kind));
+        tokio::select! {
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            _ = &mut interrupted => {
+                bar.finish_and_clear();
+                client.cancel_volume_operation(&volume.id).await?;
+                bail!("the {} was cancelled, and the volume is unchanged", operation.kind);
+            }
+        }
+        volume = with_retries(|| client.volume(&volume.id, false)).await?.parse()?;
+    }
+    bar.finish_and_clear();
+    match volume.last_failure.as_ref().filter(|failure| failure.operation == id) {
+        Some(failure) => bail!("{}", failure.message),
+        None => Ok(volume),
+    }
+}
+
+/// Waits until a plain volume for which replication was enabled has been converted.
+///
+/// # Errors
+/// The conversion failed.
+pub(crate) async fn wait_for_replication(client: &Client, name: &str) -> Result<VolumeView> {
+    let volume = client.volume(name, false).await?.parse()?;
+    match (&volume.operation, &volume.last_failure) {
+        (Some(operation), _) if operation.kind == "conversion" => {
+            note!("converting {name} for replication; its apps stop while the data is copied");
+            follow(client, volume).await
+        }
+        _ => Ok(volume),
+    }
+}
+
+pub(super) async fn move_to(
+    client: &Client,
+    global: &GlobalArgs,
+    name: &str,
+    node: Option<String>,
+) -> Result<u8> {
+    let action = VolumeAction { node, ..VolumeAction::default() };
+    let volume =
+        follow(client, client.act_on_volume(name, "move", &action).await?.parse()?).await?;
+    finish(client, global, name, &format!("moved {name} to {}\n", volume.host)).await
+}
+
+pub(super) async fn fail_over(
+    client: &Client,
+    global: &GlobalArgs,
+    name: &str,
+    action: &VolumeAction,
+) -> Result<u8> {
+    let before = client.volume(name, false).await?.parse()?;
+    for replica in before.replicas.iter().filter(|replica| is_complete(replica)) {
+        if let Some(seconds) = replica.age_seconds {
+            note!("the copy on {} is {} old ({})", replica.host, age(seconds), replica.state);
+        }
+    }
+    let after = client.act_on_volume(name, "failover", action).await?.parse()?;
+    let previous = &before.host;
+    if after.replicas.iter().any(|replica| replica.host == *previous && !replica.reachable) {
+        note!("warning: {previous} may still be writing until it reconnects or is switched off");
+    }
+    note!(
+        "note: the writes since that copy stay on {previous}, as a diverged snapshot. See `bramble \
+         volume snapshots {name}`"
+    );
+    let volumes = client.volume_records().await?.parse()?;
+    let shares_user =
+        |other: &VolumeView| other.users.iter().any(|user| after.users.contains(user));
+    for other in
+        volumes.iter().filter(|other| other.named && other.host == *previous && shares_user(other))
+    {
+        let other = other.display_name();
+        note!(
+            "warning: {other} is used by the same apps and has no copy on {}, so they stay pending. \
+             Move it, or discard it with `bramble volume rm --force {other}`",
+            after.host
+        );
+    }
+    finish(client, global, name, &format!("failed over {name} to {}\n", after.host)).await
+}
+
+pub(super) async fn roll_back(
+    client: &Client,
+    global: &GlobalArgs,
+    name: &str,
+    snapshot: String,
+) -> Result<u8> {
+    let message = format!("rolled {name} back to snapshot {snapshot}\n");
+    let action = VolumeAction { snapshot: Some(snapshot), ..VolumeAction::default() };
+    replace_data(client, client.act_on_volume(name, "rollback", &action).await?.parse()?).await?;
+    finish(client, global, name, &message).await
+}
+
+/// Follows a rollback, and tells the user where the replaced data is.
+pub(super) async fn replace_data(client: &Client, before: VolumeView) -> Result<()> {
+    let after = follow(client, before.clone()).await?;
+    let mut replaced = after.snapshots.iter().filter(|snapshot| snapshot.kind == "replaced");
+    if let Some(snapshot) = replaced.rfind(|snapshot| !before.snapshots.contains(snapshot)) {
+        let (name, id) = (after.name.as_deref().unwrap_or_default(), &snapshot.id);
+        note!(
+            "note: the previous data is kept as snapshot {id}. Restore it with `bramble volume \
+             rollback {name} {id}`, or free its space with `bramble volume rm {name} --snapshot {id}`"
+        );
+    }
+    Ok(())
+}
+
+/// Removes the named volumes of a removed Compose project that nothing else uses, as `docker compose
+/// down --volumes` does.
+pub(crate) async fn remove_unused_of_group(client: &Client, group: &str) -> Result<()> {
+    let scope = format!("/{}", group.trim_matches('/'));
+    let volumes = client.volume_records().await?.parse()?;
+    let is_own = |volume: &&VolumeView| {
+        volume.named && volume.scope == scope && volume.labels.contains_key(LABEL_PROJECT)
+    };
+    for volume in volumes.iter().filter(is_own) {
+        match volume.users.first() {
+            Some(user) => {
+                note!("note: keeping the volume {}, which {user} uses", volume.display_name())
+            }
+            None => drop(client.remove_volume(&volume.id, false).await?),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! Docker input formats: Compose files for `deploy`, and `docker run` arguments for `run`.
+
+use super::compose_files::InputFile;
+use super::project::{self, ProjectArgs};
+use super::resources::Provisioner;
+use super::translation::{cluster, storage, translate};
+use crate::api::Client;
+use crate::api::marathon::Task;
+use crate::commands::args::GlobalArgs;
+use crate::commands::batch::runs;
+use crate::commands::wait::{self, WaitArgs};
+use crate::output::{note, print, print_json};
+use anyhow::{Result, bail};
+use bramble_compose::{Cluster, Input, ParsedRunArgs, Translation};
+use clap::Args;
+use http::StatusCode;
+use serde_json::Value;
+use std::path::Path;
+
+/// The names of the option that selects a network.
+const NETWORK: [&str; 2] = ["net", "network"];
+
+#[derive(Args, Clone, Debug)]
+pub struct RunArgs {
+    /// `docker run` arguments: options, image and command
+    #[arg(
+        required = true,
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "ARGS"
+    )]
+    arguments: Vec<String>,
+}
+
+/// Returns whether a file is a Compose file or contains `docker run` commands, based on its
+/// extension or, failing that, its content.
+pub fn is_docker_format(file: &str, content: &str) -> bool {
+    let is_yaml = Path::new(file)
+        .extension()
+        .is_some_and(|extension| extension == "yaml" || extension == "yml");
+    let first = content.trim_start_matches('\u{feff}').trim_start();
+    let is_compose =
+        || first.lines().any(|line| ["services:", "include:"].contains(&line.trim_end()));
+    is_yaml
+        || (!first.starts_with(['{', '['])
+            && (bramble_compose::looks_like_run(content) || is_compose()))
+}
+
+/// Translates a Compose file or `docker run` commands. Prints differences from Docker to standard
+/// error.
+///
+/// # Errors
+/// The text cannot be translated.
+pub async fn read(client: &Client, files: &[InputFile], args: &ProjectArgs) -> Result<Value> {
+    match files {
+        [file] if bramble_compose::looks_like_run(&file.text) => {
+            let cluster = cluster(client, client.apps().await?.json, true).await?;
+            let cluster = Cluster { storage: storage(client).await?, ..cluster };
+            definition(client, Input::RunLines(&file.text), &cluster, args.dry_run).await
+        }
+        _ => project::translate(client, files, args).await,
+    }
+}
+
+/// Translates `docker run` arguments, and prepares their volumes.
+async fn definition(
+    client: &Client,
+    input: Input<'_>,
+    cluster: &Cluster,
+    dry_run: bool,
+) -> Result<Value> {
+    let Translation { mut apps, resources, .. } = translate(client, input, cluster).await?;
+    if !matches!(input, Input::OneOff(_)) {
+        let provisioner = Provisioner { client, project: None, directory: Path::new(""), dry_run };
+        let prepared = provisioner.prepare(&resources, &mut apps, true).await?;
+        Box::pin(provisioner.apply(prepared)).await?;
+    }
+    Ok(Translation::definition(apps))
+}
+
+/// Returns the value of the last of these options.
+fn option<'a>(options: &'a [(String, String)], names: &[&str]) -> Option<&'a str> {
+    let found = options.iter().rfind(|(name, _)| names.contains(&name.as_str()));
+    found.map(|(_, value)| value.as_str())
+}
+
+/// Implements `bramble run IMAGE`, which starts a one-off run, or creates an app with `-d`.
+pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<u8> {
+    let ParsedRunArgs { options, words: arguments } =
+        match bramble_compose::split_run(&args.arguments) {
+            Ok(read) => read,
+            Err(error) => {
+                note!("bramble: {error:#}");
+                return Ok(runs::EXIT_NO_RUN);
+            }
+        };
+    let has = |name: &str| options.iter().any(|(option, value)| option == name && value == "true");
+    if !has("detach") {
+        if has("interactive") || has("tty") {
+            note!(
+                "note: one-off runs are not interactive. For a shell, start the container \
+                 with -d, then use `bramble exec -t`"
+            );
+        }
+        return run_once(client, global, (&arguments, &options), has("rm")).await.or_else(
+            |error| {
+                // Use `EXIT_NO_RUN`, because any other code could be mistaken for the command's exit
+                // code.
+                note!("bramble: {error:#}");
+                Ok(runs::EXIT_NO_RUN)
+            },
+        );
+    }
+    let has_network = option(&options, &NETWORK).is_some();
+    let cluster = cluster(client, client.apps().await?.json, has_network).await?;
+    let cluster = Cluster { storage: storage(client).await?, ..cluster };
+    let app = definition(client, Input::RunArgs(&arguments), &cluster, false).await?;
+    let id = app["id"].as_str().unwrap_or_default();
+    let response = match client.create_app(&app).await {
+        Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
+            bail!(
+                "app {id} already exists. Use --name NAME, or remove it with `bramble rm \
+                 {id}`"
+            )
+        }
+        response => response?,
+    };
+    let wait = WaitArgs { wait: true, timeout: 300 };
+    let code = wait::report(client, global, &response, &[id], &wait).await?;
+    if !global.json {
+        for Task { host, ports, .. } in client.app(id).await?.parse()?.app.unwrap_or_default().tasks
+        {
+            let ports: Vec<String> = ports.iter().map(|port| format!("{host}:{port}")).collect();
+            print(&format!("{id} is running on {host} {}\n", ports.join(" ")))?;
+        }
+    }
+    Ok(code)
+}
+
+/// Runs a command to completion and returns its exit code.
+async fn run_once(
+    client: &Client,
+    global: &GlobalArgs,
+    (arguments, options): (&[String], &[(String, String)]),
+    remove: bool,
+) -> Result<u8> {
+    // Add `-d`, because the notes on differences between apps and containers do not apply here.
+    let arguments: Vec<String> = ["-d".to_string()].iter().chain(arguments).cloned().collect();
+    let has_network = option(options, &NETWORK).is_some();
+    let mut cluster = match has_network || option(options, &["publish"]).is_some() {
+        true => cluster(client, Value::Null, has_network).await?,
+        false => Cluster::default(),
+    };
+    if option(options, &["volume", "mount"]).is_some() {
+        // A run has no earlier persistent volumes, and may mount any volume by its name.
+        cluster.storage = storage(client).await?.map(|_| <_>::default());
+    }
+    let app = definition(client, Input::OneOff(&arguments), &cluster, false).await?;
+    let response = client.start_one_off_run(&app).await?;
+    let started = response.parse()?;
+    if global.json {
+        print_json(&response.json)?;
+    }
+    let code = runs::attach(client, &started).await;
+    if remove {
+        client.remove_job(&started.job).await?;
+    }
+    code
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn distinguishes_docker_files_from_marathon_json() {
+        for (file, content, is_docker) in [
+            ("compose.yaml", "services: {}", true),
+            ("x.yml", "{\"services\": {}}", true),
+            ("app.json", "{\"id\": \"a\"}", false),
+            ("-", "sudo docker run -d nginx", true),
+            ("-", "[{\"id\": \"a\"}]", false),
+            ("-", "name: shop\nservices:\n  a: {image: x}", true),
+        ] {
+            assert_eq!(is_docker_format(file, content), is_docker, "{file} {content}");
+        }
+    }
+}

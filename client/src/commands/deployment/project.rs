@@ -1,0 +1,333 @@
+//! Compose projects: selects the group that a file is deployed to, and handles orphans (services
+//! that were removed from the file).
+//!
+//! Apps are labelled with their project. Earlier releases set no label and always named the group
+//! after the file's directory, so an unlabelled group is matched to a file by comparing services.
+
+use super::build::{BuildArgs, Builder};
+use super::compose_files::{self, FileArgs, InputFile};
+use super::files_image::REPOSITORY;
+use super::resources::Provisioner;
+use super::translation;
+use crate::api::Client;
+use crate::api::marathon::App;
+use crate::output::note;
+use anyhow::{Context, Result, bail};
+use bramble_compose::{Input, PathUse, Translation, project_id};
+use bramble_core::model::{LABEL_PROJECT, LABEL_WORKING_DIR, Role, role_at};
+use bramble_protocol::native::WhoAmI;
+use clap::Args;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Args, Debug, Default)]
+pub struct ProjectArgs {
+    /// Override a deployment in progress
+    #[arg(long)]
+    pub force: bool,
+    /// Print what would be created, changed, restarted and removed, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub files: FileArgs,
+    /// Compose project name [default: COMPOSE_PROJECT_NAME, `name` in the file, or its directory]
+    #[arg(short, long, value_name = "NAME")]
+    project_name: Option<String>,
+    /// Remove the project's apps that are not in the Compose file; their named volumes are kept
+    #[arg(long)]
+    remove_orphans: bool,
+    #[command(flatten)]
+    build: BuildArgs,
+}
+
+/// Translates a Compose project and builds its images. Prints the notes, and returns the definition
+/// to deploy.
+///
+/// # Errors
+/// The file is invalid, or its group may belong to another project.
+pub(crate) async fn translate(
+    client: &Client,
+    files: &[InputFile],
+    args: &ProjectArgs,
+) -> Result<Value> {
+    let (loaded, path) = compose_files::load(files, &args.files, args.project_name.as_deref())?;
+    let project_name = loaded.name().map(str::to_string);
+    // For compatibility, a file in the root directory is deployed under its project name.
+    let directory = path.file_name().unwrap_or_default().to_string_lossy();
+    let directory = Some(&*directory).filter(|name| !name.is_empty()).or(project_name.as_deref());
+    let directory = directory.unwrap_or("compose");
+    let spellings = [project_name.as_deref(), Some(directory), args.project_name.as_deref()];
+    let directory = project_id(directory);
+    let project_name = project_name.as_deref().map(project_id);
+    let explicit_name = args.project_name.as_deref().map(project_id);
+    let file = bramble_compose::services(&loaded, &directory).context("translation failed")?;
+    let response = client.apps().await?;
+    let cluster = Cluster::read(client, response.parse()?.apps).await;
+    let group = match &explicit_name {
+        Some(group) => group.clone(),
+        None => cluster.group_for(&file, project_name.as_deref(), &directory)?,
+    };
+    // A project without a name is identified by its directory, because names such as `deploy`
+    // repeat.
+    let working_dir = project_name.is_none().then(|| {
+        path.canonicalize().unwrap_or_else(|_| path.clone()).to_string_lossy().into_owned()
+    });
+    if let (Some(working_dir), None) = (&working_dir, &explicit_name) {
+        cluster.check_working_dir(&group, working_dir)?;
+    }
+    // Deploying to the directory's group claims that group for the project named in the file.
+    let project = project_name.filter(|_| group == directory).unwrap_or_else(|| group.clone());
+    if project != group {
+        note!("note: project {project} keeps its group /{group}, which has its data");
+    }
+    // Network names keep the underscores that the group's name lacks.
+    let spelling = spellings.into_iter().flatten().find(|name| project_id(name) == group);
+    let input = Input::Compose { project: &loaded, name: spelling.unwrap_or(&group) };
+    let mut facts = translation::cluster(client, response.json, true).await?;
+    facts.storage = translation::storage(client).await?;
+    if let Some(storage) = &mut facts.storage {
+        let referenced = bramble_compose::mounted_paths(&loaded, &group)?;
+        let needs_images = referenced.iter().any(|(path, usage)| {
+            *usage == PathUse::Config || (*usage == PathUse::Mount && !path.starts_with('/'))
+        });
+        // Without the permission, a project that already has uploaded files fails at the upload.
+        if !needs_images
+            || has_uploaded_files(&facts.apps, &group)
+            || may_load_images(client).await?
+        {
+            compose_files::find_local_paths(storage, referenced, (files, &path), &facts.apps);
+        } else {
+            note!(
+                "note: local files are not sent, because that requires the operate role for the whole cluster"
+            );
+        }
+    }
+    let Translation { mut apps, builds, resources, .. } =
+        translation::translate(client, input, &facts).await?;
+    for app in &mut apps {
+        app["labels"][LABEL_PROJECT] = json!(project);
+        if let Some(working_dir) = &working_dir {
+            app["labels"][LABEL_WORKING_DIR] = json!(working_dir);
+        }
+    }
+    let (desired, deployed) = (services(&apps), cluster.services_in(&group));
+    let omitted = deployed.keys().filter(|name| !desired.contains_key(*name));
+    let (inactive, orphans): (Vec<&str>, Vec<&str>) =
+        omitted.partition(|service| loaded.is_inactive(service));
+    if let ([name, ..], [orphan, ..], true) = (&inactive[..], &orphans[..], args.remove_orphans) {
+        bail!(
+            "--remove-orphans would also remove /{group}/{name}, whose profile is not active. Add \
+             its --profile, or run `bramble rm /{group}/{orphan}`"
+        );
+    }
+    for name in &orphans {
+        match args.remove_orphans {
+            true if args.dry_run => {}
+            true => note!("note: removing /{group}/{name}, which is not in the file"),
+            false => note!(
+                "note: /{group}/{name} is not in the file and keeps running. Remove it with \
+                 --remove-orphans or `bramble rm /{group}/{name}`"
+            ),
+        }
+    }
+    let has_orphans = !orphans.is_empty();
+    let keeps_others = !inactive.is_empty() || (has_orphans && !args.remove_orphans);
+    let project = Some((group.as_str(), project.as_str()));
+    let provisioner = Provisioner { client, project, directory: &path, dry_run: args.dry_run };
+    provisioner.pin_to_host_data(&resources.apps_with_host_data, &facts.apps, &mut apps).await?;
+    let prepared = provisioner.prepare(&resources, &mut apps, args.force).await?;
+    let builder = Builder { args: &args.build, directory: &path, dry_run: args.dry_run };
+    builder.run(client, &builds, &mut apps).await?;
+    Box::pin(provisioner.apply(prepared)).await?;
+    // Deploying a group replaces all of its apps; deploying an array replaces only those listed.
+    Ok(match (keeps_others, has_orphans) {
+        (true, _) => json!(apps),
+        (false, true) => json!({ "id": format!("/{group}"), "apps": apps }),
+        (false, false) => Translation::definition(apps),
+    })
+}
+
+fn has_uploaded_files(apps: &[Value], group: &str) -> bool {
+    let prefix = format!("{REPOSITORY}/{group}:");
+    let mut mounts = apps.iter().filter_map(|app| app["container"]["volumes"].as_array()).flatten();
+    mounts.any(|mount| {
+        mount["external"]["name"].as_str().is_some_and(|name| name.starts_with(&prefix))
+    })
+}
+
+async fn may_load_images(client: &Client) -> Result<bool> {
+    let WhoAmI { user, rights } = client.whoami().await?.parse()?;
+    Ok(user.is_none() || role_at(&rights, "/") >= Some(Role::Operate))
+}
+
+/// The deployed apps, and the IDs of all apps that have volumes, including removed apps.
+struct Cluster {
+    apps: Vec<App>,
+    with_data: BTreeSet<String>,
+}
+
+impl Cluster {
+    async fn read(client: &Client, apps: Vec<App>) -> Self {
+        // Users who are limited to a group may not list volumes. Their deployed apps are still
+        // checked for volumes.
+        let volumes = client.volumes().await.ok().and_then(|response| response.parse().ok());
+        let is_stateful =
+            |app: &&App| app.container.volumes.iter().any(|volume| volume.persistent.is_some());
+        let stateful = apps.iter().filter(is_stateful).map(|app| app.id.clone());
+        let with_data = volumes
+            .into_iter()
+            .flatten()
+            .flat_map(|volume| volume.users.into_iter().chain(volume.app))
+            .chain(stateful)
+            .collect();
+        Self { apps, with_data }
+    }
+
+    fn apps_in(&self, group: &str) -> Vec<&App> {
+        let is_member = |id: &str| {
+            id.rsplit_once('/').is_some_and(|(parent, _)| parent.get(1..) == Some(group))
+        };
+        self.apps.iter().filter(|app| is_member(&app.id)).collect()
+    }
+
+    fn services_in(&self, group: &str) -> BTreeMap<&str, &str> {
+        let apps = self.apps_in(group).into_iter();
+        apps.map(|app| service(&app.id, app.container.docker.image.as_deref())).collect()
+    }
+
+    fn owner(&self, group: &str) -> Option<&str> {
+        self.apps_in(group)
+            .into_iter()
+            .find_map(|app| app.labels.get(LABEL_PROJECT))
+            .map(String::as_str)
+    }
+
+    fn has_data(&self, group: &str, service: &str) -> bool {
+        self.with_data.contains(&format!("/{group}/{service}"))
+    }
+
+    /// Fails if the group has volume data and was deployed only from other directories.
+    fn check_working_dir(&self, group: &str, working_dir: &str) -> Result<()> {
+        let prefix = format!("/{group}/");
+        let apps = self.apps_in(group).into_iter();
+        let known: Vec<_> = apps.filter_map(|app| app.labels.get(LABEL_WORKING_DIR)).collect();
+        match known.first() {
+            Some(other)
+                if known.iter().all(|dir| *dir != working_dir)
+                    && self.with_data.iter().any(|app| app.starts_with(&prefix)) =>
+            {
+                bail!(
+                    "/{group} has volume data and was deployed from {other}, so it may be another \
+                     project. To update it, add `--project-name {group}`; to deploy separately, \
+                     set `name` in the file"
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn group_for(
+        &self,
+        file: &[Value],
+        project_name: Option<&str>,
+        directory: &str,
+    ) -> Result<String> {
+        let (desired, deployed) = (services(file), self.services_in(directory));
+        let unchanged =
+            desired.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
+        let has_same_services = !deployed.is_empty() && desired == deployed;
+        let has_data = |group: &str| desired.keys().any(|service| self.has_data(group, service));
+        let name = project_name.unwrap_or(directory);
+        if let Some(owner) = self.owner(name).filter(|owner| *owner != name) {
+            bail!(
+                "the group /{name} belongs to the project {owner}. Choose another with --project-name"
+            );
+        }
+        let ambiguous = |other: &str| -> Result<String> {
+            bail!(
+                "/{directory} has different services than this file and may be another \
+                 project. To update it, add `--project-name {directory}`; to deploy \
+                 separately, add `--project-name {other}`"
+            )
+        };
+        if name == directory {
+            let shared = desired.keys().filter(|service| deployed.contains_key(*service)).count();
+            let is_other_project = shared > 0
+                && (unchanged == 0 || (shared < desired.len() && shared * 2 <= deployed.len()));
+            return if is_other_project && has_data(directory) {
+                ambiguous("NAME")
+            } else {
+                Ok(name.into())
+            };
+        }
+        let overlaps = desired.keys().any(|service| deployed.contains_key(service));
+        match self.owner(directory) {
+            _ if self.owner(name).is_some() => Ok(name.into()),
+            Some(owner) => Ok(if owner == name { directory } else { name }.into()),
+            None if has_same_services => Ok(directory.into()),
+            None if overlaps || (has_data(directory) && !has_data(name)) => ambiguous(name),
+            None => Ok(name.into()),
+        }
+    }
+}
+
+/// Maps each service of a translated file to its image name.
+fn services(apps: &[Value]) -> BTreeMap<&str, &str> {
+    apps.iter()
+        .map(|app| {
+            let image = app["container"]["docker"]["image"].as_str();
+            service(app["id"].as_str().unwrap_or_default(), image)
+        })
+        .collect()
+}
+
+/// Returns an app's service name and its image name, without the tag or digest.
+fn service<'a>(id: &'a str, image: Option<&'a str>) -> (&'a str, &'a str) {
+    let image = image.unwrap_or_default().rsplit('/').next().unwrap_or_default();
+    let name = id.rsplit('/').next().unwrap_or_default();
+    (name, image.split([':', '@']).next().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::fixture;
+
+    /// Builds the apps of a group from a string such as `web=nginx:1 db=postgres`.
+    fn apps(group: &str, owner: Option<&str>, services: &str) -> Vec<Value> {
+        let app = |(name, image)| {
+            json!({"id": format!("/{group}/{name}"), "labels": {LABEL_PROJECT: owner},
+                "container": {"docker": {"image": image}}})
+        };
+        services.split(' ').filter_map(|service| service.split_once('=')).map(app).collect()
+    }
+
+    #[test]
+    fn a_file_is_deployed_to_the_group_of_its_own_project() {
+        let photos = "web=immich:1 db=postgres:15";
+        for (owner, deployed, project_name, file, group) in [
+            (None, photos, Some("photos"), "web=immich:2 db=postgres:15", Some("docker")),
+            (None, photos, Some("papers"), "db=postgres", None),
+            (None, photos, Some("papers"), "web=paperless db=postgres", None),
+            (None, photos, Some("papers"), "ocr=tika", Some("papers")),
+            (None, "", Some("photos"), photos, None),
+            (Some("photos"), photos, Some("photos"), "other=image", Some("docker")),
+            (Some("photos"), photos, Some("papers"), photos, Some("papers")),
+            (Some("photos"), photos, None, photos, None),
+            (Some("docker"), photos, None, "db=postgres", Some("docker")),
+            (Some("docker"), photos, None, "web=other db=postgres cache=redis", Some("docker")),
+            (Some("docker"), photos, None, "web=wordpress db=mysql", None),
+            (Some("docker"), photos, None, "ocr=paperless db=postgres", None),
+        ] {
+            let with_data = ["/docker/db".to_string()].into();
+            let cluster =
+                Cluster { apps: fixture(apps("docker", owner, deployed).into()), with_data };
+            let found = cluster.group_for(&apps("docker", None, file), project_name, "docker");
+            assert_eq!(
+                found.ok().as_deref(),
+                group,
+                "{owner:?} {deployed}, then {project_name:?} {file}"
+            );
+        }
+    }
+}

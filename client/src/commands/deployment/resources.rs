@@ -1,0 +1,311 @@
+//! Creates what translated apps need before they are deployed: files, secrets and volumes.
+
+use super::compose_files::expand_home;
+use super::files_image::{Content, REPOSITORY};
+use crate::api::Client;
+use crate::commands::data::{images, volumes};
+use crate::output::note;
+use crate::table::size;
+use anyhow::{Context, Result, bail, ensure};
+use bramble_compose::{PlannedVolume, Resources, SecretUpload, Source};
+use bramble_core::model::LABEL_PROJECT;
+use bramble_protocol::native::{PlanRequest, PlannedAction, VolumeSettings};
+use bramble_protocol::secret::SECRET_BYTES_MAX;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+/// How many files images a project keeps besides those that the deployment uses, for rollbacks.
+const SPARE_IMAGES_PER_MOUNT: usize = 2;
+
+pub struct Provisioner<'a> {
+    pub client: &'a Client,
+    /// The project's group without its leading slash, and its name. `None` for `docker run`.
+    pub project: Option<(&'a str, &'a str)>,
+    pub directory: &'a Path,
+    pub dry_run: bool,
+}
+
+/// Changes that have been validated but not applied.
+pub struct Prepared<'a> {
+    images: BTreeMap<Source, (String, Content)>,
+    /// Each volume's name, plan and seed image.
+    volumes: Vec<(&'a String, &'a PlannedVolume, Option<String>)>,
+    secrets: Vec<(&'a String, Vec<u8>)>,
+}
+
+impl Provisioner<'_> {
+    /// Completes the mounts of `apps`, and checks that the cluster accepts the apps. With `force`,
+    /// a deployment in progress is not an error.
+    ///
+    /// # Errors
+    /// A file cannot be read, a secret is invalid, or the deployment would be rejected.
+    pub async fn prepare<'a>(
+        &self,
+        resources: &'a Resources,
+        apps: &mut [Value],
+        force: bool,
+    ) -> Result<Prepared<'a>> {
+        let mut images: BTreeMap<Source, (String, Content)> = BTreeMap::new();
+        for files in &resources.files {
+            let reference = self.pack(&files.source, &mut images)?;
+            let app = apps.iter_mut().find(|app| app["id"] == *files.app);
+            let mounts = app.and_then(|app| app["container"]["volumes"].as_array_mut());
+            for mount in mounts
+                .into_iter()
+                .flatten()
+                .filter(|mount| mount["containerPath"] == *files.container_path)
+            {
+                mount["external"]["name"] = json!(reference);
+            }
+        }
+        let mut volumes = Vec::new();
+        for (name, volume) in &resources.volumes {
+            let seed = volume.seed.clone().filter(|_| !volume.exists && volume.from.is_none());
+            let seed = seed.map(|path| self.pack(&Source::Path(path), &mut images)).transpose()?;
+            volumes.push((name, volume, seed));
+        }
+        let secrets =
+            resources.secrets.iter().map(|secret| Ok((&secret.name, self.secret_value(secret)?)));
+        let secrets = secrets.collect::<Result<Vec<_>>>()?;
+        let needs_request = |(_, volume, seed): &(_, &PlannedVolume, Option<String>)| {
+            !volume.settings.is_empty() || volume.from.is_some() || seed.is_some()
+        };
+        volumes.retain(needs_request);
+        if !(images.is_empty() && secrets.is_empty() && volumes.is_empty()) {
+            self.check(apps, force).await?;
+        }
+        Ok(Prepared { images, volumes, secrets })
+    }
+
+    async fn check(&self, apps: &[Value], force: bool) -> Result<()> {
+        let mut changes = self.client.plan(&PlanRequest::Apps(json!(apps))).await?.parse()?.changes;
+        changes.retain(|change| change.action != PlannedAction::Unchanged);
+        if force || self.dry_run || changes.is_empty() {
+            return Ok(());
+        }
+        let active = self.client.deployments().await?.parse()?;
+        let mut locked = active.iter().flat_map(|deployment| &deployment.affected_apps);
+        if let Some(id) = locked.find(|id| changes.iter().any(|change| change.id == **id)) {
+            bail!(
+                "{id} is locked by a deployment in progress. Nothing was changed. Wait for it to finish, or add --force"
+            );
+        }
+        Ok(())
+    }
+
+    /// Uploads the files, and creates or updates the volumes and secrets.
+    ///
+    /// # Errors
+    /// A request fails.
+    pub async fn apply(&self, Prepared { images, volumes, secrets }: Prepared<'_>) -> Result<()> {
+        self.upload(&images).await.context("failed to send local files")?;
+        for (name, volume, seed) in volumes {
+            self.apply_volume(name, volume, seed)
+                .await
+                .with_context(|| format!("volume {name}"))?;
+        }
+        for (name, value) in secrets {
+            match self.dry_run {
+                true => note!("note: the deployment stores the secret {name}"),
+                false => drop(
+                    self.client
+                        .put_secret(name, &value)
+                        .await
+                        .with_context(|| format!("secret {name}"))?,
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    fn group(&self) -> &str {
+        self.project.map_or("run", |(group, _)| group)
+    }
+
+    fn pack(
+        &self,
+        source: &Source,
+        images: &mut BTreeMap<Source, (String, Content)>,
+    ) -> Result<String> {
+        if let Some((reference, _)) = images.get(source) {
+            return Ok(reference.clone());
+        }
+        let content = match source {
+            Source::Path(path) => Content::of_path(&self.directory.join(expand_home(path)))?,
+            Source::Text(text) => Content::of_text(text),
+        };
+        let reference = content.reference(self.group())?;
+        images.insert(source.clone(), (reference.clone(), content));
+        Ok(reference)
+    }
+
+    fn secret_value(&self, upload: &SecretUpload) -> Result<Vec<u8>> {
+        let mut value = match &upload.source {
+            Source::Text(text) => text.clone().into_bytes(),
+            Source::Path(path) => std::fs::read(self.directory.join(expand_home(path)))
+                .with_context(|| format!("failed to read {path}"))?,
+        };
+        while upload.is_variable && matches!(value.last(), Some(b'\n' | b'\r')) {
+            value.pop();
+        }
+        ensure!(
+            (1..=SECRET_BYTES_MAX).contains(&value.len()),
+            "secret {}: the value has {} bytes, but must have 1 to {SECRET_BYTES_MAX}",
+            upload.name,
+            value.len()
+        );
+        Ok(value)
+    }
+
+    /// Uploads the images that the cluster lacks, and removes the project's oldest unused ones.
+    async fn upload(&self, images: &BTreeMap<Source, (String, Content)>) -> Result<()> {
+        if images.is_empty() {
+            return Ok(());
+        }
+        let mut loaded = self.client.images().await?.parse()?;
+        let mut present: BTreeSet<&str> =
+            loaded.iter().map(|image| image.reference.as_str()).collect();
+        for (source, (reference, content)) in images {
+            let what = if let Source::Path(path) = source { path } else { "a config" };
+            match (present.insert(reference), self.dry_run) {
+                (false, _) => {}
+                (true, true) => {
+                    note!("note: the deployment sends {what} ({})", size(content.bytes))
+                }
+                (true, false) => {
+                    note!("sending {what} ({})", size(content.bytes));
+                    // The files can be larger than a /tmp in memory.
+                    let directory =
+                        tempfile::tempdir_in("/var/tmp").or_else(|_| tempfile::tempdir())?;
+                    images::load_archive(self.client, content.save(directory.path())?, reference)
+                        .await?;
+                }
+            }
+        }
+        let prefix = format!("{REPOSITORY}/{}:", self.group());
+        let is_current = |name: &str| images.values().any(|(reference, _)| reference == name);
+        loaded
+            .retain(|image| image.reference.starts_with(&prefix) && !is_current(&image.reference));
+        loaded.sort_by_key(|image| std::cmp::Reverse(image.created_unix_s));
+        for image in
+            loaded.iter().skip(images.len() * SPARE_IMAGES_PER_MOUNT).filter(|_| !self.dry_run)
+        {
+            // The cluster refuses to remove an image that an app uses.
+            let _in_use = self.client.remove_image(&image.reference, false).await;
+        }
+        Ok(())
+    }
+
+    async fn apply_volume(
+        &self,
+        name: &str,
+        volume: &PlannedVolume,
+        seed: Option<String>,
+    ) -> Result<()> {
+        if let Some(id) = &volume.from {
+            note!("note: the volume {name} takes over the data of {id}");
+        }
+        let get = |key: &str| volume.settings.get(key).cloned();
+        let settings = VolumeSettings {
+            size: get("size"),
+            copies: get("copies").and_then(|copies| copies.parse().ok()),
+            interval: get("interval"),
+            failover: get("failover"),
+            failover_after: get("failover_after"),
+            ..VolumeSettings::default()
+        };
+        if self.dry_run {
+            let all = volume.settings.iter().map(|(key, value)| format!("{key}={value}"));
+            let all = all.collect::<Vec<_>>().join(", ");
+            if !all.is_empty() {
+                note!("note: the deployment applies {all} to the volume {name}");
+            }
+            return Ok(());
+        }
+        if volume.exists {
+            self.client.update_volume(name, &settings).await?;
+        } else {
+            let labels = self.project.map(|(_, project)| (LABEL_PROJECT.into(), project.into()));
+            let settings = VolumeSettings {
+                name: Some(name.into()),
+                group: self.project.map(|(group, _)| group.into()),
+                labels: labels.into_iter().collect(),
+                from: volume.from.clone(),
+                seed,
+                ..settings
+            };
+            self.client.create_volume(&settings).await?;
+        }
+        volumes::wait_for_replication(self.client, name).await.map(drop)
+    }
+
+    /// Keeps apps that store data in host directories on one node: the one that they are pinned to or
+    /// run on, the owner of their named volumes, or else the same node as the others.
+    ///
+    /// # Errors
+    /// A request fails.
+    pub async fn pin_to_host_data(
+        &self,
+        ids: &[String],
+        deployed: &[Value],
+        apps: &mut [Value],
+    ) -> Result<()> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let agents = self.client.agents().await?.parse()?;
+        let mut nodes = BTreeMap::new();
+        for app in deployed.iter().filter(|app| ids.iter().any(|id| app["id"] == **id)) {
+            let id = app["id"].as_str().unwrap_or_default();
+            let tasks = self.client.app(id).await?.parse()?.app.unwrap_or_default().tasks;
+            let hosts =
+                agents.iter().filter(|agent| tasks.iter().any(|task| task.slave_id == agent.id));
+            let hosts: Vec<&str> = hosts.map(|agent| agent.name.as_str()).collect();
+            match (&app["constraints"][0], &hosts[..]) {
+                (pin, _) if pin[0] == "hostname" && pin[1] == "IS" => {
+                    nodes.insert(id, pin[2].as_str())
+                }
+                (_, [host]) => nodes.insert(id, Some(host)),
+                // Its replicas already have data on several nodes.
+                (_, [_, ..]) => nodes.insert(id, None),
+                (_, []) => None,
+            };
+        }
+        let allowed = agents.iter().filter(|agent| agent.host_volumes && agent.drain.is_none());
+        let common = nodes
+            .values()
+            .flatten()
+            .next()
+            .copied()
+            .or(allowed.map(|agent| agent.name.as_str()).min());
+        // A node of an earlier version cannot list volume records.
+        let volumes = self
+            .client
+            .volume_records()
+            .await
+            .ok()
+            .and_then(|response| response.parse().ok())
+            .unwrap_or_default();
+        for id in ids {
+            let app = apps.iter().find(|app| app["id"] == **id);
+            let mounts = app.and_then(|app| app["container"]["volumes"].as_array());
+            let owner = mounts.into_iter().flatten().find_map(|mount| {
+                let volume = volumes.iter().find(|volume| {
+                    volume.named && mount["external"]["name"] == *volume.display_name()
+                })?;
+                Some(volume.host.as_str()).filter(|host| !host.is_empty())
+            });
+            let Some(node) = nodes.get(id.as_str()).copied().unwrap_or(owner.or(common)) else {
+                continue;
+            };
+            if !nodes.contains_key(id.as_str()) {
+                note!("note: {id} is pinned to {node}, so that it stays with its host directories");
+            }
+            for app in apps.iter_mut().filter(|app| app["id"] == **id) {
+                app["constraints"] = json!([["hostname", "IS", node]]);
+            }
+        }
+        Ok(())
+    }
+}

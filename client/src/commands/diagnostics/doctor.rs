@@ -1,0 +1,78 @@
+//! `doctor`: reports the active alerts and how to fix them.
+
+use crate::api::{Client, ClientError, compat};
+use crate::commands::args::GlobalArgs;
+use crate::output::{print, print_json};
+use anyhow::Result;
+use bramble_core::alerts::{Alert, AlertScope, AlertSubject, host_alert};
+use bramble_core::model::{AgentId, HostAlert};
+use bramble_protocol::native::AlertView;
+use bramble_protocol::{ALERTS_FILE, codec};
+use http::StatusCode;
+use serde_json::json;
+
+pub async fn run(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let (mut alerts, agents) = match client.status().await {
+        Err(ClientError::Refused { status: StatusCode::SERVICE_UNAVAILABLE, message }) => {
+            (vec![Alert::no_quorum(&message).into()], 0)
+        }
+        response => {
+            let mut status = response?.parse()?;
+            compat::complete_alerts(client, &mut status).await;
+            // Only the leader knows which nodes are connected.
+            (status.attention, if status.elected { status.agents.len() } else { 0 })
+        }
+    };
+    if agents == 0 && client.is_local() {
+        alerts.extend(local_alerts(global));
+    }
+    if global.json {
+        let finding = |AlertView { kind, subject, what, remedy }: &AlertView| json!({ "kind": kind, "host": subject, "what": what, "advice": remedy });
+        print_json(&alerts.iter().map(finding).collect())?;
+    } else {
+        print(&render(&alerts, agents))?;
+    }
+    Ok(exit_code(&alerts))
+}
+
+/// Reads the local agent's alerts from disk, because the agent cannot report them without a leader.
+fn local_alerts(global: &GlobalArgs) -> Vec<AlertView> {
+    let bytes = std::fs::read(global.run_dir().join(ALERTS_FILE)).unwrap_or_default();
+    let problems: Vec<HostAlert> = codec::from_bytes(&bytes).unwrap_or_default();
+    let node = AlertSubject::Node { id: AgentId::new(""), name: "this node".into() };
+    problems.iter().map(|problem| host_alert(&node, problem).into()).collect()
+}
+
+fn exit_code(alerts: &[AlertView]) -> u8 {
+    u8::from(alerts.iter().any(|alert| alert.scope() == AlertScope::Cluster))
+}
+
+fn render(alerts: &[AlertView], agents: usize) -> String {
+    match (alerts, agents) {
+        ([], 1) => "no problems found on 1 node\n".into(),
+        ([], _) => format!("no problems found on {agents} nodes\n"),
+        _ => alerts.iter().map(|alert| format!("{alert}\n")).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_core::alerts::AlertKind;
+
+    #[test]
+    fn every_kind_is_reported_and_only_apps_and_jobs_keep_the_exit_code() {
+        assert_eq!(
+            (render(&[], 2).as_str(), exit_code(&[])),
+            ("no problems found on 2 nodes\n", 0)
+        );
+        for kind in AlertKind::ALL.iter().map(|kind| kind.name()).chain(["from-a-later-release"]) {
+            let (subject, what, remedy) = ("x".into(), "broken".into(), "fix it".into());
+            let alerts = [AlertView { kind: kind.into(), subject, what, remedy }];
+            assert_eq!(render(&alerts, 2), "x: broken\n  fix it\n");
+            let is_workload =
+                ["app-", "job-", "waits-for-you"].iter().any(|start| kind.starts_with(start));
+            assert_eq!(exit_code(&alerts), u8::from(!is_workload), "{kind}");
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Commands for monitoring and troubleshooting.
+
+pub(super) mod doctor;
+pub(super) mod events;
+pub(super) mod support;
+pub(super) mod top;
+pub(super) mod why;

@@ -1,0 +1,364 @@
+//! `--wait`: reports the deployment that a command started, or follows it until it finishes.
+
+use crate::api::marathon::{App, DeploymentResult, Task};
+use crate::api::{ApiResponse, Client, ClientError};
+use crate::commands::args::GlobalArgs;
+use crate::output::{escape_line, print, print_json};
+use anyhow::{Result, bail};
+use bramble_core::model::LABEL_RESTART;
+use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, RolloutView};
+use bramble_protocol::timestamp;
+use clap::Args;
+use http::StatusCode;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use std::time::{Duration, Instant};
+
+/// Poll interval for a deployment in progress, in milliseconds.
+pub(crate) const POLL_INTERVAL_MS: u64 = 200;
+/// Seconds that instances may be unschedulable before `--wait` fails. Offers take a moment to
+/// arrive after a change.
+pub(crate) const UNSCHEDULABLE_TIMEOUT_S: u64 = 5;
+/// How long to watch new tasks without health checks after their deployment finishes, in
+/// milliseconds. Most broken commands fail within the first second.
+pub(crate) const SETTLE_MS: u128 = 1_000;
+
+#[derive(Args, Debug)]
+pub struct WaitArgs {
+    /// Wait until the deployment finishes and any new tasks are healthy. Exits with 5 if a canary
+    /// or blue/green deployment is waiting for `promote` or `withdraw`
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// Maximum time to wait, in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    pub(crate) timeout: u64,
+}
+
+/// Prints the deployment that was started, or waits for it if `--wait` is set.
+pub async fn report(
+    client: &Client,
+    global: &GlobalArgs,
+    response: &ApiResponse<DeploymentResult>,
+    apps: &[&str],
+    wait: &WaitArgs,
+) -> Result<u8> {
+    // The change was accepted, so an unexpected response body is not an error.
+    let result = response.parse().unwrap_or_default();
+    let mut deployment = deployment_of(&result);
+    if deployment.is_empty() && wait.wait {
+        // Marathon's legacy (2015) response format has no deployment ID in its body.
+        deployment = running_deployment(client, apps).await?;
+    }
+    if wait.wait {
+        wait_for_deployment(client, &deployment, &result.version, apps, wait.timeout).await?;
+    }
+    if global.json {
+        print_json(&response.json)?;
+    } else if wait.wait {
+        print("done\n")?;
+    } else if deployment.is_empty() {
+        print("accepted\n")?;
+    } else {
+        print(&format!("deployment {deployment}\n"))?;
+    }
+    Ok(0)
+}
+
+fn deployment_of(result: &DeploymentResult) -> String {
+    match result.deployments.first() {
+        Some(deployment) if result.deployment_id.is_empty() => deployment.id.clone(),
+        _ => result.deployment_id.clone(),
+    }
+}
+
+async fn running_deployment(client: &Client, apps: &[&str]) -> Result<String> {
+    let Some(app) = apps.first() else { return Ok(String::new()) };
+    let app = client.app(app).await?.parse()?.app.unwrap_or_default();
+    Ok(app.deployments.into_iter().next().unwrap_or_default().id)
+}
+
+/// Waits for a deployment to finish and briefly watches the tasks that it started.
+///
+/// # Errors
+/// A task of the new version failed, no node has capacity, or the timeout expired.
+async fn wait_for_deployment(
+    client: &Client,
+    deployment: &str,
+    version: &str,
+    apps: &[&str],
+    timeout_s: u64,
+) -> Result<(), anyhow::Error> {
+    let started = Instant::now();
+    let is_rollback = |rollback: &&RollbackView| rollback.deployment_id == deployment;
+    let mut unschedulable_since: Option<Instant> = None;
+    let mut finished_since: Option<Instant> = None;
+    // Drawn only if standard error is a terminal, and cleared when it is dropped.
+    let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+    spinner.set_style(ProgressStyle::with_template("{spinner} {elapsed} {wide_msg}")?);
+    loop {
+        let all = client.rollouts().await?.parse()?;
+        let current = all.iter().find(|d| d.id == deployment);
+        let waiting = current.map(promotion_prompts).unwrap_or_default();
+        if !waiting.is_empty() {
+            return Err(ClientError::NeedsPromotion(waiting.join("\n")).into());
+        }
+        if let Some(rollback) = all.iter().find_map(|d| d.undoes.as_ref().filter(is_rollback)) {
+            bail!("{}; rolling back", rollback.reason);
+        }
+        let finished = deployment.is_empty() || current.is_none();
+        let just_finished = finished && finished_since.is_none();
+        finished_since = finished_since.or(finished.then(Instant::now));
+        let mut settling = false;
+        let mut reasons = Vec::new();
+        for app in apps {
+            let Some(status) = fetch_app(client, app).await? else { continue };
+            let shortfall = match missing(&status, app) {
+                Some(_) if is_completed(client, &status).await? => None,
+                shortfall => shortfall,
+            };
+            // If nothing changed, earlier failures of the current version count too.
+            let since =
+                if finished && shortfall.is_some() { status.version.as_str() } else { version };
+            if let Some(failure) = describe_failure(&status, app, since) {
+                bail!("{failure}");
+            }
+            if just_finished && is_superseded(&status, version) {
+                bail!("{app}: the deployment was rolled back or superseded");
+            }
+            settling |= has_new_unchecked_tasks(&status, version);
+            reasons.extend(shortfall);
+        }
+        let is_running = finished && reasons.is_empty();
+        let settled = |at: Instant| !settling || at.elapsed().as_millis() >= SETTLE_MS;
+        if is_running && finished_since.is_some_and(settled) {
+            return Ok(());
+        }
+        let failures = if is_running { vec![] } else { scheduling_failures(client, apps).await? };
+        if !spinner.is_hidden() {
+            spinner.set_message(escape_line(&progress(client, apps, current).await));
+        }
+        unschedulable_since = failures.first().and(unschedulable_since.or(Some(Instant::now())));
+        if unschedulable_since.is_some_and(|at| at.elapsed().as_secs() >= UNSCHEDULABLE_TIMEOUT_S) {
+            bail!("{}", failures.join("; "));
+        }
+        if !is_running && started.elapsed().as_secs() >= timeout_s {
+            let reasons = if failures.is_empty() { reasons } else { failures };
+            let message = match reasons.is_empty() {
+                true => "still deploying".into(),
+                false => reasons.join("; "),
+            };
+            return Err(ClientError::TimedOut { seconds: timeout_s, message }.into());
+        }
+        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+    }
+}
+
+/// Returns a one-line summary of the deployment's current step and its unfinished apps, including
+/// details such as image pulls.
+async fn progress(client: &Client, apps: &[&str], deployment: Option<&DeploymentView>) -> String {
+    let mut parts =
+        Vec::from_iter(deployment.map(|deployment| {
+            format!("step {}/{}", deployment.current_step, deployment.total_steps)
+        }));
+    for app in apps {
+        let Ok(response) = client.why(app).await else { continue };
+        let Ok(why) = response.parse() else { continue };
+        // During a rollout, the running tasks include those of the old version.
+        let rollout = deployment
+            .and_then(|deployment| deployment.apps.iter().find(|rollout| rollout.app == why.app));
+        let ready =
+            rollout.map_or(why.running.saturating_sub(why.not_ready), |rollout| rollout.new.ready);
+        let detail = why.progress.first().map(|(_, message)| match message.strip_prefix("TASK_") {
+            Some(state) => format!(" ({})", state.to_lowercase()),
+            None => format!(" ({message})"),
+        });
+        if ready < why.instances || detail.is_some() || apps.len() == 1 {
+            let detail = detail.unwrap_or_default();
+            let old = match rollout.map_or(0, |rollout| rollout.old.instances) {
+                0 => String::new(),
+                count => format!(", {count} old"),
+            };
+            parts.push(format!("{}: {ready}/{} ready{old}{detail}", why.app, why.instances));
+        }
+    }
+    parts.join(", ")
+}
+
+/// Returns whether an app's configuration changed after `version`, the version being deployed. A
+/// change to only the instance count does not supersede it, because apps may autoscale.
+fn is_superseded(app: &App, version: &str) -> bool {
+    let desired = timestamp::parse(version);
+    let configured = &app.version_info.last_config_change_at;
+    let at = if configured.is_empty() { &app.version } else { configured };
+    desired.is_some() && timestamp::parse(at) > desired
+}
+
+/// Fetches the current state of an app, or `None` if the app no longer exists.
+async fn fetch_app(client: &Client, app: &str) -> Result<Option<App>> {
+    match client.app(app).await {
+        Ok(response) => Ok(response.parse()?.app),
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns whether this version has new tasks without health checks. Their deployment finishes as
+/// soon as they start, even though they may fail immediately afterwards.
+fn has_new_unchecked_tasks(app: &App, version: &str) -> bool {
+    let version = timestamp::parse(version);
+    let is_new = |task: &Task| timestamp::parse(&task.version) >= version;
+    app.health_checks.is_empty()
+        && (app.tasks.is_empty() || app.tasks.iter().any(is_new))
+        && app.instances > 0
+}
+
+/// Describes the shortfall if an app has fewer running or healthy instances than desired.
+fn missing(app: &App, id: &str) -> Option<String> {
+    let (desired, running) = (app.instances, app.tasks_running);
+    if running < desired {
+        return Some(format!("{id}: {running}/{desired} running"));
+    }
+    let healthy = app.tasks_healthy;
+    if app.health_checks.is_empty() || healthy >= desired {
+        return None;
+    }
+    Some(format!("{id}: {running}/{desired} running, {healthy} healthy"))
+}
+
+/// Returns whether the instances of a one-shot app that are not running have completed.
+async fn is_completed(client: &Client, app: &App) -> Result<bool> {
+    if !app.labels.contains_key(LABEL_RESTART) {
+        return Ok(false);
+    }
+    let completed = u64::from(client.why(&app.id).await?.parse()?.completed);
+    Ok(completed > 0 && completed + app.tasks_running >= app.instances)
+}
+
+/// Describes the last task failure, unless it belongs to an earlier version.
+fn describe_failure(app: &App, id: &str, version: &str) -> Option<String> {
+    let failure = app.last_task_failure.as_ref()?;
+    let at = timestamp::parse(&failure.version);
+    if at.is_none() || at < timestamp::parse(version) {
+        return None;
+    }
+    Some(format!("{id}: {} on {}: {}", failure.state, failure.host, failure.message))
+}
+
+/// Returns the reasons why pending instances of the apps cannot be scheduled.
+pub(crate) async fn scheduling_failures(client: &Client, apps: &[&str]) -> Result<Vec<String>> {
+    let mut all = Vec::new();
+    for app in apps {
+        // A removed app has no pending instances.
+        let Ok(response) = client.why(app).await else { continue };
+        let why = response.with_subject("scheduling status").parse()?;
+        let outlook = &why.outlook;
+        if why.waiting == 0 || outlook.unplaced == 0 {
+            continue;
+        }
+        let missing = |agent: &ObstacleView| {
+            let reasons: Vec<&str> = agent.reasons.iter().map(|r| r.missing.as_str()).collect();
+            (!reasons.is_empty()).then(|| format!("{}: {}", agent.host, reasons.join(", ")))
+        };
+        let reasons: Vec<String> = outlook.agents.iter().filter_map(missing).collect();
+        if !reasons.is_empty() {
+            let (count, reasons) = (outlook.unplaced, reasons.join("; "));
+            all.push(format!("{}: {count} unschedulable ({reasons})", why.app));
+        }
+    }
+    Ok(all)
+}
+
+/// Returns a line with the available commands for each app that awaits promotion.
+pub fn promotion_prompts(deployment: &DeploymentView) -> Vec<String> {
+    if !deployment.waiting {
+        return Vec::new();
+    }
+    let strategy = |app: &RolloutView| match app.phase.as_str() {
+        "canary-waiting" => Some("canary"),
+        "green-waiting" => Some("blue/green deployment"),
+        _ => None,
+    };
+    let line = |app: &RolloutView| {
+        let (new, old) = (&app.new, &app.old);
+        Some(format!(
+            "{}: {} awaiting promotion, {}/{} new and {}/{} old instances ready. Run \
+             `bramble promote {}` to continue or `bramble withdraw {}` to roll back",
+            app.app,
+            strategy(app)?,
+            new.ready,
+            new.wanted,
+            old.ready,
+            old.instances,
+            app.app.trim_matches('/'),
+            app.app.trim_matches('/'),
+        ))
+    };
+    deployment.apps.iter().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::fixture;
+    use serde_json::{Value, json};
+
+    const OLD: &str = "2015-02-05T11:45:31.026Z";
+    const NEW: &str = "2015-02-05T11:45:31.027Z";
+
+    #[test]
+    fn tasks_that_have_just_started_are_watched() {
+        let app = |checks: Value, instances: u32, tasks: Value| json!({"instances": instances, "healthChecks": checks, "tasks": tasks});
+        let (old, new) = (json!([{"version": OLD}]), json!([{"version": OLD}, {"version": NEW}]));
+        for (app, settling) in [
+            (app(json!([]), 1, new.clone()), true),
+            // The task has already failed, and its replacement does not exist yet.
+            (app(json!([]), 1, json!([])), true),
+            (app(json!([]), 1, old), false),
+            (app(json!([]), 0, json!([])), false),
+            (app(json!([{}]), 1, new), false),
+        ] {
+            assert_eq!(has_new_unchecked_tasks(&fixture(app.clone()), NEW), settling, "{app}");
+        }
+    }
+
+    #[test]
+    fn reports_missing_instances() {
+        let app = |checks: Value, running: u32, healthy: u32| {
+            json!({"instances": 2, "healthChecks": checks, "tasksRunning": running,
+                "tasksHealthy": healthy})
+        };
+        for (app, expected) in [
+            (app(json!([]), 1, 0), Some("a: 1/2 running")),
+            (app(json!([]), 2, 0), None),
+            (app(json!([{}]), 2, 1), Some("a: 2/2 running, 1 healthy")),
+            (app(json!([{}]), 2, 2), None),
+        ] {
+            assert_eq!(missing(&fixture(app.clone()), "a").as_deref(), expected, "{app}");
+        }
+    }
+
+    #[test]
+    fn a_later_version_supersedes_the_deployment() {
+        for (now, desired, later) in [(OLD, NEW, false), (NEW, NEW, false), (NEW, OLD, true)] {
+            assert_eq!(
+                is_superseded(&fixture(json!({ "version": now })), desired),
+                later,
+                "{now} {desired}"
+            );
+        }
+        assert!(
+            !is_superseded(&fixture(json!({ "version": NEW })), ""),
+            "no version was being deployed"
+        );
+    }
+
+    #[test]
+    fn only_failures_of_this_version_count() {
+        let app = |version: &str| {
+            json!({"lastTaskFailure": {"version": version, "state": "TASK_FAILED", "host": "pi",
+                "message": "Command exited with status 3"}})
+        };
+        assert_eq!(describe_failure(&fixture(app(OLD)), "a", NEW), None);
+        let failure = describe_failure(&fixture(app(NEW)), "a", NEW);
+        assert_eq!(failure.as_deref(), Some("a: TASK_FAILED on pi: Command exited with status 3"));
+    }
+}

@@ -1,0 +1,272 @@
+//! `apps`, `scale`, `start`, `stop`, `restart` and `rm`. Pods are handled by [`pods`] where the
+//! command supports them.
+
+use super::pods;
+use crate::api::marathon::App;
+use crate::api::{Client, ClientError};
+use crate::commands::args::GlobalArgs;
+use crate::commands::cluster::network;
+use crate::commands::data::volumes;
+use crate::commands::wait::{self, WaitArgs};
+use crate::output::print;
+use crate::table::Table;
+use anyhow::{Result, bail};
+use bramble_core::model::AppId;
+use bramble_core::services::name_of;
+use clap::Args;
+use http::StatusCode;
+use serde_json::json;
+
+#[derive(Args, Debug)]
+pub struct AppArgs {
+    /// App ID (the leading slash is optional)
+    #[arg(value_parser = crate::commands::args::name)]
+    app: String,
+    /// Override a deployment in progress
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct RemoveArgs {
+    #[command(flatten)]
+    pub(crate) app: AppArgs,
+    /// Delete persistent volume data now instead of retaining it for 7 days. With --group, also
+    /// delete the named volumes of the Compose project
+    #[arg(long)]
+    volumes: bool,
+    /// Remove a group and everything in it
+    #[arg(long)]
+    group: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct ScaleArgs {
+    /// App ID and instance count, as APP=N
+    #[arg(value_parser = parse_scale)]
+    app: Scale,
+    /// Override a deployment in progress
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+impl AppArgs {
+    fn scaled_to(self, instances: u32) -> ScaleArgs {
+        ScaleArgs { app: Scale { app: self.app, instances }, force: self.force, wait: self.wait }
+    }
+
+    pub fn app(&self) -> &str {
+        &self.app
+    }
+}
+
+impl ScaleArgs {
+    pub fn app(&self) -> &str {
+        &self.app.app
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Scale {
+    app: String,
+    instances: u32,
+}
+
+fn parse_scale(text: &str) -> Result<Scale, String> {
+    let (app, count) = text.rsplit_once('=').ok_or("expected APP=N, for example web=3")?;
+    let instances = count.parse().map_err(|_| format!("invalid instance count {count:?}"))?;
+    if app.is_empty() {
+        return Err("expected APP=N, for example web=3".into());
+    }
+    Ok(Scale { app: app.into(), instances })
+}
+
+pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let Some(list) = global.print_or_parse(client.apps().await?)? else { return Ok(0) };
+    let members = network::members(client).await;
+    let mut head = vec![
+        "ID",
+        "INSTANCES",
+        "RUNNING",
+        "HEALTHY",
+        "CPUS",
+        "MEM MiB",
+        "DEPLOYING",
+        "NAME",
+        "SERVICE PORTS",
+    ];
+    head.extend((!members.is_empty()).then_some("NETWORKS"));
+    let mut table = Table::new(&head);
+    for app in &list.apps {
+        let has_checks = !app.health_checks.is_empty();
+        let healthy = if has_checks { app.tasks_healthy.to_string() } else { "-".into() };
+        let deploying = if app.deployments.is_empty() { "" } else { "yes" };
+        let member = members.get(&app.id).filter(|member| !member.networks.is_empty());
+        let mut row = vec![
+            app.id.clone(),
+            app.instances.to_string(),
+            app.tasks_running.to_string(),
+            healthy,
+            app.cpus.as_ref().map(ToString::to_string).unwrap_or_default(),
+            app.mem.as_ref().map(ToString::to_string).unwrap_or_default(),
+            deploying.into(),
+            name_of(&AppId::new(app.id.as_str())),
+            member.map_or_else(
+                || service_ports(app),
+                |member| port_list(member.service_ports.iter().copied()),
+            ),
+        ];
+        row.extend(member.map(|member| member.networks.join(",")));
+        table.row(row);
+    }
+    let mut text = table.render();
+    if let Some(pods) = pods::render_for_app_list(client).await? {
+        text.push_str(&format!("\n{pods}"));
+    }
+    print(&text)?;
+    Ok(0)
+}
+
+fn service_ports(app: &App) -> String {
+    port_list(app.service_ports())
+}
+
+pub(super) fn port_list(ports: impl Iterator<Item = u16>) -> String {
+    ports.map(|port| port.to_string()).collect::<Vec<_>>().join(",")
+}
+
+pub async fn scale(client: &Client, global: &GlobalArgs, args: ScaleArgs) -> Result<u8> {
+    let current = match client.app(&args.app.app).await {
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
+            let pod = (args.app.app.as_str(), args.app.instances);
+            let scaled = pods::scale(client, global, pod, args.force, &args.wait).await?;
+            return scaled.ok_or(error.into());
+        }
+        response => response?.parse()?,
+    };
+    if current.app.is_none() {
+        bail!("{} is not an app", args.app.app);
+    }
+    let update = json!({ "instances": args.app.instances });
+    let response = client.update_app(&args.app.app, &update, args.force).await?;
+    wait::report(client, global, &response, &[&args.app.app], &args.wait).await
+}
+
+pub async fn stop(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
+    scale(client, global, args.scaled_to(0)).await
+}
+
+/// Scales an app or pod back to its most recent nonzero instance count, or to 1 if it has none.
+pub async fn start(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
+    let (mut versions, is_pod) = match client.app_versions(&args.app).await {
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
+            (client.pod_versions(&args.app).await.map_err(|_| error)?.parse()?, true)
+        }
+        response => (response?.parse()?.versions, false),
+    };
+    versions.sort_unstable();
+    for version in versions.iter().rev() {
+        let instances = match is_pod {
+            true => client.pod_version(&args.app, version).await?.parse()?.scaling.instances,
+            false => client.app_version(&args.app, version).await?.parse()?.instances,
+        };
+        if instances > 0 {
+            return scale(client, global, args.scaled_to(u32::try_from(instances)?)).await;
+        }
+    }
+    scale(client, global, args.scaled_to(1)).await
+}
+
+pub async fn restart(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
+    let response = client.restart_app(&args.app, args.force).await?;
+    wait::report(client, global, &response, &[&args.app], &args.wait).await
+}
+
+pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
+    let RemoveArgs { app: AppArgs { app, wait, .. }, volumes, group } = args;
+
+    if group && app.trim_matches('/').is_empty() {
+        bail!("cannot remove the root group. Specify a subgroup");
+    }
+    // A project's named volumes can be removed only after its tasks have exited.
+    let has_named = |volumes: Vec<bramble_protocol::native::VolumeView>| {
+        volumes.iter().any(|volume| volume.named)
+    };
+    let removes_named = group
+        && volumes
+        && client
+            .volume_records()
+            .await
+            .is_ok_and(|response| response.parse().is_ok_and(has_named));
+    let wait = WaitArgs { wait: wait.wait || removes_named, ..wait };
+    // Removal is always forced, as in Marathon, because users often remove an app whose deployment
+    // is stuck.
+    let response = match group {
+        true => client.remove_group(&app, volumes).await,
+        false => client.remove_app(&app, volumes).await,
+    };
+    let code = match response {
+        Err(error) if group => return Err(error.into()),
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
+            let removed = pods::remove(client, global, &app, volumes, &wait).await?;
+            match removed {
+                Some(code) => code,
+                None if client.group(&app).await.is_ok() => {
+                    bail!(
+                        "{app} is a group. Use `bramble rm --group {app}` to remove it and \
+                         everything in it"
+                    )
+                }
+                None => return Err(error.into()),
+            }
+        }
+        response => wait::report(client, global, &response?, &[], &wait).await?,
+    };
+    if removes_named {
+        volumes::remove_unused_of_group(client, &app).await?;
+    }
+    if !global.json && !volumes && !group {
+        match volumes::retention_notice(client, &app).await {
+            Ok(notice) => print(&notice)?,
+            // A user who may remove the app may lack permission to list volumes.
+            Err(error) if is_forbidden(&error) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(code)
+}
+
+fn is_forbidden(error: &anyhow::Error) -> bool {
+    let status = error.downcast_ref::<ClientError>().and_then(ClientError::status);
+    status == Some(StatusCode::FORBIDDEN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::fixture;
+
+    #[test]
+    fn service_ports_are_those_of_mappings_or_definitions() {
+        let bridge = json!({ "container": { "portMappings": [
+            { "containerPort": 80, "servicePort": 10000 }, { "containerPort": 443, "servicePort": 10001 },
+        ] } });
+        assert_eq!(service_ports(&fixture(bridge)), "10000,10001");
+        let host = json!({ "portDefinitions": [{ "port": 8080, "protocol": "tcp" }] });
+        assert_eq!(service_ports(&fixture(host)), "8080");
+        assert_eq!(service_ports(&fixture(json!({ "container": { "type": "DOCKER" } }))), "");
+    }
+
+    #[test]
+    fn scale_arguments() {
+        let ok = parse_scale("/a/b=3").expect("parses");
+        assert_eq!(ok, Scale { app: "/a/b".into(), instances: 3 });
+        for bad in ["web", "=3", "web=-1", "web=", "web=x"] {
+            assert!(parse_scale(bad).is_err(), "{bad}");
+        }
+    }
+}

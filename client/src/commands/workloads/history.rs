@@ -1,0 +1,36 @@
+//! `history`: shows an app's change history.
+
+use crate::api::Client;
+use crate::commands::args::GlobalArgs;
+use crate::output::print;
+use crate::table::Table;
+use anyhow::Result;
+use clap::Args;
+
+#[derive(Args, Debug)]
+pub struct HistoryArgs {
+    /// App ID (the leading slash is optional)
+    #[arg(value_parser = crate::commands::args::name)]
+    pub(crate) app: String,
+}
+
+pub async fn run(client: &Client, global: &GlobalArgs, args: HistoryArgs) -> Result<u8> {
+    let Some(history) = global.print_or_parse(client.history(&args.app).await?)? else {
+        return Ok(0);
+    };
+    let mut table = Table::new(&["TIME", "USER", "SOURCE", "CHANGE"]);
+    for change in history.changes {
+        let description = match change.differs.is_empty() {
+            true => change.what,
+            false => format!("{}: {}", change.what, change.differs.join(", ")),
+        };
+        table.row(vec![
+            change.at,
+            change.user.unwrap_or_else(|| "-".into()),
+            change.from,
+            description,
+        ]);
+    }
+    print(&table.render())?;
+    Ok(0)
+}

@@ -1,0 +1,309 @@
+//! `logs`: prints the output of tasks. With several tasks, each line is prefixed with its task.
+
+use crate::api::{Client, ClientError, encode, full_body, response_error, with_retries};
+use crate::output::{Stream, note, write_to};
+use anyhow::{Context, Result};
+use bramble_core::model::Time;
+use bramble_protocol::lines::LinePrefixer;
+use bramble_protocol::timestamp;
+use clap::Args;
+use http::Method;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::task::JoinSet;
+
+/// Poll interval for new tasks while following an app's output.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The value of `--tail all`.
+const TAIL_ALL: u32 = u32::MAX;
+/// Largest byte offset at which a reconnect can resume. A longer log may have been rotated, which
+/// shifts its offsets.
+const RESUME_BYTES_MAX: usize = 4 << 20;
+/// Number of instance ID characters shown in a line prefix.
+const INSTANCE_CHARS: usize = 6;
+
+#[derive(Args, Clone, Debug)]
+pub struct LogsArgs {
+    /// Task ID, task ID prefix, or app ID for all of its tasks
+    pub(crate) task: String,
+    /// Follow the output, including that of replacement tasks
+    #[arg(short, long)]
+    follow: bool,
+    /// Show only standard error
+    #[arg(long)]
+    stderr: bool,
+    /// Show only standard output
+    #[arg(long, conflicts_with = "stderr")]
+    stdout: bool,
+    /// Show only the last N lines of each stream, or `all`
+    #[arg(short = 'n', long, value_name = "N", value_parser = parse_tail)]
+    tail: Option<u32>,
+    /// Show only lines since a relative duration (10m, 1h30m), a date (2026-01-02), an RFC 3339
+    /// timestamp (2026-01-02T15:04:05Z) or a Unix timestamp. A date or time without an offset is in
+    /// UTC
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_since(text, now()))]
+    since: Option<Time>,
+    /// Prefix each line with the time at which it was written, in UTC
+    ///
+    /// Without --follow, the lines of all tasks and streams are sorted by time.
+    #[arg(short, long)]
+    timestamps: bool,
+}
+
+impl LogsArgs {
+    /// Selects both standard output and standard error of one task, which may have exited.
+    pub fn of_task(task: String, follow: bool, tail: Option<u32>) -> Self {
+        Self { task, follow, stderr: false, stdout: false, tail, since: None, timestamps: false }
+    }
+}
+
+fn now() -> Time {
+    Time(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
+}
+
+fn parse_tail(text: &str) -> Result<u32, String> {
+    match text {
+        "all" => Ok(TAIL_ALL),
+        _ => text.parse().map_err(|_| "expected a number of lines or `all`".into()),
+    }
+}
+
+fn parse_since(text: &str, now: Time) -> Result<Time, String> {
+    // Try each suffix to turn a date, or a time without seconds or an offset, into a full
+    // timestamp.
+    let absolute = ["", "Z", ":00Z", "T00:00:00Z"]
+        .into_iter()
+        .find_map(|suffix| timestamp::parse(&format!("{text}{suffix}")));
+    let unix = text.parse::<u32>().ok().map(|seconds| Time(u64::from(seconds) * 1000));
+    let relative = duration_ms(text).map(|ms| Time(now.0.saturating_sub(ms)));
+    absolute.or(unix).or(relative).ok_or_else(|| {
+        "expected a duration such as 10m or 1h30m, or a timestamp such as 2026-01-02T15:04:05Z"
+            .into()
+    })
+}
+
+/// Parses a sequence of integers with the units `s`, `m`, `h` and `d`.
+fn duration_ms(text: &str) -> Option<u64> {
+    const UNITS: [(char, u64); 4] =
+        [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
+    let mut parts = text.split_inclusive(char::is_alphabetic).peekable();
+    parts.peek()?;
+    parts.try_fold(0u64, |total, part| {
+        let (number, unit_ms) =
+            UNITS.iter().find_map(|(unit, ms)| Some((part.strip_suffix(*unit)?, ms)))?;
+        total.checked_add(number.parse::<u64>().ok()?.checked_mul(*unit_ms)?)
+    })
+}
+
+/// Follows a task's standard output and standard error until the task exits.
+pub async fn of_task(client: &Client, task: &str) -> Result<()> {
+    run(client, LogsArgs::of_task(task.into(), true, None)).await.map(|_| ())
+}
+
+/// One log stream (standard output or standard error) of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Source {
+    task: String,
+    stderr: bool,
+    /// The local stream that the log is written to.
+    to: Stream,
+    /// Prefix of each line.
+    prefix: String,
+}
+
+pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
+    let mut known: BTreeSet<String> = tasks(client, &args.task).await.into_iter().collect();
+    let multiple_tasks = known.len() > 1;
+    let mut reading = JoinSet::new();
+    let mut initial_sources: Vec<Source> =
+        known.iter().flat_map(|task| sources(&args, task, multiple_tasks)).collect();
+    // With `--follow`, use the resolved task ID, so that a reconnect cannot resume in a replacement
+    // task's log.
+    if known.is_empty() || !(multiple_tasks || args.follow) {
+        // Use the name as given, because it may refer to a task that has exited.
+        initial_sources = sources(&args, args.task.trim_start_matches('/'), false);
+    }
+    if args.timestamps && !args.follow {
+        return print_in_time_order(client, &args, &initial_sources).await.map(|()| 0);
+    }
+    for source in initial_sources {
+        reading.spawn(print_log(client.clone(), args.clone(), source));
+    }
+    let mut polls = tokio::time::interval(POLL_INTERVAL);
+    loop {
+        tokio::select! {
+            result = reading.join_next() => {
+                // All logs have been read, or standard output is closed.
+                let Some(result) = result else { return Ok(0) };
+                if !result.context("failed to read a log")?? {
+                    return Ok(0);
+                }
+            }
+            _ = polls.tick(), if args.follow && !known.is_empty() => {
+                let current_tasks = tasks(client, &args.task).await;
+                let new: Vec<String> = current_tasks.into_iter().filter(|id| known.insert(id.clone())).collect();
+                for source in new.iter().flat_map(|task| sources(&args, task, multiple_tasks)) {
+                    reading.spawn(print_log(client.clone(), args.clone(), source));
+                }
+            }
+        }
+    }
+}
+
+/// Returns the log streams to print for a task. With `multiple_tasks`, each line gets a prefix.
+fn sources(args: &LogsArgs, task: &str, multiple_tasks: bool) -> Vec<Source> {
+    let prefix = if multiple_tasks { prefix(task) } else { String::new() };
+    let source = |stderr, to| Source { task: task.into(), stderr, to, prefix: prefix.clone() };
+    match (args.stdout, args.stderr) {
+        (false, false) => vec![source(false, Stream::Out), source(true, Stream::Err)],
+        (_, stderr) => vec![source(stderr, Stream::Out)],
+    }
+}
+
+/// Returns the task IDs of an app or pod, or an empty list if `name` is a task or is unknown.
+async fn tasks(client: &Client, name: &str) -> Vec<String> {
+    if name.contains(".instance-") {
+        return Vec::new();
+    }
+    if let Ok(response) = client.app_tasks(name).await {
+        let tasks = response.parse().unwrap_or_default().tasks;
+        return tasks.into_iter().map(|task| task.id).collect();
+    }
+    let Ok(response) = client.pod_status(name).await else { return Vec::new() };
+    let instances = response.parse().unwrap_or_default().instances;
+    let containers = instances.into_iter().flat_map(|instance| instance.containers);
+    containers.map(|container| container.container_id).filter(|id| !id.is_empty()).collect()
+}
+
+/// Returns a task's line prefix, such as `web.7f3a1c | `. For a pod, it includes the container
+/// name.
+fn prefix(task: &str) -> String {
+    let Some((app, rest)) = task.split_once(".instance-") else { return format!("{task} | ") };
+    let mut parts = rest.split('.');
+    let instance: String = parts.next().unwrap_or_default().chars().take(INSTANCE_CHARS).collect();
+    match parts.next().filter(|container| *container != "_app") {
+        Some(container) => format!("{app}.{instance}.{container} | "),
+        None => format!("{app}.{instance} | "),
+    }
+}
+
+/// Prints a log stream to its end. Returns `false` if the local output stream is closed.
+async fn print_log(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
+    let path = log_path(&args, &source);
+    let tail = args.tail.filter(|lines| *lines != TAIL_ALL);
+    let initial_path = tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
+    let mut body = open(&client, &initial_path).await?;
+    let mut lines = LinePrefixer::new(source.prefix);
+    // Bytes printed so far, and bytes to skip after a reconnect.
+    let (mut printed, mut skip_bytes) = (0, 0);
+    while let Some(frame) = body.frame().await {
+        let data = match frame {
+            Ok(frame) => frame.into_data().unwrap_or_default(),
+            Err(error) if !args.follow => return Err(error).context("log stream interrupted"),
+            // The leader changed or the node is restarting.
+            Err(_) => {
+                // Without a reliable byte offset, resume at the end.
+                let at_end = tail.is_some() || printed > RESUME_BYTES_MAX;
+                if at_end {
+                    note!("log stream of {} interrupted; some lines may be missing", source.task);
+                }
+                let path = if at_end { format!("{path}&tail=0") } else { path.clone() };
+                body = with_retries(|| open(&client, &path)).await?;
+                skip_bytes = if at_end { 0 } else { printed };
+                continue;
+            }
+        };
+        let new = data.slice(skip_bytes.min(data.len())..);
+        skip_bytes -= data.len() - new.len();
+        printed += new.len();
+        // Stop when the reader exits, as in `bramble logs | head`.
+        if !write_to(source.to, &lines.push(&new))? {
+            return Ok(false);
+        }
+    }
+    write_to(source.to, &lines.flush())
+}
+
+/// Reads all streams to their end, then prints their lines merged by timestamp.
+async fn print_in_time_order(client: &Client, args: &LogsArgs, sources: &[Source]) -> Result<()> {
+    let mut logs = Vec::new();
+    for source in sources {
+        let tail = args.tail.map(|lines| format!("&tail={lines}")).unwrap_or_default();
+        let body = open(client, &(log_path(args, source) + &tail)).await?;
+        logs.push(body.collect().await.context("log stream interrupted")?.to_bytes());
+    }
+    let mut lines = Vec::new();
+    for (source, log) in sources.iter().zip(&logs) {
+        lines.extend(log.split_inclusive(|byte| *byte == b'\n').map(|line| (source, line)));
+    }
+    // The sort is stable, and lines without a timestamp come first.
+    lines.sort_by_cached_key(|(_, line)| {
+        let first_word = line.split(|byte| *byte == b' ').next()?;
+        timestamp::parse(str::from_utf8(first_word).ok()?)
+    });
+    for (source, line) in lines {
+        let newline: &[u8] = if line.ends_with(b"\n") { b"" } else { b"\n" };
+        if !write_to(source.to, &[source.prefix.as_bytes(), line, newline].concat())? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the request path of a stream, without `tail`.
+fn log_path(args: &LogsArgs, source: &Source) -> String {
+    let path = format!(
+        "/v1/bramble/tasks/{}/logs?stderr={}&follow={}",
+        encode(&source.task),
+        source.stderr,
+        args.follow
+    );
+    let since = args.since.map(|time| format!("&since={}", timestamp::format(time)));
+    format!("{path}&timestamps={}{}", args.timestamps, since.unwrap_or_default())
+}
+
+async fn open(client: &Client, path: &str) -> Result<Incoming, ClientError> {
+    let response = client.open(Method::GET, path, &[], full_body(&[])).await?;
+    if !response.status().is_success() {
+        return Err(response_error(response).await);
+    }
+    Ok(response.into_body())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_are_prefixed_with_their_task() {
+        for (task, expected) in [
+            ("shop_web.instance-7f3a1c99-0._app.3", "shop_web.7f3a1c | "),
+            ("pair.instance-7f3a1c99-0.side.1", "pair.7f3a1c.side | "),
+        ] {
+            assert_eq!(prefix(task), expected);
+        }
+    }
+
+    #[test]
+    fn since_accepts_durations_and_timestamps() {
+        let now = Time(200_000_000);
+        for (text, ms) in [
+            ("90s", 199_910_000),
+            ("1h30m", 194_600_000),
+            ("9d", 0),
+            ("86400", 86_400_000),
+            ("1970-01-02", 86_400_000),
+            ("1970-01-02T00:01", 86_460_000),
+            ("1970-01-02T00:00:01.5", 86_401_500),
+            ("1970-01-02T02:00:00+02:00", 86_400_000),
+        ] {
+            assert_eq!(parse_since(text, now), Ok(Time(ms)), "{text}");
+        }
+        for text in ["", "m", "10x", "1h30", "-5m", "yesterday", "99999999999999999d", "2026-13-01"]
+        {
+            assert!(parse_since(text, now).is_err(), "{text}");
+        }
+    }
+}

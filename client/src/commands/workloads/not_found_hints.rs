@@ -1,0 +1,74 @@
+//! Improves "app not found" errors when the name belongs to a group, pod or job.
+
+use crate::api::marathon::Group;
+use crate::api::{Client, ClientError};
+use anyhow::Error;
+use http::StatusCode;
+
+/// Replaces an "app not found" error with a hint if `name` is another kind of object.
+pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
+    let status = error.downcast_ref::<ClientError>().and_then(ClientError::status);
+    if status != Some(StatusCode::NOT_FOUND) {
+        return error;
+    }
+    let status = StatusCode::NOT_FOUND;
+    if let Ok(response) = client.group(name).await {
+        let group = response.parse().unwrap_or_default();
+        return ClientError::Refused { status, message: group_hint(name, &group) }.into();
+    }
+    if client.pod(name).await.is_ok() {
+        let message = format!(
+            "{name} is a pod. Pods support `deploy`, `scale`, `stop`, `start`, `inspect`, \
+             `why`, `ps`, `logs`, `exec` \
+             and `rm`"
+        );
+        return ClientError::Refused { status, message }.into();
+    }
+    with_job_hint(client, name, error).await
+}
+
+/// Replaces a "not found" error for an app or task with a hint if `name` is a job.
+pub async fn with_job_hint(client: &Client, name: &str, error: Error) -> Error {
+    let status = StatusCode::NOT_FOUND;
+    let unknown = error.downcast_ref::<ClientError>().and_then(ClientError::status) == Some(status);
+    if !unknown || client.job(name).await.is_err() {
+        return error;
+    }
+    let message = format!(
+        "{name} is a job. Use `bramble job logs {name}`, `bramble job rm {name}`, or see `bramble job --help`"
+    );
+    ClientError::Refused { status, message }.into()
+}
+
+fn group_hint(name: &str, group: &Group) -> String {
+    let mut apps = Vec::new();
+    collect(group, &mut apps);
+    match apps.is_empty() {
+        true => format!("{name} is a group without apps"),
+        false => format!("{name} is a group. Specify one of its apps: {}", apps.join(", ")),
+    }
+}
+
+fn collect<'a>(group: &'a Group, apps: &mut Vec<&'a str>) {
+    apps.extend(group.apps.iter().map(|app| app.id.as_str()));
+    group.groups.iter().for_each(|group| collect(group, apps));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::fixture;
+    use serde_json::json;
+
+    #[test]
+    fn a_group_names_its_apps() {
+        let group = json!({"id": "/shop", "apps": [{"id": "/shop/web"}],
+            "groups": [{"apps": [{"id": "/shop/db/main"}]}]});
+        let hint = group_hint("shop", &fixture(group));
+        assert_eq!(hint, "shop is a group. Specify one of its apps: /shop/web, /shop/db/main");
+        assert_eq!(
+            group_hint("shop", &fixture(json!({"apps": []}))),
+            "shop is a group without apps"
+        );
+    }
+}

@@ -1,0 +1,155 @@
+//! `ps`: lists tasks and their nodes, and with `--all` also tasks that exited.
+
+use super::apps::port_list;
+use super::{pods, stale};
+use crate::api::Client;
+use crate::api::marathon::Task;
+use crate::commands::args::GlobalArgs;
+use crate::commands::cluster::network;
+use crate::output::{print, print_json};
+use crate::table::{Table, age};
+use anyhow::Result;
+use bramble_core::model::{AppId, TaskId};
+use bramble_core::services::name_of;
+use bramble_protocol::native::{MemberInstance, TaskExitView};
+use bramble_protocol::timestamp;
+use clap::Args;
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+#[derive(Args, Debug)]
+pub struct PsArgs {
+    /// Also show tasks that exited unexpectedly, with exit codes and restart counts
+    #[arg(short, long)]
+    all: bool,
+}
+
+pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u8> {
+    let response = client.tasks().await?;
+    let stale = stale::reason(&response.headers);
+    if let Some(reason) = &stale {
+        stale::warn(reason);
+    }
+    let exited = if args.all { client.exited_tasks().await?.parse()? } else { Vec::new() };
+    if global.json {
+        let mut json = response.json;
+        if args.all {
+            json["ended"] = serde_json::to_value(&exited)?;
+        }
+        print_json(&json)?;
+        return Ok(0);
+    }
+    let names = names(client).await;
+    let members = if stale.is_some() { BTreeMap::new() } else { network::members(client).await };
+    let instances: BTreeMap<String, MemberInstance> =
+        members.into_values().flat_map(|member| member.instances).collect();
+    let member = |task: &str| instances.get(TaskId::new(task).instance()?.as_str());
+    let mut head = vec!["TASK", "APP", "STATE", "HEALTH", "NODE", "HOST", "PORTS", "UP", "NAME"];
+    if !instances.is_empty() {
+        head.extend(["ADDRESS", "NETWORKS"]);
+    }
+    let mut table = Table::new(&head);
+    for task in &response.parse()?.tasks {
+        let member = member(&task.id);
+        let row = vec![
+            task.id.clone(),
+            task.app_id.clone(),
+            state(task),
+            health(task).into(),
+            names.get(&task.slave_id).cloned().unwrap_or_else(|| "-".into()),
+            task.host.clone(),
+            open_ports(&task.ports, member),
+            since(&task.started_at),
+            name_of(&AppId::new(task.app_id.as_str())),
+        ];
+        table.row(with_networks(row, member));
+    }
+    let containers = match pods::containers(client).await {
+        // A node that cannot reach a master knows its own tasks, but not which pods they belong to.
+        Err(error) if stale.is_some() => {
+            stale::warn(&format!("containers of pods are not shown: {error}"));
+            Vec::new()
+        }
+        result => result?,
+    };
+    for container in containers {
+        let uptime = since(&container.since);
+        let pods::Container { id, pod, state, health, agent, host, ports, .. } = container;
+        let name = names.get(&agent).cloned().unwrap_or_else(|| "-".into());
+        let dns = name_of(&AppId::new(pod.as_str()));
+        let member = member(&id);
+        let ports = open_ports(&ports, member);
+        let row = vec![id, pod, state, health.into(), name, host, ports, uptime, dns];
+        table.row(with_networks(row, member));
+    }
+    table.sorted().print()?;
+    if args.all {
+        print(&format!("\n{}", exited_table(&exited).render()))?;
+    }
+    Ok(0)
+}
+
+/// Lists the host ports that accept connections.
+fn open_ports(ports: &[u16], member: Option<&MemberInstance>) -> String {
+    let is_open = |port: &u16| member.is_none_or(|member| !member.closed_host_ports.contains(port));
+    port_list(ports.iter().copied().filter(is_open))
+}
+
+fn with_networks(mut row: Vec<String>, member: Option<&MemberInstance>) -> Vec<String> {
+    row.extend(
+        member.into_iter().flat_map(|member| [member.address.clone(), member.networks.join(",")]),
+    );
+    row
+}
+
+fn exited_table(exited: &[TaskExitView]) -> Table {
+    let mut table =
+        Table::new(&["EXITED TASK", "APP", "STATE", "EXIT", "RESTARTS", "NODE", "AGO", "MESSAGE"]);
+    for exit in exited.iter().rev() {
+        table.row(vec![
+            exit.task_id.clone(),
+            exit.app.clone(),
+            exit.state.trim_start_matches("TASK_").to_lowercase(),
+            exit.exit_code.map_or_else(|| "-".into(), |code| code.to_string()),
+            (exit.restarts + runs_before(&exit.task_id)).to_string(),
+            exit.host.clone(),
+            age(exit.seconds_ago),
+            exit.message.lines().next().unwrap_or_default().into(),
+        ]);
+    }
+    table
+}
+
+/// Returns how many times the instance ran before this task. A task ID ends with its run number,
+/// starting at 1.
+fn runs_before(task_id: &str) -> u32 {
+    let run = task_id.rsplit_once('.').and_then(|(_, run)| run.parse::<u32>().ok());
+    run.map_or(0, |run| run.saturating_sub(1))
+}
+
+/// Maps agent IDs to node names. The map is empty if no master responds.
+async fn names(client: &Client) -> BTreeMap<String, String> {
+    let Ok(response) = client.agents().await else { return BTreeMap::new() };
+    let agents = response.parse().unwrap_or_default();
+    agents.into_iter().map(|agent| (agent.id, agent.name)).collect()
+}
+
+/// Formats a task's state for display, such as `running`.
+pub(crate) fn state(task: &Task) -> String {
+    task.state.trim_start_matches("TASK_").to_lowercase()
+}
+
+pub(crate) fn health(task: &Task) -> &'static str {
+    let results = &task.health_check_results;
+    if results.is_empty() {
+        return "-";
+    }
+    if results.iter().all(|result| result.alive) { "healthy" } else { "unhealthy" }
+}
+
+/// Formats the time elapsed since an API timestamp.
+fn since(started: &str) -> String {
+    let Some(started) = timestamp::parse(started) else { return "-".into() };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    age(now.as_secs().saturating_sub(started.0 / 1_000))
+}
