@@ -8,6 +8,7 @@ pub mod api;
 pub mod commands;
 pub mod help;
 pub mod output;
+mod platform;
 mod private_file;
 pub mod program;
 pub mod signals;

@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result};
 use serde_json::Value;
-use std::io::{self, ErrorKind, Write, stderr, stdout};
+use std::io::{self, ErrorKind, IsTerminal, Write, stderr, stdout};
 
 /// Prints `text` with control characters escaped.
 ///
@@ -99,7 +99,12 @@ pub fn write_to(stream: Stream, bytes: &[u8]) -> Result<bool> {
     }
 }
 
-fn put(mut out: impl Write, bytes: &[u8]) -> io::Result<()> {
-    out.write_all(bytes)?;
+fn put(mut out: impl Write + IsTerminal, bytes: &[u8]) -> io::Result<()> {
+    // A Windows console rejects invalid UTF-8.
+    if cfg!(windows) && out.is_terminal() {
+        out.write_all(String::from_utf8_lossy(bytes).as_bytes())?;
+    } else {
+        out.write_all(bytes)?;
+    }
     out.flush()
 }

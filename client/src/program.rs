@@ -2,6 +2,7 @@
 
 use crate::api::{ClientError, EXIT_REFUSED};
 use crate::output::{self, note};
+use crate::platform::enable_escape_sequences;
 use anyhow::Result;
 use clap::{Args, Command};
 use clap_complete::Shell;
@@ -33,6 +34,7 @@ pub fn completion(args: CompletionArgs, mut root: Command) -> Result<u8> {
 
 /// Runs a command to completion on this thread.
 pub fn block_on(command: impl Future<Output = Result<u8>>) -> Result<u8> {
+    enable_escape_sequences();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(command);
     // Dropping the runtime would block on an uninterruptible terminal read: `exec -t` would hang

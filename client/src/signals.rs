@@ -1,28 +1,22 @@
 //! Shutdown signal handling.
 
+use crate::platform::{ShutdownListeners, shutdown_signals};
 use anyhow::{Context, Result};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Catches SIGINT and SIGTERM so that the process can shut down gracefully.
-pub struct ShutdownSignals {
-    interrupt: Signal,
-    terminate: Signal,
-}
+pub struct ShutdownSignals(ShutdownListeners);
 
 impl ShutdownSignals {
     pub fn listen() -> Result<Self> {
-        let interrupt =
-            signal(SignalKind::interrupt()).context("failed to install the SIGINT handler")?;
-        let terminate =
-            signal(SignalKind::terminate()).context("failed to install the SIGTERM handler")?;
-        Ok(Self { interrupt, terminate })
+        shutdown_signals().map(Self).context("failed to install the signal handlers")
     }
 
     /// Resolves when either signal is received.
     pub async fn received(&mut self) {
+        let (interrupt, terminate) = &mut self.0;
         tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
         }
     }
 }

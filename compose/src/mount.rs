@@ -58,11 +58,9 @@ impl Mount {
 
     pub(crate) fn source_kind(&self) -> SourceKind {
         let source = self.source.as_str();
-        let bytes = source.as_bytes();
-        let drive = bytes.get(1) == Some(&b':') && source.starts_with(|c: char| c.is_alphabetic());
         // Only the author's shell can expand `$PWD` and similar.
         let has_placeholder = source.contains(['$', '`', '<', '%']);
-        if drive
+        if has_drive(source)
             || has_placeholder
             || source.starts_with(['.', '~', '\\'])
             || source.starts_with("//")
@@ -76,6 +74,11 @@ impl Mount {
             SourceKind::Named
         }
     }
+}
+
+/// Returns whether a path starts with a Windows drive letter.
+pub(crate) fn has_drive(path: &str) -> bool {
+    matches!(path.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic())
 }
 
 /// Splits a mount at the colon after its source, skipping the colon of a drive letter (`C:\data`).

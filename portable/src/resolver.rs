@@ -1,31 +1,16 @@
-//! Resolves host names through the hosts file, DNS and mDNS, for every part of bramble.
-//!
-//! The C library's resolver must not be used: it loads the host's NSS modules, which crashes a
-//! static binary that was linked against another glibc. Both configuration files are read for each
-//! lookup, so changes take effect immediately.
+//! Resolves host names for every part of bramble.
 
-use futures_util::FutureExt;
-use futures_util::future::select_ok;
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{LookupIpStrategy, ResolveHosts, ResolverConfig, ResolverOpts};
-use hickory_resolver::net::NetError;
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::system_conf::parse_resolv_conf;
-use mdns_sd::{HostnameResolutionEvent, ServiceDaemon};
+#[cfg(target_os = "linux")]
+mod linux;
+
+#[cfg(target_os = "linux")]
+use linux::lookup;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::time::Duration;
+use std::net::{IpAddr, SocketAddr};
 use thiserror::Error;
 use tokio::net::TcpStream;
 
-const HOSTS: &str = "/etc/hosts";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-const MDNS_TIMEOUT: Duration = Duration::from_secs(3);
-/// Total timeout across all DNS servers and search domains. It is shorter than the connect timeout
-/// of HTTP clients, so that their errors identify DNS as the cause.
-const DNS_TIMEOUT: Duration = Duration::from_secs(8);
-/// Timeout for one query. It leaves time to try a second server.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Error)]
 pub enum ResolveError {
@@ -48,24 +33,7 @@ pub enum ResolveError {
 /// # Errors
 /// When the name cannot be resolved through the hosts file, DNS or mDNS.
 pub async fn resolve(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
-    let read =
-        |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
-    let mut addresses = static_addresses(host, &read(HOSTS));
-    if addresses.is_empty() {
-        let dns = async {
-            let config = parse_resolv_conf(read(RESOLV_CONF));
-            query_dns(host, config.map_err(|_| ResolveError::NoServer(host.into()))?).await
-        };
-        addresses = if normalized(host).ends_with(".local") {
-            // Some networks serve `.local` from unicast DNS.
-            match select_ok([query_mdns(host).boxed(), dns.boxed()]).await {
-                Ok((addresses, _)) => addresses,
-                Err(_) => return Err(ResolveError::NotOnLink(host.into())),
-            }
-        } else {
-            dns.await?
-        };
-    }
+    let mut addresses = lookup(host).await?;
     addresses.sort_by_key(IpAddr::is_ipv6);
     Ok(addresses)
 }
@@ -106,100 +74,17 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     TcpStream::connect(&addresses[..]).await
 }
 
-fn normalized(host: &str) -> String {
-    host.trim_end_matches('.').to_ascii_lowercase()
-}
-
-/// Resolves a host without using the network: IP literals, hosts file entries and `localhost`.
-fn static_addresses(host: &str, hosts_file: &str) -> Vec<IpAddr> {
-    if let Ok(ip) = host.parse() {
-        return vec![ip];
-    }
-    let name = normalized(host);
-    let entry = |line: &str| {
-        let mut fields = line.split('#').next()?.split_whitespace();
-        let ip: IpAddr = fields.next()?.parse().ok()?;
-        fields.any(|alias| normalized(alias) == name).then_some(ip)
-    };
-    let addresses: Vec<IpAddr> = hosts_file.lines().filter_map(entry).collect();
-    if addresses.is_empty() && (name == "localhost" || name.ends_with(".localhost")) {
-        return vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-    }
-    addresses
-}
-
-async fn query_dns(
-    host: &str,
-    (config, mut options): (ResolverConfig, ResolverOpts),
-) -> Result<Vec<IpAddr>, ResolveError> {
-    let failed = |error: NetError| match error {
-        NetError::Timeout | NetError::NoConnections | NetError::Io(_) => {
-            ResolveError::NoResponse(host.into())
-        }
-        error if error.is_no_records_found() => ResolveError::NotFound(host.into()),
-        error => ResolveError::Failed { host: host.into(), reason: error.to_string() },
-    };
-    options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
-    options.use_hosts_file = ResolveHosts::Never;
-    options.timeout = options.timeout.min(QUERY_TIMEOUT);
-    let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-    let resolver = builder.with_options(options).build().map_err(failed)?;
-    let lookup = tokio::time::timeout(DNS_TIMEOUT, resolver.lookup_ip(host)).await;
-    let lookup = lookup.unwrap_or(Err(NetError::Timeout)).map_err(failed)?;
-    let addresses: Vec<IpAddr> = lookup.iter().collect();
+/// macOS and Windows resolve `.local` names themselves, and know the DNS servers of VPNs.
+#[cfg(not(target_os = "linux"))]
+async fn lookup(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
+    let found = tokio::net::lookup_host((host, 0)).await.into_iter().flatten();
+    let addresses: Vec<IpAddr> = found.map(|address| address.ip()).collect();
     if addresses.is_empty() { Err(ResolveError::NotFound(host.into())) } else { Ok(addresses) }
-}
-
-/// Stops the daemon's thread when the lookup ends or is cancelled.
-struct MdnsDaemon(ServiceDaemon);
-
-impl Drop for MdnsDaemon {
-    fn drop(&mut self) {
-        let _already_stopped = self.0.shutdown();
-    }
-}
-
-async fn query_mdns(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
-    let failed = || ResolveError::NotOnLink(host.into());
-    let daemon = MdnsDaemon(ServiceDaemon::new().map_err(|_| failed())?);
-    let timeout_ms = u64::try_from(MDNS_TIMEOUT.as_millis()).ok();
-    let events = daemon.0.resolve_hostname(&format!("{}.", normalized(host)), timeout_ms);
-    let events = events.map_err(|_| failed())?;
-    // A link-local IPv6 address is useless without its interface.
-    let routable = |ip: &IpAddr| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    while let Ok(event) = events.recv_async().await {
-        match event {
-            HostnameResolutionEvent::AddressesFound(_, found) => {
-                let addresses: Vec<IpAddr> =
-                    found.iter().map(|address| address.to_ip_addr()).filter(routable).collect();
-                if !addresses.is_empty() {
-                    return Ok(addresses);
-                }
-            }
-            HostnameResolutionEvent::SearchTimeout(_)
-            | HostnameResolutionEvent::SearchStopped(_) => break,
-            _ => {}
-        }
-    }
-    Err(failed())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_hosts_file_is_matched_by_any_alias_in_any_case() {
-        let hosts = "# 10.0.0.9 nas\n10.0.0.1\tNAS.lan nas # old\r\nfd00::1 nas\nbroken nas\n";
-        let lookup = |host| -> Vec<String> {
-            static_addresses(host, hosts).iter().map(ToString::to_string).collect()
-        };
-        assert_eq!(lookup("nas"), ["10.0.0.1", "fd00::1"]);
-        assert_eq!(lookup("nas.lan."), ["10.0.0.1"]);
-        assert_eq!(lookup("old"), [""; 0]);
-        assert_eq!(lookup("localhost"), ["127.0.0.1", "::1"]);
-        assert_eq!(lookup("192.0.2.1"), ["192.0.2.1"]);
-    }
 
     #[test]
     fn addresses_need_a_host_and_a_port() {

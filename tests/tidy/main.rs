@@ -248,7 +248,9 @@ fn names_are_resolved_and_clients_are_built_in_one_place() {
         path.contains("/src/") && !path.contains("test") && !path.starts_with("image-tools/lab/")
     };
     let nss = ["lookup_host", "to_socket_addrs", "getaddrinfo", "User::from_", "Group::from_"];
-    offending("NSS crashes the static binary; use portable/src/resolver.rs", uses(&nss, is_node));
+    let resolver = "portable/src/resolver.rs";
+    let elsewhere = uses(&nss, |path| is_node(path) && path != resolver);
+    offending(&format!("NSS crashes the static binary; use {resolver}"), elsewhere);
     // These pass socket addresses, never names.
     let by_address =
         ["portable/src/", "net/src/", "gateway/src/", "agent/src/checks/", "agent/src/network/"];

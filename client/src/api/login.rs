@@ -1,14 +1,13 @@
 //! Saved logins: the address, token, HTTPS CA and nodes of each cluster.
 
+use crate::platform::{config_directory, create_private_directory};
 use crate::private_file;
 use anyhow::{Context, Result, anyhow};
 use bramble_portable::split_address;
-use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// The contents of `logins.json`.
@@ -125,14 +124,19 @@ pub fn fingerprint(certificate: &[u8]) -> String {
 }
 
 fn path() -> Option<PathBuf> {
-    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let config = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
-    Some(config.join("bramble/logins.json"))
+    let named = std::env::var_os("XDG_CONFIG_HOME").filter(|value| !value.is_empty());
+    Some(named.map(PathBuf::from).or_else(config_directory)?.join("bramble").join("logins.json"))
 }
 
 /// Creates the file's directory and locks it. Returns `None` on a file system without locks.
-fn lock(path: &Path) -> std::io::Result<Option<Flock<fs::File>>> {
+fn lock(path: &Path) -> std::io::Result<Option<fs::File>> {
     let directory = path.parent().unwrap_or(Path::new("."));
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    Ok(Flock::lock(fs::File::open(directory)?, FlockArg::LockExclusive).ok())
+    create_private_directory(directory)?;
+    // Windows cannot lock a directory.
+    let file = if cfg!(windows) {
+        fs::File::create(path.with_extension("lock"))?
+    } else {
+        fs::File::open(directory)?
+    };
+    Ok(file.lock().ok().map(|()| file))
 }

@@ -25,6 +25,7 @@ pub use paths::encode;
 pub use response::fixture;
 pub use response::{ApiResponse, ApiResult};
 
+use crate::platform::connect_locally;
 use anyhow::Result;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -41,7 +42,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::UnixStream;
 
 /// API token for remote automation, used instead of a login.
 const TOKEN_VARIABLE: &str = "BRAMBLE_TOKEN";
@@ -220,7 +220,7 @@ impl Client {
         let unreachable = |source| ClientError::Unreachable { target: self.target.name(), source };
         match &self.target {
             Target::Socket(path) => {
-                let stream = UnixStream::connect(path).await.map_err(unreachable)?;
+                let stream = connect_locally(path).await.map_err(unreachable)?;
                 Ok(Connection { io: Box::new(stream), host: "localhost".into(), token: None })
             }
             Target::Tcp(address) => {

@@ -1,8 +1,10 @@
 //! Makes the paths in a Compose file relative to the project directory, without accessing files.
 
 use super::merge::as_build;
-use crate::mount::Mount;
+use crate::mount::{Mount, has_drive};
 use crate::yaml::{Node, Value};
+
+const SEPARATORS: [char; 2] = ['/', '\\'];
 
 /// Returns whether a build context or a Compose file is remote.
 pub(crate) fn is_url(path: &str) -> bool {
@@ -11,11 +13,11 @@ pub(crate) fn is_url(path: &str) -> bool {
 
 /// Returns `path` as seen from the project directory, if it is relative to `directory`.
 pub(super) fn join(directory: &str, path: &str) -> String {
-    if directory == "." || path.starts_with(['/', '~']) || is_url(path) {
+    if directory == "." || path.starts_with(['/', '\\', '~']) || has_drive(path) || is_url(path) {
         return path.into();
     }
     let mut parts: Vec<&str> = Vec::new();
-    for part in directory.split('/').chain(path.split('/')) {
+    for part in directory.split(SEPARATORS).chain(path.split(SEPARATORS)) {
         match part {
             "" | "." => {}
             ".." if parts.last().is_some_and(|last| !["..", "~"].contains(last)) => {
@@ -26,6 +28,7 @@ pub(super) fn join(directory: &str, path: &str) -> String {
     }
     match parts.first() {
         _ if directory.starts_with('/') => format!("/{}", parts.join("/")),
+        _ if has_drive(directory) => parts.join("/"),
         None => ".".into(),
         Some(&(".." | "~")) => parts.join("/"),
         Some(_) => format!("./{}", parts.join("/")),
@@ -34,7 +37,7 @@ pub(super) fn join(directory: &str, path: &str) -> String {
 
 /// Returns the directory of a file.
 pub(super) fn parent(path: &str) -> String {
-    match path.rsplit_once('/') {
+    match path.rsplit_once(SEPARATORS) {
         Some(("", _)) => "/".into(),
         Some((directory, _)) => directory.into(),
         None => ".".into(),
@@ -97,6 +100,9 @@ mod tests {
             ("/srv/app", "./data", "/srv/app/data"),
             ("~/app", "../../x", "~/../x"),
             ("db", "/etc/x", "/etc/x"),
+            (r".\db", r"..\conf\a.conf", "./conf/a.conf"),
+            (r"C:\shop\db", "../data", "C:/shop/data"),
+            ("db", r"D:\data", r"D:\data"),
             ("db", "https://example.com/a.git", "https://example.com/a.git"),
         ] {
             assert_eq!(join(directory, path), want, "{directory} {path}");

@@ -8,10 +8,10 @@ use crate::api::{
 use crate::commands::args::GlobalArgs;
 use crate::commands::terminal::prompt_hidden;
 use crate::output::print;
+use crate::platform::hostname;
 use anyhow::{Context, Result, bail};
 use bramble_portable::certificate_pem;
 use clap::Args;
-use nix::unistd::gethostname;
 use serde_json::json;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
@@ -73,7 +73,7 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
             text.trim_end_matches(['\r', '\n']).to_string()
         }
     };
-    let host = gethostname().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let host = hostname();
     let sanitize =
         |c: char| if c.is_ascii_alphanumeric() || c == '-' || c == '.' { c } else { '-' };
     // Add a random part, because two hosts may have the same name.

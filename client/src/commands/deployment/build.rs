@@ -1,6 +1,6 @@
 //! Builds the images of a Compose project with a tool on this host, and loads them into the cluster.
 
-use super::compose_files::expand_home;
+use super::compose_files::{locate, native_path};
 use crate::api::Client;
 use crate::commands::data::images;
 use crate::output::note;
@@ -96,7 +96,7 @@ impl Builder<'_> {
     /// Fails if the deployment would. Loading an image replaces the one that running apps use.
     async fn validate(&self, client: &Client, builds: &[&Build], apps: &[Value]) -> Result<()> {
         for build in builds {
-            let is_missing = |path: &&str| !self.directory.join(expand_home(path)).is_dir();
+            let is_missing = |path: &&str| !locate(self.directory, path).is_dir();
             if let Some(path) = build.local_context().filter(is_missing) {
                 bail!("the build context of {} is not a directory: {path}", build.app);
             }
@@ -132,8 +132,11 @@ impl Builder<'_> {
         }
         for argument in &build.arguments {
             match argument.strip_prefix("--file=") {
-                Some(path) => command.arg("--file").arg(expand_home(path)),
-                None => command.arg(expand_home(argument)),
+                Some(path) => command.arg("--file").arg(native_path(self.directory, path)),
+                None if build.local_context() == Some(argument) => {
+                    command.arg(native_path(self.directory, argument))
+                }
+                None => command.arg(argument),
             };
         }
         let failed = || format!("failed to build {} with {tool}", build.image);

@@ -1,6 +1,7 @@
 //! Finds and loads the files of a Compose project.
 
 use crate::output::note;
+use crate::platform::{NULL_DEVICE, PATH_SEPARATOR};
 use anyhow::{Context, Result};
 use bramble_compose::{PathKind, PathUse, Project, Sources, Storage};
 use bramble_core::text;
@@ -46,7 +47,7 @@ impl FileArgs {
         match variable("COMPOSE_ENV_FILES").filter(|list| !list.is_empty()) {
             _ if !self.env_files.is_empty() => self.env_files.clone(),
             Some(list) => list.split(',').map(PathBuf::from).collect(),
-            None => Vec::from_iter(is_disabled.then(|| "/dev/null".into())),
+            None => Vec::from_iter(is_disabled.then(|| NULL_DEVICE.into())),
         }
     }
 }
@@ -127,7 +128,7 @@ fn file_list(args: &FileArgs, directory: &Path) -> Result<Option<Vec<String>>> {
     }
     let mut get =
         |name: &str| variable(name).or(values.remove(name)).filter(|value| !value.is_empty());
-    let separator = get("COMPOSE_PATH_SEPARATOR").unwrap_or(":".into());
+    let separator = get("COMPOSE_PATH_SEPARATOR").unwrap_or(PATH_SEPARATOR.into());
     Ok(get("COMPOSE_FILE").map(|list| list.split(&separator).map(str::to_string).collect()))
 }
 
@@ -140,14 +141,22 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// Expands a leading `~`.
-pub fn expand_home(path: &str) -> PathBuf {
-    match (path.strip_prefix('~'), variable("HOME")) {
+/// Converts a path in a project to one of this host, which is absolute or relative to `directory`.
+/// Backslashes separate directories on every OS, unless a file has exactly that name.
+pub fn native_path(directory: &Path, path: &str) -> PathBuf {
+    let is_literal = !path.contains('\\') || directory.join(path).exists();
+    let path = if is_literal { path.into() } else { path.replace('\\', "/") };
+    match (path.strip_prefix('~'), std::env::home_dir()) {
         (Some(rest), Some(home)) if rest.is_empty() || rest.starts_with('/') => {
-            (home + rest).into()
+            home.join(rest.trim_start_matches('/'))
         }
         _ => path.into(),
     }
+}
+
+/// Returns the location of a path in the project in `directory`.
+pub fn locate(directory: &Path, path: &str) -> PathBuf {
+    directory.join(native_path(directory, path))
 }
 
 /// Looks up the paths that a project refers to. The absolute source of a mount is on the node,
@@ -174,7 +183,7 @@ pub fn find_local_paths(
                 .relative_sources
                 .insert(std::mem::replace(&mut path, relative.clone()), relative);
         }
-        match std::fs::metadata(directory.join(expand_home(&path))) {
+        match std::fs::metadata(locate(directory, &path)) {
             Ok(found) if found.is_dir() => kinds.insert(path, PathKind::Directory),
             Ok(found) if found.is_file() => kinds.insert(path, PathKind::File),
             _ => None,
@@ -211,7 +220,7 @@ pub fn load(
     };
     // The last component of a path such as `../compose.yaml` is not the directory's name.
     let directory = if directory.ends_with("..") { directory.canonicalize()? } else { directory };
-    let read = |path: &str| read_limited(&directory.join(expand_home(path)));
+    let read = |path: &str| read_limited(&locate(&directory, path));
     let absolute = |path: &PathBuf| Ok(std::path::absolute(path)?.to_string_lossy().into());
     let project = Project::load(Sources {
         files: &files.iter().map(|file| (file.source(), &*file.text)).collect::<Vec<_>>(),
@@ -234,4 +243,13 @@ fn paths_below_the_working_directory_become_relative_to_the_project() {
     assert_eq!(relative("$PWD/shop/data").as_deref(), Some("./data"));
     assert_eq!(relative("$PWD/data").as_deref(), Some("../data"));
     assert_eq!(relative("/srv/data"), None);
+}
+
+#[test]
+fn backslashes_separate_directories_unless_a_file_has_that_name() {
+    let root = tempfile::tempdir().unwrap();
+    std::fs::write(root.path().join(r"a\b"), "").unwrap();
+    assert_eq!(native_path(root.path(), r".\conf\site.conf"), Path::new("./conf/site.conf"));
+    assert_eq!(native_path(root.path(), r"a\b"), Path::new(r"a\b"));
+    assert_eq!(native_path(root.path(), r"~\data"), std::env::home_dir().unwrap().join("data"));
 }

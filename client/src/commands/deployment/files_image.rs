@@ -3,14 +3,15 @@
 //! The tag is a hash of the content, modes and owners. It ignores modification times, so that a fresh
 //! checkout of the same files restarts nothing.
 
+use crate::platform::{Ownership, ownership};
 use anyhow::{Context, Result, bail};
 use bramble_core::model::FILES_IMAGE_ENTRY;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufWriter, Read, Seek, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 use tar::{Builder, EntryType, Header};
 
 /// Maximum total size of the files of one mount, in bytes.
@@ -116,10 +117,13 @@ impl Content {
             // Sockets, pipes and devices are meaningless on another host.
             _ => return Ok(()),
         };
-        let mut header = header(kind, metadata.mode() & 0o7777, bytes);
-        header.set_uid(metadata.uid().into());
-        header.set_gid(metadata.gid().into());
-        header.set_mtime(metadata.mtime().try_into().unwrap_or_default());
+        let Ownership { mode, uid, gid } = ownership(metadata);
+        let mut header = header(kind, mode, bytes);
+        header.set_uid(uid);
+        header.set_gid(gid);
+        header.set_mtime(
+            metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
+        );
         self.bytes += bytes;
         self.entries.push(Entry { name, header, data });
         Ok(())

@@ -1,6 +1,6 @@
 //! Creates what translated apps need before they are deployed: files, secrets and volumes.
 
-use super::compose_files::expand_home;
+use super::compose_files::locate;
 use super::files_image::{Content, REPOSITORY};
 use crate::api::Client;
 use crate::commands::data::{images, volumes};
@@ -132,7 +132,7 @@ impl Provisioner<'_> {
             return Ok(reference.clone());
         }
         let content = match source {
-            Source::Path(path) => Content::of_path(&self.directory.join(expand_home(path)))?,
+            Source::Path(path) => Content::of_path(&locate(self.directory, path))?,
             Source::Text(text) => Content::of_text(text),
         };
         let reference = content.reference(self.group())?;
@@ -143,7 +143,7 @@ impl Provisioner<'_> {
     fn secret_value(&self, upload: &SecretUpload) -> Result<Vec<u8>> {
         let mut value = match &upload.source {
             Source::Text(text) => text.clone().into_bytes(),
-            Source::Path(path) => std::fs::read(self.directory.join(expand_home(path)))
+            Source::Path(path) => std::fs::read(locate(self.directory, path))
                 .with_context(|| format!("failed to read {path}"))?,
         };
         while upload.is_variable && matches!(value.last(), Some(b'\n' | b'\r')) {

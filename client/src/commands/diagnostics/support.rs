@@ -103,7 +103,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SupportArgs) -> Res
     {
         add("metrics.txt", &body.to_bytes())?;
     }
-    for (name, command) in COMMANDS {
+    for (name, command) in COMMANDS.into_iter().filter(|_| cfg!(target_os = "linux")) {
         // Skip commands that this host does not have.
         if let Ok(output) = Command::new(command[0]).args(&command[1..]).output() {
             add(name, without_url_paths(&String::from_utf8_lossy(&output.stdout)).as_bytes())?;

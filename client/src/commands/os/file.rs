@@ -1,10 +1,8 @@
 //! Reads the header of update files, which `bramble-image build` writes.
 
 use anyhow::{Context, Result, bail};
-use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
 use serde::Deserialize;
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use tokio::io::AsyncReadExt;
 
@@ -64,16 +62,20 @@ impl UpdateFile {
 ///
 /// # Errors
 /// Another update with this file is running.
-pub fn lock_file(path: &Path) -> Result<Option<Flock<File>>> {
+pub fn lock_file(path: &Path) -> Result<Option<File>> {
+    if cfg!(windows) {
+        // A lock would block the upload, and an update ends with its console.
+        return Ok(None);
+    }
     let file = File::open(path).with_context(|| format!("failed to open {}", path.display()))?;
-    match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-        Err((_, Errno::EWOULDBLOCK)) => bail!(
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => bail!(
             "an update with {} is already running. Check its progress with `bramble os \
              status`",
             path.display()
         ),
         // The file system does not support locks.
-        result => Ok(result.ok()),
+        result => Ok(result.ok().map(|()| file)),
     }
 }
 

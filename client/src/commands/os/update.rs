@@ -7,6 +7,7 @@ use super::requests::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
 use crate::api::{Client, EXIT_REFUSED};
 use crate::commands::args::GlobalArgs;
 use crate::output::{note, print_best_effort, print_json};
+use crate::platform::ignore_hangup;
 use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{LocalNode, OsView, Status};
@@ -15,7 +16,6 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Args, Debug)]
 pub struct UpdateArgs {
@@ -74,7 +74,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Resu
     let mut report = Report::default();
     // From here on, Ctrl-C stops the update gracefully and SIGHUP is ignored.
     let mut signals = ShutdownSignals::listen()?;
-    let _hangup = signal(SignalKind::hangup()).context("failed to install the SIGHUP handler")?;
+    ignore_hangup().context("failed to install the SIGHUP handler")?;
     for before in order.into_iter().filter(is_selected) {
         let Some(view) = or_interrupted(current_view(client, &before), &mut signals).await? else {
             report.skip(global, before.host, "no longer a cluster member".into());

@@ -2,7 +2,8 @@
 
 use crate::api::{Client, encode, full_body, response_error};
 use crate::commands::terminal;
-use crate::output::write;
+use crate::output::{Stream, write, write_to};
+use crate::platform::Resizes;
 use anyhow::{Context, Result, bail};
 use bramble_portable as frame;
 use bramble_protocol::message::{ExecInput, ExecOutput};
@@ -10,9 +11,7 @@ use bramble_protocol::native::EXEC_UPGRADE;
 use clap::Args;
 use http::{Method, StatusCode};
 use hyper_util::rt::TokioIo;
-use std::io::Write;
 use tokio::io::{AsyncReadExt, AsyncWrite};
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Maximum number of input bytes per frame.
 const INPUT_BYTES: usize = 16 * 1024;
@@ -57,7 +56,7 @@ pub async fn run(client: &Client, args: ExecArgs) -> Result<u8> {
     let upgraded =
         hyper::upgrade::on(response).await.context("failed to upgrade the connection")?;
     let (mut reader, writer) = tokio::io::split(TokioIo::new(upgraded));
-    let raw = if args.tty { terminal::RawTerminal::enter()? } else { None };
+    let raw = if args.tty { terminal::enter_raw_mode()? } else { None };
     let input = tokio::spawn(send_input(writer, args.tty));
     let result = receive(&mut reader).await;
     input.abort();
@@ -84,7 +83,7 @@ async fn receive(reader: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8>
                 }
             }
             // If standard error is closed, continue: the command's exit code is still needed.
-            Some(ExecOutput::Stderr(bytes)) => drop(std::io::stderr().write_all(&bytes)),
+            Some(ExecOutput::Stderr(bytes)) => drop(write_to(Stream::Err, &bytes)),
             Some(ExecOutput::Exited(code)) => return Ok(u8::try_from(code).unwrap_or(1)),
             Some(ExecOutput::Failed(reason)) => bail!("{reason}"),
             None => bail!(CLOSED_MESSAGE),
@@ -95,8 +94,7 @@ async fn receive(reader: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8>
 /// Forwards standard input and terminal size changes to the command.
 async fn send_input(mut writer: impl AsyncWrite + Unpin, tty: bool) -> Result<()> {
     let mut stdin = tokio::io::stdin();
-    let mut resized =
-        signal(SignalKind::window_change()).context("failed to install the SIGWINCH handler")?;
+    let mut resized = Resizes::listen().context("failed to watch the terminal's size")?;
     let mut buffer = vec![0; INPUT_BYTES];
     let mut stdin_open = true;
     loop {
@@ -111,13 +109,12 @@ async fn send_input(mut writer: impl AsyncWrite + Unpin, tty: bool) -> Result<()
                     frame::write_frame(&mut writer, &ExecInput::Stdin(bytes)).await?;
                 }
             },
-            _ = resized.recv() => {
-                if !tty {
-                    continue;
-                }
+            () = resized.changed(), if tty => {
                 let (rows, columns) = terminal::size();
                 frame::write_frame(&mut writer, &ExecInput::Resize { rows, columns }).await?;
             }
+            // Returning would close the connection, which ends the command.
+            else => std::future::pending().await,
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::data::images::progress_bar;
 use crate::output::{note, write};
+use crate::platform::input_bytes;
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{VolumeSettings, VolumeState};
 use bytes::Bytes;
@@ -57,8 +58,7 @@ pub(super) async fn import(client: &Client, global: &GlobalArgs, name: &str) -> 
     if is_new {
         client.create_volume(&VolumeSettings { name: Some(name.into()), ..<_>::default() }).await?;
     }
-    let file = std::fs::metadata("/dev/stdin").ok().filter(std::fs::Metadata::is_file);
-    let bar = progress_bar(file.map(|metadata| metadata.len()));
+    let bar = progress_bar(input_bytes());
     let (chunks, mut received) = mpsc::channel(CHUNKS_MAX);
     let reader_bar = bar.clone();
     // A blocking task of the runtime would delay the exit until standard input is closed.
