@@ -67,6 +67,8 @@ pub struct Announcement {
     pub role: NodeRole,
     /// The node's QUIC (UDP) port.
     pub port: u16,
+    /// The TCP port of the node's API, for `bramble login`.
+    pub api_port: u16,
     /// The node's display name.
     pub name: String,
 }
@@ -155,10 +157,12 @@ impl Discovery {
         let name = instance_name(&announcement);
         let failed = |source| DiscoveryError::Announce { name: name.clone(), source };
         let host = format!("bramble-{}.local.", id_digits(&announcement.node_id));
+        let api_port = announcement.api_port.to_string();
         let txt_records = [
             ("cluster", announcement.cluster.as_str()),
             ("id", announcement.node_id.as_str()),
             ("role", role_text(announcement.role)),
+            ("api", &api_port),
         ];
         let service =
             ServiceInfo::new(SERVICE_TYPE, &name, &host, "", announcement.port, &txt_records[..])

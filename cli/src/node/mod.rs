@@ -137,6 +137,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         node_id: local_id.clone(),
         role,
         port: quic.port(),
+        api_port: http.port(),
         name: config.name.clone(),
     };
     let links = Arc::new(Links::new(endpoint.clone(), directory.clone()));

@@ -1,6 +1,7 @@
 //! API client: HTTP/1.1 over the local Unix socket, or over TCP to any node.
 
 pub mod compat;
+mod discovery;
 mod error;
 mod failover;
 mod https;
@@ -16,6 +17,7 @@ mod session;
 mod validation;
 mod volume_api;
 
+pub use discovery::{FoundCluster, find_clusters};
 pub use error::{ClientError, EXIT_REFUSED};
 pub use https::{fetch_unverified_ca, is_fingerprint};
 pub use kv_api::KeyQuery;

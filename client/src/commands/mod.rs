@@ -136,8 +136,9 @@ pub enum ClientCommand {
     Ca(access::ca::CaArgs),
     /// Log in to a remote cluster
     ///
-    /// Later commands use this login to access the cluster's API.
-    #[command(after_help = "Examples:\n  bramble login https://pi-1.local:8080")]
+    /// Without an address, searches the local network by mDNS. You confirm the fingerprint of the
+    /// cluster's CA, and later commands use this login.
+    #[command(after_help = "Examples:\n  bramble login\n  bramble login https://pi-1.local:8080")]
     Login(access::login::LoginArgs),
     /// Log out and revoke the login token
     Logout(access::login::LogoutArgs),

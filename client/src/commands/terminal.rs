@@ -1,6 +1,7 @@
 //! Switches the terminal to raw mode for `exec -t`, and disables echo while a secret is typed. The
 //! previous mode is always restored.
 
+use crate::output::{Stream, write_to};
 use crate::platform::{InputMode, ModeGuard, terminal_size};
 use anyhow::{Context, Result, bail};
 use std::io::{BufRead, IsTerminal, Write, stderr, stdin};
@@ -10,6 +11,14 @@ use std::io::{BufRead, IsTerminal, Write, stderr, stdin};
 pub fn enter_raw_mode() -> Result<Option<ModeGuard>> {
     let guard = stdin().is_terminal().then(|| ModeGuard::set(InputMode::Raw));
     guard.transpose().context("failed to set the terminal to raw mode")
+}
+
+/// Prompts for a line, and returns it without surrounding spaces.
+pub fn prompt_line(prompt: &str) -> Result<String> {
+    write_to(Stream::Err, prompt.as_bytes())?;
+    let mut line = String::new();
+    stdin().lock().read_line(&mut line).context("failed to read input")?;
+    Ok(line.trim().to_string())
 }
 
 /// Prompts for a line with echo disabled. Ctrl-C cancels the prompt and restores the terminal.

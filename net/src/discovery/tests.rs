@@ -53,6 +53,7 @@ fn announcement(name: &str) -> Announcement {
         node_id: NodeId::new("ab".repeat(32)),
         role: NodeRole::Full,
         port: 7443,
+        api_port: 8080,
         name: name.to_string(),
     }
 }

@@ -1,12 +1,10 @@
 //! `login` and `logout`: remote access to a cluster. The user confirms the cluster's HTTPS CA once,
 //! and it is pinned from then on.
 
-use crate::api::{
-    Client, KnownNodes, Login, Logins, Target, address, fetch_unverified_ca, fingerprint,
-    is_fingerprint,
-};
+use super::servers::{self, Server};
+use crate::api::{Client, KnownNodes, Login, Logins, Target, address, fingerprint, is_fingerprint};
 use crate::commands::args::GlobalArgs;
-use crate::commands::terminal::prompt_hidden;
+use crate::commands::terminal::{prompt_hidden, prompt_line};
 use crate::output::print;
 use crate::platform::hostname;
 use anyhow::{Context, Result, bail};
@@ -14,7 +12,7 @@ use bramble_portable::certificate_pem;
 use clap::Args;
 use serde_json::json;
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
+use std::io::{IsTerminal, Read, stdin};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -25,9 +23,9 @@ const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 pub struct LoginArgs {
-    /// URL of any node, e.g. `https://HOST:8080`
+    /// Host name or URL of any node [default: search the local network]
     #[arg(value_name = "URL")]
-    node: String,
+    node: Option<String>,
     /// User name [default: prompt]
     #[arg(long)]
     user: Option<String>,
@@ -45,16 +43,10 @@ pub struct LogoutArgs {
 }
 
 pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
-    let (_, address) = address(&args.node)?;
-    let stream = bramble_portable::connect(&address)
-        .await
-        .with_context(|| format!("cannot connect to bramble at {address}"))?;
-    let ca = fetch_unverified_ca(stream).await.with_context(|| {
-        format!(
-            "{address} does not serve HTTPS. HTTPS is enabled once the cluster has a user \
-             (`bramble user add`)"
-        )
-    })?;
+    let Server { address, ca } = match &args.node {
+        Some(url) => Server::contact(address(url)?.1).await?,
+        None => servers::discover(args.fingerprint.as_deref()).await?,
+    };
     let presented = fingerprint(&ca);
     match &args.fingerprint {
         Some(expected) if is_fingerprint(&ca, expected) => {}
@@ -151,16 +143,6 @@ fn confirm(address: &str, presented: &str) -> Result<()> {
         "y" | "yes" => Ok(()),
         _ => bail!("not logged in"),
     }
-}
-
-fn prompt_line(message: &str) -> Result<String> {
-    let mut prompt = stderr();
-    write!(prompt, "{message}")
-        .and_then(|()| prompt.flush())
-        .context("failed to write the prompt")?;
-    let mut line = String::new();
-    stdin().lock().read_line(&mut line).context("failed to read input")?;
-    Ok(line.trim().to_string())
 }
 
 #[cfg(test)]

@@ -4,4 +4,5 @@ pub(super) mod ca;
 pub(super) mod certificates;
 pub(super) mod login;
 pub(super) mod secret;
+mod servers;
 pub(super) mod user;
