@@ -31,10 +31,7 @@ pub async fn run(global: &GlobalArgs, args: TrafficArgs) -> Result<u8> {
             "log": traffic.log.iter().map(entry).collect::<Vec<_>>()}))?;
         return Ok(0);
     }
-    let text = match args.log {
-        true => traffic.log.iter().map(line).collect(),
-        false => summary(&traffic),
-    };
+    let text = if args.log { traffic.log.iter().map(line).collect() } else { summary(&traffic) };
     print(&text)?;
     Ok(0)
 }

@@ -150,9 +150,10 @@ impl Bootstrapper {
             bootstrapped: self.bootstrapped,
         };
         let quiet_period_elapsed = async {
-            match self.can_bootstrap {
-                true => quiet_period::wait_until_quiet(finder, &candidate, port).await,
-                false => std::future::pending().await,
+            if self.can_bootstrap {
+                quiet_period::wait_until_quiet(finder, &candidate, port).await
+            } else {
+                std::future::pending().await
             }
         };
         let (token, key, may_bootstrap) = (&self.token, self.key.clone(), self.can_bootstrap);

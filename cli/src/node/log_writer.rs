@@ -60,9 +60,10 @@ impl LogWriter {
 impl Write for &LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut queue = self.queue.lock();
-        match queue.bytes.len() < QUEUE_BYTES_MAX {
-            true => queue.bytes.extend_from_slice(line),
-            false => queue.dropped_lines += 1,
+        if queue.bytes.len() < QUEUE_BYTES_MAX {
+            queue.bytes.extend_from_slice(line)
+        } else {
+            queue.dropped_lines += 1
         }
         queue.queued += 1;
         let number = queue.queued;

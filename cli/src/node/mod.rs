@@ -211,9 +211,10 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     bootstrap::consume(&config, &announcement.cluster);
     let announcement_guard = finder.announce(announcement).await;
     // On other operating systems, another mDNS responder announces the hostname.
-    let web_ui_announcement = match streams::runs_from_image() {
-        true => finder.announce_web_ui(&config.name, http).await,
-        false => None,
+    let web_ui_announcement = if streams::runs_from_image() {
+        finder.announce_web_ui(&config.name, http).await
+    } else {
+        None
     };
     bootstrap::withdraw_candidacy_later(candidacy);
     bramble_client::output::print_best_effort(&banner::up(&config, role, http, master.as_deref()));

@@ -122,9 +122,10 @@ fn confirm(yes: bool, cluster_id: &str, created_at: Time) -> Result<()> {
 }
 
 fn start_hint(was_running: bool, data_dir: &Path) -> String {
-    let start = match was_running {
-        true => "the node was stopped; start it again unless a service manager does",
-        false => "start the node",
+    let start = if was_running {
+        "the node was stopped; start it again unless a service manager does"
+    } else {
+        "start the node"
     };
     format!("{start}: bramble up --data-dir {}\n", data_dir.display())
 }
@@ -154,9 +155,12 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
     }
     let (_lock, was_running) = lock_leaderless_master(&config, &log.node).await?;
     let recovered = consensus::recover(&log, WallClock::default().now()).await;
-    let recovered = recovered.with_context(|| match was_running {
-        true => "nothing was recovered; the node was stopped, so start it again",
-        false => "nothing was recovered",
+    let recovered = recovered.with_context(|| {
+        if was_running {
+            "nothing was recovered; the node was stopped, so start it again"
+        } else {
+            "nothing was recovered"
+        }
     })?;
     let last_change = timestamp::format(recovered.last_change);
     if as_json {

@@ -149,17 +149,18 @@ fn mounted_below(mounts: &str, directory: &Path, except: Option<&str>) -> Option
 
 /// Prompts the user for confirmation.
 async fn confirm(config: &NodeConfig, options: UninstallOptions) -> Result<bool> {
-    let data = match options.keep_data {
-        true => format!(
+    let data = if options.keep_data {
+        format!(
             "{} is preserved, so `bramble up` restarts the same node.",
             config.data_dir.display()
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "{} will be deleted, including this node's Raft log, keys, images and all volume \
-             data. If this is the only master and you have no backup, the cluster's \
-             definitions and secrets are permanently lost.",
+         data. If this is the only master and you have no backup, the cluster's \
+         definitions and secrets are permanently lost.",
             config.data_dir.display()
-        ),
+        )
     };
     let prompt = format!(
         "This stops bramble and all apps on this host, and removes everything bramble \
@@ -255,9 +256,10 @@ fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
     systemctl(&["stop", SHUTDOWN_UNIT])?;
     for path in [unit, Path::new(ADMIN_UNIT_DIR).join(SHUTDOWN_UNIT)].into_iter().chain(drop_in_dir)
     {
-        let removed = match path.is_dir() {
-            true => std::fs::remove_dir_all(&path),
-            false => std::fs::remove_file(&path),
+        let removed = if path.is_dir() {
+            std::fs::remove_dir_all(&path)
+        } else {
+            std::fs::remove_file(&path)
         };
         match removed {
             Ok(()) => report.removed.push(path.display().to_string()),

@@ -61,9 +61,10 @@ pub fn successor(stream: &TlsStream<TcpStream>, known_ca: &str) -> Option<String
 /// The fingerprint differs, or the handshake fails.
 pub async fn fetch_pinned_ca(stream: TcpStream, expected: &str) -> io::Result<String> {
     let ca = fetch_unverified_ca(stream).await?;
-    match is_fingerprint(&ca, expected) {
-        true => Ok(certificate_pem(&ca)),
-        false => Err(io_error(format!("the CA's fingerprint is {}", fingerprint(&ca)))),
+    if is_fingerprint(&ca, expected) {
+        Ok(certificate_pem(&ca))
+    } else {
+        Err(io_error(format!("the CA's fingerprint is {}", fingerprint(&ca))))
     }
 }
 

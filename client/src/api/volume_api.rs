@@ -89,8 +89,9 @@ impl Client {
 }
 
 async fn successful(response: Response<Incoming>) -> Result<Incoming, ClientError> {
-    match response.status().is_success() {
-        true => Ok(response.into_body()),
-        false => Err(response_error(response).await),
+    if response.status().is_success() {
+        Ok(response.into_body())
+    } else {
+        Err(response_error(response).await)
     }
 }

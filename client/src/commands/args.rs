@@ -49,9 +49,10 @@ impl GlobalArgs {
         &self,
         response: ApiResponse<T>,
     ) -> Result<Option<T>> {
-        match self.json {
-            true => print_json(&response.json).map(|()| None),
-            false => response.parse().map(Some),
+        if self.json {
+            print_json(&response.json).map(|()| None)
+        } else {
+            response.parse().map(Some)
         }
     }
 }

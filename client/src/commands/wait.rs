@@ -142,10 +142,8 @@ async fn wait_for_deployment(
         }
         if !is_running && started.elapsed().as_secs() >= timeout_s {
             let reasons = if failures.is_empty() { reasons } else { failures };
-            let message = match reasons.is_empty() {
-                true => "still deploying".into(),
-                false => reasons.join("; "),
-            };
+            let message =
+                if reasons.is_empty() { "still deploying".into() } else { reasons.join("; ") };
             return Err(ClientError::TimedOut { seconds: timeout_s, message }.into());
         }
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;

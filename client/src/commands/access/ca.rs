@@ -27,9 +27,10 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: CaArgs) -> Result<u
         response => response?,
     };
     let Some(ca) = global.print_or_parse(response)? else { return Ok(0) };
-    match args.fingerprint {
-        true => print(&format!("{}\n", fingerprint(&certificate_der(&ca.certificate)?)))?,
-        false => print(&ca.certificate)?,
+    if args.fingerprint {
+        print(&format!("{}\n", fingerprint(&certificate_der(&ca.certificate)?)))?
+    } else {
+        print(&ca.certificate)?
     }
     Ok(0)
 }

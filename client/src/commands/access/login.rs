@@ -57,13 +57,12 @@ pub async fn run(global: &GlobalArgs, args: LoginArgs) -> Result<u8> {
         Some(user) => user,
         None => prompt_line("user: ")?,
     };
-    let password = match stdin().is_terminal() {
-        true => prompt_hidden(&format!("password for {user}: ")).await?,
-        false => {
-            let mut text = String::new();
-            stdin().take(4096).read_to_string(&mut text).context("failed to read the password")?;
-            text.trim_end_matches(['\r', '\n']).to_string()
-        }
+    let password = if stdin().is_terminal() {
+        prompt_hidden(&format!("password for {user}: ")).await?
+    } else {
+        let mut text = String::new();
+        stdin().take(4096).read_to_string(&mut text).context("failed to read the password")?;
+        text.trim_end_matches(['\r', '\n']).to_string()
     };
     let host = hostname();
     let sanitize =

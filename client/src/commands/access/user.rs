@@ -198,9 +198,10 @@ fn parse_roles(specs: &[String]) -> Result<Value> {
 
 /// Validates a user or token name against the API's rules.
 fn user_name(text: &str) -> Result<String, &'static str> {
-    match is_user_name(text) {
-        true => Ok(text.to_string()),
-        false => Err("use at most 64 letters, digits and '._-@'"),
+    if is_user_name(text) {
+        Ok(text.to_string())
+    } else {
+        Err("use at most 64 letters, digits and '._-@'")
     }
 }
 

@@ -29,9 +29,10 @@ pub async fn deploy(client: &Client, global: &GlobalArgs, jobs: &[Value]) -> Res
                 name_of(job)
             );
         }
-        match global.json {
-            true => print_json(&response.json)?,
-            false => print(&format!("job {}\n", name_of(job)))?,
+        if global.json {
+            print_json(&response.json)?
+        } else {
+            print(&format!("job {}\n", name_of(job)))?
         }
     }
     Ok(0)

@@ -232,9 +232,10 @@ async fn set_disabled(
     disabled: bool,
 ) -> Result<u8> {
     let response = client.set_job_disabled(job, disabled).await?;
-    match global.json {
-        true => print_json(&response.json)?,
-        false => print(if disabled { "disabled\n" } else { "enabled\n" })?,
+    if global.json {
+        print_json(&response.json)?
+    } else {
+        print(if disabled { "disabled\n" } else { "enabled\n" })?
     }
     Ok(0)
 }

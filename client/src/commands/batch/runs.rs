@@ -95,9 +95,10 @@ fn pending_reason(run: &RunView) -> &str {
 
 /// Returns the user-facing explanation of a run's state.
 pub(super) fn message(run: &RunView) -> &str {
-    match compat::exit_reason(run) == Some(ExitReason::TimeLimitExceeded) {
-        true => "the run exceeded its time limit (maxCompletionTime)",
-        false => &run.message,
+    if compat::exit_reason(run) == Some(ExitReason::TimeLimitExceeded) {
+        "the run exceeded its time limit (maxCompletionTime)"
+    } else {
+        &run.message
     }
 }
 

@@ -95,11 +95,10 @@ pub(in crate::commands) async fn members(client: &Client) -> BTreeMap<String, Ne
 
 async fn list(client: &Client, global: &GlobalArgs, quiet: bool) -> Result<u8> {
     let Some(list) = global.print_or_parse(client.networks().await?)? else { return Ok(0) };
-    match quiet {
-        true => print(
-            &list.networks.iter().map(|network| network.name.clone() + "\n").collect::<String>(),
-        )?,
-        false => table(list.networks).print()?,
+    if quiet {
+        print(&list.networks.iter().map(|network| network.name.clone() + "\n").collect::<String>())?
+    } else {
+        table(list.networks).print()?
     }
     Ok(0)
 }
@@ -187,9 +186,10 @@ fn report(error: ClientError) -> Result<u8> {
 async fn check(client: &Client, global: &GlobalArgs) -> Result<u8> {
     let response = client.check_tunnels().await?;
     let tunnels = response.parse()?;
-    match global.json {
-        true => print_json(&response.json)?,
-        false => print(&render_check(&tunnels))?,
+    if global.json {
+        print_json(&response.json)?
+    } else {
+        print(&render_check(&tunnels))?
     }
     Ok(if tunnels.ok { 0 } else { EXIT_FAILED })
 }

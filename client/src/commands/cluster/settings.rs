@@ -39,9 +39,10 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Re
     let public_range = args.changes.iter().find_map(|(name, value)| {
         Ipv4Cidr::parse(value).filter(|range| name == "network-range" && is_public(*range))
     });
-    let response = match args.changes.is_empty() {
-        true => client.settings().await?,
-        false => client.update_settings(&Value::from_iter(args.changes), args.force).await?,
+    let response = if args.changes.is_empty() {
+        client.settings().await?
+    } else {
+        client.update_settings(&Value::from_iter(args.changes), args.force).await?
     };
     if disables_encryption {
         note!(

@@ -235,9 +235,10 @@ async fn watch(client: &Client, global: &GlobalArgs, query: &KeyQuery) -> Result
                     serde_json::from_slice(&line).context("failed to parse a change")?;
                 let node = change.node.unwrap_or_default();
                 index = node.modified_index;
-                let line = match global.json {
-                    true => escape_line(&String::from_utf8_lossy(&line[..end])),
-                    false => describe(change.action, &node),
+                let line = if global.json {
+                    escape_line(&String::from_utf8_lossy(&line[..end]))
+                } else {
+                    describe(change.action, &node)
                 };
                 if !write(format!("{line}\n").as_bytes())? {
                     return Ok(());

@@ -81,9 +81,10 @@ impl Builder<'_> {
             loaded = client.images().await?.parse()?;
         }
         for build in builds {
-            let version = match self.dry_run && tool.is_some() && done.contains(&build.image) {
-                true => "not built yet".into(),
-                false => digests(&loaded, build, None).join(","),
+            let version = if self.dry_run && tool.is_some() && done.contains(&build.image) {
+                "not built yet".into()
+            } else {
+                digests(&loaded, build, None).join(",")
             };
             let app = apps.iter_mut().find(|app| app["id"] == *build.app);
             if let Some(app) = app.filter(|_| !version.is_empty()) {

@@ -147,9 +147,10 @@ async fn run_once(
     // Add `-d`, because the notes on differences between apps and containers do not apply here.
     let arguments: Vec<String> = ["-d".to_string()].iter().chain(arguments).cloned().collect();
     let has_network = option(options, &NETWORK).is_some();
-    let mut cluster = match has_network || option(options, &["publish"]).is_some() {
-        true => cluster(client, Value::Null, has_network).await?,
-        false => Cluster::default(),
+    let mut cluster = if has_network || option(options, &["publish"]).is_some() {
+        cluster(client, Value::Null, has_network).await?
+    } else {
+        Cluster::default()
     };
     if option(options, &["volume", "mount"]).is_some() {
         // A run has no earlier persistent volumes, and may mount any volume by its name.

@@ -61,9 +61,10 @@ fn row(change: &PlannedChange, existing: &[VolumeView]) -> Vec<String> {
         PlannedAction::Remove => "remove",
         PlannedAction::Unchanged => "none",
     };
-    let count = match before == instances {
-        true => instances.to_string(),
-        false => format!("{before} -> {instances}"),
+    let count = if before == instances {
+        instances.to_string()
+    } else {
+        format!("{before} -> {instances}")
     };
     let fields = if fields.is_empty() { "-".into() } else { fields.join(", ") };
     vec![id.clone(), action.into(), count, data(change, existing), fields]

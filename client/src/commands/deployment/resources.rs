@@ -106,14 +106,15 @@ impl Provisioner<'_> {
                 .with_context(|| format!("volume {name}"))?;
         }
         for (name, value) in secrets {
-            match self.dry_run {
-                true => note!("note: the deployment stores the secret {name}"),
-                false => drop(
+            if self.dry_run {
+                note!("note: the deployment stores the secret {name}")
+            } else {
+                drop(
                     self.client
                         .put_secret(name, &value)
                         .await
                         .with_context(|| format!("secret {name}"))?,
-                ),
+                )
             }
         }
         Ok(())

@@ -14,9 +14,10 @@ use serde_json::Value;
 /// A request fails. Guessing instead could deploy a private service without its network.
 pub(super) async fn cluster(client: &Client, mut apps: Value, networks: bool) -> Result<Cluster> {
     let read_networks = async {
-        match networks {
-            true => tokio::try_join!(client.tunnels(), client.networks()).map(Some),
-            false => Ok(None),
+        if networks {
+            tokio::try_join!(client.tunnels(), client.networks()).map(Some)
+        } else {
+            Ok(None)
         }
     };
     let (info, responses) = tokio::join!(client.get("/v2/info"), read_networks);
@@ -45,10 +46,11 @@ pub(super) async fn cluster(client: &Client, mut apps: Value, networks: bool) ->
 /// A request fails.
 pub(super) async fn storage(client: &Client) -> Result<Option<Storage>> {
     let agents = client.agents().await?.parse()?;
-    let is_supported = match agents.is_empty() {
+    let is_supported = if agents.is_empty() {
         // A new cluster answers requests before its first agent has registered.
-        true => client.status().await?.parse()?.feature_level >= bramble_core::level::VOLUMES,
-        false => agents.iter().all(|agent| agent.named_volumes),
+        client.status().await?.parse()?.feature_level >= bramble_core::level::VOLUMES
+    } else {
+        agents.iter().all(|agent| agent.named_volumes)
     };
     if !is_supported {
         return Ok(None);

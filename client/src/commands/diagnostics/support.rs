@@ -127,12 +127,13 @@ fn without_secrets(value: Value) -> Value {
     let is_sensitive = |key: &str, value: &Value| REDACTED_KEYS.contains(&key) && !value.is_null();
     match value {
         Value::Object(fields) => {
-            let fields = fields.into_iter().map(|(key, value)| match is_sensitive(&key, &value) {
-                true => {
+            let fields = fields.into_iter().map(|(key, value)| {
+                if is_sensitive(&key, &value) {
                     let redacted = format!("redacted, {} characters", value.to_string().len());
                     (key, Value::String(redacted))
+                } else {
+                    (key, without_secrets(value))
                 }
-                false => (key, without_secrets(value)),
             });
             Value::Object(fields.collect::<Map<_, _>>())
         }

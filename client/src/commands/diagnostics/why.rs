@@ -22,10 +22,13 @@ pub struct WhyArgs {
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: WhyArgs) -> Result<u8> {
     let response = match client.why(&args.app).await {
-        Err(error) => match jobs::explain(client, global, &args.app).await? {
-            true => return Ok(0),
-            false => return Err(error.into()),
-        },
+        Err(error) => {
+            if jobs::explain(client, global, &args.app).await? {
+                return Ok(0);
+            } else {
+                return Err(error.into());
+            }
+        }
         response => response?,
     };
     let Some(why) = global.print_or_parse(response)? else { return Ok(0) };
@@ -73,9 +76,10 @@ fn render(why: &Why) -> String {
     if why.delay_seconds > 0 {
         lines.push(format!("backing off after failures; next launch in {} s", why.delay_seconds));
     }
-    match why.ends.is_empty() {
-        true => lines.extend(why.last_failure.iter().map(|text| format!("last failure: {text}"))),
-        false => lines.extend(exit_lines(why)),
+    if why.ends.is_empty() {
+        lines.extend(why.last_failure.iter().map(|text| format!("last failure: {text}")))
+    } else {
+        lines.extend(exit_lines(why))
     }
     if !why.deployments.is_empty() {
         lines.push(format!("in deployment {}", why.deployments.join(", ")));

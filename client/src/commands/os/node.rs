@@ -165,17 +165,19 @@ impl NodeUpdate<'_> {
 
     /// Returns a hint to undrain the node if this update left it drained, or else an empty string.
     pub fn stays_drained(&self) -> String {
-        match self.stage.drained.load(Ordering::Relaxed) {
-            true => format!(". The node remains drained; run `bramble undrain {}`", self.host),
-            false => String::new(),
+        if self.stage.drained.load(Ordering::Relaxed) {
+            format!(". The node remains drained; run `bramble undrain {}`", self.host)
+        } else {
+            String::new()
         }
     }
 
     /// Describes what happens to the node if this command stops waiting for it.
     pub fn unattended_outcome(&self) -> String {
-        let image = match self.stage.confirmed.load(Ordering::Relaxed) {
-            true => "it keeps its new image",
-            false => "it reverts to its old image automatically within ten minutes of booting",
+        let image = if self.stage.confirmed.load(Ordering::Relaxed) {
+            "it keeps its new image"
+        } else {
+            "it reverts to its old image automatically within ten minutes of booting"
         };
         format!("{image}{}", self.stays_drained())
     }

@@ -170,9 +170,10 @@ pub async fn start(client: &Client, global: &GlobalArgs, args: AppArgs) -> Resul
     };
     versions.sort_unstable();
     for version in versions.iter().rev() {
-        let instances = match is_pod {
-            true => client.pod_version(&args.app, version).await?.parse()?.scaling.instances,
-            false => client.app_version(&args.app, version).await?.parse()?.instances,
+        let instances = if is_pod {
+            client.pod_version(&args.app, version).await?.parse()?.scaling.instances
+        } else {
+            client.app_version(&args.app, version).await?.parse()?.instances
         };
         if instances > 0 {
             return scale(client, global, args.scaled_to(u32::try_from(instances)?)).await;
@@ -205,9 +206,10 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
     let wait = WaitArgs { wait: wait.wait || removes_named, ..wait };
     // Removal is always forced, as in Marathon, because users often remove an app whose deployment
     // is stuck.
-    let response = match group {
-        true => client.remove_group(&app, volumes).await,
-        false => client.remove_app(&app, volumes).await,
+    let response = if group {
+        client.remove_group(&app, volumes).await
+    } else {
+        client.remove_app(&app, volumes).await
     };
     let code = match response {
         Err(error) if group => return Err(error.into()),

@@ -20,9 +20,10 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: HistoryArgs) -> Res
     };
     let mut table = Table::new(&["TIME", "USER", "SOURCE", "CHANGE"]);
     for change in history.changes {
-        let description = match change.differs.is_empty() {
-            true => change.what,
-            false => format!("{}: {}", change.what, change.differs.join(", ")),
+        let description = if change.differs.is_empty() {
+            change.what
+        } else {
+            format!("{}: {}", change.what, change.differs.join(", "))
         };
         table.row(vec![
             change.at,

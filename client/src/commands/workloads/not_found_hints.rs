@@ -43,9 +43,10 @@ pub async fn with_job_hint(client: &Client, name: &str, error: Error) -> Error {
 fn group_hint(name: &str, group: &Group) -> String {
     let mut apps = Vec::new();
     collect(group, &mut apps);
-    match apps.is_empty() {
-        true => format!("{name} is a group without apps"),
-        false => format!("{name} is a group. Specify one of its apps: {}", apps.join(", ")),
+    if apps.is_empty() {
+        format!("{name} is a group without apps")
+    } else {
+        format!("{name} is a group. Specify one of its apps: {}", apps.join(", "))
     }
 }
 

@@ -86,9 +86,10 @@ fn read_archive(
     chunks: &mpsc::Sender<io::Result<Frame<Bytes>>>,
 ) -> io::Result<()> {
     let mut input = BufReader::with_capacity(CHUNK_BYTES, bar.wrap_read(io::stdin()));
-    let mut archive: Box<dyn Read> = match input.fill_buf()?.starts_with(&GZIP_MAGIC) {
-        true => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
-        false => Box::new(input),
+    let mut archive: Box<dyn Read> = if input.fill_buf()?.starts_with(&GZIP_MAGIC) {
+        Box::new(flate2::bufread::MultiGzDecoder::new(input))
+    } else {
+        Box::new(input)
     };
     loop {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);

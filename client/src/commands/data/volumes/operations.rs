@@ -20,9 +20,10 @@ pub(super) async fn finish(
     name: &str,
     message: &str,
 ) -> Result<u8> {
-    match global.json {
-        true => print_json(&client.volume(name, false).await?.json).map(|()| 0),
-        false => print(message).map(|()| 0),
+    if global.json {
+        print_json(&client.volume(name, false).await?.json).map(|()| 0)
+    } else {
+        print(message).map(|()| 0)
     }
 }
 
