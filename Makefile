@@ -12,12 +12,13 @@ TEST ?=
 RUNS ?= 20
 # Arguments of `make run`, `make bench` and `make screenshots`.
 ARGS ?=
-# `make dist`: the CPUs to build for, and the URL at which the release will be published.
+# `make dist`: the CPUs and the clients (or `none`) to build, and the URL at which the release will be published.
 TARGETS ?= x86_64 aarch64 armv7
+CLIENTS ?= macos-aarch64 macos-x86_64 windows-x86_64
 BASE_URL ?=
 # `make cross` and `make deb`: aarch64, armv7 or x86_64.
 TARGET ?=
-# `make acceptance`: any of image, network, volumes, package, package-docker, lab, slow and arm (default: all).
+# `make acceptance`: any of image, network, volumes, package, package-docker, lab, slow, windows and arm (default: all).
 JOURNEY ?=
 # `make test-vm`: the number of power cuts.
 CUTS ?= 20
@@ -40,10 +41,10 @@ install: release ## Build the release binary and install it in /usr/local/bin
 	$(ROOT) install -m 755 $$(cat target/bramble-path) /usr/local/bin/bramble
 
 dist: ## Build packages, node images and the installer into target/dist
-	@TARGETS="$(TARGETS)" BASE_URL="$(BASE_URL)" cross/dist.sh
+	@TARGETS="$(TARGETS)" CLIENTS="$(CLIENTS)" BASE_URL="$(BASE_URL)" cross/dist.sh
 
 dist-fast: ## Build the same files without link-time optimisation, for `make acceptance`
-	@TARGETS="$(TARGETS)" BASE_URL="$(BASE_URL)" PROFILE=dist-fast cross/dist.sh
+	@TARGETS="$(TARGETS)" CLIENTS="$(CLIENTS)" BASE_URL="$(BASE_URL)" PROFILE=dist-fast cross/dist.sh
 
 check: ## Check formatting and lints, and run the unit tests; needs no root
 	@cross/prerequisites.sh check

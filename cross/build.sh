@@ -39,16 +39,7 @@ folding="$(rustc --print sysroot)/lib/rustlib/$(rustc -vV | sed -n 's/^host: //p
 if [[ $profile != quick && ${cargo[0]} == cargo && -x $folding/ld.lld ]]; then
     RUSTFLAGS+=" -C link-arg=-B$folding -C link-arg=-fuse-ld=lld -C link-arg=-Wl,--icf=all"
 fi
-# Strip this host's registry directory from the source paths embedded in the binary.
-for registry in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/; do
-    [[ $registry == *[[:space:]]* ]] || RUSTFLAGS+=" --remap-path-prefix=$registry="
-done
-export RUSTFLAGS
-# The version string for `--version`. The commit is "unknown" in a source archive.
-commit=$(git -c safe.directory='*' describe --always --dirty --exclude='*' 2>/dev/null || echo unknown)
-[[ $profile != dist-fast ]] || commit+=", fast build"
-BRAMBLE_BUILD_VERSION="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml) (commit $commit)"
-export BRAMBLE_BUILD_VERSION
+release_environment "$profile"
 "${cargo[@]}" build --profile "$profile" --locked \
     ${JOBS:+-j "$JOBS"} --target "$triple" "${packages[@]}" \
     "${binaries[@]/#/--bin=}" ${sources[@]+"${sources[@]}"} >&2

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Build a release into target/dist: binaries, Debian packages, node images, update files, Vagrant
-# boxes, the Raspberry Pi Imager manifest, install.sh and SHA256SUMS.
+# Build a release into target/dist: binaries, clients, Debian packages, node images, update files,
+# Vagrant boxes, the Raspberry Pi Imager manifest, install.sh and SHA256SUMS.
 #
 # TARGETS   any of x86_64, aarch64 and armv7 (default: all); images are built for these only
+# CLIENTS   any of macos-aarch64, macos-x86_64 and windows-x86_64, or none (default: all)
 # BASE_URL  where the directory will be published; used by install.sh and the Imager manifest
 # PROFILE   release (default), or dist-fast for files that are tested but not published
 set -euo pipefail
@@ -10,6 +11,8 @@ cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH:/usr/sbin:/sbin"
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 read -ra targets <<< "${TARGETS:-x86_64 aarch64 armv7}"
+read -ra clients <<< "${CLIENTS:-macos-aarch64 macos-x86_64 windows-x86_64}"
+[[ ${clients[*]} != none ]] || clients=()
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 profile=${PROFILE:-release}
 # The previous release stays in place until this one is complete.
@@ -19,6 +22,7 @@ declare -A boards=([x86_64]="x86" [aarch64]="arm64-uefi pi pi5" [armv7]="")
 # Size limits in bytes.
 image_max=56000000
 binary_max=34000000
+client_max=12000000
 # The size of an update slot is fixed when a card is flashed. An eighth is reserved for later releases.
 slot_size=$((128 << 20))
 slot_max=$((slot_size * 7 / 8))
@@ -47,6 +51,20 @@ build_binaries() {
         cp "$path" "$out/$name"
         check_size "$name" "$(stat -c %s "$path")" "$binary_max"
     done < "$work/binaries"
+}
+
+build_client() {
+    local platform=$1 path status=0 name=bramble-client-$version-$1
+    echo "make dist: building the client for $platform" >&2
+    path=$(cross/client.sh "$platform") || status=$?
+    if ((status == 3)); then
+        echo "$name was skipped, because its toolchain is missing" | tee -a "$work/sizes" >&2
+        return
+    fi
+    ((status == 0)) || fail "the client for $platform did not build"
+    [[ $path != *.exe ]] || name+=.exe
+    cp "$path" "$out/$name"
+    check_size "$name" "$(stat -c %s "$path")" "$client_max"
 }
 
 # The released binary if it runs on this host, or else a debug build.
@@ -84,6 +102,10 @@ build_image() {
 for cpu in "${targets[@]}"; do
     [[ -v boards[$cpu] ]] || fail "TARGETS has '$cpu'; use x86_64, aarch64 or armv7"
 done
+for platform in "${clients[@]}"; do
+    [[ $platform =~ ^(macos-aarch64|macos-x86_64|windows-x86_64)$ ]] ||
+        fail "CLIENTS has '$platform'; use macos-aarch64, macos-x86_64, windows-x86_64 or none"
+done
 [[ ${BASE_URL:-https://default} =~ ^https?://[A-Za-z0-9._~:/%@+-]+$ ]] ||
     fail "BASE_URL is '$BASE_URL'; write a URL such as https://example.org/bramble/$version"
 cross/prerequisites.sh image
@@ -93,6 +115,7 @@ mkdir -p "$out" "$work"
 trap 'rm -rf "$out" "$work"' EXIT
 
 for cpu in "${targets[@]}"; do build_binaries "$cpu"; done
+for platform in "${clients[@]}"; do build_client "$platform"; done
 tool=$(host_binary bramble-image)
 host=$(host_binary bramble)
 for cpu in "${targets[@]}"; do

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Install the missing prerequisites for a purpose:
 # run | test | test-full | lint | fresh | fuzz | vm | lab | image | deb | acceptance | file-servers |
-# bench | screenshots | cross-TARGET | emulate-TARGET.
+# bench | screenshots | windows | wine | cross-TARGET | emulate-TARGET.
 # Supports Debian, Ubuntu and Raspberry Pi OS. On other systems, it lists the missing packages.
 set -euo pipefail
 
@@ -182,6 +182,14 @@ deb)
     need readelf binutils "checks the binary in a package"
     # An unoptimised build is enough: it runs for seconds.
     command -v cargo-deb >/dev/null || cargo install --locked --debug ${JOBS:+-j "$JOBS"} cargo-deb
+    ;;
+windows)
+    need x86_64-w64-mingw32-gcc gcc-mingw-w64-x86-64-win32 "links the Windows client"
+    ;;
+wine)
+    need wine wine "runs the Windows client"
+    need /usr/lib/wine/wine64 wine64 "runs the Windows client"
+    need x86_64-w64-mingw32-gcc gcc-mingw-w64-x86-64-win32 "builds a library that Wine 8 lacks"
     ;;
 fuzz)
     need c++ g++ "compiles the fuzzer"

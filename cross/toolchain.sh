@@ -193,3 +193,18 @@ toolchain() {
         ;;
     esac
 }
+
+# Export the settings that all released binaries share. The argument is the cargo profile.
+release_environment() {
+    local registry commit
+    # Strip this host's registry directory from the source paths embedded in the binary.
+    for registry in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/; do
+        [[ $registry == *[[:space:]]* ]] || RUSTFLAGS+=" --remap-path-prefix=$registry="
+    done
+    export RUSTFLAGS
+    # The version string for `--version`. The commit is "unknown" in a source archive.
+    commit=$(git -c safe.directory='*' describe --always --dirty --exclude='*' 2>/dev/null || echo unknown)
+    [[ $1 != dist-fast ]] || commit+=", fast build"
+    BRAMBLE_BUILD_VERSION="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml) (commit $commit)"
+    export BRAMBLE_BUILD_VERSION
+}
