@@ -14,6 +14,7 @@ import package
 import slow
 import timing
 import volumes
+import windows
 from release import RESULTS
 
 JOURNEYS = {
@@ -25,6 +26,7 @@ JOURNEYS = {
     "lab": lab.run,
     "arm": arm.run,
     "slow": slow.run,
+    "windows": windows.run,
     "boot": boot.run,
     "timing": timing.run,
 }

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Run user journeys against the output of `make dist` or `make dist-fast`, under QEMU. Requires root.
 #
-#   tests/acceptance/run.sh [JOURNEY...]     image network volumes package package-docker lab slow arm; default: all
+#   tests/acceptance/run.sh [JOURNEY...]
 #
+# The default is all of: image network volumes package package-docker lab slow windows arm.
 # Two more are not part of the default: `boot`, CI's short journey for a debug image, and `timing`.
 # Each journey has its own network, mount and PID namespaces, so nothing outlives it.
 set -euo pipefail
@@ -14,7 +15,7 @@ results=$TARGET_DIR/acceptance
 # Detects a hang: the longest journeys take about 20 minutes without KVM. Preparation does not count.
 journey_seconds_max=2400
 journeys=("$@")
-[[ $# -gt 0 ]] || journeys=(image network volumes package package-docker lab slow arm)
+[[ $# -gt 0 ]] || journeys=(image network volumes package package-docker lab slow windows arm)
 
 fail() {
     echo "make acceptance: $*" >&2
@@ -32,6 +33,7 @@ prepare() {
         ;;
     volumes) cross/prerequisites.sh file-servers ;;
     lab) cross/prerequisites.sh lab ;;
+    windows) cross/prerequisites.sh wine ;;
     arm)
         cross/prerequisites.sh emulate-aarch64
         cross/foreign.sh arm64 "$results/arm64" busybox-static
@@ -45,8 +47,8 @@ prepare() {
 }
 
 for journey in "${journeys[@]}"; do
-    [[ " image network volumes package package-docker lab slow arm boot timing " == *" $journey "* ]] ||
-        fail "there is no journey '$journey'; choose image, network, volumes, package, package-docker, lab, slow or arm"
+    [[ " image network volumes package package-docker lab slow windows arm boot timing " == *" $journey "* ]] ||
+        fail "there is no journey '$journey'; choose image, network, volumes, package, package-docker, lab, slow, windows or arm"
     [[ $journey == boot || -e $TARGET_DIR/dist/SHA256SUMS ]] || fail "there is no release; run 'make dist-fast' first"
     [[ $journey != timing || ! -e $TARGET_DIR/dist/FAST-BUILD ]] || fail "timings need the output of 'make dist'"
 done

@@ -76,6 +76,13 @@ fn a_login_covers_all_nodes_of_its_cluster() {
     let urls: Vec<String> =
         (0..=LAPTOP).map(|host| format!("https://{}:8080", cluster.lab.address(host))).collect();
     let fingerprint = cluster.lab.node(0).succeeds(&["ca", "--fingerprint"]);
+    let search = |cluster: &Cluster, fingerprint: &str| {
+        remotely(
+            cluster,
+            &["login", "--user", "joe", "--fingerprint", fingerprint.trim()],
+            PASSWORD,
+        )
+    };
     let login = ["login", &urls[1], "--user", "joe", "--fingerprint", fingerprint.trim()];
     // An agent serves HTTPS once it has received its certificate.
     cluster.wait_for("a login", || {
@@ -124,4 +131,14 @@ fn a_login_covers_all_nodes_of_its_cluster() {
     cluster.lab.cut(1);
     assert!(remotely(&cluster, &["logout", &urls[2]], "").status.success());
     assert!(!cluster.lab.node(0).succeeds(&["user", "ls"]).contains("login-"));
+
+    // Without an address, the fingerprint selects one of the two clusters on the network.
+    cluster.wait_for("both clusters", || {
+        let unselected = remotely(&cluster, &["login"], "");
+        assert!(!unselected.status.success(), "{unselected:?}");
+        String::from_utf8_lossy(&unselected.stderr).contains("several clusters").then_some(())
+    });
+    assert!(!search(&cluster, &"00".repeat(32)).status.success());
+    cluster.wait_for("a login", || search(&cluster, &fingerprint).status.success().then_some(()));
+    lists_apps(&cluster, &[]);
 }

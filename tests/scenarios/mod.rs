@@ -9,6 +9,7 @@ mod backup;
 mod bad_input;
 mod bootstrap;
 mod checks;
+mod client;
 mod clock;
 mod commands;
 mod compose_data;
