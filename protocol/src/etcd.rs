@@ -3,11 +3,13 @@
 use bramble_core::command::KeyErrorKind as Kind;
 use bramble_core::command::{KeyCondition, KeyContent, KeyError, KeyOperation, KeyWrite};
 use bramble_core::model::{KeyAction, KeyChange, KeyNode, Time};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "KeyResponse")]
 pub struct Response {
     pub action: KeyAction,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -16,8 +18,9 @@ pub struct Response {
     pub prev_node: Option<Node>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
+#[schemars(rename = "KeyNode")]
 pub struct Node {
     /// `None` for the root directory.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -173,7 +176,7 @@ impl Parameters {
 }
 
 /// An entry of `GET /v1/bramble/kv`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SpaceView {
     pub space: String,
     /// Including directories.

@@ -14,6 +14,7 @@ use bramble_core::model::{Agent, AppId, Assignment, NodeId, Offer, TaskId, TaskS
 use bramble_core::services::{
     AcmeChallenge, ClusterNetwork, Members, NodeAddress, Service, ServiceTable,
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -452,7 +453,7 @@ pub enum OsReply {
 }
 
 /// A node's A/B system slots, named `a` and `b`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OsSlots {
     pub board: String,

@@ -35,6 +35,7 @@ pub use users::*;
 pub use volumes::*;
 pub use why::*;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Value of the `Upgrade` header of an exec request. After the 101 response, the client sends
@@ -43,7 +44,7 @@ use serde::{Deserialize, Serialize};
 pub const EXEC_UPGRADE: &str = "bramble-exec/1";
 
 /// Body of every error response under `/v1/bramble/`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorResponse {
     pub message: String,
     /// The possible matches for an ambiguous task name.

@@ -1,11 +1,12 @@
 //! Resource usage of nodes and tasks, as measured by agents. Never stored in the replicated state.
 
 use bramble_core::model::{AppId, TaskId, Vitals};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Cumulative usage. Counters start when the host, task or gateway starts.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UsageReport {
     #[serde(rename = "machine")]
@@ -22,7 +23,7 @@ pub struct UsageReport {
     pub traffic: BTreeMap<AppId, AppTraffic>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HostUsage {
     pub cpus: u64,
@@ -37,7 +38,7 @@ pub struct HostUsage {
     pub written_bytes: Option<u64>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskUsage {
     pub id: TaskId,
@@ -48,7 +49,7 @@ pub struct TaskUsage {
 }
 
 /// Request statistics for one app.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppTraffic {
     pub requests: u64,
     /// Responses with status 500 or higher.

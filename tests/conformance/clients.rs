@@ -21,6 +21,11 @@ fn the_pypi_client_manages_tasks_deployments_and_the_queue() {
 }
 
 #[e2e(full, slots = 2)]
+fn a_client_generated_from_the_openapi_description_works() {
+    run_client(Client::openapi, "generated.py");
+}
+
+#[e2e(full, slots = 2)]
 fn the_chronos_client_manages_jobs() {
     let client = Client::chronos();
     let node = Node::builder().arg("--chronos").arg("127.0.0.1:4400").start();

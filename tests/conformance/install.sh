@@ -3,7 +3,7 @@
 # directory below DIRECTORY. The versions are pinned beside this script.
 set -euo pipefail
 
-client=${1:?python, dcos, shpkpr, chronos, etcd, page, npm, compose, mesos, nomad or cargo-deny}
+client=${1:?python, dcos, shpkpr, chronos, etcd, openapi, page, npm, compose, mesos, nomad or cargo-deny}
 directory=${2:?a directory}
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$directory"
@@ -12,7 +12,7 @@ exec 9>"$directory/$client.lock"
 flock 9
 
 case $client in
-python | dcos | shpkpr | chronos | etcd | mesos) pins=("$here/$client/requirements.txt") ;;
+python | dcos | shpkpr | chronos | etcd | openapi | mesos) pins=("$here/$client/requirements.txt") ;;
 page) pins=("$here/page/requirements.txt" "$here/page/package.json" "$here/page/package-lock.json") ;;
 npm) pins=("$here/npm/package.json" "$here/npm/package-lock.json") ;;
 compose | nomad | cargo-deny) pins=("$here/$client/version") ;;
@@ -45,6 +45,10 @@ chronos | etcd)
     python3 -m pip install --quiet --disable-pip-version-check --no-cache-dir --no-compile \
         --no-deps --no-binary chronos-python,python-etcd --require-hashes --target "$place.new" \
         --requirement "${pins[0]}"
+    ;;
+openapi)
+    python3 -m pip install --quiet --disable-pip-version-check --no-cache-dir --no-deps --only-binary :all: \
+        --target "$place.new" --requirement "${pins[0]}"
     ;;
 mesos)
     # These environments contain their own path, so they cannot be moved.

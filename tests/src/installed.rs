@@ -62,6 +62,11 @@ impl Client {
         Self::install("etcd", &["python3"])
     }
 
+    /// A generator of Python clients from OpenAPI descriptions.
+    pub fn openapi() -> Self {
+        Self::install("openapi", &["python3"])
+    }
+
     /// A scripted browser for the web UI.
     pub fn browser() -> Self {
         Self::install("page", &["python3", "chromium"])
@@ -90,7 +95,7 @@ impl Client {
         let mut command = Server::command(node, "timeout");
         command.args(["--kill-after=5", SCRIPT_SECONDS_MAX]);
         match self.name {
-            "python" | "dcos" | "shpkpr" | "chronos" | "etcd" | "page" => command
+            "python" | "dcos" | "shpkpr" | "chronos" | "etcd" | "openapi" | "page" => command
                 .env("PYTHONPATH", &self.directory)
                 .env("PYTHONDONTWRITEBYTECODE", "1")
                 .arg("python3"),

@@ -114,6 +114,7 @@ fn core_depends_on_nothing_that_does_io() {
         "idna",
         "ipnet",
         "jiff",
+        "schemars",
         "serde",
         "strsim",
         "thiserror",

@@ -1,6 +1,7 @@
 //! The data of the key-value store, which follows the data model of etcd v2.
 
 use super::{GroupId, Time};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -118,7 +119,7 @@ pub struct KeyNode {
     pub children: Vec<KeyNode>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum KeyAction {
     Get,

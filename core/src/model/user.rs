@@ -1,6 +1,7 @@
 //! API users, roles and permissions.
 
 use super::{AppId, GroupId, State, Time};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -8,7 +9,9 @@ use std::collections::BTreeMap;
 const USER_NAME_BYTES_MAX: usize = 64;
 
 /// A user's role in a group. Each role includes those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// View apps and their task logs.

@@ -2,11 +2,12 @@
 
 use crate::usage::UsageReport;
 use bramble_core::model::{HostAlert, Pressure};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// One item of `GET /v1/bramble/agents`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AgentView {
     pub id: String,
@@ -49,7 +50,7 @@ pub struct AgentView {
 }
 
 /// Resource amounts: `cpus` in cores, `mem` and `disk` in MiB, and whole `gpus`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Amounts {
     pub cpus: f64,
     pub mem: f64,
@@ -58,7 +59,7 @@ pub struct Amounts {
 }
 
 /// Hardware readings of a node. Values without a sensor are absent.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HardwareView {
     /// Whole degrees Celsius.
@@ -92,7 +93,7 @@ pub struct HardwareView {
 }
 
 /// A device of an agent.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeviceView {
     /// The IDs by which apps can request the device.
@@ -105,7 +106,7 @@ pub struct DeviceView {
 }
 
 /// Body of `PATCH /v1/bramble/agents/{agent}`. Omitted values are left unchanged.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AgentPatch {
     /// `null` removes an attribute.
@@ -117,7 +118,7 @@ pub struct AgentPatch {
 }
 
 /// One item of `GET /v1/bramble/usage`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeUsageView {
     pub id: String,
     pub name: String,
@@ -126,7 +127,7 @@ pub struct NodeUsageView {
 }
 
 /// Response to `GET`, `POST` and `DELETE /v1/bramble/agents/{agent}/drain`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainView {
     pub agent_id: String,
@@ -144,7 +145,7 @@ pub struct DrainView {
 }
 
 /// A task that is still on a draining agent, with the reason.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainTask {
     pub id: String,

@@ -1,15 +1,16 @@
 //! App history and translated definitions.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Response to `GET /v1/bramble/history/{app}`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppHistory {
     /// Newest first.
     pub changes: Vec<AppChange>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppChange {
     pub at: String,
     /// Absent for a local user on the node, and with `open-api`.
@@ -25,7 +26,7 @@ pub struct AppChange {
 }
 
 /// Response to `POST /v1/bramble/translate`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TranslatedDefinition {
     /// An app, a group or an array of apps, to be sent to Marathon's endpoints.
     pub definition: serde_json::Value,

@@ -1,23 +1,24 @@
 //! HTTPS certificates and their CA.
 
 use bramble_core::alerts::{Alert, AlertKind, AlertSubject};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Response to `GET /v1/bramble/https-authority`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HttpsCaResponse {
     /// PEM.
     pub certificate: String,
 }
 
 /// Response to `GET /v1/bramble/certificates`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostCertificates {
     pub certificates: Vec<HostCertificate>,
 }
 
 /// The certificate that gateways present for a host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HostCertificate {
     pub host: String,

@@ -1,9 +1,10 @@
 //! Progress of deployments and rollouts.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One item of `GET /v1/bramble/deployments`: data that Marathon's list does not have.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeploymentView {
     pub id: String,
@@ -19,7 +20,7 @@ pub struct DeploymentView {
     pub apps: Vec<RolloutView>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RollbackView {
     pub deployment_id: String,
@@ -27,7 +28,7 @@ pub struct RollbackView {
 }
 
 /// The progress of one app of a deployment.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RolloutView {
     pub app: String,
@@ -44,7 +45,7 @@ pub struct RolloutView {
 }
 
 /// Instances of one version of an app.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceSetView {
     #[serde(default, skip_serializing_if = "Option::is_none")]

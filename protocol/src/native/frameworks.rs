@@ -1,10 +1,11 @@
 //! Mesos frameworks, and the roles by which they share the cluster with apps and jobs.
 
 use super::Amounts;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One item of `GET /v1/bramble/frameworks`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FrameworkView {
     pub id: String,
@@ -22,7 +23,7 @@ pub struct FrameworkView {
     pub tasks: Vec<FrameworkTaskView>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FrameworkTaskView {
     pub id: String,
@@ -36,7 +37,7 @@ pub struct FrameworkTaskView {
 }
 
 /// One item of `GET /v1/bramble/roles`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RoleView {
     pub name: String,
@@ -50,7 +51,7 @@ pub struct RoleView {
 }
 
 /// The body of `PUT /v1/bramble/roles/{role}`. An absent field has its default.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RoleUpdate {
     pub weight: Option<f64>,
@@ -62,7 +63,7 @@ pub struct RoleUpdate {
 }
 
 /// Limits in the units of [`Amounts`]. `None` means no limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Quota {
     pub cpus: Option<f64>,

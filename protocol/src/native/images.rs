@@ -1,9 +1,10 @@
 //! Container images and image uploads.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One item of `GET /v1/bramble/images`: an image and the agents that have it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ImageView {
     pub reference: String,
@@ -18,7 +19,7 @@ pub struct ImageView {
 
 /// One line of the response to `POST /v1/bramble/images`. The last line is `Done`, `Failed` or
 /// `Lost`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum LoadLine {
     /// Bytes of the archive that the slowest agent has read.

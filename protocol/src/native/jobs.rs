@@ -1,10 +1,11 @@
 //! Jobs and their runs.
 
 use bramble_core::model::ExitReason;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One item of `GET /v1/bramble/jobs`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JobSummary {
     pub name: String,
@@ -38,7 +39,7 @@ pub struct JobSummary {
 }
 
 /// Response to `GET /v1/bramble/jobs/{job}`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JobDetails {
     #[serde(flatten)]
@@ -55,7 +56,7 @@ pub struct JobDetails {
 }
 
 /// A run of a job.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RunView {
     pub id: String,
@@ -86,9 +87,16 @@ pub struct RunView {
 }
 
 /// Response to a request that starts a run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RunStarted {
     pub job: String,
     pub run: String,
+}
+
+/// Body of `PATCH /v1/bramble/jobs/{job}`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct JobPatch {
+    pub disabled: bool,
 }

@@ -1,11 +1,12 @@
 //! Networks, and the tunnels between nodes.
 
 use bramble_core::model::{TunnelDevice, TunnelState};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// `GET /v1/bramble/networks`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Networks {
     pub networks: Vec<NetworkView>,
     /// The apps and pods on networks, by id. Present only with `?members=true`.
@@ -14,7 +15,7 @@ pub struct Networks {
 }
 
 /// The networks of an app or pod, and the ports at which other clients reach it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NetworkMember {
     pub networks: Vec<String>,
@@ -25,7 +26,7 @@ pub struct NetworkMember {
 }
 
 /// An instance whose task is on networks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MemberInstance {
     pub address: String,
@@ -35,7 +36,7 @@ pub struct MemberInstance {
 }
 
 /// A network. Its users and tasks are filtered to the client's groups.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NetworkView {
     pub name: String,
@@ -58,7 +59,7 @@ pub struct NetworkView {
 }
 
 /// A task on a network.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NetworkTask {
     pub id: String,
@@ -72,7 +73,7 @@ pub struct NetworkTask {
 }
 
 /// Body of `POST /v1/bramble/networks`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewNetwork {
     pub name: String,
@@ -83,7 +84,7 @@ pub struct NewNetwork {
 }
 
 /// Response to `GET /v1/bramble/tunnels` and `POST /v1/bramble/tunnels/check`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Tunnels {
     /// Whether the cluster's feature level and every agent support networks.
@@ -99,7 +100,7 @@ pub struct Tunnels {
 }
 
 /// A condition that keeps a node from taking part in networks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TunnelProblem {
     pub kind: TunnelProblemKind,
@@ -109,7 +110,7 @@ pub struct TunnelProblem {
     pub fix: String,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TunnelProblemKind {
     /// The node or the cluster runs a version without networks.
@@ -128,7 +129,7 @@ pub enum TunnelProblemKind {
 }
 
 /// A node and its tunnels.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TunnelNode {
     pub name: String,

@@ -1,11 +1,12 @@
 //! Cluster membership, and the identity and system image of each node.
 
 use crate::message::OsSlots;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Response to `GET /v1/bramble/node`: the node that received the request, even if it is not the
 /// leader.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LocalNode {
     pub id: String,
@@ -16,7 +17,7 @@ pub struct LocalNode {
 }
 
 /// One item of `GET /v1/bramble/masters`, as seen by the responding node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MasterView {
     pub id: String,
@@ -39,7 +40,7 @@ pub struct MasterView {
 }
 
 /// Response to `DELETE /v1/bramble/nodes/{node}`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemovedNode {
     pub id: String,
@@ -51,13 +52,13 @@ pub struct RemovedNode {
 }
 
 /// `GET /v1/bramble/token`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Token {
     pub token: String,
 }
 
 /// One item of `GET /v1/bramble/os`: the system image that a node runs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OsView {
     /// For a node without an agent, the node's own id.

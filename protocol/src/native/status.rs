@@ -2,11 +2,12 @@
 
 use super::agents::AgentView;
 use bramble_core::alerts::{Alert, AlertKind, AlertScope};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// `GET /v1/bramble/status`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
     /// `None` until the cluster is bootstrapped.
@@ -45,7 +46,7 @@ pub struct Status {
 }
 
 /// An alert: a condition that needs an operator's attention.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertView {
     /// For example `machine-away` or `app-fails`.
     pub kind: String,
@@ -77,7 +78,7 @@ impl From<Alert> for AlertView {
 }
 
 /// A second host with the same key as a node. It is rejected while the first host is running.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CloneView {
     pub id: String,

@@ -1,11 +1,12 @@
 //! Users and their tokens.
 
-use bramble_core::model::Permissions;
+use bramble_core::model::{Permissions, Role};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Response to `GET /v1/bramble/whoami`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WhoAmI {
     /// Absent for a local user on the node and with `open-api`; both have all permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -16,12 +17,12 @@ pub struct WhoAmI {
 }
 
 /// Response to `GET /v1/bramble/users`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Users {
     pub users: Vec<UserView>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UserView {
     pub name: String,
@@ -31,7 +32,7 @@ pub struct UserView {
     pub created_at: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TokenView {
     pub name: String,
@@ -42,7 +43,7 @@ pub struct TokenView {
 }
 
 /// Response to `PUT /v1/bramble/users/{user}/tokens/{token}`. No other response contains the token.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NewToken {
     pub user: String,
@@ -53,8 +54,43 @@ pub struct NewToken {
 }
 
 /// Response to `POST /v1/bramble/first-user`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FirstUser {
     /// The setup code that creates the first user in the web UI.
     pub code: String,
+}
+
+/// Body of `PUT /v1/bramble/users/{user}`. Omitted fields stay unchanged.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct UserUpdate {
+    pub password: Option<String>,
+    /// Required to change one's own password with a token.
+    pub current_password: Option<String>,
+    /// Fail if the user exists.
+    #[serde(default)]
+    pub create: bool,
+    /// Roles by group.
+    pub rights: Option<BTreeMap<String, Role>>,
+    /// Roles to grant. The user's roles in other groups stay unchanged.
+    #[serde(default)]
+    pub grant: BTreeMap<String, Role>,
+}
+
+/// Body of `PUT /v1/bramble/whoami`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct PasswordChange {
+    pub password: String,
+    pub current_password: Option<String>,
+}
+
+/// Body of `PUT /v1/bramble/users/{user}/tokens/{token}`.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct TokenChange {
+    /// Lifetime in days. If omitted, the token is valid until it is removed.
+    pub days: Option<u32>,
+    /// Allows the new token to outlive the token that authenticated the request.
+    pub current_password: Option<String>,
 }

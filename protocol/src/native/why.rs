@@ -1,11 +1,12 @@
 //! Placement forecasts, and diagnostics for apps that are not in their desired state.
 
 use bramble_core::model::ExitReason;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Where an app's instances would be placed, and why the rest cannot be. Response to `POST` and
 /// `PUT` of an app with `dryRun=true`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ForecastView {
     pub app: String,
@@ -19,7 +20,7 @@ pub struct ForecastView {
     pub agents: Vec<ObstacleView>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlacementView {
     pub agent_id: String,
@@ -27,7 +28,7 @@ pub struct PlacementView {
     pub instances: u32,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ObstacleView {
     pub agent_id: String,
@@ -37,7 +38,7 @@ pub struct ObstacleView {
     pub reasons: Vec<ReasonView>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReasonView {
     /// Marathon's name for the reason.
@@ -49,7 +50,7 @@ pub struct ReasonView {
 }
 
 /// `GET /v1/bramble/why/{app}`: why an app does not run as defined.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Why {
     /// Set if no leader responds; the other fields are then the last known state.
@@ -105,7 +106,7 @@ pub struct Why {
 }
 
 /// A service port that belongs to another app, or to other processes on some nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PortConflictView {
     pub port: u16,
@@ -116,7 +117,7 @@ pub struct PortConflictView {
 }
 
 /// An unexpected task exit; also an item of `GET /v1/bramble/ended`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskExitView {
     #[serde(default)]
@@ -144,7 +145,7 @@ pub struct TaskExitView {
     pub last_output: String,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AvoidedView {
     pub agent_id: String,
@@ -153,7 +154,7 @@ pub struct AvoidedView {
     pub failures: u32,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RolledBackView {
     /// The version that was rolled back.
@@ -162,7 +163,7 @@ pub struct RolledBackView {
     pub reason: String,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RollbackTargetView {
     pub version: String,

@@ -4,10 +4,11 @@
 use super::probing::ReadinessCheckResultJson;
 use crate::timestamp;
 use bramble_core::model::{AppId, Deployment, DeploymentAction, DeploymentId, Step, Time};
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// `{"version":"<ts>","deploymentId":"<uuid>"}`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeploymentResult {
     pub version: String,

@@ -1,6 +1,7 @@
 //! The status of a node's tunnels. Sent with offers, never stored.
 
 use crate::model::{AgentId, HostAlert};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ pub struct TunnelReport {
 }
 
 /// The implementation that carries a node's traffic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TunnelDevice {
     Kernel,
@@ -24,7 +25,7 @@ pub enum TunnelDevice {
     Plain,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TunnelState {
     /// The tunnel is new and has not carried a probe yet.

@@ -1,9 +1,10 @@
 //! Problems in the configuration of a node's host. Sent with offers, never stored.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A problem that an agent has found on its host.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct HostAlert {
     pub kind: HostAlertKind,
     /// The affected chain or interface, or the error that nft printed.
@@ -12,7 +13,9 @@ pub struct HostAlert {
     pub command: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum HostAlertKind {
     NftMissing,

@@ -1,10 +1,11 @@
 //! Hardware health readings of a host. Sent with offers, never stored.
 
 use crate::model::HostAlert;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A host's readings; `None` where it has no such sensor.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Vitals {
     /// The temperature of its hottest thermal zone, in whole degrees Celsius.
     pub temperature_c: Option<i32>,
@@ -30,7 +31,7 @@ pub struct Vitals {
 }
 
 /// Signs that a host is too slow or too small for its load.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Pressure {
     /// The slowest write of the Raft log or the ledger in the last 15 minutes.
@@ -43,7 +44,7 @@ pub struct Pressure {
 }
 
 /// Whether a problem exists now, or existed earlier.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Occurrence {
     Never,
     /// At some time since boot, but not now.

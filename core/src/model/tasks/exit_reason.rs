@@ -1,10 +1,11 @@
 //! Why a task or a job run terminated.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The cause of a termination, for programs and translations. The accompanying message has the
 /// details. A new variant needs a new feature level.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum ExitReason {
     /// The process exited by itself. The exit code tells whether it succeeded.

@@ -18,7 +18,7 @@ use bramble_core::model::{
 };
 use bramble_core::scheduler::run_pending_reason;
 use bramble_protocol::chronos::schedule;
-use bramble_protocol::native::{JobDetails, JobSummary, RunStarted, RunView};
+use bramble_protocol::native::{JobDetails, JobPatch, JobSummary, RunStarted, RunView};
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::timestamp;
 use http::StatusCode;
@@ -187,9 +187,7 @@ pub(in crate::api) async fn patch(
     body: Body,
 ) -> Result<Reply, ApiError> {
     let body = body::any_json(&call.headers, body).await?;
-    let single_field = body.as_object().filter(|fields| fields.len() == 1);
-    let disabled = single_field.and_then(|fields| fields.get("disabled")?.as_bool());
-    let disabled = disabled.ok_or_else(|| {
+    let JobPatch { disabled } = serde_json::from_value(body).map_err(|_| {
         ApiError::Argument(r#"expected {"disabled": true} or {"disabled": false}"#.into())
     })?;
     let record = super::find(call, name)?;

@@ -13,11 +13,13 @@ use bramble_core::level;
 use bramble_core::model::{
     GroupId, Permissions, Role, State, Time, User, UserToken, is_login, is_user_name,
 };
-use bramble_protocol::native::{FirstUser, NewToken, TokenView, UserView, Users, WhoAmI};
+use bramble_protocol::native::{
+    FirstUser, NewToken, PasswordChange, TokenChange, TokenView, UserUpdate, UserView, Users,
+    WhoAmI,
+};
 use bramble_protocol::secret::Secret;
 use bramble_protocol::timestamp;
 use http::StatusCode;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
@@ -30,41 +32,6 @@ const USER_BODY_HINT: &str =
 /// Maximum lifetime of a token.
 const DAYS_MAX: u32 = 3650;
 const DAY_MS: u64 = 24 * 3600 * 1000;
-
-/// The body of `PUT users/{user}`. Omitted fields stay unchanged.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Change {
-    password: Option<String>,
-    /// Required to change one's own password with a token.
-    current_password: Option<String>,
-    /// Fail if the user exists.
-    #[serde(default)]
-    create: bool,
-    /// Roles by group.
-    rights: Option<BTreeMap<String, Role>>,
-    /// Roles to grant. The user's roles in other groups stay unchanged.
-    #[serde(default)]
-    grant: BTreeMap<String, Role>,
-}
-
-/// `PUT whoami`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct PasswordChangeRequest {
-    password: String,
-    current_password: Option<String>,
-}
-
-/// `PUT users/{user}/tokens/{token}`.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct TokenChange {
-    /// Lifetime in days. If omitted, the token is valid until it is removed.
-    days: Option<u32>,
-    /// Allows the new token to outlive the token that authenticated the request.
-    current_password: Option<String>,
-}
 
 /// `GET whoami`.
 pub(in crate::api) fn whoami(call: &RequestContext) -> Result<Reply, ApiError> {
@@ -91,7 +58,7 @@ pub(in crate::api) async fn put_user(
 ) -> Result<Reply, ApiError> {
     let name = validate_name(name)?;
     let bytes = body::read(&call.headers, body).await?;
-    let Change { password, current_password, create, rights: permissions, grant } =
+    let UserUpdate { password, current_password, create, rights: permissions, grant } =
         read(&bytes, USER_BODY_HINT)?;
     let current_permissions =
         call.api().store.read(|state| Some(state.users.get(name)?.permissions.clone()));
@@ -210,7 +177,7 @@ pub(in crate::api) async fn put_own_password(
 ) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let hint = r#"{"password": "...", "currentPassword": "..."}"#;
-    let PasswordChangeRequest { password, current_password } = read(&bytes, hint)?;
+    let PasswordChange { password, current_password } = read(&bytes, hint)?;
     require_password(call, current_password).await?;
     let change =
         UserChange::Put { password: Some(hash_password(password).await?), permissions: None };

@@ -1,5 +1,6 @@
 //! A small HTTP client over any stream, for tests.
 
+use crate::api::openapi::check_response;
 use axum::body::Body;
 use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt;
@@ -67,7 +68,7 @@ impl Client {
         self.0.send_request(request.body(body.into()).unwrap()).await.unwrap()
     }
 
-    /// Sends a request and reads the whole response.
+    /// Sends a request and reads the whole response, which must match the OpenAPI description.
     pub(crate) async fn request(
         &mut self,
         method: &str,
@@ -77,10 +78,12 @@ impl Client {
     ) -> TestResponse {
         let (parts, body) = self.open(method, path, headers, body).await.into_parts();
         let bytes = body.collect().await.unwrap().to_bytes();
-        TestResponse {
+        let response = TestResponse {
             status: parts.status.as_u16(),
             headers: parts.headers,
             text: String::from_utf8(bytes.to_vec()).unwrap(),
-        }
+        };
+        check_response(method, path, &response);
+        response
     }
 }
