@@ -119,9 +119,10 @@ pub enum ClientCommand {
     Top(diagnostics::top::TopArgs),
     /// Stream cluster events
     Events(diagnostics::events::EventsArgs),
-    /// Check nodes for hardware and configuration problems
+    /// Check the cluster for problems
     ///
-    /// Checks power, temperature, disk, kernel and network. Exits with 1 if a problem is found.
+    /// Lists all alerts with their fixes. Exits with 1 for a problem of the cluster or a node.
+    /// Alerts about apps and jobs leave the exit code at 0.
     Doctor,
     /// Show or update the OS image of nodes
     Os(os::OsArgs),
@@ -149,7 +150,7 @@ pub enum ClientCommand {
     User(access::user::UserArgs),
     /// List the TLS certificates of apps
     Certificates,
-    /// List and remove persistent volumes
+    /// Manage volumes, their replicas and snapshots
     Volume(data::volumes::VolumeArgs),
     /// Read, write and watch keys in the key-value store
     ///
