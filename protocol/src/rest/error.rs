@@ -1,7 +1,7 @@
 //! Error bodies with Marathon's messages (Marathon's contract, section 1.3). The API layer sets the
 //! HTTP status codes.
 
-use bramble_core::model::{AppId, DeploymentId, Time};
+use bramble_core::model::{AppId, DeploymentId};
 use bramble_core::validate::Violation;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -93,32 +93,6 @@ impl ErrorBody {
         Self { deployments, ..Self::message(message) }
     }
 
-    /// No such app (404).
-    pub fn app_unknown(id: &AppId) -> Self {
-        Self::message(format!("App '{id}' does not exist"))
-    }
-
-    /// No such version of an app (404).
-    pub fn version_unknown(id: &AppId, version: Time) -> Self {
-        let version = crate::timestamp::format(version);
-        Self::message(format!("App '{id}' does not exist in version {version}"))
-    }
-
-    /// No such task (404).
-    pub fn task_unknown(id: &str) -> Self {
-        Self::message(format!("Task '{id}' does not exist"))
-    }
-
-    /// No such deployment (404).
-    pub fn deployment_unknown(id: &str) -> Self {
-        Self::message(format!("DeploymentPlan {id} does not exist"))
-    }
-
-    /// No instance of the app is in the queue (404).
-    pub fn not_queued(id: &AppId) -> Self {
-        Self::message(format!("Application {id} not found in tasks queue."))
-    }
-
     /// An app with this ID already exists (409).
     pub fn app_exists(id: &AppId) -> Self {
         Self::message(format!("An app with id [{id}] already exists."))
@@ -172,10 +146,6 @@ mod tests {
         assert_eq!(
             serde_json::to_string(&locked).unwrap(),
             r#"{"message":"App is locked by one or more deployments. Override with the option '?force=true'. View details at '/v2/deployments/<DEPLOYMENT_ID>'.","deployments":[{"id":"d"}]}"#
-        );
-        assert_eq!(
-            ErrorBody::version_unknown(&AppId::new("/x"), Time(0)).message,
-            "App '/x' does not exist in version 1970-01-01T00:00:00.000Z"
         );
     }
 }

@@ -2,7 +2,7 @@
 
 use super::probing::{CheckResultJson, HealthCheckResultJson, check_result, health_results};
 use crate::timestamp;
-use bramble_core::model::{App, AppId, Instance, LocalVolume, Task, TaskFailure, TaskState, Time};
+use bramble_core::model::{AppId, Instance, LocalVolume, Task, TaskFailure, TaskState, Time};
 use serde::Serialize;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -114,12 +114,6 @@ pub fn local_volumes(instance: &Instance) -> Vec<LocalVolumeJson> {
         persistence_id: volume.id.to_string(),
     };
     volumes.map(json).collect()
-}
-
-/// Converts the task of `instance`, if any, to JSON with the service ports of `app`.
-pub fn of_instance(instance: &Instance, app: &App) -> Option<TaskJson> {
-    let current = instance.task.as_ref()?;
-    Some(task(instance, current, app.health_checks.len(), app.service_ports()))
 }
 
 /// Builds `lastTaskFailure`.
