@@ -14,7 +14,7 @@ use content::Content;
 use http::StatusCode;
 use operations::{OPERATIONS, Query};
 use schemars::generate::SchemaSettings;
-use schemars::transform::RecursiveTransform;
+use schemars::transform::{RecursiveTransform, ReplaceBoolSchemas};
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,7 +124,11 @@ fn resources() -> impl Iterator<Item = &'static Resource> {
 fn document() -> Value {
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
-    let mut generator = settings.with_transform(RecursiveTransform(simplify)).into_generator();
+    // Some generators reject `true` as the schema of an arbitrary value.
+    let mut any_value = ReplaceBoolSchemas::default();
+    any_value.skip_additional_properties = true;
+    let settings = settings.with_transform(RecursiveTransform(simplify)).with_transform(any_value);
+    let mut generator = settings.into_generator();
     let mut paths = Map::new();
     for resource in resources() {
         let path = template(resource.path);
