@@ -5,19 +5,24 @@
 //! lookup, so changes take effect immediately.
 
 use super::{RESOLV_CONF, ResolveError};
-use futures_util::FutureExt;
 use futures_util::future::select_ok;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use hickory_resolver::TokioResolver;
 use hickory_resolver::config::{LookupIpStrategy, ResolveHosts, ResolverConfig, ResolverOpts};
 use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::system_conf::parse_resolv_conf;
 use mdns_sd::{HostnameResolutionEvent, ServiceDaemon};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 const HOSTS: &str = "/etc/hosts";
 const MDNS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to wait for an IPv4 address after a response without one. avahi answers over IPv6 with
+/// AAAA records only, and servers often allow only the LAN's IPv4 range.
+const IPV4_GRACE: Duration = Duration::from_millis(500);
 /// Total timeout across all DNS servers and search domains. It is shorter than the connect timeout
 /// of HTTP clients, so that their errors identify DNS as the cause.
 const DNS_TIMEOUT: Duration = Duration::from_secs(8);
@@ -105,28 +110,48 @@ async fn query_mdns(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
     let timeout_ms = u64::try_from(MDNS_TIMEOUT.as_millis()).ok();
     let events = daemon.0.resolve_hostname(&format!("{}.", normalized(host)), timeout_ms);
     let events = events.map_err(|_| failed())?;
+    let responses = stream::unfold(events, |events| async move {
+        let found = match events.recv_async().await.ok()? {
+            HostnameResolutionEvent::AddressesFound(_, found) => found,
+            _ => <_>::default(),
+        };
+        Some((found.iter().map(|address| address.to_ip_addr()).collect(), events))
+    });
+    Some(collect_addresses(responses).await)
+        .filter(|addresses| !addresses.is_empty())
+        .ok_or_else(failed)
+}
+
+/// Merges mDNS responses until one has an IPv4 address, or [`IPV4_GRACE`] after the first address.
+async fn collect_addresses(responses: impl Stream<Item = Vec<IpAddr>>) -> Vec<IpAddr> {
     // A link-local IPv6 address is useless without its interface.
     let routable = |ip: &IpAddr| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    while let Ok(event) = events.recv_async().await {
-        match event {
-            HostnameResolutionEvent::AddressesFound(_, found) => {
-                let addresses: Vec<IpAddr> =
-                    found.iter().map(|address| address.to_ip_addr()).filter(routable).collect();
-                if !addresses.is_empty() {
-                    return Ok(addresses);
-                }
-            }
-            HostnameResolutionEvent::SearchTimeout(_)
-            | HostnameResolutionEvent::SearchStopped(_) => break,
-            _ => {}
+    let (mut responses, mut addresses) = (std::pin::pin!(responses), BTreeSet::new());
+    let mut deadline = Instant::now() + MDNS_TIMEOUT;
+    while !addresses.iter().any(IpAddr::is_ipv4)
+        && let Ok(Some(found)) = timeout_at(deadline, responses.next()).await
+    {
+        addresses.extend(found.into_iter().filter(routable));
+        if !addresses.is_empty() {
+            deadline = deadline.min(Instant::now() + IPV4_GRACE);
         }
     }
-    Err(failed())
+    addresses.into_iter().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_ipv4_address_is_awaited_briefly() {
+        let (ipv4, ipv6): (IpAddr, IpAddr) = ([10, 0, 0, 1].into(), "fd00::1".parse().unwrap());
+        for (delay, expected) in [(IPV4_GRACE / 2, vec![ipv4, ipv6]), (IPV4_GRACE * 2, vec![ipv6])]
+        {
+            let late = stream::once(tokio::time::sleep(delay).map(|()| vec![ipv4]));
+            assert_eq!(collect_addresses(stream::iter([vec![ipv6]]).chain(late)).await, expected);
+        }
+    }
 
     #[test]
     fn the_hosts_file_is_matched_by_any_alias_in_any_case() {
