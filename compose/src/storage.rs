@@ -10,8 +10,9 @@ use crate::notes::Topic;
 use crate::volumes::{WRITABLE_EXTENSIONS, known_extension};
 use bramble_core::model::{
     NetworkShare, OPTION_NO_COPY, OPTION_PASSWORD_SECRET, PROVIDER_FILES, PROVIDER_NAMED,
-    split_mount_options, volume_name_error,
+    password_option, split_mount_options, volume_name_error,
 };
+use percent_encoding::percent_decode_str;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Host paths that every node has, and that therefore do not tie an app to one node.
@@ -348,6 +349,15 @@ impl Resolver<'_> {
         let location = format!("volumes.{}", mount.source);
         let mut options = declaration.driver_options.clone();
         options.retain(|key, _| key == "device" || key == "o");
+        // Docker parses the device of an SMB share as a URL, unless `addr` names the server.
+        let has_address = options.get("o").is_some_and(|all| {
+            split_mount_options(all).iter().any(|option| option.starts_with("addr="))
+        });
+        if let Some(device) =
+            options.get_mut("device").filter(|_| protocol == "cifs" && !has_address)
+        {
+            *device = percent_decode_str(device).decode_utf8_lossy().into();
+        }
         let name = declaration.driver_options.get("share").unwrap_or(&mount.source);
         let share = NetworkShare::parse(protocol, name, &options).map_err(|(field, problem)| match field {
             "provider" => TranslateError::at(
@@ -356,6 +366,16 @@ impl Resolver<'_> {
             ),
             _ => TranslateError::at(&format!("{location}.driver_opts"), problem),
         })?;
+        if let Some(problem) = share.unsupported_option() {
+            return Err(TranslateError::at(&format!("{location}.driver_opts.o"), problem));
+        }
+        for option in
+            share.options.iter().filter(|option| ["suid", "dev"].contains(&option.as_str()))
+        {
+            draft.notes.add(format!(
+                "the mount option {option} is ignored: shares are mounted with nosuid and nodev"
+            ));
+        }
         if !declaration.settings.is_empty() {
             return Err(TranslateError::at(
                 &location,
@@ -363,17 +383,17 @@ impl Resolver<'_> {
             ));
         }
         // Keep the password out of the app's definition.
-        if let Some(password) = share.option("password").filter(|_| self.has_files()) {
+        if let Some(password) = share.password().filter(|_| self.has_files()) {
             let (key, name) = draft.secret(&format!("{}-password", mount.source));
             self.add_secret(SecretUpload {
                 name,
-                source: Source::Text(password.replace(",,", ",")),
+                source: Source::Text(password),
                 is_variable: false,
             });
             options.entry("o".into()).and_modify(|all| {
                 let others = split_mount_options(all)
                     .into_iter()
-                    .filter(|option| !option.starts_with("password="));
+                    .filter(|option| password_option(option).is_none());
                 *all = others.collect::<Vec<_>>().join(",");
             });
             options.insert(OPTION_PASSWORD_SECRET.into(), key);

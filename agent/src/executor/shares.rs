@@ -18,7 +18,7 @@ const MOUNT_TIMEOUT: Duration = Duration::from_secs(15);
 const MOUNT_POLL: Duration = Duration::from_millis(5);
 
 /// Options that are flags of `mount(2)`, or that only `mount(8)` interprets.
-const FLAGS: [(&str, MsFlags); 15] = [
+const FLAGS: [(&str, MsFlags); 21] = [
     ("ro", MsFlags::MS_RDONLY),
     ("noexec", MsFlags::MS_NOEXEC),
     ("noatime", MsFlags::MS_NOATIME),
@@ -27,6 +27,13 @@ const FLAGS: [(&str, MsFlags); 15] = [
     ("sync", MsFlags::MS_SYNCHRONOUS),
     ("nosuid", MsFlags::MS_NOSUID),
     ("nodev", MsFlags::MS_NODEV),
+    ("strictatime", MsFlags::MS_STRICTATIME),
+    ("atime", MsFlags::empty()),
+    ("diratime", MsFlags::empty()),
+    ("norelatime", MsFlags::empty()),
+    // Shares are always mounted with `nosuid` and `nodev`.
+    ("suid", MsFlags::empty()),
+    ("dev", MsFlags::empty()),
     ("rw", MsFlags::empty()),
     ("async", MsFlags::empty()),
     ("exec", MsFlags::empty()),

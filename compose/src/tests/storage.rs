@@ -77,3 +77,31 @@ fn nested_paths_of_different_services_are_reported() {
         assert!(!notes(first, second).contains("nested"), "{first} {second}");
     }
 }
+
+#[test]
+fn smb_shares_are_read_as_docker_reads_them() {
+    let file = |device: &str, options: &str| {
+        format!(
+            "services: {{a: {{image: x, volumes: ['s:/s']}}}}\n\
+             volumes: {{s: {{driver_opts: {{type: cifs, device: '{device}', o: '{options}'}}}}}}"
+        )
+    };
+    for (device, options, expected) in [
+        ("//nas/My%20Files", "user=me,pass=a,,b", "//nas/My Files"),
+        ("//nas/My%20Files", "addr=nas,password=a,,b", "//nas/My%20Files"),
+        (r"\\nas\share\dir", "pass=a,,b,suid", "//nas/share/dir"),
+    ] {
+        let done = translate(&file(device, options), with_directories(&[]));
+        let stored =
+            serde_json::from_value(mount(&done, 0, "/s")["external"]["options"].clone()).unwrap();
+        let share = bramble_core::model::NetworkShare::parse("cifs", "s", &stored).unwrap();
+        assert_eq!((share.device().as_str(), share.password()), (expected, None));
+        assert_eq!(done.resources.secrets[0].source, crate::Source::Text("a,b".into()));
+    }
+    let text = file("//nas/share", "credentials=/root/.smb");
+    let project = Project::load(Sources::of(&[("", &text)])).unwrap();
+    let cluster = Cluster { storage: Some(with_directories(&[])), ..cluster() };
+    let error =
+        planned(Input::Compose { project: &project, name: "shop" }, &cluster).err().unwrap();
+    assert!(error.to_string().contains("username=USER"), "{error}");
+}

@@ -75,6 +75,7 @@ pub fn validate_new(old: Option<&App>, new: &App) -> Vec<Violation> {
     labels::check_new(old, new, &mut violations);
     network::new_networks(old, new, &mut violations);
     volume::new_replication(old, new, &mut violations);
+    volume::new_shares(old, new, &mut violations);
     violations.0
 }
 

@@ -2,7 +2,8 @@
 
 use super::{Violations, constraints};
 use crate::model::{
-    App, LABEL_REPLICATION, OPTION_PASSWORD_SECRET, Operator, Volume, VolumeMode, driver_option,
+    App, ExternalSource, LABEL_REPLICATION, OPTION_PASSWORD_SECRET, Operator, Volume, VolumeMode,
+    driver_option,
 };
 
 /// A volume's id is the name of its directory, and file systems allow this many bytes.
@@ -120,6 +121,20 @@ pub(super) fn external(app: &App, volume: &Volume, path: &str, violations: &mut 
         format!("{path}/external/options/{OPTION_PASSWORD_SECRET}"),
         "must refer to an existing secret",
     );
+}
+
+/// Checks the mount options of the shares that the app did not have before.
+pub(super) fn new_shares(old: Option<&App>, new: &App, violations: &mut Violations) {
+    let previous =
+        old.and_then(|old| old.container.as_ref()).map_or(&[][..], |container| &container.volumes);
+    let volumes = new.container.iter().flat_map(|container| &container.volumes).enumerate();
+    for (index, volume) in volumes.filter(|(_, volume)| !previous.contains(volume)) {
+        if let Some(Ok(ExternalSource::Share(share))) = volume.external_source()
+            && let Some(problem) = share.unsupported_option()
+        {
+            violations.add(format!("/container/volumes({index})/external/options"), problem);
+        }
+    }
 }
 
 /// Checks that there are volumes to replicate, unless the app already had the label.

@@ -111,8 +111,11 @@ impl NetworkShare {
                 return Err(("provider", message));
             }
         };
-        let device = driver_option(options, "device").unwrap_or(name);
-        let location = device.strip_prefix("//").unwrap_or(device);
+        let mut device = driver_option(options, "device").unwrap_or(name).to_string();
+        if protocol == ShareProtocol::Smb && device.starts_with(r"\\") {
+            device = device.replace('\\', "/");
+        }
+        let location = device.strip_prefix("//").unwrap_or(&device);
         let (host, path) = location.split_at(location.find('/').unwrap_or(location.len()));
         let mut server = host.trim_end_matches(':');
         let mut mount_options = Vec::new();
@@ -140,6 +143,22 @@ impl NetworkShare {
         self.options.iter().find_map(|entry| entry.strip_prefix(key)?.strip_prefix('='))
     }
 
+    /// Returns the password in the mount options, with its commas unescaped.
+    pub fn password(&self) -> Option<String> {
+        self.options
+            .iter()
+            .find_map(|entry| password_option(entry))
+            .map(|text| text.replace(",,", ","))
+    }
+
+    /// Describes a mount option that only a mount helper on the host could interpret.
+    pub fn unsupported_option(&self) -> Option<&'static str> {
+        self.option("credentials").or(self.option("cred")).map(|_| {
+            "credentials=FILE is not supported, because nodes do not have that file. Use \
+             username=USER with a password or a secret"
+        })
+    }
+
     /// Returns the share as `mount` writes it.
     pub fn device(&self) -> String {
         let Self { server, path, .. } = self;
@@ -151,11 +170,16 @@ impl NetworkShare {
     }
 }
 
+/// Returns the value of a mount option if it is a password, in either of the kernel's spellings.
+pub fn password_option(entry: &str) -> Option<&str> {
+    entry.strip_prefix("password=").or_else(|| entry.strip_prefix("pass="))
+}
+
 /// Splits mount options at their commas. In a password, two commas stand for one, as in the kernel.
 pub fn split_mount_options(text: &str) -> Vec<&str> {
     let (mut entries, mut rest) = (Vec::new(), text.trim_start());
     while !rest.is_empty() {
-        let end = if rest.starts_with("password=") {
+        let end = if password_option(rest).is_some() {
             rest.replace(",,", "__").find(',')
         } else {
             rest.find(',')
