@@ -60,7 +60,7 @@ enum Command {
     /// keeps its identity, tasks and volumes, and does not need FILE.
     ///
     /// The node becomes the only master, with the apps, secrets and settings from the backup. The
-    /// other masters must be wiped before they rejoin.
+    /// other masters must run `bramble reset-identity`, which keeps their volumes, before they rejoin.
     ///
     /// Agents reconnect automatically, unless a master was removed after the backup was taken,
     /// which rotates the CA. In that case, run `bramble reset-identity` on each agent and rejoin it
@@ -69,8 +69,9 @@ enum Command {
     Restore(RestoreArgs),
     /// Make this node the only master after permanent loss of quorum
     ///
-    /// Changes that were not replicated to this node are lost. The other masters must be wiped
-    /// before they rejoin. If this node is running, it is stopped first; its apps keep running.
+    /// Changes that were not replicated to this node are lost. The other masters must run `bramble
+    /// reset-identity`, which keeps their volumes, before they rejoin. If this node is running, it is
+    /// stopped first; its apps keep running.
     #[command(mut_args(config::hide_runtime_flags))]
     Recover(RecoverArgs),
     /// Stop this node and remove its containers and data

@@ -232,8 +232,8 @@ fn removed_masters_notice(removed: &[(NodeId, String)]) -> String {
     }
     let names: Vec<&str> = removed.iter().map(|(_, name)| name.as_str()).collect();
     format!(
-        "removed masters (wipe them before they rejoin): {}\nnever start them with their \
-         old data while this cluster exists\n",
+        "removed masters: {}\nrun `bramble reset-identity` on each before it rejoins, which keeps its \
+         volumes. Never start one with its old identity while this cluster exists\n",
         names.join(", ")
     )
 }
