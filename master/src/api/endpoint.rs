@@ -263,4 +263,11 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn the_id_of_a_volume_may_contain_encoded_slashes() {
+        let found = find(&Method::GET, "/v1/bramble/volumes/db%23%2Fvar%2Fdb%231/archive").unwrap();
+        assert_eq!(found.resource.path, "/v1/bramble/volumes/{volume}/archive");
+        assert_eq!(found.params.text(0), "db#/var/db#1");
+    }
 }

@@ -49,7 +49,12 @@ pub(crate) fn segments(path: &str) -> Vec<String> {
     let split = |path: &str| -> Vec<String> {
         path.split('/').filter(|segment| !segment.is_empty()).map(str::to_string).collect()
     };
-    // Decoding must precede splitting, because some clients encode the slashes in an app id.
+    // The id of a persistent volume contains its path, and is followed by subresources.
+    if path.starts_with("/v1/bramble/volumes/") {
+        let decode = |segment: &String| percent_decode_str(segment).decode_utf8_lossy().into();
+        return split(path).iter().map(decode).collect();
+    }
+    // Elsewhere, decoding must precede splitting, because some clients encode the slashes in an app id.
     // Malformed sequences are left unchanged.
     let path = percent_decode_str(path).decode_utf8_lossy();
     let parts = split(&path);
