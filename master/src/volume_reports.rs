@@ -1,14 +1,18 @@
-//! The agents' latest volume reports, and the number of voters. Only the leader has them.
+//! The agents' latest volume reports and lease requests, and the number of voters. Only the leader has them.
 
 use bramble_core::model::{AgentId, VolumeReports};
 use bramble_protocol::volume::VolumeReportUpdate;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct VolumeReportBook {
     reports: watch::Sender<VolumeReports>,
     voters: AtomicUsize,
+    lease_requests: Mutex<BTreeMap<AgentId, Instant>>,
 }
 
 impl VolumeReportBook {
@@ -35,6 +39,14 @@ impl VolumeReportBook {
 
     pub fn read<T>(&self, read: impl FnOnce(&VolumeReports) -> T) -> T {
         read(&self.reports.borrow())
+    }
+
+    pub fn record_lease_request(&self, agent_id: &AgentId) {
+        self.lease_requests.lock().insert(agent_id.clone(), Instant::now());
+    }
+
+    pub fn last_lease_request(&self, agent_id: &AgentId) -> Option<Instant> {
+        self.lease_requests.lock().get(agent_id).copied()
     }
 
     pub fn voters(&self) -> usize {

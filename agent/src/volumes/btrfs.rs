@@ -194,6 +194,7 @@ pub(super) fn receive(directory: &Path) -> Result<Program, VolumeError> {
 pub(super) struct Space {
     pub total_bytes: u64,
     pub free_bytes: u64,
+    pub is_read_only: bool,
 }
 
 impl Space {
@@ -204,6 +205,11 @@ impl Space {
 
 pub(super) fn space(directory: &Path) -> Result<Space, VolumeError> {
     let stats = rustix::fs::statvfs(directory).map_err(VolumeError::io("inspect", directory))?;
+    let is_read_only = stats.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY);
     let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
-    Ok(Space { total_bytes: bytes(stats.f_blocks), free_bytes: bytes(stats.f_bavail) })
+    Ok(Space {
+        total_bytes: bytes(stats.f_blocks),
+        free_bytes: bytes(stats.f_bavail),
+        is_read_only,
+    })
 }

@@ -65,6 +65,12 @@ impl VolumeError {
         move |source| Self::Io { action, path, source: source.into() }
     }
 
+    /// Whether the kernel found no valid file system in a loop file.
+    pub(super) fn is_bad_file_system(&self) -> bool {
+        let Self::Io { action: "mount", source, .. } = self else { return false };
+        matches!(source.raw_os_error(), Some(libc::EINVAL | libc::EIO | libc::EUCLEAN))
+    }
+
     pub(super) fn transfer(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         Self::Transfer(error.into())
     }

@@ -106,6 +106,11 @@ fn attach(file: &Path) -> io::Result<(PathBuf, File)> {
     Err(io::ErrorKind::ResourceBusy.into())
 }
 
+/// Whether a file still backs a loop device, for example because a container has it mounted.
+pub(super) fn is_attached(file: &Path) -> bool {
+    !matches!(attached(file), Ok(None))
+}
+
 pub(super) fn is_mounted(directory: &Path) -> bool {
     let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
     device(directory).is_some_and(|own| directory.parent().and_then(device) != Some(own))

@@ -16,6 +16,7 @@ mod store;
 mod tests;
 mod transfer;
 mod users;
+mod verify;
 mod volume;
 
 pub use error::VolumeError;

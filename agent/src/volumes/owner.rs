@@ -8,8 +8,8 @@ use super::volume::{LastRound, Volume};
 use super::{VolumeError, btrfs};
 use bramble_core::model::{
     AgentId, AssignedOperation, OperationKind, OperationReport, OperationStage, Primary,
-    STALE_AFTER_INTERVALS, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment, VolumeRole,
-    loop_file_bytes,
+    STALE_AFTER_INTERVALS, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment, VolumeFault,
+    VolumeRole, loop_file_bytes,
 };
 use futures_util::future::join_all;
 use std::path::PathBuf;
@@ -123,6 +123,9 @@ async fn watch_space(volume: &Volume, early: &Notify) {
     let store = &volume.store;
     let mut previous_bytes = u64::MAX;
     loop {
+        if store.is_read_only() {
+            volume.report(|report| report.fault = Some(VolumeFault::Unusable));
+        }
         let check = async {
             volume.prune().await?;
             let space = btrfs::space(&store.mount_point)?;

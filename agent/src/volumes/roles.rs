@@ -5,10 +5,10 @@ use super::layout::{self, MODE_PRIVATE, remove_path};
 use super::programs::{blocking, copy_tree, sync};
 use super::store::rename;
 use super::volume::Volume;
-use super::{VolumeError, btrfs, owner};
+use super::{VolumeError, btrfs, loop_device, owner, verify};
 use bramble_core::model::{
     FILES_IMAGE_ENTRY, GROWN_FILE_BYTES_MIN, OperationKind, Primary, Snapshot, SnapshotKind,
-    VolumeAssignment, VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes,
+    VolumeAssignment, VolumeFault, VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes,
 };
 use std::path::Path;
 use std::sync::Arc;
@@ -22,14 +22,24 @@ const GROWTH_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs until the volume is no longer assigned to this node.
 pub(super) async fn run(volume: Arc<Volume>) {
+    tokio::select! {
+        () = follow_assignments(&volume) => {}
+        () = verify::run(&volume) => {}
+    }
+}
+
+async fn follow_assignments(volume: &Volume) {
     let mut assignments = volume.assignment.subscribe();
     loop {
         let Some(assignment) = assignments.borrow_and_update().clone() else { break };
-        let applied = Box::pin(apply(&volume, &assignment)).await;
+        let applied = Box::pin(apply(volume, &assignment)).await;
         let error = match &applied {
-            Ok(()) => grow(&volume, &assignment).await,
+            Ok(()) => grow(volume, &assignment).await,
             Err(error) => Some(error.describe()),
         };
+        let is_unmountable = applied.as_ref().is_err_and(VolumeError::is_bad_file_system);
+        volume.is_unmountable.store(is_unmountable, Ordering::Relaxed);
+        let fault = if applied.is_ok() { volume.fault() } else { Some(VolumeFault::Unusable) };
         let must_grow = applied.is_ok() && error.is_some();
         let (data, snapshots) = (volume.store.stored(), volume.store.snapshots());
         // A wrong report of missing data could make the leader discard a good copy.
@@ -48,6 +58,9 @@ pub(super) async fn run(volume: Arc<Volume>) {
                 operation: None,
                 error,
                 grows_on_request: true,
+                fault,
+                verifies: true,
+                verified: report.verified,
             };
             if !matches!(assignment.role, VolumeRole::Primary(_)) {
                 report.replicas.clear();
@@ -58,20 +71,21 @@ pub(super) async fn run(volume: Arc<Volume>) {
             match (&applied, &assignment.role) {
                 (Err(error), role) => {
                     if let VolumeRole::Primary(Primary { operation: Some(operation), .. }) = role {
-                        owner::report_failure(&volume, operation.id, error);
+                        owner::report_failure(volume, operation.id, error);
                     }
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
                 (_, VolumeRole::Primary(primary)) if owner::has_duties(primary) => {
-                    Box::pin(owner::serve(&volume, &assignment, primary)).await;
+                    Box::pin(owner::serve(volume, &assignment, primary)).await;
                 }
                 _ => std::future::pending().await,
             }
         };
         tokio::select! {
             () = duties => {}
-            () = retry_growth(&volume, &assignment), if must_grow => {}
+            () = retry_growth(volume, &assignment), if must_grow => {}
             _ = assignments.changed() => {}
+            () = volume.reapply.notified() => {}
         }
     }
 }
@@ -126,6 +140,13 @@ async fn apply(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vol
         return Err(VolumeError::OldEpoch { stored, assigned: assignment.epoch });
     }
     finish_conversion(volume, assignment).await?;
+    if assignment.role == (VolumeRole::Former { discard: true }) {
+        delete_unmountable(volume)?;
+    }
+    // Only a new mount makes the file system writable again. The owner's tasks still use the old one.
+    if !matches!(assignment.role, VolumeRole::Primary(_)) && store.is_read_only() {
+        store.unmount().await;
+    }
     if store.is_btrfs() {
         btrfs::mount(&store.data, &store.mount_point).await?;
     }
@@ -143,6 +164,21 @@ async fn apply(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vol
             if *discard { discard_copy(volume).await } else { Ok(()) }
         }
     }
+}
+
+/// Deletes a replica's loop file if it holds no valid file system. The caller knows that another node
+/// has the data. The file of a former owner stays, because it may have writes that no other node has.
+pub(super) fn delete_unmountable(volume: &Volume) -> Result<(), VolumeError> {
+    let store = &volume.store;
+    if volume.is_unmountable.load(Ordering::Relaxed)
+        && !store.meta().primary
+        && !loop_device::is_attached(&store.data)
+    {
+        tracing::warn!(volume_id = %volume.id, "deleting a copy that cannot be mounted");
+        remove_path(&store.data)?;
+        volume.is_unmountable.store(false, Ordering::Relaxed);
+    }
+    Ok(())
 }
 
 /// Replaces a directory with its converted copy once the leader has committed the conversion, and

@@ -40,20 +40,38 @@ pub(super) struct Meta {
     /// cluster that adopts the data derives the volume's size from it.
     #[serde(default)]
     pub unpadded_bytes: Option<u64>,
+    /// Whether the last verification found damage that has not been repaired.
+    #[serde(default)]
+    pub corrupt: bool,
+    #[serde(default)]
+    pub verified_at: Option<Time>,
 }
 
 impl Default for Meta {
     fn default() -> Self {
-        Self { epoch: 1, primary: true, handed_over: None, completed: None, unpadded_bytes: None }
+        Self {
+            epoch: 1,
+            primary: true,
+            handed_over: None,
+            completed: None,
+            unpadded_bytes: None,
+            corrupt: false,
+            verified_at: None,
+        }
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Store {
     /// The directory or the loop file.
     pub data: PathBuf,
     pub state: PathBuf,
     pub mount_point: PathBuf,
+}
+
+pub(super) fn wall_clock() -> Time {
+    let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Time(u64::try_from(since_epoch.as_millis()).unwrap_or_default())
 }
 
 pub(super) async fn rename(from: &Path, to: &Path) -> Result<(), VolumeError> {
@@ -74,6 +92,11 @@ impl Store {
 
     pub fn is_mounted(&self) -> bool {
         loop_device::is_mounted(&self.mount_point)
+    }
+
+    /// Whether the kernel has made the file system read-only, as it does after a failed write.
+    pub fn is_read_only(&self) -> bool {
+        self.is_mounted() && btrfs::space(&self.mount_point).is_ok_and(|space| space.is_read_only)
     }
 
     pub fn live(&self) -> PathBuf {
@@ -169,9 +192,7 @@ impl Store {
         let last = same_epoch.map(|snapshot| snapshot.id.sequence).max().unwrap_or(0);
         let root = self.is_btrfs().then(|| Subvolume::at(&self.mount_point).ok()).flatten();
         let sequence = root.map_or(0, |root| root.generation).max(last) + 1;
-        let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let taken_at = Time(u64::try_from(since_epoch.as_millis()).unwrap_or_default());
-        Snapshot { id: SnapshotId { epoch, sequence }, taken_at, kind }
+        Snapshot { id: SnapshotId { epoch, sequence }, taken_at: wall_clock(), kind }
     }
 
     /// Takes a snapshot of the live data of a btrfs volume.

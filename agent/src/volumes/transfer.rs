@@ -2,10 +2,11 @@
 
 use super::owner::set_replica;
 use super::programs::{Program, sync, unless_stalled};
+use super::roles::delete_unmountable;
 use super::store::rename;
 use super::volume::{Pin, Volume};
 use super::{VolumeError, btrfs};
-use bramble_core::model::{AgentId, NodeId, Snapshot, VolumeAssignment, VolumeRole};
+use bramble_core::model::{AgentId, NodeId, Snapshot, Time, VolumeAssignment, VolumeRole};
 use bramble_net::{Alpn, read_frame, write_frame};
 use bramble_protocol::peer::PeerRequest;
 use bramble_protocol::volume::{Transfer, TransferOffer, TransferRequest, VolumeOutcome};
@@ -127,6 +128,9 @@ pub(super) async fn receive(
             .as_ref()
             .is_some_and(|current| current.epoch == epoch && current.role == expected)
     };
+    if expects_peer(&volume.assignment.borrow()) {
+        delete_unmountable(volume)?;
+    }
     let mut applied = volume.applied.subscribe();
     // The role is checked again below, with the lock held.
     let _ = tokio::time::timeout(ASSIGNMENT_TIMEOUT, applied.wait_for(expects_peer)).await;
@@ -137,18 +141,27 @@ pub(super) async fn receive(
         let offer: TransferOffer = Err(error.unwrap_or(VolumeError::UnexpectedSender.describe()));
         return unless_stalled(write_frame(send, &offer)).await;
     }
-    let offer: TransferOffer = Ok(volume.store.snapshots());
+    // A corrupt copy cannot be the parent of a transfer, so the owner must send everything.
+    let is_corrupt = volume.store.meta().corrupt;
+    let offer: TransferOffer = Ok(if is_corrupt { Vec::new() } else { volume.store.snapshots() });
     unless_stalled(write_frame(send, &offer)).await?;
     let mut assignments = volume.assignment.subscribe();
     let storing = async {
         let Some(transfer) = unless_stalled(read_frame(receive)).await? else { return Ok(()) };
-        store(volume, transfer, receive).await
+        match transfer {
+            Transfer::Snapshot(snapshot) if is_corrupt => repair(volume, snapshot, receive).await,
+            _ => store(volume, transfer, receive).await,
+        }
     };
     let stored = tokio::select! {
         stored = storing => stored,
         _ = assignments.wait_for(|current| !expects_peer(current)) => Err(VolumeError::UnexpectedSender),
     };
     volume.report_data();
+    volume.report_fault();
+    if volume.store.is_read_only() {
+        volume.reapply.notify_one();
+    }
     let outcome: VolumeOutcome = stored.as_ref().map(|()| None).map_err(VolumeError::describe);
     // Fails if the stream has already ended.
     let _ = receive.stop(FAILED.into());
@@ -161,6 +174,27 @@ pub(super) async fn receive(
         volume.store.delete_incomplete().await?;
     }
     replied
+}
+
+/// Replaces a corrupt copy. It is deleted only once the new one is complete, because most of it is
+/// still readable if the owner fails in the meantime.
+async fn repair(
+    volume: &Volume,
+    snapshot: Snapshot,
+    receive: &mut RecvStream,
+) -> Result<(), VolumeError> {
+    let disk = &volume.store;
+    if disk.snapshots().contains(&snapshot) {
+        // Free the name, and keep the order of the snapshots.
+        let earlier =
+            Snapshot { taken_at: Time(snapshot.taken_at.0.saturating_sub(1)), ..snapshot };
+        rename(&disk.path_of(&snapshot), &disk.path_of(&earlier)).await?;
+    }
+    store(volume, Transfer::Snapshot(snapshot), receive).await?;
+    for old in disk.snapshots().into_iter().filter(|old| old.is_scheduled() && *old != snapshot) {
+        volume.delete_unless_input(old).await?;
+    }
+    disk.update_meta(|meta| meta.corrupt = false)
 }
 
 async fn store(

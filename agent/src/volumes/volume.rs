@@ -3,13 +3,13 @@
 use super::store::Store;
 use super::{Node, VolumeError};
 use bramble_core::model::{
-    OperationKind, Primary, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment, VolumeId,
-    VolumeReport, VolumeRole, expired_snapshots, loop_file_bytes,
+    OperationKind, Primary, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment, VolumeFault,
+    VolumeId, VolumeReport, VolumeRole, expired_snapshots, loop_file_bytes,
 };
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::Instant;
 
 /// Older scheduled snapshots are deleted while less than this share of the file system is free, so
@@ -35,6 +35,10 @@ pub(super) struct Volume {
     growth_lock: tokio::sync::Mutex<()>,
     /// Whether the file system has failed to grow to the assigned size. The report has the reason.
     pub is_undersized: AtomicBool,
+    /// Whether the last attempt to apply the role found no valid file system.
+    pub is_unmountable: AtomicBool,
+    /// Makes the worker apply the role again.
+    pub reapply: Notify,
     pub last_round: Mutex<Option<LastRound>>,
     pins: Mutex<Vec<(Snapshot, Purpose)>>,
 }
@@ -81,6 +85,8 @@ impl Volume {
             deletion_lock: <_>::default(),
             growth_lock: <_>::default(),
             is_undersized: AtomicBool::default(),
+            is_unmountable: AtomicBool::default(),
+            reapply: Notify::new(),
             last_round: Mutex::default(),
             pins: Mutex::default(),
         }
@@ -159,6 +165,21 @@ impl Volume {
     pub fn report_data(&self) {
         let (data, snapshots) = (self.store.stored(), self.store.snapshots());
         self.report(|report| (report.data, report.snapshots) = (data, snapshots));
+    }
+
+    /// Returns the fault of a copy whose role is applied.
+    pub fn fault(&self) -> Option<VolumeFault> {
+        if self.store.is_read_only() {
+            Some(VolumeFault::Unusable)
+        } else {
+            self.store.meta().corrupt.then_some(VolumeFault::Corrupt)
+        }
+    }
+
+    pub fn report_fault(&self) {
+        let is_applied = self.applied.borrow().is_some();
+        let fault = if is_applied { self.fault() } else { Some(VolumeFault::Unusable) };
+        self.report(|report| report.fault = fault);
     }
 
     /// Makes the file system large enough for a volume of `size_bytes`, or with `dry_run` only

@@ -14,8 +14,8 @@ pub use failover::{FAILOVER_POLL_MS, failover_blocker, failover_target};
 
 use crate::command::{Command, FoundVolume, VolumeChange, VolumeRejection};
 use crate::model::{
-    AgentId, NodeId, OperationKind, OperationStage, State, Time, VolumeId, VolumeOperation,
-    VolumeRecord, VolumeReport, VolumeReports,
+    AgentId, NodeId, OperationKind, OperationStage, State, Time, VolumeFault, VolumeFormat,
+    VolumeId, VolumeOperation, VolumeRecord, VolumeReport, VolumeReports,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,42 @@ pub struct Observations<'a> {
     /// For how many milliseconds this leader has seen each agent as unreachable, on its monotonic
     /// clock.
     pub unreachable_ms: &'a BTreeMap<AgentId, u64>,
+    /// The same for each of the [`failing_copies`]. For an owner that sends no report, it is at most the
+    /// time since its last request for a lease.
+    pub failing_ms: &'a BTreeMap<(VolumeId, AgentId), u64>,
+}
+
+impl Observations<'_> {
+    fn failing_for(&self, id: &VolumeId, agent_id: &AgentId) -> Option<u64> {
+        self.failing_ms.get(&(id.clone(), agent_id.clone())).copied()
+    }
+}
+
+/// Returns an agent's report of any epoch.
+pub fn report_of<'a>(
+    reports: &'a VolumeReports,
+    agent_id: &AgentId,
+    id: &VolumeId,
+) -> Option<&'a VolumeReport> {
+    reports.get(agent_id)?.get(id)
+}
+
+pub fn fault_of(reports: &VolumeReports, agent_id: &AgentId, id: &VolumeId) -> Option<VolumeFault> {
+    report_of(reports, agent_id, id)?.fault
+}
+
+/// Returns the copies of replicated volumes whose nodes report that they are unusable, and those whose
+/// owners report nothing.
+pub fn failing_copies(state: &State, reports: &VolumeReports) -> BTreeSet<(VolumeId, AgentId)> {
+    let replicated = state.volumes.iter().filter(|(_, volume)| volume.desired_replicas() > 0);
+    let failing = replicated.flat_map(|(id, volume)| {
+        let is_failing = move |holder: &&AgentId| match report_of(reports, holder, id) {
+            Some(report) => report.fault == Some(VolumeFault::Unusable),
+            None => volume.provisioned && volume.node.as_ref() == Some(holder),
+        };
+        volume.holders().filter(is_failing).map(move |holder| (id.clone(), holder.clone()))
+    });
+    failing.collect()
 }
 
 impl State {
@@ -145,8 +181,24 @@ fn advance(
     }
     // Apps keep running until the job runs have finished.
     let mut tasks = members.iter().flat_map(|(id, _)| state.tasks_mounting(id));
-    (all_are(OperationStage::Prepared) && tasks.all(|(instance, _)| instance.owner.is_app()))
-        .then_some(VolumeChange::StopTasks { operation })
+    (all_are(OperationStage::Prepared)
+        && members.iter().all(|(id, volume)| is_verified(id, volume, reports))
+        && tasks.all(|(instance, _)| instance.owner.is_app()))
+    .then_some(VolumeChange::StopTasks { operation })
+}
+
+/// Whether the destination of a move has verified its copy. A corrupt replica is first sent again. On
+/// any other node, the move's last transfer replaces a corrupt copy.
+fn is_verified(id: &VolumeId, volume: &VolumeRecord, reports: &VolumeReports) -> bool {
+    let Some(to) = volume.moving_to().filter(|_| volume.format == VolumeFormat::Btrfs) else {
+        return true;
+    };
+    let is_replica = volume.active_replicas().any(|(replica, _)| replica == to);
+    let operation = volume.operation.as_ref().map(|operation| operation.id);
+    volume.report_from(reports, to, id).is_some_and(|report| {
+        !report.verifies
+            || (report.verified == operation && (report.fault.is_none() || !is_replica))
+    })
 }
 
 /// Returns the primary data of a volume that an agent other than `except` has, from the latest

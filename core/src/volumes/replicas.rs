@@ -1,15 +1,17 @@
 //! Keeps each volume's set of replicas at the desired size, and records their states.
 
-use super::Observations;
+use super::{Observations, fault_of};
 use crate::command::VolumeChange;
 use crate::model::{
-    AgentId, ReplicaState, State, VolumeFormat, VolumeId, VolumeRecord, VolumeReports,
+    AgentId, ReplicaState, State, VolumeFault, VolumeFormat, VolumeId, VolumeRecord, VolumeReports,
     newest_scheduled,
 };
 use crate::scheduler::{AgentFit, free_resources, storage_conflict};
 
 /// How long a replica may be unreachable before another node takes its place, in milliseconds.
 const REPLACE_AFTER_MS: u64 = 10 * 60_000;
+/// The same for a replica whose node keeps reporting a fault.
+const REPLACE_FAILING_AFTER_MS: u64 = 60_000;
 
 fn set(
     id: &VolumeId,
@@ -31,12 +33,16 @@ pub(super) fn state_changes(
     for (agent_id, replica) in &volume.replicas {
         let own = volume.report_from(reports, agent_id, id);
         let has_copy = own.map(|report| newest_scheduled(&report.snapshots).is_some());
-        let sent =
-            volume.owner_report(reports, id).and_then(|report| report.replicas.get(agent_id));
+        // A replica does not fall behind an owner that cannot write.
+        let owner = volume
+            .owner_report(reports, id)
+            .filter(|report| report.fault != Some(VolumeFault::Unusable));
+        let sent = owner.and_then(|report| report.replicas.get(agent_id));
         let next = match (replica.state, has_copy, sent.and_then(|sent| sent.in_sync)) {
             (ReplicaState::Former, ..) if volume.moving_to() == Some(agent_id) => continue,
             (ReplicaState::Former, ..) if own.is_some_and(|report| report.data.is_none()) => None,
             (ReplicaState::Former, ..) => continue,
+            _ if fault_of(reports, agent_id, id).is_some() => Some(ReplicaState::Seeding),
             (_, Some(false), _) => Some(ReplicaState::Seeding),
             (_, Some(true), Some(true)) => Some(ReplicaState::InSync),
             (ReplicaState::InSync, _, Some(false)) => Some(ReplicaState::Stale),
@@ -62,11 +68,12 @@ pub(super) fn membership_change(
     let is_lost = |agent_id: &AgentId| {
         let since = state.unreachable_since.get(agent_id);
         since.is_some_and(|since| seen.now.since_ms(*since) >= REPLACE_AFTER_MS)
+            || seen.failing_for(id, agent_id).is_some_and(|ms| ms >= REPLACE_FAILING_AFTER_MS)
     };
     let (active, desired) = (volume.active_replicas().count(), volume.desired_replicas());
     let usable = || volume.active_replicas().filter(|(agent_id, _)| !is_lost(agent_id));
     if usable().count() < desired {
-        let agent_id = new_replica(state, id, volume)?;
+        let agent_id = new_replica(state, id, volume, seen.reports)?;
         return Some(set(id, volume, agent_id, Some(ReplicaState::Seeding)));
     }
     // A surplus replica is retired only when enough others are in sync.
@@ -80,11 +87,17 @@ pub(super) fn membership_change(
 
 /// Chooses a node for a new replica. It prefers nodes on which the volume's apps can run, then
 /// those that hold copies of the volumes mounted with it, then those with the most free disk space.
-fn new_replica<'a>(state: &'a State, id: &VolumeId, volume: &VolumeRecord) -> Option<&'a AgentId> {
+fn new_replica<'a>(
+    state: &'a State,
+    id: &VolumeId,
+    volume: &VolumeRecord,
+    reports: &VolumeReports,
+) -> Option<&'a AgentId> {
     let is_free = |agent_id: &AgentId| {
         volume.node.as_ref() != Some(agent_id)
             && volume.replica_state(agent_id).is_none_or(|copy| copy == ReplicaState::Former)
             && !state.is_draining(agent_id)
+            && fault_of(reports, agent_id, id) != Some(VolumeFault::Unusable)
     };
     let mut candidates: Vec<_> =
         state.agents.values().filter(|agent| agent.reachable && is_free(&agent.id)).collect();

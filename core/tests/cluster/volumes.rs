@@ -72,6 +72,7 @@ fn failover(cluster: &TestCluster, voters: usize, waited_ms: u64) -> Option<Comm
         voters,
         now: Time(cluster.clock),
         unreachable_ms: &[(AgentId::new("n1"), waited_ms)].into(),
+        failing_ms: &BTreeMap::new(),
     };
     let mut commands = reconcile(&cluster.state, &seen).into_iter();
     commands.find(|command| matches!(command, Command::ChangeVolume(VolumeChange::Failover { .. })))
@@ -237,6 +238,7 @@ fn a_move_fails_if_the_owner_cannot_set_the_volume_up() {
             voters: 3,
             now: Time(cluster.clock),
             unreachable_ms: &BTreeMap::new(),
+            failing_ms: &BTreeMap::new(),
         };
         reconcile(&cluster.state, &seen)
     };

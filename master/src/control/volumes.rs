@@ -2,19 +2,53 @@
 
 use super::deployer::UnreachableSince;
 use super::{Control, RETRY_MS, sleep_or_never};
+use crate::volume_reports::VolumeReportBook;
 use bramble_core::autopilot::RaftRole;
-use bramble_core::volumes::{FAILOVER_POLL_MS, Observations, reconcile};
+use bramble_core::model::{AgentId, State, VolumeId, VolumeReports};
+use bramble_core::volumes::{FAILOVER_POLL_MS, Observations, failing_copies, reconcile, report_of};
+use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// How often the voters are counted while volumes are replicated. A membership change does not
 /// change the state.
 const VOTER_POLL: Duration = Duration::from_secs(5);
 
+/// When this leader first saw each failing copy.
+#[derive(Default)]
+struct FailingSince(BTreeMap<(VolumeId, AgentId), Instant>);
+
+impl FailingSince {
+    /// Returns [`Observations::failing_ms`].
+    fn update(
+        &mut self,
+        state: &State,
+        reports: &VolumeReports,
+        book: &VolumeReportBook,
+    ) -> BTreeMap<(VolumeId, AgentId), u64> {
+        let now = Instant::now();
+        let first_seen = |copy| {
+            let since = self.0.get(&copy).copied().unwrap_or(now);
+            (copy, since)
+        };
+        self.0 = failing_copies(state, reports).into_iter().map(first_seen).collect();
+        let elapsed = self.0.iter().map(|((id, agent_id), since)| {
+            let is_silent = report_of(reports, agent_id, id).is_none();
+            let lease = book.last_lease_request(agent_id).filter(|_| is_silent);
+            let elapsed =
+                now.saturating_duration_since(lease.map_or(*since, |lease| lease.max(*since)));
+            ((id.clone(), agent_id.clone()), u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
+        });
+        elapsed.collect()
+    }
+}
+
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let book = &control.offers.volumes;
     let (mut changes, mut reports) = (control.store.watch(), book.watch());
     let mut unreachable = UnreachableSince::default();
+    let mut failing = FailingSince::default();
     loop {
         changes.mark_unchanged();
         reports.mark_unchanged();
@@ -24,13 +58,18 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         let (commands, mut pause) = control.store.read(|state| {
             unreachable.update(state);
             let (now, unreachable_ms) = (control.store.now(), &unreachable.elapsed_ms());
-            let commands = book.read(|reports| {
-                reconcile(state, &Observations { reports, voters, now, unreachable_ms })
+            let (commands, failing_ms) = book.read(|reports| {
+                let failing_ms = failing.update(state, reports, book);
+                let seen =
+                    Observations { reports, voters, now, unreachable_ms, failing_ms: &failing_ms };
+                (reconcile(state, &seen), failing_ms)
             });
-            let replicated = state.volumes.values().filter(|volume| volume.desired_replicas() > 0);
-            let pauses = replicated.map(|volume| match &volume.node {
+            let replicated =
+                state.volumes.iter().filter(|(_, volume)| volume.desired_replicas() > 0);
+            let pauses = replicated.map(|(id, volume)| match &volume.node {
                 Some(owner)
-                    if unreachable_ms.contains_key(owner)
+                    if (unreachable_ms.contains_key(owner)
+                        || failing_ms.contains_key(&(id.clone(), owner.clone())))
                         && volume.failover_after_ms().is_some() =>
                 {
                     Duration::from_millis(FAILOVER_POLL_MS)

@@ -18,6 +18,8 @@ pub(super) async fn grant(
     outbox: mpsc::Sender<Outbound>,
 ) {
     while let Some(requested_ms) = requests.recv().await {
+        // This precedes the check of the state, so that a failover either sees the request or refuses it.
+        dispatcher.offers.volumes.record_lease_request(agent_id);
         // The tasks of an unreachable agent are being replaced, so its return must be recorded
         // first.
         let is_reachable =

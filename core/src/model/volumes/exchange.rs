@@ -16,6 +16,9 @@ pub struct VolumeAssignment {
     /// The operation ID of the last move that succeeded. Only its source may delete its live data.
     #[serde(default)]
     pub last_move: Option<u64>,
+    /// The move that makes this node's copy the primary once the node has verified it.
+    #[serde(default)]
+    pub verify: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +68,23 @@ pub struct VolumeReport {
     /// Whether the agent accepts requests to grow its copy. Earlier versions do not.
     #[serde(default)]
     pub grows_on_request: bool,
+    #[serde(default)]
+    pub fault: Option<VolumeFault>,
+    /// Whether the agent acts on [`VolumeAssignment::verify`]. Earlier versions do not.
+    #[serde(default)]
+    pub verifies: bool,
+    /// The last move for which the node has read its whole copy. `fault` has the result.
+    #[serde(default)]
+    pub verified: Option<u64>,
+}
+
+/// Why a node's copy cannot be trusted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeFault {
+    /// Some data cannot be read, or does not match its checksum.
+    Corrupt,
+    /// The copy cannot be set up, or its file system has become read-only after an error.
+    Unusable,
 }
 
 /// A volume's data on a node's disk.
@@ -121,7 +141,13 @@ impl State {
         let assignment = |(id, volume): (&VolumeId, &VolumeRecord)| {
             let role = self.volume_role(id, volume, agent_id)?;
             let VolumeRecord { epoch, format, size_bytes, last_move, .. } = *volume;
-            Some((id.clone(), VolumeAssignment { epoch, format, size_bytes, role, last_move }))
+            let takes_over = format == VolumeFormat::Btrfs && volume.moving_to() == Some(agent_id);
+            let verify =
+                volume.operation.as_ref().filter(|_| takes_over).map(|operation| operation.id);
+            Some((
+                id.clone(),
+                VolumeAssignment { epoch, format, size_bytes, role, last_move, verify },
+            ))
         };
         self.volumes.iter().filter_map(assignment).collect()
     }
