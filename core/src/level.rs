@@ -59,5 +59,8 @@ pub const KV: u32 = 10;
 pub const DISK_CHECKS: u32 = 11;
 /// An update that stops old tasks first pulls its images before it begins.
 pub const PREFETCH: u32 = 11;
+/// Volumes fail over from owners that are still reachable, and a new task waits for the writer that it
+/// replaces.
+pub const VOLUME_FENCING: u32 = 11;
 /// Routing, rollout and rebalancing labels change without restarting tasks, also in pods.
 pub const ROUTING_LABELS: u32 = 11;

@@ -23,6 +23,11 @@ pub(super) fn begin(
     volume.check_idle()?;
     let ids: Vec<VolumeId> = match kind {
         OperationKind::Move { to } => check_move(state, id, to)?.into_iter().cloned().collect(),
+        OperationKind::Failover => {
+            let members = state.moves_with(id);
+            members.iter().try_for_each(|id| state.existing_volume(id)?.check_idle())?;
+            members.into_iter().cloned().collect()
+        }
         _ if volume.node.is_none() => return Err(VolumeRejection::Unused(volume.name.clone())),
         _ => vec![id.clone()],
     };
@@ -83,7 +88,7 @@ pub(super) fn end(state: &mut State, operation: u64, error: Option<&str>) {
             }
             (OperationKind::Convert, None) => volume.format = VolumeFormat::Btrfs,
             (OperationKind::Convert, Some(_)) => volume.abandon_replication(),
-            (OperationKind::Rollback { .. }, _) => {}
+            (OperationKind::Rollback { .. } | OperationKind::Failover, _) => {}
         }
     }
 }
@@ -133,8 +138,8 @@ pub(super) fn evict(state: &mut State, id: &VolumeId, reason: &str) -> Vec<Event
 /// Takes a volume from its owner without the owner's cooperation.
 fn seize(state: &mut State, id: &VolumeId, to: &AgentId, reason: &str) -> Vec<Event> {
     let operation = state.volumes.get(id).and_then(|volume| volume.operation.as_ref());
-    if let Some(operation) = operation.map(|operation| operation.id) {
-        end(state, operation, Some("the volume changed its owner"));
+    if let Some(VolumeOperation { id: operation, kind, .. }) = operation.cloned() {
+        end(state, operation, (!kind.is_failover()).then_some("the volume changed its owner"));
     }
     let events = evict(state, id, reason);
     change_owner(state, id, to, ReplicaState::Former);

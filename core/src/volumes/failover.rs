@@ -1,18 +1,23 @@
 //! Decides whether and where a volume fails over.
 //!
 //! An automatic failover never creates a second writer: every task that mounts the volume runs
-//! under a lease, and the leader waits until those leases have certainly expired.
+//! under a lease, and the leader waits until the tasks have exited or their leases have certainly
+//! expired.
 
-use super::Observations;
+use super::{Observations, fault_of, report_of};
 use crate::command::VolumeChange;
+use crate::level;
 use crate::model::{
-    AgentId, FAILOVER_VOTERS_MIN, ReplicaState, Snapshot, State, VolumeId, VolumeRecord,
-    VolumeReports, newest_scheduled,
+    AgentId, FAILOVER_VOTERS_MIN, OperationKind, ReplicaState, Snapshot, State, VolumeFault,
+    VolumeId, VolumeOperation, VolumeRecord, VolumeReports, newest_scheduled,
 };
 use crate::scheduler::AgentFit;
 
 /// How often the leader reconciles volumes while a node is unreachable, in milliseconds.
 pub const FAILOVER_POLL_MS: u64 = 250;
+
+/// The obstacle to a failover that a volume also has while its first copy is being sent.
+pub(crate) const NO_COPY: &str = "no node on which its apps can run has a copy that is in sync";
 
 /// Returns the connected replica with the newest complete copy, and that copy.
 pub fn failover_target<'a>(
@@ -23,7 +28,8 @@ pub fn failover_target<'a>(
 ) -> Option<(&'a AgentId, Snapshot)> {
     let complete = volume.replicas.iter().filter(|(_, replica)| replica.state.is_complete());
     let copies = complete.filter(|(to, _)| is_acceptable(to)).filter_map(|(to, _)| {
-        Some((to, newest_scheduled(&volume.report_from(reports, to, id)?.snapshots)?))
+        let report = volume.report_from(reports, to, id).filter(|report| report.fault.is_none())?;
+        Some((to, newest_scheduled(&report.snapshots)?))
     });
     copies.max_by_key(|(_, snapshot)| *snapshot)
 }
@@ -70,7 +76,7 @@ fn plan<'a>(
             && users.iter().all(|user| fit.first_violation(user.app, &host).is_none())
     };
     let target = failover_target(id, volume, reports, is_acceptable);
-    let (to, _) = target.ok_or("no node on which its apps can run has a copy that is in sync")?;
+    let (to, _) = target.ok_or(NO_COPY)?;
     Ok(Plan { to, after_ms })
 }
 
@@ -85,6 +91,11 @@ pub fn failover_blocker(
     plan(state, id, volume, reports, voters).err()
 }
 
+/// For how long an owner has neither sent a report nor asked for a lease.
+fn silent_ms(id: &VolumeId, owner: &AgentId, seen: &Observations<'_>) -> Option<u64> {
+    seen.failing_for(id, owner).filter(|_| report_of(seen.reports, owner, id).is_none())
+}
+
 pub(super) fn automatic(
     state: &State,
     id: &VolumeId,
@@ -92,17 +103,65 @@ pub(super) fn automatic(
     seen: &Observations<'_>,
 ) -> Option<VolumeChange> {
     let owner = volume.node.as_ref()?;
-    let waited_ms = *seen.unreachable_ms.get(owner)?;
+    let unreachable_since = state.unreachable_since.get(owner).copied();
+    let waited_ms = match unreachable_since {
+        Some(_) => seen.unreachable_ms.get(owner).copied().max(silent_ms(id, owner, seen))?,
+        None => seen.failing_for(id, owner).filter(|_| state.level >= level::VOLUME_FENCING)?,
+    };
     if waited_ms < volume.failover_after_ms()? {
         return None;
     }
     let Plan { to, after_ms } = plan(state, id, volume, seen.reports, seen.voters).ok()?;
-    let unreachable_since = Some(*state.unreachable_since.get(owner)?);
-    let (id, to) = (id.clone(), to.clone());
-    (waited_ms >= after_ms).then_some(VolumeChange::Failover {
-        id,
-        epoch: volume.epoch,
-        to,
-        unreachable_since,
-    })
+    if waited_ms < after_ms {
+        return None;
+    }
+    let to = to.clone();
+    if unreachable_since.is_some() {
+        return Some(VolumeChange::Failover {
+            id: id.clone(),
+            epoch: volume.epoch,
+            to,
+            unreachable_since,
+        });
+    }
+    let mut members = state.moves_with(id).into_iter().filter_map(|id| state.volumes.get(id));
+    let kind = OperationKind::Failover;
+    members
+        .all(|member| member.operation.is_none())
+        .then(|| VolumeChange::Begin { id: id.clone(), kind })
+}
+
+/// Advances the failover from a reachable owner. `members` are the volumes of the operation.
+pub(super) fn advance(
+    state: &State,
+    &VolumeOperation { id: operation, stops_tasks, .. }: &VolumeOperation,
+    members: &[(&VolumeId, &VolumeRecord)],
+    seen: &Observations<'_>,
+) -> Option<VolumeChange> {
+    let &(id, volume) = members.first()?;
+    let owner = volume.node.as_ref()?;
+    let end = |error: String| Some(VolumeChange::End { operation, error: Some(error) });
+    let Plan { to, after_ms } = match plan(state, id, volume, seen.reports, seen.voters) {
+        Ok(plan) => plan,
+        Err(obstacle) => return end(obstacle),
+    };
+    let (epoch, to) = (volume.epoch, to.clone());
+    let failover = VolumeChange::Failover { id: id.clone(), epoch, to, unreachable_since: None };
+    if stops_tasks {
+        return members
+            .iter()
+            .all(|(id, _)| state.tasks_mounting(id).next().is_none())
+            .then_some(failover);
+    }
+    if members
+        .iter()
+        .any(|(id, _)| fault_of(seen.reports, owner, id) == Some(VolumeFault::Unusable))
+    {
+        return Some(VolumeChange::StopTasks { operation });
+    }
+    // The owner has been refused leases since the operation began, so it cannot get one in time.
+    if silent_ms(id, owner, seen).is_some_and(|ms| ms >= after_ms) {
+        return Some(failover);
+    }
+    end(format!("{} is in contact again, and stays the owner", state.agent_name(owner)))
 }

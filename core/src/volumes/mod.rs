@@ -128,7 +128,7 @@ pub fn reconcile(state: &State, seen: &Observations<'_>) -> Vec<Command> {
         if let Some(operation) =
             volume.operation.as_ref().filter(|operation| operations.insert(operation.id))
         {
-            changes.extend(advance(state, operation, seen.reports));
+            changes.extend(advance(state, operation, seen));
         }
     }
     if changes.is_empty() {
@@ -145,10 +145,11 @@ pub fn reconcile(state: &State, seen: &Observations<'_>) -> Vec<Command> {
 
 fn advance(
     state: &State,
-    VolumeOperation { id: operation, kind, stops_tasks }: &VolumeOperation,
-    reports: &VolumeReports,
+    current: &VolumeOperation,
+    seen: &Observations<'_>,
 ) -> Option<VolumeChange> {
-    let operation = *operation;
+    let (VolumeOperation { kind, stops_tasks, .. }, operation, reports) =
+        (current, current.id, seen.reports);
     let is_member = |volume: &VolumeRecord| {
         volume.operation.as_ref().is_some_and(|current| current.id == operation)
     };
@@ -169,6 +170,9 @@ fn advance(
     }
     if let Some(lost) = nodes.into_iter().find(|node| !state.is_reachable(node)) {
         return end(Some(format!("{} is unreachable", state.agent_name(lost))));
+    }
+    if kind.is_failover() {
+        return failover::advance(state, current, &members, seen);
     }
     for stage in &stages {
         if let Some(OperationStage::Failed(error)) = stage {

@@ -3,7 +3,7 @@
 use crate::harness::*;
 use bramble_core::command::{Command, NewVolume, VolumeChange};
 use bramble_core::model::*;
-use bramble_core::volumes::{Observations, reconcile};
+use bramble_core::volumes::{Observations, failing_copies, reconcile};
 use std::collections::BTreeMap;
 
 const AFTER_MS: u64 = 20_000;
@@ -59,23 +59,124 @@ fn replicated(failover_after_ms: Option<u64>) -> TestCluster {
     cluster
 }
 
-/// Returns the failover that the leader proposes after waiting for n1.
-fn failover(cluster: &TestCluster, voters: usize, waited_ms: u64) -> Option<Command> {
+fn report(fault: Option<VolumeFault>) -> VolumeReport {
     let snapshot = Snapshot {
         id: SnapshotId { epoch: 1, sequence: 1 },
         taken_at: Time(1),
         kind: SnapshotKind::Scheduled,
     };
-    let report = VolumeReport { applied_epoch: 1, snapshots: vec![snapshot], ..<_>::default() };
+    let data =
+        StoredVolume { format: VolumeFormat::Btrfs, epoch: 1, primary: false, file_bytes: 1 };
+    VolumeReport {
+        applied_epoch: 1,
+        data: Some(data),
+        snapshots: vec![snapshot],
+        fault,
+        ..<_>::default()
+    }
+}
+
+/// Returns the leader's next change if these reports have not changed for `waited_ms`.
+fn next_change(
+    cluster: &TestCluster,
+    reports: &[(&str, VolumeReport)],
+    voters: usize,
+    waited_ms: u64,
+) -> Option<VolumeChange> {
+    let entry = |(node, report): &(&str, VolumeReport)| {
+        (AgentId::new(*node), [(id(cluster), report.clone())].into())
+    };
+    let (state, reports) = (&cluster.state, &reports.iter().map(entry).collect());
     let seen = Observations {
-        reports: &[(AgentId::new("n2"), [(id(cluster), report)].into())].into(),
+        reports,
         voters,
         now: Time(cluster.clock),
-        unreachable_ms: &[(AgentId::new("n1"), waited_ms)].into(),
-        failing_ms: &BTreeMap::new(),
+        unreachable_ms: &state
+            .unreachable_since
+            .keys()
+            .map(|node| (node.clone(), waited_ms))
+            .collect(),
+        failing_ms: &failing_copies(state, reports)
+            .into_iter()
+            .map(|copy| (copy, waited_ms))
+            .collect(),
     };
-    let mut commands = reconcile(&cluster.state, &seen).into_iter();
-    commands.find(|command| matches!(command, Command::ChangeVolume(VolumeChange::Failover { .. })))
+    match reconcile(state, &seen).into_iter().next()? {
+        Command::ChangeVolume(change) => Some(change),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Applies the leader's changes until it has none.
+fn settle(cluster: &mut TestCluster, reports: &[(&str, VolumeReport)], waited_ms: u64) {
+    for _ in 0..10 {
+        let Some(change) = next_change(cluster, reports, 3, waited_ms) else { return };
+        cluster.must(Command::ChangeVolume(change));
+    }
+    panic!("the changes do not end");
+}
+
+fn record(cluster: &TestCluster) -> &VolumeRecord {
+    &cluster.state.volumes[&id(cluster)]
+}
+
+/// Returns the failover that the leader proposes after waiting for n1.
+fn failover(cluster: &TestCluster, voters: usize, waited_ms: u64) -> Option<Command> {
+    let change = next_change(cluster, &[("n2", report(None))], voters, waited_ms);
+    change
+        .filter(|change| matches!(change, VolumeChange::Failover { .. }))
+        .map(Command::ChangeVolume)
+}
+
+#[test]
+fn a_failover_from_an_owner_with_a_failed_disk_waits_until_its_tasks_have_exited() {
+    let mut cluster = replicated(Some(AFTER_MS));
+    set_reachable(&mut cluster, true);
+    let mut owner = report(Some(VolumeFault::Unusable));
+    owner
+        .replicas
+        .insert(AgentId::new("n2"), ReplicaReport { in_sync: Some(false), ..<_>::default() });
+    let reports = [("n1", owner), ("n2", report(None))];
+    assert_eq!(next_change(&cluster, &reports, 3, AFTER_MS - 1), None);
+    settle(&mut cluster, &reports, AFTER_MS);
+    assert!(record(&cluster).operation.as_ref().unwrap().stops_tasks);
+    assert_eq!(record(&cluster).node, Some(AgentId::new("n1")));
+    assert!(cluster.state.grants_lease(&AgentId::new("n1")), "its other tasks keep running");
+    cluster.finish();
+    settle(&mut cluster, &reports, AFTER_MS);
+    let volume = record(&cluster);
+    assert_eq!((&volume.node, &volume.failure), (&Some(AgentId::new("n2")), &None));
+    assert_eq!(volume.replica_state(&AgentId::new("n1")), Some(ReplicaState::Former));
+    assert_eq!(volume.replica_state(&AgentId::new("n3")), Some(ReplicaState::Seeding));
+}
+
+#[test]
+fn an_owner_whose_agent_is_silent_is_refused_leases_before_the_failover() {
+    for has_asked_for_a_lease in [false, true] {
+        let mut cluster = replicated(Some(AFTER_MS));
+        set_reachable(&mut cluster, true);
+        let (reports, owner) = ([("n2", report(None))], AgentId::new("n1"));
+        let begin = next_change(&cluster, &reports, 3, AFTER_MS).unwrap();
+        cluster.must(Command::ChangeVolume(begin));
+        assert!(!cluster.state.grants_lease(&owner));
+        settle(&mut cluster, &reports, if has_asked_for_a_lease { 0 } else { AFTER_MS });
+        assert_eq!(record(&cluster).node.as_ref() == Some(&owner), has_asked_for_a_lease);
+        assert!(cluster.state.grants_lease(&owner));
+    }
+}
+
+#[test]
+fn a_failing_replica_is_not_in_sync_and_is_replaced() {
+    let mut cluster = replicated(None);
+    set_reachable(&mut cluster, true);
+    let reports = [("n1", report(None)), ("n2", report(Some(VolumeFault::Unusable)))];
+    let states = |cluster: &TestCluster| {
+        ["n2", "n3"].map(|node| record(cluster).replica_state(&AgentId::new(node)))
+    };
+    settle(&mut cluster, &reports, 0);
+    assert_eq!(states(&cluster), [Some(ReplicaState::Seeding), None]);
+    settle(&mut cluster, &reports, 60_000);
+    assert_eq!(states(&cluster), [Some(ReplicaState::Seeding); 2]);
 }
 
 #[test]

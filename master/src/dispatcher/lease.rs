@@ -22,15 +22,14 @@ pub(super) async fn grant(
         dispatcher.offers.volumes.record_lease_request(agent_id);
         // The tasks of an unreachable agent are being replaced, so its return must be recorded
         // first.
-        let is_reachable =
-            || dispatcher.store.read(|state| !state.unreachable_since.contains_key(agent_id));
-        if dispatcher.gate.read_barrier().await.is_ok() && is_reachable() {
+        let is_allowed = || dispatcher.store.read(|state| state.grants_lease(agent_id));
+        if dispatcher.gate.read_barrier().await.is_ok() && is_allowed() {
             let lease = Outbound::Frame(ToAgent::Lease { requested_ms, ttl_ms: LEASE_MS }.into());
             if outbox.send(lease).await.is_err() {
                 return;
             }
         } else {
-            tracing::debug!(%agent_id, "lease denied: leadership not confirmed or agent marked unreachable");
+            tracing::debug!(%agent_id, "lease denied: leadership not confirmed or agent fenced");
         }
     }
     std::future::pending().await

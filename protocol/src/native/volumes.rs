@@ -110,7 +110,7 @@ pub struct SnapshotView {
 #[serde(rename_all = "camelCase")]
 pub struct OperationView {
     pub id: u64,
-    /// `move`, `rollback` or `conversion`.
+    /// `move`, `rollback`, `conversion` or `failover`.
     pub kind: String,
     /// The destination of a move.
     pub to: Option<String>,

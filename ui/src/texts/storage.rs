@@ -12,6 +12,7 @@ texts! {
     confirm_remove_secret: "The value cannot be recovered. New tasks that use the secret stay pending.", "값은 복구할 수 없습니다. 이 시크릿을 사용하는 새 태스크는 대기합니다.", "该值无法恢复。使用此机密的新任务将保持等待。", "値は復元できません。このシークレットを使う新しいタスクは待機します。";
     confirm_remove_volume: "The data, its copies and its snapshots are deleted permanently. A persistent volume is deleted with the other volumes of its instance.", "데이터, 복제본, 스냅샷이 영구히 삭제됩니다. 영구 볼륨은 같은 인스턴스의 다른 볼륨과 함께 삭제됩니다.", "数据及其副本和快照将被永久删除。持久卷会与其实例的其他卷一起删除。", "データ、コピー、スナップショットは完全に削除されます。永続ボリュームは同じインスタンスの他のボリュームとともに削除されます。";
     confirm_snapshot_rollback: "The volume's data is replaced with this snapshot, and its apps restart. The current data is kept as a snapshot.", "볼륨의 데이터가 이 스냅샷으로 교체되고 앱이 다시 시작됩니다. 현재 데이터는 스냅샷으로 보관됩니다.", "卷的数据将被此快照替换，其应用会重启。当前数据会保留为快照。", "ボリュームのデータをこのスナップショットで置き換え、アプリを再起動します。現在のデータはスナップショットとして保持されます。";
+    failing_over: "Failing over", "장애 조치 중", "故障转移中", "フェイルオーバー中";
     converting: "Converting", "변환 중", "转换中", "変換中";
     copies: "Copies", "복제본", "副本", "コピー";
     copies_every(count, time): "Copies: {count}, every {time}", "복제본 {count}개, {time}마다", "{count} 个副本，每 {time}", "コピー {count} 個、{time}ごと";

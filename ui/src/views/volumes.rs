@@ -129,6 +129,7 @@ pub(super) fn actions(request: Request<'_>, volume: &VolumeView) -> Markup {
 pub(super) fn status(t: Language, volume: &VolumeView) -> (Tone, &'static str) {
     match (volume.state, volume.operation.as_ref().map(|operation| operation.kind.as_str())) {
         (_, Some("move")) => (Tone::Busy, t.moving()),
+        (_, Some("failover")) => (Tone::Busy, t.failing_over()),
         (_, Some("rollback")) => (Tone::Busy, t.rolling_back()),
         (_, Some(_)) => (Tone::Busy, t.converting()),
         _ if !volume.problems.is_empty() => (Tone::Warn, t.degraded()),

@@ -181,7 +181,8 @@ impl State {
     }
 
     fn primary(&self, id: &VolumeId, volume: &VolumeRecord) -> Primary {
-        let operation = volume.operation.as_ref().map(|operation| AssignedOperation {
+        let operation = volume.operation.as_ref().filter(|operation| !operation.kind.is_failover());
+        let operation = operation.map(|operation| AssignedOperation {
             id: operation.id,
             kind: operation.kind.clone(),
             exclusive: operation.stops_tasks && self.tasks_mounting(id).next().is_none(),

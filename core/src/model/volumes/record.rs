@@ -119,6 +119,9 @@ pub enum OperationKind {
     },
     /// Copies a directory into a btrfs file system.
     Convert,
+    /// Fences an owner that is reachable but failing. Only the leader takes part. Until the tasks are
+    /// being stopped, the owner gets no lease.
+    Failover,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,11 +148,16 @@ impl VolumeId {
 }
 
 impl OperationKind {
+    pub fn is_failover(&self) -> bool {
+        *self == OperationKind::Failover
+    }
+
     pub fn name(&self) -> &'static str {
         match self {
             OperationKind::Move { .. } => "move",
             OperationKind::Rollback { .. } => "rollback",
             OperationKind::Convert => "conversion",
+            OperationKind::Failover => "failover",
         }
     }
 }
@@ -286,6 +294,16 @@ impl State {
     /// Returns an agent's name, or its id if the agent is unknown.
     pub fn agent_name(&self, agent_id: &AgentId) -> String {
         self.agents.get(agent_id).map_or_else(|| agent_id.to_string(), |agent| agent.name.clone())
+    }
+
+    /// Whether an agent may extend the leases of its tasks.
+    pub fn grants_lease(&self, agent_id: &AgentId) -> bool {
+        let is_fenced = |volume: &VolumeRecord| {
+            let operation = volume.operation.as_ref().filter(|operation| !operation.stops_tasks);
+            operation.is_some_and(|operation| operation.kind.is_failover())
+                && volume.node.as_ref() == Some(agent_id)
+        };
+        !self.unreachable_since.contains_key(agent_id) && !self.volumes.values().any(is_fenced)
     }
 
     pub fn is_reachable(&self, agent_id: &AgentId) -> bool {

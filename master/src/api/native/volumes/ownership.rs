@@ -44,8 +44,9 @@ pub(in crate::api) async fn cancel(call: &RequestContext, name: &str) -> Result<
     let (id, volume) = find_to_change(call, name)?;
     // The owner may already have replaced the data.
     let can_cancel = |kind: &OperationKind| !matches!(kind, OperationKind::Rollback { .. });
-    let operation =
-        volume.operation.filter(|operation| !operation.stops_tasks || can_cancel(&operation.kind));
+    let operation = volume.operation.filter(|operation| {
+        !operation.kind.is_failover() && (!operation.stops_tasks || can_cancel(&operation.kind))
+    });
     let operation = operation.ok_or_else(|| {
         ApiError::Volume(format!("volume '{}' has no operation that can be cancelled", volume.name))
     })?;
