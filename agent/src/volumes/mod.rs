@@ -24,7 +24,8 @@ pub use error::VolumeError;
 use crate::disk_bound;
 use crate::images::Images;
 use bramble_core::model::{
-    NodeId, StorageSupport, TaskSpec, VolumeAssignment, VolumeId, VolumeReport, VolumeRole,
+    NodeId, StorageSupport, TaskSpec, VolumeAssignment, VolumeFault, VolumeId, VolumeReport,
+    VolumeRole, newest_copy,
 };
 use bramble_net::{Links, write_frame};
 use bramble_protocol::message::{StreamReply, VolumeSummary};
@@ -131,8 +132,10 @@ impl Volumes {
     /// Reports the data that no assignment covers, so that the cluster can adopt it.
     pub fn scan(&self) {
         let unassigned = self.node.layout.stored().into_iter().filter_map(|id| {
-            let data = self.assigned(&id).is_none().then(|| self.store(&id).ok()?.stored())?;
-            Some((id, VolumeReport { data, ..VolumeReport::default() }))
+            let store = self.store(&id).ok().filter(|_| self.assigned(&id).is_none())?;
+            let fault = store.meta().corrupt.then_some(VolumeFault::Corrupt);
+            let (data, snapshots) = (store.stored(), store.snapshots());
+            Some((id, VolumeReport { data, snapshots, fault, ..VolumeReport::default() }))
         });
         let mut unassigned: Reports = unassigned.collect();
         let assigned: BTreeSet<VolumeId> = self.workers.borrow().keys().cloned().collect();
@@ -168,6 +171,23 @@ impl Volumes {
                 let task = tokio::spawn(disk_bound::run(roles::run(volume.clone())));
                 workers.insert(id, Worker { task, volume });
             });
+        }
+        tokio::spawn(disk_bound::run(self.clone().mount_unassigned()));
+    }
+
+    /// Mounts the copies that no assignment covers, so that users can list, export and promote them.
+    async fn mount_unassigned(self) {
+        let mut has_mounted = false;
+        for id in self.node.layout.stored() {
+            let closed = self.closed.lock().await;
+            let store = self.store(&id).ok().filter(|_| !*closed && self.assigned(&id).is_none());
+            if let Some(store) = store.filter(|store| store.is_btrfs() && !store.is_mounted()) {
+                has_mounted |= btrfs::mount(&store.data, &store.mount_point).await.is_ok();
+            }
+        }
+        if has_mounted {
+            let _unchanged = self.closed.lock().await;
+            self.scan();
         }
     }
 
@@ -291,7 +311,10 @@ impl Volumes {
     /// Lists the volumes on this node with the disk usage of their files. Blocks.
     pub fn list(&self) -> Vec<VolumeSummary> {
         let summary = |id: VolumeId| {
-            let size_bytes = crate::sandboxes::bytes_in(&self.store(&id).ok()?.live());
+            let store = self.store(&id).ok()?;
+            let copy = newest_copy(&store.snapshots()).filter(|_| !store.live().exists());
+            let size_bytes =
+                crate::sandboxes::bytes_in(&copy.map_or(store.live(), |copy| store.path_of(&copy)));
             Some(VolumeSummary { id, size_bytes })
         };
         self.node.layout.stored().into_iter().filter_map(summary).collect()
@@ -302,7 +325,14 @@ impl Volumes {
         let mut removed = BTreeSet::new();
         for id in ids {
             if let Ok(store) = self.store(&id) {
+                // Nothing may mount the file again before it is gone.
+                let _exclusive = self.closed.lock().await;
                 store.unmount().await;
+                if store.is_btrfs() {
+                    self.node.layout.unmark(&id);
+                    // The removal below reports an error.
+                    let _ = blocking(move || layout::remove_path(&store.data)).await;
+                }
             }
             let (layout, doomed) = (self.node.layout.clone(), id.clone());
             match blocking(move || layout.remove(&doomed)).await {
@@ -335,6 +365,11 @@ impl Volumes {
         send: &mut SendStream,
         receive: &mut RecvStream,
     ) -> Result<(), VolumeError> {
+        if let (None, VolumeRequest::Export { snapshot }) = (self.assigned(id), &request)
+            && let Some(store) = self.store(id).ok().filter(|store| store.stored().is_some())
+        {
+            return disk_bound::run(requests::export_unassigned(&store, *snapshot, send)).await;
+        }
         let Some(volume) = self.wait_for_assignment(id).await else {
             let reply = StreamReply::Failed(VolumeError::NotOwner.describe());
             return unless_stalled(write_frame(send, &reply)).await;

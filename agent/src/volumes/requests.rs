@@ -1,7 +1,7 @@
 //! Serves users' requests for a volume: exports, imports, snapshots and growth.
 
 use super::programs::{Program, sync, unless_stalled};
-use super::store::rename;
+use super::store::{Store, rename};
 use super::transfer::FAILED;
 use super::volume::Volume;
 use super::{VolumeError, btrfs, roles};
@@ -48,11 +48,35 @@ pub(super) async fn serve(
     volume.report_data();
     // Fails if the stream has already ended.
     let _ = receive.stop(FAILED.into());
-    if matches!(request, VolumeRequest::Export { .. }) && result.is_err() {
+    finish(send, result, matches!(request, VolumeRequest::Export { .. })).await.and(deleted)
+}
+
+async fn finish(
+    send: &mut SendStream,
+    result: Result<Option<Snapshot>, VolumeError>,
+    is_export: bool,
+) -> Result<(), VolumeError> {
+    if is_export && result.is_err() {
         unless_stalled(end_data(send)).await?;
     }
     let outcome: VolumeOutcome = result.map_err(|error| error.describe());
-    unless_stalled(write_frame(send, &outcome)).await.and(deleted)
+    unless_stalled(write_frame(send, &outcome)).await
+}
+
+/// Exports orphaned data. Nothing changes it, so it needs no pin.
+pub(super) async fn export_unassigned(
+    store: &Store,
+    snapshot: Option<SnapshotId>,
+    send: &mut SendStream,
+) -> Result<(), VolumeError> {
+    unless_stalled(write_frame(send, &StreamReply::Ready)).await?;
+    let sending = async {
+        let snapshot = snapshot.map(|id| store.snapshot(id)).transpose()?;
+        let directory = snapshot.map_or(store.live(), |snapshot| store.path_of(&snapshot));
+        Program::archive(&directory)?.send_output(send, |_| {}).await
+    };
+    let result = sending.await.map(|()| None);
+    finish(send, result, true).await
 }
 
 /// Sends a snapshot, or the live data. Live btrfs data is read from a temporary snapshot.

@@ -9,6 +9,7 @@ use super::{VolumeError, btrfs, loop_device, owner, verify};
 use bramble_core::model::{
     FILES_IMAGE_ENTRY, GROWN_FILE_BYTES_MIN, OperationKind, Primary, Snapshot, SnapshotKind,
     VolumeAssignment, VolumeFault, VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes,
+    newest_copy,
 };
 use std::path::Path;
 use std::sync::Arc;
@@ -230,7 +231,7 @@ async fn promote(
 ) -> Result<(), VolumeError> {
     let store = &volume.store;
     if !store.live().exists() && !store.next().exists() {
-        if let Some(newest) = store.newest().filter(|_| store.is_btrfs()) {
+        if let Some(newest) = newest_copy(&store.snapshots()).filter(|_| store.is_btrfs()) {
             btrfs::writable_snapshot(&store.path_of(&newest), &store.next()).await?;
         } else if primary.provisioned || (volume.node.layout.is_missing(&volume.id)) {
             return Err(VolumeError::Missing(volume.id.clone()));

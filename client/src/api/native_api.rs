@@ -36,8 +36,8 @@ impl Client {
         self.native(Method::GET, "/v1/bramble/node", None).await
     }
 
-    pub async fn remove_node(&self, name: &str) -> ApiResult<RemovedNode> {
-        let path = format!("/v1/bramble/nodes/{}", encode(name));
+    pub async fn remove_node(&self, name: &str, force: bool) -> ApiResult<RemovedNode> {
+        let path = format!("/v1/bramble/nodes/{}?force={force}", encode(name));
         self.native(Method::DELETE, &path, None).await
     }
 

@@ -205,7 +205,8 @@ pub enum ClientCommand {
     Masters,
     /// Remove a node from the cluster
     ///
-    /// The node can no longer connect, and its tasks are rescheduled on other nodes.
+    /// The node can no longer connect, and its tasks are rescheduled on other nodes. Its replicated
+    /// volumes move first, if it is running.
     RmNode(cluster::members::RemoveArgs),
     /// Print or rotate the join token
     Token(cluster::members::TokenArgs),

@@ -20,7 +20,7 @@ pub const FAILOVER_POLL_MS: u64 = 250;
 pub(crate) const NO_COPY: &str = "no node on which its apps can run has a copy that is in sync";
 
 /// Returns the connected replica with the newest complete copy, and that copy.
-pub fn failover_target<'a>(
+fn failover_target<'a>(
     id: &VolumeId,
     volume: &'a VolumeRecord,
     reports: &VolumeReports,

@@ -4,13 +4,16 @@
 //! [`reconcile`] derives the next commands from the state and the agents' latest reports. The
 //! leader never queries an agent to decide.
 
+mod copies;
 mod destination;
 mod failover;
 mod replicas;
 
+pub use copies::{VolumeCopy, copies, orphans};
 pub use destination::{best_destination, leaves_with_drain};
 pub(crate) use destination::{check_move, check_storage};
-pub use failover::{FAILOVER_POLL_MS, failover_blocker, failover_target};
+pub(crate) use failover::NO_COPY;
+pub use failover::{FAILOVER_POLL_MS, failover_blocker};
 
 use crate::command::{Command, FoundVolume, VolumeChange, VolumeRejection};
 use crate::model::{
@@ -205,21 +208,6 @@ fn is_verified(id: &VolumeId, volume: &VolumeRecord, reports: &VolumeReports) ->
     })
 }
 
-/// Returns the primary data of a volume that an agent other than `except` has, from the latest
-/// epoch.
-pub fn find_data(
-    reports: &VolumeReports,
-    id: &VolumeId,
-    except: Option<&AgentId>,
-) -> Option<FoundVolume> {
-    let others = reports.iter().filter(|(agent_id, _)| Some(*agent_id) != except);
-    let found = others.filter_map(|(agent_id, volumes)| {
-        let data = volumes.get(id)?.data.filter(|data| data.primary)?;
-        Some(FoundVolume { agent_id: agent_id.clone(), data })
-    });
-    found.max_by_key(|found| found.data.epoch)
-}
-
 /// Follows a volume's data to another node. That happens after a restore, when the state names an
 /// owner that is not a member, lacks the data, or was replaced after the backup.
 fn adoption(
@@ -228,7 +216,11 @@ fn adoption(
     volume: &VolumeRecord,
     reports: &VolumeReports,
 ) -> Option<VolumeChange> {
-    let found = find_data(reports, id, None)?;
+    let primaries = reports.iter().filter_map(|(agent_id, volumes)| {
+        let data = volumes.get(id)?.data.filter(|data| data.primary)?;
+        Some(FoundVolume { agent_id: agent_id.clone(), data })
+    });
+    let found = primaries.max_by_key(|found| found.data.epoch)?;
     let is_gone = |owner: &AgentId| {
         !state.nodes.contains_key(&NodeId::new(owner.as_str()))
             || volume.owner_report(reports, id).is_some_and(|report| report.data.is_none())

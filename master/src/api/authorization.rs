@@ -343,7 +343,9 @@ fn volume_scopes(state: &State, change: &VolumeChange) -> Vec<String> {
             let source = new.from.iter().map(|(id, _)| scope_of(state, id));
             source.chain([new.scope.clone()]).collect()
         }
-        VolumeChange::Update { id, .. } | VolumeChange::Remove { id, .. } => {
+        VolumeChange::Update { id, .. }
+        | VolumeChange::Remove { id, .. }
+        | VolumeChange::Adopt { id, .. } => {
             vec![scope_of(state, id)]
         }
         VolumeChange::Begin { id, .. } | VolumeChange::Failover { id, .. } => {

@@ -2,8 +2,8 @@
 
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
-use crate::commands::data::volumes;
-use crate::output::{note, print};
+use crate::commands::data::volumes::NodeVolumes;
+use crate::output::print;
 use crate::table::{Table, age};
 use anyhow::{Result, bail};
 use bramble_protocol::native::{MasterView, RemovedNode};
@@ -21,6 +21,9 @@ pub struct RemoveArgs {
     /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
+    /// Do not move replicated volumes first, and lose the writes since their last copy
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Args, Debug)]
@@ -78,19 +81,13 @@ fn duplicate_name_notes(masters: &[MasterView]) -> String {
 }
 
 pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
-    let volumes = volumes::on_node(client, &args.node).await?;
-    if !volumes.is_empty() {
-        note!(
-            "These volumes are on {}. Their data stays on its disk, but their apps restart on other \
-             nodes with empty volumes:\n{}",
-            args.node,
-            volumes.trim_end()
-        );
-    }
+    let volumes = NodeVolumes::report(client, &args.node, args.force).await?;
     if !args.yes && !confirm(&args.node)? {
         bail!("nothing was removed. Use --yes to skip the confirmation");
     }
-    let Some(removed) = global.print_or_parse(client.remove_node(&args.node).await?)? else {
+    volumes.move_away(client).await?;
+    let Some(removed) = global.print_or_parse(client.remove_node(&args.node, args.force).await?)?
+    else {
         return Ok(0);
     };
     print(&render_removal(&removed))?;
@@ -124,7 +121,7 @@ fn confirm(node: &str) -> Result<bool> {
         );
     }
     let mut out = std::io::stdout();
-    write!(out, "Remove {node}, stop its tasks and abandon its volumes? [y/N] ")?;
+    write!(out, "Remove {node} and stop its tasks? [y/N] ")?;
     out.flush()?;
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;

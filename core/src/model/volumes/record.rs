@@ -145,6 +145,13 @@ impl VolumeId {
     pub fn named(name: &str, now: Time, index: u64) -> Self {
         Self::new(format!("volume#{name}#{:x}-{index:x}", now.0))
     }
+
+    /// Returns the name with which a named volume was created.
+    pub fn original_name(&self) -> Option<&str> {
+        let (name, unique) = self.as_str().strip_prefix("volume#")?.split_once('#')?;
+        // A persistent volume of the app `/volume` ends with a UUID instead.
+        (unique.split('-').count() == 2).then_some(name)
+    }
 }
 
 impl OperationKind {

@@ -88,7 +88,14 @@ impl Snapshot {
     }
 }
 
-/// Returns the newest scheduled snapshot, from which a failover starts.
+/// Returns the node's newest state of the volume apart from live data. A promotion starts from it.
+pub fn newest_copy(snapshots: &[Snapshot]) -> Option<Snapshot> {
+    let is_copy =
+        |snapshot: &Snapshot| snapshot.is_scheduled() || snapshot.kind == SnapshotKind::Diverged;
+    snapshots.iter().copied().filter(is_copy).max()
+}
+
+/// Returns the newest snapshot of a replication round.
 pub fn newest_scheduled(snapshots: &[Snapshot]) -> Option<Snapshot> {
     snapshots.iter().copied().filter(Snapshot::is_scheduled).max()
 }

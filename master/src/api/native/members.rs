@@ -43,7 +43,7 @@ pub(in crate::api) async fn remove_node(
     call: &RequestContext,
     name: &str,
 ) -> Result<Reply, ApiError> {
-    super::volumes::adopt_from(call, name).await?;
+    super::volumes::take_from(call, name).await?;
     // The task continues even if the client disconnects: a leader that is being removed transfers
     // leadership midway, and the removal must not stop there.
     let (administration, name) = (administration(call)?.clone(), name.to_string());

@@ -55,7 +55,7 @@ operations! {
     "GET /status" getStatus => 200 Status;
     "GET /node" getLocalNode => 200 LocalNode;
     "GET /masters" listMasters => 200 Vec<MasterView>;
-    "DELETE /nodes/{node}" removeNode => 200 RemovedNode;
+    "DELETE /nodes/{node}" removeNode(force: Flag) => 200 RemovedNode;
     "GET /usage" getUsage => 200 Vec<NodeUsageView>;
     "GET /settings" getSettings => 200 Settings;
     "PATCH /settings" changeSettings(force: Flag), Settings => 200 Settings;

@@ -5,7 +5,7 @@ use crate::commands::args::GlobalArgs;
 use crate::output::{escape_line, print, print_json};
 use crate::table::{Table, age, size};
 use anyhow::Result;
-use bramble_protocol::native::{ReplicaView, VolumeState, VolumeView};
+use bramble_protocol::native::{VolumeState, VolumeView};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -18,22 +18,7 @@ pub(super) async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
     Ok(0)
 }
 
-/// Renders a table of the volumes on a node, given its name or ID prefix. Returns an empty string
-/// if the node has no volumes.
-pub(crate) async fn on_node(client: &Client, node: &str) -> Result<String> {
-    let mut volumes = client.volumes().await?.parse()?;
-    let by_name = volumes.iter().any(|volume| volume.host == node);
-    volumes.retain(|volume| {
-        let is_on_node =
-            if by_name { volume.host == node } else { volume.agent_id.starts_with(node) };
-        // A volume with a complete copy fails over.
-        let has_copy = volume.replicas.iter().any(is_complete);
-        is_on_node && (volume.app.is_some() || volume.named) && !has_copy
-    });
-    Ok(if volumes.is_empty() { String::new() } else { table(volumes).render() })
-}
-
-fn table(volumes: Vec<VolumeView>) -> Table {
+pub(super) fn table(volumes: Vec<VolumeView>) -> Table {
     let mut table = Table::new(&["VOLUME", "APP", "AGENT", "STATE", "RESERVED", "USED", "COPIES"]);
     for volume in volumes {
         let state = state_label(&volume);
@@ -96,15 +81,11 @@ pub(crate) async fn retention_notice(client: &Client, app: &str) -> Result<Strin
     ))
 }
 
-pub(super) fn is_complete(replica: &ReplicaView) -> bool {
-    matches!(replica.state.as_str(), "in-sync" | "stale")
-}
-
 fn or_dash(text: String) -> String {
     if text.is_empty() { "-".into() } else { text }
 }
 
-fn used(volume: &VolumeView) -> String {
+pub(super) fn used(volume: &VolumeView) -> String {
     let unknown = if volume.host.is_empty() { "-" } else { "?" };
     volume.used_bytes.map_or_else(|| unknown.into(), size)
 }

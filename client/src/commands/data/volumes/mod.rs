@@ -3,10 +3,12 @@
 mod archive;
 mod list;
 mod operations;
+mod removal;
 
-pub(crate) use list::{on_node, retention_notice};
+pub(crate) use list::retention_notice;
 pub(crate) use operations::remove_unused_of_group;
 pub(crate) use operations::wait_for_replication;
+pub(crate) use removal::NodeVolumes;
 
 use crate::api::Client;
 use crate::commands::args::{GlobalArgs, name};
@@ -55,6 +57,9 @@ enum VolumeCommand {
         /// They restart with an empty volume
         #[arg(long, conflicts_with = "snapshot")]
         force: bool,
+        /// Do not prompt before --force deletes a usable copy
+        #[arg(long, requires = "force")]
+        yes: bool,
     },
     /// Write a volume to standard output as a tar archive
     ///
@@ -177,10 +182,8 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: VolumeArgs) -> Resu
                 global.print_or_parse(client.remove_snapshot(&volume.name, &snapshot).await?)?;
             removed.map_or(Ok(()), |_| print(&format!("removed snapshot {snapshot}\n"))).map(|()| 0)
         }
-        VolumeCommand::Rm { volume: Named { name }, force, .. } => {
-            let removed = global.print_or_parse(client.remove_volume(&name, force).await?)?;
-            let message = format!("removing {name}; its agent will delete the data\n");
-            removed.map_or(Ok(()), |_| print(&message)).map(|()| 0)
+        VolumeCommand::Rm { volume, force, yes, .. } => {
+            removal::remove(client, global, &volume.name, force, yes).await
         }
         VolumeCommand::Snapshot(volume) => {
             let taken = global.print_or_parse(client.take_snapshot(&volume.name).await?)?;

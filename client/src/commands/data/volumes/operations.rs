@@ -1,6 +1,6 @@
 //! Starts volume operations and follows their progress.
 
-use super::list::is_complete;
+use super::list::used;
 use crate::api::{Client, with_retries};
 use crate::commands::args::GlobalArgs;
 use crate::commands::data::images::progress_bar;
@@ -92,7 +92,7 @@ pub(super) async fn fail_over(
     action: &VolumeAction,
 ) -> Result<u8> {
     let before = client.volume(name, false).await?.parse()?;
-    for replica in before.replicas.iter().filter(|replica| is_complete(replica)) {
+    for replica in &before.replicas {
         if let Some(seconds) = replica.age_seconds {
             note!("the copy on {} is {} old ({})", replica.host, age(seconds), replica.state);
         }
@@ -161,7 +161,10 @@ pub(crate) async fn remove_unused_of_group(client: &Client, group: &str) -> Resu
             Some(user) => {
                 note!("note: keeping the volume {}, which {user} uses", volume.display_name())
             }
-            None => drop(client.remove_volume(&volume.id, false).await?),
+            None => {
+                let removed = client.remove_volume(&volume.id, false).await?.parse()?;
+                note!("deleting the volume {} ({})", volume.display_name(), used(&removed));
+            }
         }
     }
     Ok(())

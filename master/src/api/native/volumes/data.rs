@@ -12,9 +12,11 @@ use crate::streams::AgentStream;
 use axum::body::Body;
 use bramble_core::command::{Rejection, VolumeChange, VolumeRejection};
 use bramble_core::model::{AgentId, OperationKind, Snapshot, SnapshotId, VolumeId, VolumeRecord};
+use bramble_core::volumes::{copies, report_of};
 use bramble_net::{end_data, read_data, read_frame, write_data};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::VolumeAction;
+use bramble_protocol::timestamp;
 use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -64,14 +66,49 @@ impl<'a> Target<'a> {
         self.volume.node.as_ref().ok_or_else(unused)
     }
 
-    /// Returns a connected node that holds a snapshot, preferably the owner.
-    fn holder(&self, snapshot: SnapshotId) -> Result<&AgentId, ApiError> {
+    /// Returns the owner. If it sends no reports, the error names the copy that can be exported instead.
+    fn working_owner(&self) -> Result<AgentId, ApiError> {
+        let (owner, api) = (self.owner()?, self.call.api());
+        let alternative = api.offers.volumes.read(|reports| {
+            let is_silent = report_of(reports, owner, &self.id).is_none();
+            copies(reports, &self.id, Some(owner)).first().filter(|_| is_silent)?.snapshot
+        });
+        let Some(snapshot) = alternative else { return Ok(owner.clone()) };
+        Err(ApiError::Volume(format!(
+            "{} is unreachable. To export the copy from {}, add --snapshot {}",
+            api.store.read(|state| state.agent_name(owner)),
+            timestamp::format(snapshot.taken_at),
+            snapshot.id
+        )))
+    }
+
+    /// Returns the best copy of data that has no record, and its snapshot unless it is live data.
+    fn orphan(
+        call: &'a RequestContext,
+        name: &str,
+    ) -> Result<(Self, Option<SnapshotId>), ApiError> {
+        let id = VolumeId::new(name);
+        let found = call.api().offers.volumes.read(|reports| {
+            copies(reports, &id, None).first().map(|copy| (copy.agent_id.clone(), copy.snapshot))
+        });
+        let (node, snapshot) = found.ok_or_else(|| ApiError::VolumeUnknown(name.into()))?;
+        permit_name(call, "/")?;
+        let volume = VolumeRecord {
+            node: Some(node),
+            ..VolumeRecord::new(name.into(), "/".into(), <_>::default())
+        };
+        Ok((Self { call, id, volume }, snapshot.map(|snapshot| snapshot.id)))
+    }
+
+    /// Returns a connected node that holds a snapshot, preferably the owner or an intact copy.
+    fn holder(&self, snapshot: SnapshotId) -> Result<AgentId, ApiError> {
         let holder = self.call.api().offers.volumes.read(|reports| {
-            self.volume.holders().find(|holder| {
-                let report = reports.get(holder).and_then(|reports| reports.get(&self.id));
-                report
-                    .is_some_and(|report| report.snapshots.iter().any(|other| other.id == snapshot))
-            })
+            let holders = reports.keys().filter_map(|node| {
+                let report = report_of(reports, node, &self.id)?;
+                let rank = (self.volume.node.as_ref() != Some(node), report.fault.is_some());
+                report.snapshots.iter().any(|other| other.id == snapshot).then_some((rank, node))
+            });
+            holders.min().map(|(_, node)| node.clone())
         });
         holder.ok_or_else(|| {
             let name = &self.volume.name;
@@ -97,7 +134,8 @@ impl<'a> Target<'a> {
         &self,
         snapshot: Option<SnapshotId>,
     ) -> Result<impl Stream<Item = Result<Bytes, ApiError>> + use<>, ApiError> {
-        let node = snapshot.map_or_else(|| self.owner(), |snapshot| self.holder(snapshot))?;
+        let node =
+            &snapshot.map_or_else(|| self.working_owner(), |snapshot| self.holder(snapshot))?;
         let permit = stream_permit(&self.call.shared)?;
         let mut source = self.open(node, VolumeRequest::Export { snapshot }).await?;
         let first = next_chunk(&mut source.receive).await?;
@@ -139,7 +177,14 @@ impl<'a> Target<'a> {
 /// `GET volumes/{volume}/archive?snapshot=`.
 pub(in crate::api) async fn export(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let snapshot = call.query.get("snapshot").map(snapshot_id).transpose()?;
-    let archive = Target::find(call, name)?.archive(snapshot).await?;
+    let (target, newest) = match Target::find(call, name) {
+        // A user who is limited to groups does not see the records of other groups.
+        Err(ApiError::VolumeUnknown(_)) if call.api_override.is_none() => {
+            Target::orphan(call, name)?
+        }
+        found => (found?, None),
+    };
+    let archive = target.archive(snapshot.or(newest)).await?;
     let archive = archive.map_err(|error| io::Error::other(error.message()));
     Ok(reply::typed(StatusCode::OK, "application/x-tar", Body::from_stream(archive)))
 }
@@ -174,7 +219,7 @@ pub(in crate::api) async fn roll_back(
     let mut snapshot = snapshot_id(action.snapshot.as_deref().unwrap_or_default())?;
     let target = Target::find(call, name)?;
     target.volume.check_idle().map_err(rejected)?;
-    if target.holder(snapshot)? != target.owner()? {
+    if target.holder(snapshot)? != *target.owner()? {
         snapshot = target.upload(target.archive(Some(snapshot)).await?).await?;
     }
     target.begin_rollback(snapshot).await
@@ -203,6 +248,6 @@ pub(in crate::api) async fn remove_snapshot(
     let (snapshot, target) = (snapshot_id(snapshot)?, Target::find(call, name)?);
     target.volume.check_idle().map_err(rejected)?;
     let request = VolumeRequest::RemoveSnapshot(snapshot);
-    outcome(&mut target.open(target.holder(snapshot)?, request).await?.receive).await?;
+    outcome(&mut target.open(&target.holder(snapshot)?, request).await?.receive).await?;
     respond(call, StatusCode::OK, &target.id)
 }

@@ -7,7 +7,7 @@ mod settings;
 mod views;
 
 pub(in crate::api) use data::{export, import, remove_snapshot, roll_back, take_snapshot};
-pub(in crate::api) use ownership::{adopt_from, cancel, fail_over, move_to};
+pub(in crate::api) use ownership::{cancel, fail_over, move_to, take_from};
 pub(in crate::api) use settings::{create, remove, update};
 pub(in crate::api) use views::{recorded, views};
 

@@ -8,7 +8,7 @@ use crate::api::transport::reply::Reply;
 use axum::body::Body;
 use bramble_core::command::VolumeChange;
 use bramble_core::model::{AgentId, OperationKind, State, VolumeId};
-use bramble_core::volumes::{best_destination, failover_target, find_data};
+use bramble_core::volumes::{best_destination, copies, fault_of};
 use bramble_protocol::native::VolumeAction;
 use http::StatusCode;
 
@@ -63,55 +63,76 @@ pub(in crate::api) async fn fail_over(
 ) -> Result<Reply, ApiError> {
     let (action, (id, volume)): (VolumeAction, _) =
         (parse(call, body).await?, find_to_change(call, name)?);
-    let to = call.api().store.read(|state| {
+    let change = call.api().store.read(|state| {
         let node = action.node.as_deref().map(|node| agents::find(state, node)).transpose()?;
-        let is_acceptable = |to: &AgentId| node.is_none_or(|node| node.id == *to);
-        let book = &call.api().offers.volumes;
-        let target = book.read(|reports| failover_target(&id, &volume, reports, is_acceptable));
-        let (to, _) = target.ok_or_else(|| {
-            let place = node.map_or("any connected node", |node| &node.name);
-            ApiError::Volume(format!("volume '{}' has no complete copy on {place}", volume.name))
-        })?;
-        match book
-            .read(|reports| volume.silent_owner(state, reports, &id))
-            .filter(|_| !action.force)
-        {
-            Some(owner) => Err(ApiError::Volume(format!(
-                "{} is unreachable and may still be writing to the volume. Make sure that it is \
-                 off, then fail over with --force",
-                state.agent_name(owner)
-            ))),
-            None => Ok(to.clone()),
-        }
+        call.api().offers.volumes.read(|reports| {
+            let mut all = copies(reports, &id, volume.node.as_ref()).into_iter();
+            let copy = all.find(|copy| node.is_none_or(|node| node.id == *copy.agent_id));
+            let copy = copy.ok_or_else(|| {
+                let place = node.map_or("any connected node", |node| &node.name);
+                format!("volume '{}' has no complete copy on {place}", volume.name)
+            })?;
+            if copy.is_corrupt && node.is_none() {
+                let host = state.agent_name(copy.agent_id);
+                return Err(format!("the only copy, on {host}, is corrupt. To use it anyway, add --node {host}"));
+            }
+            match volume.silent_owner(state, reports, &id).filter(|_| !action.force) {
+                Some(owner) => Err(format!(
+                    "{} is unreachable and may still be writing to the volume. Make sure that it is \
+                     off, then fail over with --force",
+                    state.agent_name(owner)
+                )),
+                None => Ok(copy.promotion(&id, &volume)),
+            }
+        }).map_err(ApiError::Volume)
     })?;
-    let epoch = volume.epoch;
-    commit(call, VolumeChange::Failover { id: id.clone(), epoch, to, unreachable_since: None })
-        .await?;
+    commit(call, change).await?;
     respond(call, StatusCode::OK, &id)
 }
 
-/// Before an unreachable node is removed, adopts those of its volumes whose data a user has copied
-/// to another node.
-pub(in crate::api) async fn adopt_from(call: &RequestContext, node: &str) -> Result<(), ApiError> {
-    let changes: Vec<VolumeChange> = call.api().store.read(|state| {
-        let lost = agents::find(state, node).ok().filter(|agent| !agent.reachable);
+/// Prepares the removal of a node: each of its volumes goes to the best copy on another node.
+///
+/// # Errors
+/// Without `force`, the node can still move a volume that would otherwise lose its latest writes.
+pub(in crate::api) async fn take_from(call: &RequestContext, node: &str) -> Result<(), ApiError> {
+    let (store, book) = (&call.api().store, &call.api().offers.volumes);
+    let Ok(owner) = store.read(|state| agents::find(state, node).map(|agent| agent.id.clone()))
+    else {
+        return Ok(());
+    };
+    let promotion = |state: &State, id: &VolumeId| {
+        let volume = state.volumes.get(id).filter(|volume| volume.node.as_ref() == Some(&owner))?;
+        book.read(|reports| {
+            let is_working = volume.silent_owner(state, reports, id).is_none()
+                && fault_of(reports, &owner, id).is_none();
+            let copy = *copies(reports, id, Some(&owner)).first()?;
+            // The old data of a plain volume on another node is no substitute for that on this one.
+            (volume.needs_btrfs() || !is_working).then(|| (copy.promotion(id, volume), is_working))
+        })
+    };
+    let (ids, movable): (Vec<VolumeId>, Vec<String>) = store.read(|state| {
         let owned = state
             .volumes
             .iter()
-            .filter(|(_, volume)| lost.is_some_and(|lost| volume.node.as_ref() == Some(&lost.id)));
-        let adoptions = owned.filter_map(|(id, volume)| {
-            let found = call
-                .api()
-                .offers
-                .volumes
-                .read(|reports| find_data(reports, id, volume.node.as_ref()));
-            let found = found.filter(|found| !volume.replicas.contains_key(&found.agent_id))?;
-            Some(VolumeChange::Adopt { id: id.clone(), epoch: volume.epoch, found })
-        });
-        adoptions.collect()
+            .filter_map(|(id, volume)| Some((id, volume, promotion(state, id)?.1)));
+        let movable = owned.clone().filter(|(.., is_working)| *is_working);
+        (
+            owned.map(|(id, ..)| id.clone()).collect(),
+            movable.map(|(_, volume, _)| volume.name.clone()).collect(),
+        )
     });
-    for change in changes {
-        commit(call, change).await?;
+    if !movable.is_empty() && !call.query.flag("force", false) {
+        return Err(ApiError::Volume(format!(
+            "{node} has writes that the other copies of {} may lack. Move them first with `bramble drain \
+             {node} --wait`, or give those writes up with `bramble rm-node {node} --force`",
+            movable.join(", ")
+        )));
+    }
+    for id in ids {
+        // A failover includes the volumes that are mounted together.
+        if let Some((change, _)) = store.read(|state| promotion(state, &id)) {
+            commit(call, change).await?;
+        }
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use bramble_core::model::{
     volume_name_error,
 };
 use bramble_core::validate::id_violations;
-use bramble_core::volumes::find_data;
+use bramble_core::volumes::copies;
 use bramble_protocol::native::{VolumeSettings, VolumeState};
 use http::StatusCode;
 
@@ -99,7 +99,10 @@ pub(in crate::api) async fn create(call: &RequestContext, body: Body) -> Result<
             Some((id, volume)) => Ok((id.clone(), None, (volume.size_bytes, volume.replication))),
             None => {
                 let id = VolumeId::new(from);
-                let found = call.api().offers.volumes.read(|reports| find_data(reports, &id, None));
+                let found =
+                    call.api().offers.volumes.read(|reports| {
+                        copies(reports, &id, None).first().map(|copy| copy.found())
+                    });
                 let found = found.ok_or_else(|| ApiError::VolumeUnknown(from.into()))?;
                 let size_bytes = found.data.file_bytes / 2;
                 Ok::<_, ApiError>((id, Some(found), (size_bytes, None)))

@@ -5,9 +5,9 @@ use crate::api::native::query_agent;
 use bramble_core::alerts::degradation;
 use bramble_core::model::{
     AgentId, AppId, ReplicaState, Reservation, Snapshot, State, Time, VolumeId, VolumeRecord,
-    VolumeReports, newest_scheduled,
+    VolumeReports, newest_copy,
 };
-use bramble_core::volumes::failover_blocker;
+use bramble_core::volumes::{copies, failover_blocker};
 use bramble_protocol::message::{StreamRequest, VolumeSummary};
 use bramble_protocol::native::{
     OperationFailureView, OperationView, ReplicaView, ReplicationView, SnapshotView, VolumeState,
@@ -167,7 +167,9 @@ impl Context<'_> {
             lost.map(|agent| format!("{} is unreachable", state.agent_name(agent))).collect();
         view.problems.extend(degradation(state, volume));
         let mut snapshots: BTreeMap<Snapshot, Vec<String>> = BTreeMap::new();
-        for holder in volume.holders() {
+        let unrecorded = copies(reports, id, None).into_iter().map(|copy| copy.agent_id);
+        let unrecorded = unrecorded.filter(|node| volume.holders().all(|holder| holder != *node));
+        for holder in volume.holders().chain(unrecorded) {
             let (host, report) =
                 (state.agent_name(holder), reports.get(holder).and_then(|volume| volume.get(id)));
             for snapshot in report.iter().flat_map(|report| &report.snapshots) {
@@ -183,7 +185,7 @@ impl Context<'_> {
 
     fn replica(&self, id: &VolumeId, volume: &VolumeRecord, agent_id: &AgentId) -> ReplicaView {
         let own = self.reports.get(agent_id).and_then(|reports| reports.get(id));
-        let newest = own.and_then(|report| newest_scheduled(&report.snapshots));
+        let newest = own.and_then(|report| newest_copy(&report.snapshots));
         let sent =
             volume.owner_report(self.reports, id).and_then(|report| report.replicas.get(agent_id));
         let state = match volume.replica_state(agent_id) {

@@ -1,0 +1,132 @@
+//! Lists the data that a command deletes or abandons, before it does so.
+
+use super::list::{table, used};
+use super::operations::follow;
+use crate::api::Client;
+use crate::commands::args::GlobalArgs;
+use crate::commands::terminal::prompt_line;
+use crate::output::{note, print};
+use crate::table::age;
+use anyhow::{Context, Result, bail};
+use bramble_protocol::native::{VolumeAction, VolumeView};
+use std::io::{IsTerminal, stdin};
+
+/// Describes the newest complete copy on a connected node other than the owner.
+fn spare_copy(volume: &VolumeView) -> Option<String> {
+    let ages =
+        volume.replicas.iter().filter_map(|replica| Some((replica.age_seconds?, &replica.host)));
+    let replica = ages
+        .min()
+        .map(|(seconds, host)| format!("the copy on {host}, which is {} old", age(seconds)));
+    replica.or_else(|| {
+        let mut copies =
+            volume.snapshots.iter().rev().filter(|snapshot| snapshot.kind == "scheduled");
+        copies.find_map(|snapshot| {
+            let host = snapshot.hosts.iter().find(|host| **host != volume.host)?;
+            Some(format!("the copy on {host} from {}", snapshot.taken_at))
+        })
+    })
+}
+
+/// `volume rm`.
+pub(super) async fn remove(
+    client: &Client,
+    global: &GlobalArgs,
+    name: &str,
+    force: bool,
+    yes: bool,
+) -> Result<u8> {
+    let found = if force {
+        client.volume(name, true).await.ok().and_then(|found| found.parse().ok())
+    } else {
+        None
+    };
+    if let Some(copy) =
+        found.filter(|volume| !volume.users.is_empty()).as_ref().and_then(spare_copy)
+    {
+        note!(
+            "warning: this also deletes {copy}. To continue with it, run `bramble volume failover {name} --force`"
+        );
+        if !yes
+            && stdin().is_terminal()
+            && !["y", "Y", "yes"].contains(&&*prompt_line("Delete all copies? [y/N] ")?)
+        {
+            bail!("nothing was removed");
+        }
+    }
+    let Some(volume) = global.print_or_parse(client.remove_volume(name, force).await?)? else {
+        return Ok(0);
+    };
+    let place = if volume.host.is_empty() {
+        String::new()
+    } else {
+        format!(" ({} on {})", used(&volume), volume.host)
+    };
+    print(&format!("removing {name}{place}; its agent will delete the data\n")).map(|()| 0)
+}
+
+/// The volumes of a node that is about to be removed.
+pub(crate) struct NodeVolumes {
+    /// The volumes that can move without losing writes.
+    movable: Vec<VolumeView>,
+}
+
+impl NodeVolumes {
+    /// Prints what happens to each volume of a node, which is given by name or ID prefix. With `force`,
+    /// no volume moves.
+    pub async fn report(client: &Client, node: &str, force: bool) -> Result<Self> {
+        let mut volumes = client.volumes().await?.parse()?;
+        let by_name = volumes.iter().any(|volume| volume.host == node);
+        volumes.retain(|volume| {
+            let is_on_node =
+                if by_name { volume.host == node } else { volume.agent_id.starts_with(node) };
+            is_on_node && (volume.app.is_some() || volume.named)
+        });
+        let (mut movable, mut abandoned) = (Vec::new(), Vec::new());
+        for volume in volumes {
+            let (name, size) = (volume.display_name(), used(&volume));
+            match spare_copy(&volume) {
+                None => abandoned.push(volume),
+                // The size is known only while the node responds.
+                Some(_) if volume.used_bytes.is_some() && !force => {
+                    note!("volume {name} ({size}) moves to another node first");
+                    movable.push(volume);
+                }
+                Some(copy) => note!("volume {name} continues with {copy}. Later writes are lost"),
+            }
+        }
+        if !abandoned.is_empty() {
+            note!(
+                "These volumes are on {node}. Their data stays on its disk, but their apps restart on other \
+                 nodes with empty volumes:\n{}",
+                table(abandoned).render().trim_end()
+            );
+        }
+        Ok(Self { movable })
+    }
+
+    pub async fn move_away(self, client: &Client) -> Result<()> {
+        for volume in self.movable {
+            // It may have moved with another volume.
+            if client.volume(&volume.id, false).await?.parse()?.agent_id != volume.agent_id {
+                continue;
+            }
+            let moving = async {
+                follow(
+                    client,
+                    client
+                        .act_on_volume(&volume.id, "move", &VolumeAction::default())
+                        .await?
+                        .parse()?,
+                )
+                .await
+            };
+            let name = volume.display_name();
+            let moved = moving.await.with_context(|| {
+                format!("the node was not removed, because {name} cannot move. To use its last copy instead, add --force")
+            })?;
+            note!("moved {name} to {}", moved.host);
+        }
+        Ok(())
+    }
+}

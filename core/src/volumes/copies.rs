@@ -1,0 +1,78 @@
+//! Finds the complete copies of a volume on connected nodes, whatever their role in the state.
+
+use super::report_of;
+use crate::command::{FoundVolume, VolumeChange};
+use crate::model::{
+    AgentId, ReplicaState, Snapshot, State, StoredVolume, VolumeFault, VolumeFormat, VolumeId,
+    VolumeRecord, VolumeReports, newest_copy,
+};
+
+/// A copy that can become the primary.
+#[derive(Clone, Copy, Debug)]
+pub struct VolumeCopy<'a> {
+    pub agent_id: &'a AgentId,
+    pub data: StoredVolume,
+    /// `None` for live data.
+    pub snapshot: Option<Snapshot>,
+    pub is_corrupt: bool,
+}
+
+impl VolumeCopy<'_> {
+    pub fn found(&self) -> FoundVolume {
+        FoundVolume { agent_id: self.agent_id.clone(), data: self.data }
+    }
+
+    /// Returns the change that makes this copy the primary, without waiting for the current owner.
+    pub fn promotion(&self, id: &VolumeId, volume: &VolumeRecord) -> VolumeChange {
+        let (id, epoch) = (id.clone(), volume.epoch);
+        if volume.replica_state(self.agent_id).is_some_and(ReplicaState::is_complete) {
+            VolumeChange::Failover { id, epoch, to: self.agent_id.clone(), unreachable_since: None }
+        } else {
+            VolumeChange::Adopt { id, epoch, found: self.found() }
+        }
+    }
+}
+
+/// Returns the copies on nodes other than `except`: intact ones first, and among those the newest.
+pub fn copies<'a>(
+    reports: &'a VolumeReports,
+    id: &VolumeId,
+    except: Option<&AgentId>,
+) -> Vec<VolumeCopy<'a>> {
+    let others = reports.keys().filter(|agent_id| Some(*agent_id) != except);
+    let found = others.filter_map(|agent_id| {
+        let report = report_of(reports, agent_id, id)?;
+        let data = report.data.filter(|_| report.fault != Some(VolumeFault::Unusable))?;
+        let snapshot = if data.primary {
+            None
+        } else {
+            Some(newest_copy(&report.snapshots).filter(|_| data.format == VolumeFormat::Btrfs)?)
+        };
+        Some(VolumeCopy { agent_id, data, snapshot, is_corrupt: report.fault.is_some() })
+    });
+    let mut all: Vec<_> = found.collect();
+    // Live data is newer than any snapshot of its epoch.
+    let age = |copy: &VolumeCopy<'_>| {
+        copy.snapshot.map_or((copy.data.epoch, u64::MAX), |snapshot| {
+            (snapshot.id.epoch, snapshot.id.sequence)
+        })
+    };
+    all.sort_by_key(|copy| (copy.is_corrupt, std::cmp::Reverse(age(copy))));
+    all
+}
+
+/// Returns the data of named volumes that has no record and is not being deleted, with its name.
+pub fn orphans<'a>(
+    state: &'a State,
+    reports: &'a VolumeReports,
+) -> impl Iterator<Item = (&'a str, &'a VolumeId, &'a AgentId)> {
+    reports.iter().flat_map(move |(agent_id, volumes)| {
+        let released = state.released_volumes.get(agent_id);
+        let unrecorded = volumes.iter().filter(move |(id, report)| {
+            report.data.is_some()
+                && !state.volumes.contains_key(*id)
+                && released.is_none_or(|ids| !ids.contains_key(*id))
+        });
+        unrecorded.filter_map(move |(id, _)| Some((id.original_name()?, id, agent_id)))
+    })
+}
