@@ -99,9 +99,16 @@ alert_kinds! {
     PortConflict: "port-conflict", Cluster, Short;
     /// A node cannot run another task on a network, because it is too old or has no free address.
     NetworksUnavailable: "networks-unavailable", Cluster, Short;
-    /// A [replica](../guides/volumes.md#replicate-a-volume) is stale or unreachable, no node can
-    /// hold a missing copy, or replication could not be enabled.
+    /// A [replica](../guides/volumes.md#replicate-a-volume) is stale or unreachable, a copy is
+    /// corrupt or unusable, no node can hold a missing copy, or replication could not be enabled.
     VolumeDegraded: "volume-degraded", Cluster, Short;
+    /// The owner of a replicated volume is unreachable, or its disk has failed.
+    VolumeUnavailable: "volume-unavailable", Cluster, Short;
+    /// A node has data that its volume lacks: a `diverged` snapshot after a failover, or orphaned data
+    /// with the volume's name.
+    VolumeDiverged: "volume-diverged", Cluster, Immediate;
+    /// A volume is set to [fail over automatically](../guides/volumes.md#automatic-failover), but cannot.
+    FailoverBlocked: "failover-blocked", Cluster, Long;
     /// Only one node has a loaded image that is in use, and copying it failed.
     ImageSingleCopy: "image-single-copy", Cluster, Short;
     /// A [certificate](../guides/http.md#check-certificates) is missing, invalid or about to

@@ -7,10 +7,12 @@ mod kinds;
 mod nodes;
 #[cfg(test)]
 mod tests;
+mod volumes;
 mod workloads;
 
 pub use kinds::{AlertKind, AlertScope, WebhookDelay};
 pub use nodes::{host_alert, vitals_alerts};
+pub use volumes::VolumeFacts;
 pub use workloads::degradation;
 
 use crate::model::{AgentId, App, AppId, JobName, NodeId, Offer, State, Time};

@@ -3,8 +3,9 @@
 
 use super::compat;
 use super::error::ApiError;
-use bramble_core::command::Command;
-use bramble_core::model::{AgentId, App, Resources, State};
+use bramble_core::command::{Command, VolumeChange};
+use bramble_core::model::{AgentId, App, Resources, State, VolumeReports};
+use bramble_core::volumes::orphans;
 use bramble_protocol::rest::error::FieldError;
 use std::collections::BTreeMap;
 
@@ -58,6 +59,34 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
         return refuse("/", message);
     }
     Ok(())
+}
+
+/// Fails if a command would create an empty volume although a node has data with that name, as after
+/// the restore of an older backup.
+pub(super) fn check_orphans(
+    state: &State,
+    reports: &VolumeReports,
+    command: &Command,
+) -> Result<(), ApiError> {
+    let mounts = command.definitions().into_iter().flat_map(App::named_mounts);
+    let mut names: Vec<&str> = mounts.map(|mount| mount.name).collect();
+    if let Command::ChangeVolume(VolumeChange::Create(new)) = command {
+        names.extend(new.from.is_none().then_some(new.name.as_str()));
+    }
+    names.retain(|name| state.volume_named(name).is_none());
+    if names.is_empty() {
+        return Ok(());
+    }
+    let Some((name, id, node)) = orphans(state, reports).find(|(name, ..)| names.contains(name))
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "{} has orphaned data of a volume named {name}. Use it with `bramble volume create {name} --from \
+         '{id}'`, or delete it with `bramble volume rm '{id}'`",
+        state.agent_name(node)
+    );
+    Err(ApiError::NotValid { details: vec![FieldError::new("/", message)] })
 }
 
 /// Returns an error message if `app` requests too little memory for the size of its definition. An

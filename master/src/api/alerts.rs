@@ -3,7 +3,7 @@
 use super::Api;
 use super::call::RequestContext;
 use crate::masters::LeaderRoute;
-use bramble_core::alerts::{Alert, AlertKind, AlertSubject, derived_alerts};
+use bramble_core::alerts::{Alert, AlertKind, AlertSubject, VolumeFacts, derived_alerts};
 use bramble_core::model::{NodeId, State};
 
 impl Api {
@@ -26,6 +26,10 @@ impl Api {
                 )
             }));
             alerts.extend(self.clone_alerts(state));
+            let (book, now) = (&self.offers.volumes, self.store.now());
+            alerts.extend(book.read(|reports| {
+                VolumeFacts { state, reports, voters: book.voters(), now }.alerts()
+            }));
             alerts
         });
         alerts.extend(self.alert_board.current());

@@ -40,6 +40,10 @@ async fn commit_for(
 ) -> Result<Committed, ApiError> {
     authorization::permit(call, &command)?;
     call.api().store.read(|state| admission::check(state, &command))?;
+    let api = &call.shared.api;
+    api.store.read(|state| {
+        api.offers.volumes.read(|reports| admission::check_orphans(state, reports, &command))
+    })?;
     call.warnings.get_or_init(|| call.api().store.read(|state| warnings::of(state, &command)));
     let requester = Requester {
         client_ip: call.client_ip(),

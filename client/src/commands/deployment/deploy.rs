@@ -1,6 +1,6 @@
 //! `deploy`: creates or updates apps, and optionally waits until they are running or have failed.
 
-use super::definition::{self, Definition};
+use super::definition::{self, Definition, written_volumes};
 use super::dry_run;
 use super::project::ProjectArgs;
 use crate::api::marathon::DeploymentResult;
@@ -9,6 +9,7 @@ use crate::commands::args::GlobalArgs;
 use crate::commands::batch::job_files;
 use crate::commands::wait::{self, WaitArgs};
 use crate::commands::workloads::pods;
+use crate::output::note;
 use anyhow::{Result, bail};
 use bramble_protocol::rest::parse::Kind;
 use clap::Args;
@@ -52,7 +53,24 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: DeployArgs) -> Resu
     };
     let ids: Vec<String> = definition.apps().into_iter().map(|(id, _)| id).collect();
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
-    wait::report(client, global, &response, &ids, &args.wait).await
+    let code = wait::report(client, global, &response, &ids, &args.wait).await?;
+    if definition.apps().iter().any(|(_, app)| !written_volumes(app).is_empty()) {
+        warn_about_volumes(client, &ids).await;
+    }
+    Ok(code)
+}
+
+/// Prints the problems of the apps' volumes, such as an automatic failover that is not possible.
+async fn warn_about_volumes(client: &Client, apps: &[&str]) {
+    // The deployment has succeeded, so an error here must not fail the command.
+    let volumes = client.volume_records().await.ok().and_then(|response| response.parse().ok());
+    let is_deployed =
+        |user: &String| apps.iter().any(|app| app.trim_matches('/') == user.trim_matches('/'));
+    for volume in volumes.iter().flatten().filter(|volume| volume.users.iter().any(is_deployed)) {
+        for problem in &volume.problems {
+            note!("warning: volume {}: {problem}", volume.display_name());
+        }
+    }
 }
 
 /// Replaces the deployed definition with the file's. Keys that are not in the file are removed.

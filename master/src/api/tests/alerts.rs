@@ -15,7 +15,13 @@ fn subject(kind: AlertKind) -> AlertSubject {
     match (kind, kind.scope()) {
         (AlertKind::NoQuorum | AlertKind::ClusterAddress, _) => AlertSubject::Cluster,
         (AlertKind::Certificate, _) => AlertSubject::Host(HOST.into()),
-        (AlertKind::VolumeDegraded, _) => AlertSubject::Volume("db".into()),
+        (
+            AlertKind::VolumeDegraded
+            | AlertKind::VolumeUnavailable
+            | AlertKind::VolumeDiverged
+            | AlertKind::FailoverBlocked,
+            _,
+        ) => AlertSubject::Volume("db".into()),
         (AlertKind::ImageSingleCopy, _) => AlertSubject::Image("docker.io/library/db:1".into()),
         (AlertKind::JobFailed | AlertKind::JobPending, _) => AlertSubject::Job(JobName::new("etl")),
         (_, AlertScope::Workload) => AlertSubject::App(AppId::new("/shop/web")),

@@ -2,7 +2,7 @@
 
 use crate::api::call::RequestContext;
 use crate::api::native::query_agent;
-use bramble_core::alerts::degradation;
+use bramble_core::alerts::{Alert, AlertKind, VolumeFacts, degradation};
 use bramble_core::model::{
     AgentId, AppId, ReplicaState, Reservation, Snapshot, State, Time, VolumeId, VolumeRecord,
     VolumeReports, newest_copy,
@@ -163,9 +163,15 @@ impl Context<'_> {
             message: failure.message.clone(),
         });
         let lost = volume.silent_owner(state, reports, id).into_iter();
+        let is_silent = lost.len() > 0;
         view.problems =
             lost.map(|agent| format!("{} is unreachable", state.agent_name(agent))).collect();
         view.problems.extend(degradation(state, volume));
+        let alerts = VolumeFacts { state, reports, voters: self.voters, now: self.now }
+            .alerts_of(id, volume);
+        let is_listed = |alert: &Alert| is_silent && alert.kind == AlertKind::VolumeUnavailable;
+        view.problems
+            .extend(alerts.into_iter().filter(|alert| !is_listed(alert)).map(|alert| alert.what));
         let mut snapshots: BTreeMap<Snapshot, Vec<String>> = BTreeMap::new();
         let unrecorded = copies(reports, id, None).into_iter().map(|copy| copy.agent_id);
         let unrecorded = unrecorded.filter(|node| volume.holders().all(|holder| holder != *node));

@@ -1,0 +1,127 @@
+//! The alerts about volumes that follow from the agents' reports.
+
+use super::{Alert, AlertKind as Kind, AlertSubject, degradation};
+use crate::model::{
+    AgentId, ReplicaState, SnapshotKind, State, Time, VolumeFault, VolumeId, VolumeRecord,
+    VolumeReports,
+};
+use crate::volumes::{NO_COPY, copies, failover_blocker, fault_of, orphans, report_of};
+
+/// What the leader knows about volumes.
+#[derive(Clone, Copy)]
+pub struct VolumeFacts<'a> {
+    pub state: &'a State,
+    pub reports: &'a VolumeReports,
+    pub voters: usize,
+    pub now: Time,
+}
+
+impl VolumeFacts<'_> {
+    pub fn alerts(self) -> Vec<Alert> {
+        let recorded =
+            self.state.volumes.iter().flat_map(|(id, volume)| self.alerts_of(id, volume));
+        let namesakes = orphans(self.state, self.reports)
+            .filter(|(name, ..)| self.state.volume_named(name).is_some());
+        let namesakes = namesakes.map(|(name, id, node)| {
+            AlertSubject::Volume(name.into()).alert(
+                Kind::VolumeDiverged,
+                format!("{} has orphaned data of an earlier volume with this name", self.state.agent_name(node)),
+                format!("save it with `bramble volume export '{id}'`, or delete it with `bramble volume rm '{id}'`"),
+            )
+        });
+        recorded.chain(namesakes).collect()
+    }
+
+    pub fn alerts_of(self, id: &VolumeId, volume: &VolumeRecord) -> Vec<Alert> {
+        let (name, subject) = (&volume.name, AlertSubject::Volume(volume.name.clone()));
+        let mut alerts = Vec::from_iter(self.unavailable(id, volume));
+        for holder in volume.holders() {
+            let Some(report) = report_of(self.reports, holder, id) else { continue };
+            let (host, is_owner) =
+                (self.state.agent_name(holder), volume.node.as_ref() == Some(holder));
+            let is_replica = volume.active_replicas().any(|(replica, _)| replica == holder);
+            alerts.extend(match report.fault {
+                Some(VolumeFault::Corrupt) if is_owner => Some(subject.alert(
+                    Kind::VolumeDegraded,
+                    format!("the data on its owner {host} is corrupt"),
+                    format!("check that node's disk, and change to another copy with `bramble volume move {name}`"),
+                )),
+                Some(fault) if is_replica => Some(subject.alert(
+                    Kind::VolumeDegraded,
+                    format!("the copy on {host} is {}", if fault == VolumeFault::Corrupt { "corrupt" } else { "unusable" }),
+                    "check that node's disk. The copy is sent again, or moves to another node",
+                )),
+                _ => None,
+            });
+            let diverged =
+                report.snapshots.iter().filter(|snapshot| snapshot.kind == SnapshotKind::Diverged);
+            alerts.extend(diverged.map(|snapshot| snapshot.id).map(|snapshot| {
+                subject.alert(
+                    Kind::VolumeDiverged,
+                    format!("it failed over from {host}. Snapshot {snapshot} has the writes that were not replicated"),
+                    format!(
+                        "export that snapshot or roll back to it if you need them. Then run `bramble volume rm {name} \
+                         --snapshot {snapshot}`"
+                    ),
+                )
+            }));
+        }
+        if alerts.iter().all(|alert| alert.kind == Kind::VolumeDiverged) {
+            alerts.extend(self.blocker(id, volume).map(|reason| {
+                let what = format!("it cannot fail over automatically: {reason}");
+                subject.alert(Kind::FailoverBlocked, what, format!("remove that obstacle, or run `bramble volume update {name} --failover manual`"))
+            }));
+        }
+        alerts
+    }
+
+    /// Returns the obstacle to an automatic failover, unless it is planned or has another alert.
+    fn blocker(self, id: &VolumeId, volume: &VolumeRecord) -> Option<String> {
+        let state = self.state;
+        let is_settled = |volume: &VolumeRecord| {
+            let in_sync = |node: &AgentId| volume.replica_state(node) == Some(ReplicaState::InSync);
+            volume.provisioned
+                && volume.operation.is_none()
+                && degradation(state, volume).is_none()
+                && volume
+                    .active_replicas()
+                    .all(|(node, _)| in_sync(node) && !state.is_draining(node))
+        };
+        volume.node.as_ref().filter(|owner| !state.is_draining(owner))?;
+        let reason = failover_blocker(state, id, self.reports, self.voters)?;
+        let members = || state.moves_with(id).into_iter().filter_map(|id| state.volumes.get(id));
+        (reason != NO_COPY || members().all(is_settled)).then_some(reason)
+    }
+
+    fn unavailable(self, id: &VolumeId, volume: &VolumeRecord) -> Option<Alert> {
+        let Self { state, reports, now, .. } = self;
+        let owner =
+            volume.node.as_ref().filter(|_| volume.provisioned && volume.replication.is_some())?;
+        let (name, host) = (&volume.name, state.agent_name(owner));
+        let (cause, force) = if volume.silent_owner(state, reports, id).is_some() {
+            (format!("its owner {host} is unreachable"), " --force")
+        } else {
+            fault_of(reports, owner, id).filter(|fault| *fault == VolumeFault::Unusable)?;
+            (format!("its owner {host} cannot write to it, and may have a failed disk"), "")
+        };
+        let copy = copies(reports, id, Some(owner)).into_iter().find_map(|copy| {
+            let minutes = now.since_ms(copy.snapshot?.taken_at) / 60_000;
+            Some(format!(
+                "{} has a copy that is {minutes} min old",
+                state.agent_name(copy.agent_id)
+            ))
+        });
+        let (what, remedy) = match copy {
+            Some(copy) => (
+                format!("{cause}; {copy}"),
+                format!(
+                    "repair {host}, or continue with that copy: `bramble volume failover {name}{force}`"
+                ),
+            ),
+            None => {
+                (format!("{cause}, and no connected node has a copy"), format!("repair {host}"))
+            }
+        };
+        Some(AlertSubject::Volume(name.clone()).alert(Kind::VolumeUnavailable, what, remedy))
+    }
+}
