@@ -62,9 +62,10 @@ pub fn pending(t: Language, reason: &Reason) -> String {
         | Reason::Volume { conflict: VolumeConflict::Elsewhere { host, .. }, .. } => {
             t.volume_on_node(host)
         }
-        Reason::Volume { conflict: VolumeConflict::Busy { volume, .. }, .. } => {
-            t.volume_busy(volume)
-        }
+        Reason::Volume {
+            conflict: VolumeConflict::Busy { volume, .. } | VolumeConflict::Writer { volume, .. },
+            ..
+        } => t.volume_busy(volume),
         Reason::Volume { conflict: VolumeConflict::Split { volume, other, .. }, .. } => {
             t.volumes_split(volume, other)
         }

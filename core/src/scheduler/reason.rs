@@ -295,6 +295,9 @@ impl VolumeConflict {
             Self::Busy { volume, operation } => {
                 format!("a {operation} of volume {volume} is in progress")
             }
+            Self::Writer { volume, app } => {
+                format!("{app} is stopping, and still writes to volume {volume}")
+            }
             Self::NoBtrfs { reason } => format!("replicated volumes are unavailable: {reason}"),
             Self::NoSpace { need_bytes, free_bytes } => {
                 let resource = "disk for volumes";
@@ -315,6 +318,7 @@ impl VolumeConflict {
                 format!("bramble volume move {volume} {other_host}")
             }
             Self::Busy { volume, .. } => format!("wait, or see bramble volume inspect {volume}"),
+            Self::Writer { .. } => "wait until its tasks have exited".into(),
             Self::NoBtrfs { .. } => format!("install btrfs-progs and the btrfs module on {host}"),
             Self::NoSpace { .. } => {
                 "choose a smaller size; a replicated volume reserves twice its size".into()

@@ -3,7 +3,7 @@
 use super::AgentFit;
 use crate::level;
 use crate::model::{
-    Agent, AgentId, App, Ineligibility, LABEL_REPLICATION, Reservation, Resources, State,
+    Agent, AgentId, App, Goal, Ineligibility, LABEL_REPLICATION, Reservation, Resources, State,
     VolumeConflict, VolumeId, VolumeRecord, loop_file_bytes,
 };
 use std::cell::LazyCell;
@@ -85,7 +85,9 @@ impl<'a> VolumeNeeds<'a> {
         let (bound, unbound): (Vec<&VolumeRecord>, Vec<_>) =
             all.into_iter().partition(|volume| volume.node.is_some());
         let mut needs = Self {
-            blocked: busy(&bound).or_else(|| split(state, &bound)),
+            blocked: busy(&bound)
+                .or_else(|| split(state, &bound))
+                .or_else(|| previous_writer(state, app)),
             // The scheduler itself enforces the node of a reservation.
             anchor: bound.first().copied().filter(|_| reservation.is_none()),
             needs_support: app.has_external_volumes(),
@@ -146,6 +148,23 @@ fn busy(volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
         let operation =
             volume.operation.as_ref().filter(|operation| operation.stops_tasks)?.kind.name();
         Some(VolumeConflict::Busy { volume: volume.name.clone(), operation })
+    })
+}
+
+/// Finds a task of a removed or stopped app that may still write to a volume to which `app` writes.
+fn previous_writer(state: &State, app: &App) -> Option<VolumeConflict> {
+    let names = app.written_volumes().filter(|_| state.level >= level::VOLUME_FENCING);
+    names.filter_map(|name| state.volume_named(name)).find_map(|(id, volume)| {
+        let writes = |other: &App| other.written_volumes().any(|name| name == volume.name);
+        let (instance, _) = state.tasks_mounting(id).find(|(instance, _)| {
+            let current = state.apps.get(&instance.app_id).map(|record| &record.app);
+            instance.owner.is_app()
+                && instance.app_id != app.id
+                && instance.goal != Goal::Running
+                && current.is_none_or(|other| other.instances == 0 || !writes(other))
+                && state.app_of(instance).is_none_or(writes)
+        })?;
+        Some(VolumeConflict::Writer { volume: volume.name.clone(), app: instance.app_id.clone() })
     })
 }
 

@@ -6,6 +6,7 @@
 
 use super::build::{BuildArgs, Builder};
 use super::compose_files::{self, FileArgs, InputFile};
+use super::definition::written_volumes;
 use super::files_image::REPOSITORY;
 use super::resources::Provisioner;
 use super::translation;
@@ -120,6 +121,11 @@ pub(crate) async fn translate(
              its --profile, or run `bramble rm /{group}/{orphan}`"
         );
     }
+    if !args.remove_orphans && !args.force {
+        orphans.iter().try_for_each(|name| {
+            check_second_writer(&format!("/{group}/{name}"), &facts.apps, &apps)
+        })?;
+    }
     for name in &orphans {
         match args.remove_orphans {
             true if args.dry_run => {}
@@ -145,6 +151,25 @@ pub(crate) async fn translate(
         (false, true) => json!({ "id": format!("/{group}"), "apps": apps }),
         (false, false) => Translation::definition(apps),
     })
+}
+
+/// Fails if a new service would write to a volume of a service that is no longer in the file but keeps
+/// running. That is what renaming a database looks like, and two servers would corrupt its data.
+fn check_second_writer(orphan: &str, deployed: &[Value], desired: &[Value]) -> Result<()> {
+    let running = deployed.iter().filter(|app| app["id"] == orphan && app["instances"] != 0);
+    let volumes: Vec<&str> = running.flat_map(written_volumes).collect();
+    for app in desired.iter().filter(|app| deployed.iter().all(|other| other["id"] != app["id"])) {
+        if let Some(volume) =
+            written_volumes(app).into_iter().find(|volume| volumes.contains(volume))
+        {
+            bail!(
+                "{} would write to the volume {volume} while {orphan}, which is not in the file, still does. If you \
+                 renamed the service, add --remove-orphans. If both are meant to run, add --force",
+                app["id"].as_str().unwrap_or_default()
+            );
+        }
+    }
+    Ok(())
 }
 
 fn has_uploaded_files(apps: &[Value], group: &str) -> bool {

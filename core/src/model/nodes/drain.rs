@@ -53,6 +53,11 @@ pub enum VolumeConflict {
         volume: String,
         operation: &'static str,
     },
+    /// A task of `app` is stopping, and may still write to the volume.
+    Writer {
+        volume: String,
+        app: AppId,
+    },
     NoBtrfs {
         reason: String,
     },

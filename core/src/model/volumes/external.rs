@@ -204,6 +204,14 @@ impl App {
         })
     }
 
+    /// Returns the names of the named volumes that the app mounts writable.
+    pub fn written_volumes(&self) -> impl Iterator<Item = &str> {
+        self.external_sources().filter_map(|(volume, source)| match source {
+            ExternalSource::Named(mount) if volume.is_writable_external() => Some(mount.name),
+            _ => None,
+        })
+    }
+
     pub fn files_images(&self) -> impl Iterator<Item = &str> {
         self.external_sources().filter_map(|(_, source)| match source {
             ExternalSource::Files(reference) => Some(reference),
