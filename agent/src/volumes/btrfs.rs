@@ -33,6 +33,28 @@ const _: () = assert!(size_of::<Subvolume>() == 504);
 
 mod ioctl {
     nix::ioctl_read!(get_subvolume_info, 0x94, 60, super::Subvolume);
+    nix::ioctl_readwrite!(get_children, 0x94, 61, super::Children);
+}
+
+/// `struct btrfs_ioctl_get_subvol_rootref_args`.
+#[repr(C)]
+struct Children {
+    first_id: u64,
+    references: [[u64; 2]; 255],
+    count: u8,
+    padding: [u8; 7],
+}
+
+/// Whether a subvolume contains others, which its snapshots leave out.
+#[allow(unsafe_code)]
+pub(super) fn has_nested_subvolumes(path: &Path) -> bool {
+    let Ok(directory) = File::open(path) else { return false };
+    let mut children =
+        Children { first_id: 0, references: [[0; 2]; 255], count: 0, padding: [0; 7] };
+    // SAFETY: `children` has the layout and size that the request encodes. The kernel also fills it in
+    // when it reports that there are more than fit.
+    let _overflow = unsafe { ioctl::get_children(directory.as_raw_fd(), &raw mut children) };
+    children.count > 0
 }
 
 impl Subvolume {
@@ -165,6 +187,11 @@ pub(super) async fn create_subvolume(path: &Path) -> Result<(), VolumeError> {
 pub(super) async fn delete_subvolume(path: &Path) -> Result<(), VolumeError> {
     if !path.exists() {
         return Ok(());
+    }
+    if has_nested_subvolumes(path) {
+        // Like a directory, an empty subvolume can be removed with rmdir.
+        let path = path.to_path_buf();
+        return blocking(move || super::layout::remove_path(&path)).await;
     }
     Program::new("btrfs", &["subvolume", "delete", "--commit-after"])?.path(path).run().await
 }

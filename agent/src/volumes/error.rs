@@ -45,6 +45,10 @@ pub enum VolumeError {
     DiskFull { needed_mib: u64, free_mib: u64 },
     #[error("remove snapshot {0} first, with `bramble volume rm NAME --snapshot {0}`")]
     HasSnapshot(SnapshotId),
+    #[error(
+        "it contains btrfs subvolumes, which no copy, snapshot or export includes. Replace them with directories; `find -inum 256` lists them"
+    )]
+    NestedSubvolumes,
     #[error("the tar archive is incomplete")]
     ArchiveTruncated,
     #[error("the transfer was interrupted")]

@@ -138,10 +138,10 @@ async fn watch_space(volume: &Volume, early: &Notify) {
             } else if space.free_percent() < EARLY_ROUND_FREE_PERCENT && is_shrinking {
                 early.notify_one();
             }
-            Ok::<_, VolumeError>(space.free_percent())
+            Ok::<_, VolumeError>((space.free_percent(), store.check_snapshots_complete()))
         };
         match check.await {
-            Ok(free_percent) => volume.report(|report| {
+            Ok((free_percent, completeness)) => volume.report(|report| {
                 let almost_full = (free_percent < EARLY_ROUND_FREE_PERCENT).then(|| {
                     "it is almost full; enlarge it with `bramble volume update --size`, or remove \
                      snapshots"
@@ -150,7 +150,7 @@ async fn watch_space(volume: &Volume, early: &Notify) {
                 report.error = if volume.is_undersized.load(Ordering::Relaxed) {
                     report.error.take()
                 } else {
-                    almost_full
+                    completeness.err().map(|error| error.describe()).or(almost_full)
                 };
             }),
             // A snapshot cannot be deleted while it is being sent.
@@ -269,6 +269,7 @@ async fn operate(
         OperationKind::Move { to } => {
             let mut sender = Sender::new(volume, epoch, to);
             if store.is_btrfs() {
+                store.check_snapshots_complete()?;
                 let snapshot = volume.snapshot_if_changed(epoch).await?;
                 sender.send_snapshot(snapshot, |bytes| progress.add(bytes)).await?;
             } else {
@@ -301,6 +302,7 @@ async fn prepare(
     let store = &volume.store;
     match kind {
         OperationKind::Move { to } if store.is_btrfs() => {
+            store.check_snapshots_complete()?;
             let mut sender = Sender::new(volume, assignment.epoch, to);
             if sender.probe().await?.is_empty() {
                 progress.measure(store.live()).await?;

@@ -216,6 +216,15 @@ impl Store {
         Ok(live.has_content_of(&snapshot).then_some(newest))
     }
 
+    /// Fails if a snapshot would lack some of the live data.
+    pub fn check_snapshots_complete(&self) -> Result<(), VolumeError> {
+        if btrfs::has_nested_subvolumes(&self.live()) {
+            Err(VolumeError::NestedSubvolumes)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Deletes a snapshot or temporary data, if it exists.
     pub async fn delete(&self, path: &Path) -> Result<(), VolumeError> {
         if path.starts_with(&self.mount_point) {
@@ -284,6 +293,9 @@ impl Store {
 
     /// Turns the live data into a snapshot, which leaves the volume without live data.
     pub async fn set_live_aside(&self, epoch: u64, kind: SnapshotKind) -> Result<(), VolumeError> {
+        if self.is_btrfs() && btrfs::has_nested_subvolumes(&self.live()) {
+            return rename(&self.live(), &self.path_of(&self.new_snapshot(epoch, kind))).await;
+        }
         if self.is_btrfs() {
             self.take_snapshot(epoch, kind).await?;
             return self.delete(&self.live()).await;
