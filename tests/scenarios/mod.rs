@@ -57,5 +57,6 @@ mod survival;
 mod uninstall;
 mod unreachable;
 mod users;
+mod volume_faults;
 mod volumes;
 mod why;

@@ -21,13 +21,13 @@ const LISTING: &str = "find . -mindepth 1 -printf '%p %y %m %U:%G %l\\n' | LC_AL
     stat -c '%Y %h' d/file; getfattr -d d/file; tail -c 4 sparse; stat -c %s sparse; \
     [ $(du -k sparse | cut -f1) -lt 1000 ]";
 
-fn sh(directory: &Path, line: &str) -> String {
+pub(super) fn sh(directory: &Path, line: &str) -> String {
     let mut command = Command::new("sh");
     command.args(["-c", line]).current_dir(directory);
     succeed(command)
 }
 
-fn create(node: &Node, app: &Value) {
+pub(super) fn create(node: &Node, app: &Value) {
     let response = node.api("POST", "/v2/apps", Some(&app.to_string()));
     assert_eq!(response.status, 201, "{response:?}");
     node.running(app["id"].as_str().expect("the test setup is valid"), 1);
@@ -50,7 +50,7 @@ fn sample(node: &Node) -> (Vec<u8>, String) {
     )
 }
 
-fn snapshot_of_kind(node: &Node, volume: &str, kind: &str) -> String {
+pub(super) fn snapshot_of_kind(node: &Node, volume: &str, kind: &str) -> String {
     eventually(&format!("a {kind} snapshot"), || {
         let snapshots = node.volume(volume)["snapshots"].take();
         Some(
@@ -279,7 +279,7 @@ fn create_slow_to_stop(node: &Node) -> PathBuf {
 }
 
 /// Returns the live data of the only replicated volume on a node.
-fn live_data(node: &Node) -> PathBuf {
+pub(super) fn live_data(node: &Node) -> PathBuf {
     PathBuf::from(sh(&node.run_dir(), "echo $PWD/volumes/*/live").trim())
 }
 
