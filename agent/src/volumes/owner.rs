@@ -8,8 +8,8 @@ use super::volume::{LastRound, Volume};
 use super::{VolumeError, btrfs};
 use bramble_core::model::{
     AgentId, AssignedOperation, OperationKind, OperationReport, OperationStage, Primary,
-    STALE_AFTER_INTERVALS, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment, VolumeFault,
-    VolumeRole, loop_file_bytes,
+    ReplicaReport, STALE_AFTER_INTERVALS, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment,
+    VolumeFault, VolumeRole, loop_file_bytes,
 };
 use futures_util::future::join_all;
 use std::path::PathBuf;
@@ -45,7 +45,19 @@ pub(super) fn has_duties(primary: &Primary) -> bool {
 
 /// Runs until it is dropped.
 pub(super) async fn serve(volume: &Volume, assignment: &VolumeAssignment, primary: &Primary) {
-    volume.report(|report| report.replicas.retain(|id, _| primary.replicas.contains_key(id)));
+    volume.report(|report| {
+        report.replicas.retain(|id, _| primary.replicas.contains_key(id));
+        for (id, added) in &primary.replicas {
+            let known = report.replicas.entry(id.clone()).or_default();
+            if known.added != Some(*added) {
+                *known = ReplicaReport {
+                    added: Some(*added),
+                    sent_bytes: known.sent_bytes,
+                    ..<_>::default()
+                };
+            }
+        }
+    });
     let (rounds, early) = (watch::Sender::new(None), Notify::new());
     let operation = async {
         let Some(operation) = &primary.operation else { return };
@@ -210,7 +222,7 @@ async fn follow(mut sender: Sender<'_>, interval: Duration, mut rounds: watch::R
 pub(super) fn set_replica(
     volume: &Volume,
     replica: &AgentId,
-    change: impl FnOnce(&mut bramble_core::model::ReplicaReport),
+    change: impl FnOnce(&mut ReplicaReport),
 ) {
     volume.report(|report| change(report.replicas.entry(replica.clone()).or_default()));
 }

@@ -20,6 +20,8 @@ use std::time::Duration;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The delay before a file system that could not grow is tried again.
 const GROWTH_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// After this many failed mounts, the cause is the file and not a passing error of the disk.
+const FAILED_MOUNTS_MAX: u32 = 3;
 
 /// Runs until the volume is no longer assigned to this node.
 pub(super) async fn run(volume: Arc<Volume>) {
@@ -39,7 +41,10 @@ async fn follow_assignments(volume: &Volume) {
             Err(error) => Some(error.describe()),
         };
         let is_unmountable = applied.as_ref().is_err_and(VolumeError::is_bad_file_system);
-        volume.is_unmountable.store(is_unmountable, Ordering::Relaxed);
+        let failed_mounts = volume.failed_mounts.load(Ordering::Relaxed).saturating_add(1);
+        volume
+            .failed_mounts
+            .store(if is_unmountable { failed_mounts } else { 0 }, Ordering::Relaxed);
         let fault = if applied.is_ok() { volume.fault() } else { Some(VolumeFault::Unusable) };
         let must_grow = applied.is_ok() && error.is_some();
         let (data, snapshots) = (volume.store.stored(), volume.store.snapshots());
@@ -168,16 +173,16 @@ async fn apply(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vol
 }
 
 /// Deletes a replica's loop file if it holds no valid file system. The caller knows that another node
-/// has the data. The file of a former owner stays, because it may have writes that no other node has.
+/// has the data. A file with a former owner's writes or a user's snapshots stays.
 pub(super) fn delete_unmountable(volume: &Volume) -> Result<(), VolumeError> {
     let store = &volume.store;
-    if volume.is_unmountable.load(Ordering::Relaxed)
-        && !store.meta().primary
+    if volume.failed_mounts.load(Ordering::Relaxed) >= FAILED_MOUNTS_MAX
+        && store.meta().only_replicated
         && !loop_device::is_attached(&store.data)
     {
         tracing::warn!(volume_id = %volume.id, "deleting a copy that cannot be mounted");
         remove_path(&store.data)?;
-        volume.is_unmountable.store(false, Ordering::Relaxed);
+        volume.failed_mounts.store(0, Ordering::Relaxed);
     }
     Ok(())
 }
@@ -258,7 +263,7 @@ async fn promote(
     volume.node.layout.mark(&volume.id)?;
     let is_handing_over = primary.operation.as_ref().map(|operation| operation.id);
     store.update_meta(|meta| {
-        (meta.epoch, meta.primary) = (assignment.epoch, true);
+        (meta.epoch, meta.primary, meta.only_replicated) = (assignment.epoch, true, false);
         meta.handed_over = meta.handed_over.filter(|id| Some(*id) == is_handing_over);
     })
 }
@@ -298,6 +303,7 @@ async fn demote(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vo
     store.update_meta(|meta| {
         if has_data || meta.epoch > 1 {
             (meta.epoch, meta.primary, meta.handed_over) = (assignment.epoch, false, None);
+            meta.only_replicated = store.snapshots().iter().all(Snapshot::is_scheduled);
         }
     })
 }

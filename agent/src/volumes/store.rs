@@ -45,6 +45,9 @@ pub(super) struct Meta {
     pub corrupt: bool,
     #[serde(default)]
     pub verified_at: Option<Time>,
+    /// Whether the node has only data that an owner has sent to it.
+    #[serde(default)]
+    pub only_replicated: bool,
 }
 
 impl Default for Meta {
@@ -57,6 +60,7 @@ impl Default for Meta {
             unpadded_bytes: None,
             corrupt: false,
             verified_at: None,
+            only_replicated: false,
         }
     }
 }

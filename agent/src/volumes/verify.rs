@@ -89,7 +89,8 @@ async fn verify(volume: &Volume, is_paced: bool) {
     volume.report_fault();
     if let Err(error) = recorded {
         tracing::warn!(volume_id = %volume.id, error = error.describe(), "failed to record a verification");
-        volume.report(|report| report.fault = Some(VolumeFault::Unusable));
+        volume
+            .report(|report| report.fault = report.fault.or(damaged.map(|_| VolumeFault::Corrupt)));
     }
 }
 

@@ -8,7 +8,7 @@ use bramble_core::model::{
 };
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::Instant;
 
@@ -35,8 +35,8 @@ pub(super) struct Volume {
     growth_lock: tokio::sync::Mutex<()>,
     /// Whether the file system has failed to grow to the assigned size. The report has the reason.
     pub is_undersized: AtomicBool,
-    /// Whether the last attempt to apply the role found no valid file system.
-    pub is_unmountable: AtomicBool,
+    /// How many consecutive attempts to apply the role have found no valid file system.
+    pub failed_mounts: AtomicU32,
     /// Makes the worker apply the role again.
     pub reapply: Notify,
     pub last_round: Mutex<Option<LastRound>>,
@@ -85,7 +85,7 @@ impl Volume {
             deletion_lock: <_>::default(),
             growth_lock: <_>::default(),
             is_undersized: AtomicBool::default(),
-            is_unmountable: AtomicBool::default(),
+            failed_mounts: AtomicU32::default(),
             reapply: Notify::new(),
             last_round: Mutex::default(),
             pins: Mutex::default(),

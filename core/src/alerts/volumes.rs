@@ -51,7 +51,10 @@ impl VolumeFacts<'_> {
                     format!("the copy on {host} is {}", if fault == VolumeFault::Corrupt { "corrupt" } else { "unusable" }),
                     "check that node's disk. The copy is sent again, or moves to another node",
                 )),
-                _ => None,
+                _ => volume.seeding_error(self.reports, id, holder).map(|error| {
+                    let what = format!("it cannot be copied to {host}: {error}");
+                    subject.alert(Kind::VolumeDegraded, what, format!("bramble volume inspect {name}"))
+                }),
             });
             let diverged =
                 report.snapshots.iter().filter(|snapshot| snapshot.kind == SnapshotKind::Diverged);

@@ -52,11 +52,15 @@ fn volumes_of(state: &State, operation: u64) -> Vec<VolumeId> {
     members.map(|(id, _)| id.clone()).collect()
 }
 
-/// Stops the app instances that mount an operation's volumes. Job runs are left to finish.
+/// Stops the app instances that mount an operation's volumes. Job runs are left to finish, except
+/// on a disk that has failed.
 pub(super) fn stop_tasks(state: &mut State, operation: u64) -> Vec<Event> {
     let mut stopping: Vec<InstanceId> = Vec::new();
     for id in volumes_of(state, operation) {
-        let apps = state.tasks_mounting(&id).filter(|(instance, _)| instance.owner.is_app());
+        let current = state.volumes.get(&id).and_then(|volume| volume.operation.as_ref());
+        let stops_all = current.is_some_and(|current| current.kind.is_failover());
+        let apps =
+            state.tasks_mounting(&id).filter(|(instance, _)| stops_all || instance.owner.is_app());
         stopping.extend(apps.map(|(instance, _)| instance.id.clone()));
         if let Some(operation) =
             state.volumes.get_mut(&id).and_then(|volume| volume.operation.as_mut())

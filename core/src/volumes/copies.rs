@@ -22,6 +22,22 @@ impl VolumeCopy<'_> {
         FoundVolume { agent_id: self.agent_id.clone(), data: self.data }
     }
 
+    /// Returns a replica that is not connected, but has newer data according to the state.
+    pub fn better_absent_replica<'a>(
+        &self,
+        id: &VolumeId,
+        volume: &'a VolumeRecord,
+        reports: &VolumeReports,
+    ) -> Option<&'a AgentId> {
+        let rank = |node: &AgentId| match volume.replica_state(node) {
+            Some(ReplicaState::InSync) => 2,
+            Some(ReplicaState::Stale) => 1,
+            _ => 0,
+        };
+        let absent = volume.replicas.keys().filter(|node| report_of(reports, node, id).is_none());
+        absent.max_by_key(|node| rank(node)).filter(|node| rank(node) > rank(self.agent_id))
+    }
+
     /// Returns the change that makes this copy the primary, without waiting for the current owner.
     pub fn promotion(&self, id: &VolumeId, volume: &VolumeRecord) -> VolumeChange {
         let (id, epoch) = (id.clone(), volume.epoch);

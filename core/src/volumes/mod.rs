@@ -17,8 +17,9 @@ pub use failover::{FAILOVER_POLL_MS, failover_blocker};
 
 use crate::command::{Command, FoundVolume, VolumeChange, VolumeRejection};
 use crate::model::{
-    AgentId, NodeId, OperationKind, OperationStage, State, Time, VolumeFault, VolumeFormat,
-    VolumeId, VolumeOperation, VolumeRecord, VolumeReport, VolumeReports,
+    AgentId, NodeId, OperationKind, OperationStage, ReplicaReport, ReplicaState, State, Time,
+    VolumeFault, VolumeFormat, VolumeId, VolumeOperation, VolumeRecord, VolumeReport,
+    VolumeReports,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,13 +55,16 @@ pub fn fault_of(reports: &VolumeReports, agent_id: &AgentId, id: &VolumeId) -> O
     report_of(reports, agent_id, id)?.fault
 }
 
-/// Returns the copies of replicated volumes whose nodes report that they are unusable, and those whose
+/// Returns the copies of replicated volumes that are unusable or cannot be sent, and those whose
 /// owners report nothing.
 pub fn failing_copies(state: &State, reports: &VolumeReports) -> BTreeSet<(VolumeId, AgentId)> {
     let replicated = state.volumes.iter().filter(|(_, volume)| volume.desired_replicas() > 0);
     let failing = replicated.flat_map(|(id, volume)| {
         let is_failing = move |holder: &&AgentId| match report_of(reports, holder, id) {
-            Some(report) => report.fault == Some(VolumeFault::Unusable),
+            Some(report) => {
+                report.fault == Some(VolumeFault::Unusable)
+                    || volume.seeding_error(reports, id, holder).is_some()
+            }
             None => volume.provisioned && volume.node.as_ref() == Some(holder),
         };
         volume.holders().filter(is_failing).map(move |holder| (id.clone(), holder.clone()))
@@ -105,6 +109,36 @@ impl VolumeRecord {
             |owner| reports.get(owner).is_some_and(|reports| reports.contains_key(id));
         let owner = self.node.as_ref();
         owner.filter(|owner| !state.is_reachable(owner) || (must_report && !has_reported(*owner)))
+    }
+
+    /// Returns the owner's view of a replica, unless it predates the replica's current copy.
+    pub fn replica_report<'a>(
+        &self,
+        reports: &'a VolumeReports,
+        id: &VolumeId,
+        replica: &AgentId,
+    ) -> Option<&'a ReplicaReport> {
+        let (report, added) = (
+            self.owner_report(reports, id)?.replicas.get(replica)?,
+            self.replicas.get(replica)?.added,
+        );
+        report.added.is_none_or(|reported| reported == added).then_some(report)
+    }
+
+    /// Returns why a new copy has not arrived for several intervals.
+    pub fn seeding_error<'a>(
+        &self,
+        reports: &'a VolumeReports,
+        id: &VolumeId,
+        replica: &AgentId,
+    ) -> Option<&'a str> {
+        let report = self
+            .replica_report(reports, id, replica)
+            .filter(|report| report.in_sync == Some(false))?;
+        report
+            .error
+            .as_deref()
+            .filter(|_| self.replica_state(replica) == Some(ReplicaState::Seeding))
     }
 
     pub fn owner_report<'a>(
@@ -186,6 +220,26 @@ fn advance(
     if *stops_tasks {
         return if all_are(OperationStage::Done) { end(None) } else { None };
     }
+    if let OperationKind::Move { to } = kind
+        && all_are(OperationStage::Prepared)
+    {
+        for &(id, volume) in &members {
+            match fault_of(reports, to, id) {
+                Some(VolumeFault::Unusable) => {
+                    return end(Some(format!("the copy on {} is unusable", state.agent_name(to))));
+                }
+                // A replica that is added again makes the owner repeat the preparation.
+                Some(VolumeFault::Corrupt)
+                    if volume
+                        .replica_report(reports, id, to)
+                        .is_some_and(|sent| sent.added.is_some()) =>
+                {
+                    return Some(replicas::set(id, volume, to, Some(ReplicaState::Seeding)));
+                }
+                _ => {}
+            }
+        }
+    }
     // Apps keep running until the job runs have finished.
     let mut tasks = members.iter().flat_map(|(id, _)| state.tasks_mounting(id));
     (all_are(OperationStage::Prepared)
@@ -200,7 +254,9 @@ fn is_verified(id: &VolumeId, volume: &VolumeRecord, reports: &VolumeReports) ->
     let Some(to) = volume.moving_to().filter(|_| volume.format == VolumeFormat::Btrfs) else {
         return true;
     };
-    let is_replica = volume.active_replicas().any(|(replica, _)| replica == to);
+    // An owner of an earlier version does not repeat the preparation.
+    let is_replica = volume.active_replicas().any(|(replica, _)| replica == to)
+        && volume.owner_report(reports, id).is_some_and(|owner| owner.verifies);
     let operation = volume.operation.as_ref().map(|operation| operation.id);
     volume.report_from(reports, to, id).is_some_and(|report| {
         !report.verifies

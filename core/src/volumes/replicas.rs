@@ -13,7 +13,7 @@ const REPLACE_AFTER_MS: u64 = 10 * 60_000;
 /// The same for a replica whose node keeps reporting a fault.
 const REPLACE_FAILING_AFTER_MS: u64 = 60_000;
 
-fn set(
+pub(super) fn set(
     id: &VolumeId,
     volume: &VolumeRecord,
     agent_id: &AgentId,
@@ -34,10 +34,10 @@ pub(super) fn state_changes(
         let own = volume.report_from(reports, agent_id, id);
         let has_copy = own.map(|report| newest_scheduled(&report.snapshots).is_some());
         // A replica does not fall behind an owner that cannot write.
-        let owner = volume
+        let is_writable = volume
             .owner_report(reports, id)
-            .filter(|report| report.fault != Some(VolumeFault::Unusable));
-        let sent = owner.and_then(|report| report.replicas.get(agent_id));
+            .is_some_and(|owner| owner.fault != Some(VolumeFault::Unusable));
+        let sent = volume.replica_report(reports, id, agent_id).filter(|_| is_writable);
         let next = match (replica.state, has_copy, sent.and_then(|sent| sent.in_sync)) {
             (ReplicaState::Former, ..) if volume.moving_to() == Some(agent_id) => continue,
             (ReplicaState::Former, ..) if own.is_some_and(|report| report.data.is_none()) => None,

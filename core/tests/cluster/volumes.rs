@@ -166,6 +166,35 @@ fn an_owner_whose_agent_is_silent_is_refused_leases_before_the_failover() {
 }
 
 #[test]
+fn a_repaired_replica_is_in_sync_only_after_a_new_transfer() {
+    let mut cluster = replicated(None);
+    set_reachable(&mut cluster, true);
+    let replica = AgentId::new("n2");
+    let delivered = |cluster: &TestCluster| {
+        let added = Some(record(cluster).replicas[&replica].added);
+        let sent = ReplicaReport { in_sync: Some(true), added, ..<_>::default() };
+        VolumeReport { replicas: [(replica.clone(), sent)].into(), ..report(None) }
+    };
+    let outdated = delivered(&cluster);
+    for fault in [Some(VolumeFault::Unusable), None] {
+        settle(&mut cluster, &[("n1", outdated.clone()), ("n2", report(fault))], 0);
+        assert_eq!(record(&cluster).replica_state(&replica), Some(ReplicaState::Seeding));
+    }
+    let current = delivered(&cluster);
+    settle(&mut cluster, &[("n1", current), ("n2", report(None))], 0);
+    assert_eq!(record(&cluster).replica_state(&replica), Some(ReplicaState::InSync));
+}
+
+#[test]
+fn an_old_copy_does_not_outrank_a_replica_that_is_rebooting() {
+    let cluster = replicated(None);
+    let (id, volume) = (id(&cluster), record(&cluster));
+    let reports = [(AgentId::new("n3"), [(id.clone(), report(None))].into())].into();
+    let [copy] = bramble_core::volumes::copies(&reports, &id, None)[..] else { panic!("one copy") };
+    assert_eq!(copy.better_absent_replica(&id, volume, &reports), Some(&AgentId::new("n2")));
+}
+
+#[test]
 fn a_failing_replica_is_not_in_sync_and_is_replaced() {
     let mut cluster = replicated(None);
     set_reachable(&mut cluster, true);

@@ -67,6 +67,7 @@ pub(super) fn check_orphans(
     state: &State,
     reports: &VolumeReports,
     command: &Command,
+    sees_orphans: bool,
 ) -> Result<(), ApiError> {
     let mounts = command.definitions().into_iter().flat_map(App::named_mounts);
     let mut names: Vec<&str> = mounts.map(|mount| mount.name).collect();
@@ -81,11 +82,17 @@ pub(super) fn check_orphans(
     else {
         return Ok(());
     };
+    let for_others = || {
+        format!(
+            "a node has orphaned data of a volume named {name}. Ask an administrator to adopt or delete it"
+        )
+    };
     let message = format!(
         "{} has orphaned data of a volume named {name}. Use it with `bramble volume create {name} --from \
          '{id}'`, or delete it with `bramble volume rm '{id}'`",
         state.agent_name(node)
     );
+    let message = if sees_orphans { message } else { for_others() };
     Err(ApiError::NotValid { details: vec![FieldError::new("/", message)] })
 }
 

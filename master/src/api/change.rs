@@ -40,9 +40,11 @@ async fn commit_for(
 ) -> Result<Committed, ApiError> {
     authorization::permit(call, &command)?;
     call.api().store.read(|state| admission::check(state, &command))?;
-    let api = &call.shared.api;
+    let (api, sees_orphans) = (&call.shared.api, call.api_override.is_none());
     api.store.read(|state| {
-        api.offers.volumes.read(|reports| admission::check_orphans(state, reports, &command))
+        api.offers
+            .volumes
+            .read(|reports| admission::check_orphans(state, reports, &command, sees_orphans))
     })?;
     call.warnings.get_or_init(|| call.api().store.read(|state| warnings::of(state, &command)));
     let requester = Requester {

@@ -111,6 +111,9 @@ pub struct ReplicaReport {
     pub sent_bytes: u64,
     /// Why the last transfer failed.
     pub error: Option<String>,
+    /// The [`crate::model::Replica::added`] to which this refers. Earlier versions do not report it.
+    #[serde(default)]
+    pub added: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

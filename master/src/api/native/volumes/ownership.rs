@@ -76,6 +76,10 @@ pub(in crate::api) async fn fail_over(
                 let host = state.agent_name(copy.agent_id);
                 return Err(format!("the only copy, on {host}, is corrupt. To use it anyway, add --node {host}"));
             }
+            if let Some(absent) = copy.better_absent_replica(&id, &volume, reports).filter(|_| node.is_none()) {
+                let (absent, host) = (state.agent_name(absent), state.agent_name(copy.agent_id));
+                return Err(format!("{absent} has a newer copy, but is not connected. Wait for it, or add --node {host}"));
+            }
             match volume.silent_owner(state, reports, &id).filter(|_| !action.force) {
                 Some(owner) => Err(format!(
                     "{} is unreachable and may still be writing to the volume. Make sure that it is \
@@ -106,6 +110,10 @@ pub(in crate::api) async fn take_from(call: &RequestContext, node: &str) -> Resu
             let is_working = volume.silent_owner(state, reports, id).is_none()
                 && fault_of(reports, &owner, id).is_none();
             let copy = *copies(reports, id, Some(&owner)).first()?;
+            // The removal itself then promotes that replica.
+            if !is_working && copy.better_absent_replica(id, volume, reports).is_some() {
+                return None;
+            }
             // The old data of a plain volume on another node is no substitute for that on this one.
             (volume.needs_btrfs() || !is_working).then(|| (copy.promotion(id, volume), is_working))
         })
