@@ -7,7 +7,7 @@ use super::project::ProjectArgs;
 use crate::api::Client;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
-use bramble_core::model::{PROVIDER_NAMED, label_warning};
+use bramble_core::model::label_warning;
 use bramble_core::services::Vip;
 use bramble_protocol::json;
 use bramble_protocol::rest::parse::{Kind, unread_keys};
@@ -217,16 +217,6 @@ fn apps_of_group<'a>(base: &str, group: &'a mut Value) -> Vec<(String, &'a mut V
         }
     }
     all
-}
-
-/// Returns the named volumes that an app's JSON mounts writable.
-pub(super) fn written_volumes(app: &Value) -> Vec<&str> {
-    let mounts = app["container"]["volumes"].as_array().into_iter().flatten();
-    let is_named = |mount: &&Value| {
-        mount["external"]["provider"].as_str().is_none_or(|provider| provider == PROVIDER_NAMED)
-    };
-    let written = mounts.filter(is_named).filter(|mount| mount["mode"] != "RO");
-    written.filter_map(|mount| mount["external"]["name"].as_str()).collect()
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! `deploy`: creates or updates apps, and optionally waits until they are running or have failed.
 
-use super::definition::{self, Definition, written_volumes};
+use super::definition::{self, Definition};
 use super::dry_run;
 use super::project::ProjectArgs;
+use super::resources::written_volumes;
 use crate::api::marathon::DeploymentResult;
 use crate::api::{ApiResponse, Client};
 use crate::commands::args::GlobalArgs;

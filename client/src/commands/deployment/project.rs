@@ -6,9 +6,8 @@
 
 use super::build::{BuildArgs, Builder};
 use super::compose_files::{self, FileArgs, InputFile};
-use super::definition::written_volumes;
 use super::files_image::REPOSITORY;
-use super::resources::Provisioner;
+use super::resources::{Provisioner, written_volumes};
 use super::translation;
 use crate::api::Client;
 use crate::api::marathon::App;

@@ -8,7 +8,7 @@ use crate::output::note;
 use crate::table::size;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::{PlannedVolume, Resources, SecretUpload, Source};
-use bramble_core::model::LABEL_PROJECT;
+use bramble_core::model::{LABEL_PROJECT, PROVIDER_NAMED};
 use bramble_protocol::native::{PlanRequest, PlannedAction, VolumeSettings};
 use bramble_protocol::secret::SECRET_BYTES_MAX;
 use serde_json::{Value, json};
@@ -309,4 +309,14 @@ impl Provisioner<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the named volumes that an app's JSON mounts writable.
+pub(super) fn written_volumes(app: &Value) -> Vec<&str> {
+    let mounts = app["container"]["volumes"].as_array().into_iter().flatten();
+    let is_named = |mount: &&Value| {
+        mount["external"]["provider"].as_str().is_none_or(|provider| provider == PROVIDER_NAMED)
+    };
+    let written = mounts.filter(is_named).filter(|mount| mount["mode"] != "RO");
+    written.filter_map(|mount| mount["external"]["name"].as_str()).collect()
 }
