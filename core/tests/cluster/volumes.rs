@@ -142,7 +142,7 @@ fn a_failover_from_an_owner_with_a_failed_disk_waits_until_its_tasks_have_exited
     assert!(record(&cluster).operation.as_ref().unwrap().stops_tasks);
     assert_eq!(record(&cluster).node, Some(AgentId::new("n1")));
     assert!(cluster.state.grants_lease(&AgentId::new("n1")), "its other tasks keep running");
-    cluster.finish();
+    cluster.obey();
     settle(&mut cluster, &reports, AFTER_MS);
     let volume = record(&cluster);
     assert_eq!((&volume.node, &volume.failure), (&Some(AgentId::new("n2")), &None));

@@ -27,7 +27,14 @@ pub(super) async fn export(client: &Client, name: &str, snapshot: Option<&str>) 
             "refusing to write an archive to a terminal. Run `bramble volume export {name} > FILE.tar`"
         );
     }
-    let volume = client.volume(name, io::stderr().is_terminal()).await?.parse()?;
+    let volume = match client.volume(name, io::stderr().is_terminal()).await {
+        // Orphaned data is found only by measuring.
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
+            client.volume(name, true).await
+        }
+        response => response,
+    };
+    let volume = volume?.parse()?;
     if snapshot.is_none() && volume.replication.is_none() && volume.state == VolumeState::Used {
         note!("note: {name} is in use, so files that change during the export may be inconsistent");
     }
