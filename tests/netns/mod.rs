@@ -36,5 +36,6 @@ mod stateful;
 mod traffic;
 mod upgrade;
 mod vips;
+mod volume_failover;
 mod volumes;
 mod web_ui;
