@@ -13,6 +13,7 @@ export PATH="$HOME/.cargo/bin:$PATH"
 source cross/toolchain.sh
 platform=${1:-}
 profile=${PROFILE:-release}
+link_options=()
 
 missing() {
     echo "the $platform client needs $*" >&2
@@ -21,15 +22,23 @@ missing() {
 
 case $platform in
 macos-aarch64 | macos-x86_64)
-    triple=${platform#macos-}-apple-darwin suffix='' cargo=cargo-zigbuild
+    triple=${platform#macos-}-apple-darwin suffix='' builder=cargo-zigbuild
     zig=$(directory_of_target)/client-toolchains/zig
     [[ -x $zig/bin/cargo-zigbuild ]] ||
         python3 -m pip install --quiet --target "$zig" 'ziglang==0.17.*' 'cargo-zigbuild==0.24.*' >&2 ||
         missing "ziglang and cargo-zigbuild from PyPI"
     export PATH=$zig/bin:$PATH PYTHONPATH=$zig
+    # chrono links CoreFoundation to find the local time zone, which the client never asks for. This stub
+    # exports nothing, so the link fails if a symbol is needed after all.
+    frameworks=$(directory_of_target)/client-toolchains/frameworks
+    mkdir -p "$frameworks/CoreFoundation.framework"
+    printf '%s\n' '--- !tapi-tbd' 'tbd-version: 4' 'targets: [ x86_64-macos, arm64-macos ]' \
+        'install-name: /System/Library/Frameworks/CoreFoundation.framework/Versions/A/CoreFoundation' '...' \
+        > "$frameworks/CoreFoundation.framework/CoreFoundation.tbd"
+    link_options=(-C "link-arg=-F$frameworks")
     ;;
 windows-x86_64)
-    triple=x86_64-pc-windows-gnu suffix=.exe cargo=cargo
+    triple=x86_64-pc-windows-gnu suffix=.exe builder=cargo
     cross/prerequisites.sh windows >&2 || missing "MinGW"
     ;;
 *)
@@ -39,5 +48,6 @@ windows-x86_64)
 esac
 rustup_has "$triple" || missing "rustup's target $triple"
 release_environment "$profile"
-"$cargo" build --profile "$profile" --locked ${JOBS:+-j "$JOBS"} --target "$triple" -p bramble-client >&2
+"$builder" rustc --profile "$profile" --locked ${JOBS:+-j "$JOBS"} --target "$triple" -p bramble-client \
+    --bin bramble-client -- "${link_options[@]}" >&2
 echo "${CARGO_TARGET_DIR:-target}/$triple/$profile/bramble-client$suffix"

@@ -42,7 +42,8 @@ def run(work: pathlib.Path) -> None:
                                          stdin=client_steps.PASSWORD), lambda done: done.returncode == 0)
     fingerprint = until("the CA", lambda: node.try_ssh("bramble ca --fingerprint").stdout.strip())
 
-    client = client_steps.Client(["wine", str(release.artifact("windows-x86_64.exe", "bramble-client"))], work)
+    binary = release.artifact("windows-x86_64.exe", "bramble-client")
+    client = client_steps.Client(["wine", str(binary)], work)
     client_steps.log_in(client, fingerprint)
     assert list(work.glob("wine/drive_c/users/*/AppData/Roaming/bramble/logins.json"))
     client_steps.run(client, containers.save(work / "app.tar", "app:latest"), "\\")
