@@ -182,9 +182,10 @@ fn eight_nodes_survive_a_crash_right_after_bootstrap() {
     println!("order {order:?}, founder {bootstrap_host}");
     let mut file = PathBuf::new();
     for host in order {
-        match host == bootstrap_host {
-            true => file = eight.start_with_file(host),
-            false => eight.start_with_token(host),
+        if host == bootstrap_host {
+            file = eight.start_with_file(host)
+        } else {
+            eight.start_with_token(host)
         }
         // This sleep randomizes the start times; it does not wait for an event.
         std::thread::sleep(Duration::from_millis(random_below(GAP_MS_MAX) as u64));

@@ -181,9 +181,10 @@ fn a_singleton_never_runs_twice_though_its_agent_is_frozen() {
     let first = Node::builder().arg("--agent-timeout").arg("1s").start();
     let agents = [join(&first, "far"), join(&first, "near")];
     let singleton = deploy(&first, "single", json!({"MARATHON_SINGLE_INSTANCE_APP": "true"}));
-    let [frozen, other] = match processes(&agents[0], &singleton).is_empty() {
-        false => [&agents[0], &agents[1]],
-        true => [&agents[1], &agents[0]],
+    let [frozen, other] = if !processes(&agents[0], &singleton).is_empty() {
+        [&agents[0], &agents[1]]
+    } else {
+        [&agents[1], &agents[0]]
     };
     assert!(!processes(frozen, &singleton).is_empty());
     frozen.signal(Signal::SIGSTOP);

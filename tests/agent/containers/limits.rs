@@ -88,10 +88,11 @@ fn cpu_is_limited_after_the_start(fixture: Fixture) -> Outcome {
     let before = quota(&fixture)?;
     expect(before == "-1" || before.starts_with("max"), before)?;
     let shares = cgroup_file(&fixture, "t", "cpu", "cpu.shares", "cpu.weight")?;
-    match fixture.runtime.hierarchies().is_unified() {
+    if fixture.runtime.hierarchies().is_unified() {
         // The exact weight differs between runtimes; it must be below the default.
-        true => expect(shares.parse().is_ok_and(|weight| (1..100).contains(&weight)), shares)?,
-        false => expect(shares == "256", shares)?,
+        expect(shares.parse().is_ok_and(|weight| (1..100).contains(&weight)), shares)?
+    } else {
+        expect(shares == "256", shares)?
     }
     fixture.block(handle.start())?.map_err(text)?;
     let after = quota(&fixture)?;
@@ -110,10 +111,8 @@ fn limits_change_in_a_running_container(fixture: Fixture) -> Outcome {
     let init = handle.init();
     let unified = fixture.runtime.hierarchies().is_unified();
     let file = |controller, v1, v2| cgroup_file(&fixture, "t", controller, v1, v2);
-    let (half_cpu, unlimited) = match unified {
-        true => ("50000 100000", "max 100000"),
-        false => ("50000", "-1"),
-    };
+    let (half_cpu, unlimited) =
+        if unified { ("50000 100000", "max 100000") } else { ("50000", "-1") };
     let sizes = [
         (Some(96), 2000, Some(500), half_cpu),
         (Some(16), 500, None, unlimited),
