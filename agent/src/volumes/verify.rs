@@ -27,7 +27,7 @@ const POLL: Duration = Duration::from_secs(60 * 60);
 /// A background verification reads at most this much per second, a fifth of what an SD card delivers.
 const BACKGROUND_BYTES_PER_SECOND: f64 = 4e6;
 const CHUNK_BYTES: usize = 256 * 1024;
-/// What opening a file counts as in that limit.
+/// The number of bytes that opening a file counts as in that limit.
 const OPEN_BYTES: usize = 16 * 1024;
 
 /// Runs until it is dropped.

@@ -205,7 +205,7 @@ pub enum ClientCommand {
     Masters,
     /// Remove a node from the cluster
     ///
-    /// The node can no longer connect, and its tasks are rescheduled on other nodes. Its replicated
+    /// Revokes the node's access, and reschedules its tasks on other nodes. Its replicated
     /// volumes move first, if it is running.
     RmNode(cluster::members::RemoveArgs),
     /// Print or rotate the join token

@@ -1,6 +1,6 @@
 //! The kinds of alerts. `docs/reference/alerts.md` is generated from this table.
 
-/// What an alert is about.
+/// The part of the system that an alert concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AlertScope {
     Cluster,

@@ -7,7 +7,7 @@ use crate::model::{
 };
 use crate::volumes::{NO_COPY, copies, failover_blocker, fault_of, orphans, report_of};
 
-/// What the leader knows about volumes.
+/// The leader's view of the volumes.
 #[derive(Clone, Copy)]
 pub struct VolumeFacts<'a> {
     pub state: &'a State,

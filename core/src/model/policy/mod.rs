@@ -59,7 +59,7 @@ pub enum LabelTopic {
     Compose,
 }
 
-/// What happens to a definition with an invalid value. If it is stored, the value has no effect.
+/// The handling of a definition with an invalid value. If it is stored, the value has no effect.
 #[derive(Clone, Copy, Debug)]
 pub enum OnInvalid {
     Reject,

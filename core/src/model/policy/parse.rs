@@ -28,7 +28,7 @@ impl ReadyWhen {
     }
 }
 
-/// Who can use a service port and its route.
+/// The clients that can use a service port and its route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServiceAccess {
     Network,

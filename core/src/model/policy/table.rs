@@ -133,7 +133,7 @@ labels! {
         is_singleton() -> bool = parse::exact_boolean, Warn, NEW_TASKS;
     }
     ServicePort {
-        /// Sets [who can connect](../guides/service-discovery.md#who-can-connect) to the service
+        /// Sets [which clients can connect](../guides/service-discovery.md#restrict-access) to the service
         /// ports and HTTP routes.
         LABEL_SERVICE = "BRAMBLE_SERVICE", "`network` (default), `route`, `cluster`, `off`";
         service() -> Option<ServiceAccess> = parse::service, Reject, in_place(ROUTING_LABELS);

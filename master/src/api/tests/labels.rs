@@ -41,7 +41,7 @@ fn heading(topic: LabelTopic) -> &'static str {
         LabelTopic::Placement => "Placement",
         LabelTopic::ServicePort => {
             "Service ports\n\nYou can also set these labels on a port. An app on a network restarts if a \
-             label here or of a route\n[opens or closes a host port](../guides/service-discovery.md#who-can-connect)."
+             label here or of a route\n[opens or closes a host port](../guides/service-discovery.md#restrict-access)."
         }
         LabelTopic::Routing => "All routes of an app",
         LabelTopic::Route => {
