@@ -51,8 +51,7 @@ pub(super) async fn serve(
             }
         };
         if !output_done {
-            // Any later output comes from a child that outlived the command, and is dropped.
-            let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
+            drain(reading, &outputs).await;
         }
         if let Some(error_output) = session.error_output() {
             // Fails only if the stream has closed.
@@ -71,6 +70,17 @@ pub(super) async fn serve(
         // When the reader is gone, dropping the session kills the command.
         Err(error) = forward_input(receive, stdin, resizes) => Err(error.into()),
     }
+}
+
+/// Waits for the rest of the output of a command that has exited. Unless the reader is holding it up,
+/// later output comes from a child that outlived the command, and is dropped.
+async fn drain(
+    mut reading: Pin<&mut impl Future<Output = ()>>,
+    outputs: &mpsc::Sender<ExecOutput>,
+) {
+    while tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, &mut reading).await.is_err()
+        && outputs.capacity() == 0
+    {}
 }
 
 /// Splits a session's streams into stdin, stdout and stderr.
@@ -141,4 +151,30 @@ async fn forward_input(
     }
     drop(stdin);
     std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_reader_gets_all_output_of_a_command_that_has_exited() {
+        let (outputs, mut frames) = mpsc::channel(1);
+        // The pipe stays open, as if a child had inherited it.
+        let (mut pipe, stdout) = tokio::io::duplex(4 * OUTPUT_BYTES);
+        pipe.write_all(&[7; 4 * OUTPUT_BYTES]).await.unwrap();
+        let command = async move {
+            let reading = read_all(Some(Box::pin(stdout)), &outputs, ExecOutput::Stdout);
+            drain(std::pin::pin!(reading), &outputs).await;
+        };
+        let reader = async {
+            let mut bytes = 0;
+            while let Some(ExecOutput::Stdout(output)) = frames.recv().await {
+                bytes += output.len();
+                tokio::time::sleep(OUTPUT_DRAIN_TIMEOUT * 5 / 2).await;
+            }
+            bytes
+        };
+        assert_eq!(tokio::join!(command, reader).1, 4 * OUTPUT_BYTES);
+    }
 }
