@@ -125,6 +125,8 @@ test-full)
     need etcd etcd-server "the reference for the key-value endpoint"
     need etcdctl etcd-client "a client of the key-value endpoint"
     need /usr/lib/python3/dist-packages/etcd python3-etcd "connects Patroni to the key-value endpoint"
+    need restic restic "takes scheduled backups"
+    need rclone rclone "serves a restic repository"
     need patroni patroni "elects a primary through the key-value endpoint"
     ;;
 screenshots)

@@ -248,6 +248,7 @@ impl Agent {
             images,
             sandboxes,
             volumes,
+            allow_host_volumes: config.allow_host_volumes,
             task_states,
             system: InitClient::new(&config.data_dir),
             endpoint: OnceLock::new(),

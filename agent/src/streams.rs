@@ -11,6 +11,7 @@ mod logs;
 mod os;
 
 use crate::sandboxes::{LogError, LogReader};
+use bramble_protocol::setting::turn_on;
 pub use os::{InitClient, runs_from_image, serve_masters};
 
 use crate::images::{Images, Login, Naming};
@@ -50,6 +51,7 @@ pub struct Streams {
     pub images: Arc<Images>,
     pub sandboxes: Sandboxes,
     pub volumes: Volumes,
+    pub allow_host_volumes: bool,
     pub task_states: Arc<TaskStates>,
     pub system: InitClient,
     pub meter: UsageMeter,
@@ -205,6 +207,21 @@ impl Streams {
             StreamRequest::Volume { id, request } => {
                 Ok(self.volumes.serve_request(&id, request, send, &mut receive).await?)
             }
+            StreamRequest::SaveImage { reference } => {
+                write_frame(send, &StreamReply::Ready).await?;
+                images::save(&self.images, &reference, send).await
+            }
+            StreamRequest::HostDirectory { .. } if !self.allow_host_volumes => {
+                let reason = format!(
+                    "the node does not allow access to host directories: {}",
+                    turn_on("allow-host-volumes")
+                );
+                Ok(write_frame(send, &StreamReply::Failed(reason)).await?)
+            }
+            StreamRequest::HostDirectory { path, request } => Ok(Box::pin(
+                self.volumes.serve_host_directory(path.into(), request, send, &mut receive),
+            )
+            .await?),
             StreamRequest::Measure => {
                 write_frame(send, &StreamReply::Ready).await?;
                 Ok(write_frame(send, &self.meter.measure().await).await?)

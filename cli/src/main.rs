@@ -10,7 +10,7 @@ mod priority;
 mod traffic;
 
 use anyhow::{Context, Result};
-use bramble_client::commands::{self, ClientCommand, GlobalArgs};
+use bramble_client::commands::{self, ClientCommand, GlobalArgs, restore};
 use bramble_client::help;
 use bramble_client::output::{print, print_json};
 use bramble_client::program::{self, CompletionArgs, VERSION, block_on};
@@ -54,10 +54,14 @@ enum Command {
     /// Images and volumes are preserved.
     #[command(mut_args(config::hide_runtime_flags))]
     ResetIdentity(node::ResetArgs),
-    /// Restore the cluster from a backup
+    /// Restore the cluster or one volume from a backup
     ///
-    /// Run this on an empty node or on a master with a corrupt log. A master with a corrupt log
-    /// keeps its identity, tasks and volumes, and does not need FILE.
+    /// With --all, restores a full backup into a new cluster that is running. With --volume, restores
+    /// one volume. Both work from any host that is logged in.
+    ///
+    /// Otherwise, restores only the state. Run this on an empty node or on a master with a corrupt
+    /// log. A master with a corrupt log
+    /// keeps its identity, tasks and volumes, and does not need PATH.
     ///
     /// The node becomes the only master, with the apps, secrets and settings from the backup. The
     /// other masters must run `bramble reset-identity`, which keeps their volumes, before they rejoin.
@@ -66,7 +70,7 @@ enum Command {
     /// which rotates the CA. In that case, run `bramble reset-identity` on each agent and rejoin it
     /// with the token.
     #[command(mut_args(config::hide_runtime_flags))]
-    Restore(RestoreArgs),
+    Restore(Box<NodeRestoreArgs>),
     /// Make this node the only master after permanent loss of quorum
     ///
     /// Changes that were not replicated to this node are lost. The other masters must run `bramble
@@ -104,15 +108,9 @@ enum Command {
 }
 
 #[derive(Args, Debug)]
-struct RestoreArgs {
-    /// Backup file [default: this master's latest automatic backup]
-    file: Option<PathBuf>,
-    /// Read the backup's passphrase from a file instead of prompting
-    #[arg(long, value_name = "FILE")]
-    passphrase_file: Option<PathBuf>,
-    /// Confirm that the old masters are permanently stopped
-    #[arg(long)]
-    yes: bool,
+struct NodeRestoreArgs {
+    #[command(flatten)]
+    backup: restore::RestoreArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -187,11 +185,12 @@ fn run(cli: Cli) -> Result<u8> {
             let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
             block_on(node::reset_identity(config, args.yes))
         }
+        Command::Restore(args) if args.backup.uses_api() => {
+            block_on(restore::run(&global, args.backup))
+        }
         Command::Restore(args) => {
             let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
-            let RestoreArgs { file, passphrase_file, yes, .. } = args;
-            let options = node::Restore { file, passphrase_file, yes };
-            block_on(node::restore(config, options, global.json))
+            block_on(node::restore(config, args.backup, global.json))
         }
         Command::Recover(args) => {
             let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };

@@ -8,14 +8,13 @@ pub const EXIT_CODES: &str = "Exit codes: 0 success, 1 rejected or failed, 2 usa
      `promote` or `withdraw`. `exec` returns the command's exit code.";
 
 /// The commands that act on the local node. The client-only binary does not have them.
-pub const NODE_COMMANDS: [&str; 11] = [
+pub const NODE_COMMANDS: [&str; 10] = [
     "up",
     "master",
     "agent",
     "cluster",
     "down",
     "reset-identity",
-    "restore",
     "recover",
     "uninstall",
     "check-kernel",
@@ -35,7 +34,7 @@ pub const GROUPS: [(&str, &str); 6] = [
         "up down status nodes token drain undrain rm-node agents masters network settings os \
          master agent cluster haproxy completion uninstall",
     ),
-    ("Images and data", "images load volume kv secret backup restore"),
+    ("Images and data", "images load volume kv secret backup backups restore"),
     ("Access", "login logout user ca certificates"),
     (
         "Troubleshooting",

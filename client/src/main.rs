@@ -1,6 +1,7 @@
 //! Entry point of the client-only binary, which is released for macOS and Windows.
 
 use anyhow::{Context, Result, anyhow, bail};
+use bramble_client::commands::restore::{self, RestoreArgs};
 use bramble_client::commands::{self, ClientCommand, GlobalArgs};
 use bramble_client::help::{self, NODE_COMMANDS};
 use bramble_client::program::{self, CompletionArgs, VERSION, block_on};
@@ -23,6 +24,8 @@ struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Command {
+    /// Restore a cluster or one volume from a full backup
+    Restore(Box<RestoreArgs>),
     Completion(CompletionArgs),
     #[command(flatten)]
     Client(Box<ClientCommand>),
@@ -51,6 +54,10 @@ fn run() -> Result<u8> {
     }
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match cli.command {
+        Command::Restore(args) if args.uses_api() => block_on(restore::run(&cli.common, *args)),
+        Command::Restore(_) => {
+            bail!("without --all or --volume, `bramble restore` runs on a node, which needs Linux")
+        }
         Command::Completion(args) => program::completion(args, Cli::command()),
         Command::Client(command) => block_on(commands::run(&cli.common, *command)),
     }

@@ -64,3 +64,5 @@ pub const PREFETCH: u32 = 11;
 pub const VOLUME_FENCING: u32 = 11;
 /// Routing, rollout and rebalancing labels change without restarting tasks, also in pods.
 pub const ROUTING_LABELS: u32 = 11;
+/// Full backups, their schedule, and their restore into a running cluster.
+pub const FULL_BACKUP: u32 = 11;

@@ -8,6 +8,7 @@
 
 pub mod alerts;
 pub mod autopilot;
+pub mod backup;
 pub mod changes;
 mod cidr;
 pub mod command;

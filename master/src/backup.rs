@@ -3,12 +3,18 @@
 //! A backup contains a snapshot of the replicated state, plus the keys that the state stores only
 //! encrypted: the CA key, the join token and the data key. Another node can restore the cluster
 //! from these. They are secrets, so the file is encrypted with a passphrase unless the user
-//! explicitly opts out. A backup contains no images, volumes or task logs.
+//! explicitly opts out. A full backup adds images and volumes.
 
 mod automatic;
+mod exec;
+mod full;
+mod leader;
+pub(crate) mod offsite;
 mod restore;
 
 pub use automatic::AutomaticBackups;
+pub(crate) use full::{Destination, FullBackup, loaded_images};
+pub(crate) use leader::{Directory, DirectorySource, Leader, Outcome};
 pub use restore::{Restored, restore};
 
 use crate::consensus::{Consensus, ConsensusError, StateSnapshot};
@@ -56,6 +62,9 @@ pub enum BackupError {
     Keys(#[from] BootstrapError),
 }
 
+/// Creates an unencrypted backup of the state.
+pub type BackupSource = Arc<dyn Fn() -> Result<Vec<u8>, BackupError> + Send + Sync>;
+
 /// Creates backups of this master's cluster.
 pub struct Backups {
     pub consensus: Arc<Consensus>,
@@ -89,6 +98,7 @@ impl Backups {
             join_token: Some(Secret::new(token.to_string().into_bytes())),
             data_key: data_key.map(|(_, key)| key),
             snapshot,
+            contents: None,
         };
         Ok(write(&backup)?)
     }

@@ -10,6 +10,7 @@ pub mod alert_board;
 pub mod api;
 pub mod artifacts;
 pub mod backup;
+mod backup_activity;
 pub mod callers;
 pub mod clock;
 pub mod consensus;

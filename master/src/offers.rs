@@ -4,6 +4,7 @@
 //! placed later are subtracted here until the agent's next offer includes them, so that the same
 //! resources are not used twice. `core::state_machine` checks again when it applies the assignment.
 
+use crate::backup_activity::BackupActivity;
 use crate::volume_reports::VolumeReportBook;
 use bramble_core::model::{AgentId, HeldDevice, Offer, Resources, without_ports};
 use parking_lot::Mutex;
@@ -38,6 +39,7 @@ pub struct OfferBook {
     unread: Mutex<BTreeSet<AgentId>>,
     /// The agents' volume reports, which also last for one session.
     pub volumes: VolumeReportBook,
+    pub(crate) backup: BackupActivity,
     #[cfg(feature = "simulation")]
     trusting: bool,
 }
@@ -46,6 +48,7 @@ impl Default for OfferBook {
     fn default() -> Self {
         Self {
             agents: Mutex::default(),
+            backup: BackupActivity::default(),
             changed: watch::Sender::new(0),
             unread: Mutex::default(),
             volumes: VolumeReportBook::default(),

@@ -4,7 +4,7 @@
 use crate::acme::{Acme, AcmeServer};
 use crate::alert_board::AlertBoard;
 use crate::api::{self, Api, ApiConfig, Listeners, LocalStateSource, ServeError};
-use crate::backup::{AutomaticBackups, Backups};
+use crate::backup::{AutomaticBackups, BackupSource, Backups};
 use crate::callers::Callers;
 use crate::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
 use crate::control::{self, Control, LoopDiagnostics};
@@ -218,7 +218,15 @@ impl Master {
             decode_errors: <_>::default(),
         });
         let frameworks = Arc::new(crate::frameworks::Frameworks::default());
+        let backups = Arc::new(Backups {
+            consensus: consensus.clone(),
+            vault: vault.clone(),
+            ca: authority.clone(),
+        });
+        let source = backups.clone();
+        let backup: BackupSource = Arc::new(move || source.make());
         let control = Control {
+            backup: backup.clone(),
             frameworks: frameworks.clone(),
             store: store.clone(),
             propose: propose.clone(),
@@ -256,11 +264,6 @@ impl Master {
             endpoint: config.endpoint.clone(),
             leadership: leadership.clone(),
         };
-        let backups = Arc::new(Backups {
-            consensus: consensus.clone(),
-            vault: vault.clone(),
-            ca: authority.clone(),
-        });
         let automatic_backups = AutomaticBackups::of(&config.data_dir, &key);
         let mut tasks = vec![
             tokio::spawn(automatic_backups.run(backups.clone(), store.clone(), stop.clone())),
@@ -311,7 +314,7 @@ impl Master {
             gate: consensus.clone(),
             local_state: config.local_state,
             has_state: true,
-            backup: Arc::new(move || backups.make()),
+            backup,
             step_down: Arc::new(move || drop(tokio::spawn(step_down(step_down_consensus.clone())))),
             levels: config.levels,
             administration: Some(administration),

@@ -1,9 +1,10 @@
 //! Lets the API open log, exec and image streams to agents without depending on the dispatcher.
 
 use bramble_core::model::{AgentId, NodeId};
-use bramble_net::{Alpn, Links, read_frame, write_frame};
+use bramble_net::{Alpn, Links, read_data, read_frame, write_frame};
 use bramble_protocol::message::{StreamReply, StreamRequest};
 use bramble_protocol::peer::PeerRequest;
+use bramble_protocol::volume::VolumeOutcome;
 use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::pin::Pin;
@@ -49,6 +50,21 @@ impl AgentStream {
         let response =
             read_frame(&mut self.receive).await.map_err(|error| failed(error.to_string()));
         response?.ok_or_else(|| failed("the agent sent no response".into()))
+    }
+
+    /// Reads the result that ends a request about a volume.
+    pub(crate) async fn outcome(&mut self) -> VolumeOutcome {
+        let outcome = read_frame(&mut self.receive).await.ok().flatten();
+        outcome.unwrap_or_else(|| Err("the connection to the node was lost".into()))
+    }
+
+    /// Returns the next chunk of an archive, or `None` after a complete one.
+    pub(crate) async fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, String> {
+        let mut chunk = Vec::new();
+        match read_data(&mut self.receive, &mut chunk).await {
+            Ok(true) => Ok(Some(chunk)),
+            _ => self.outcome().await.map(|_| None),
+        }
     }
 
     /// Sends a request to a node that has no agent session with this node: a master without an

@@ -9,7 +9,7 @@
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use bramble_core::command::{Command, Rejection};
-use bramble_core::model::{DataKey, NodeId, Sealed, State};
+use bramble_core::model::{DataKey, NodeId, Sealed, SecretRecord, State};
 use bramble_net::NodeKey;
 use bramble_portable::{SealError, SealingKey};
 use bramble_protocol::secret::Secret;
@@ -244,6 +244,23 @@ impl Vault {
         *self.cached.lock() = Some(cached.clone());
         Ok(cached)
     }
+}
+
+/// Decrypts all secrets in the state of a backup with the backup's data key.
+///
+/// # Errors
+/// The key is missing, or is not the one that encrypted the secrets.
+pub fn open_secrets(
+    state: &State,
+    data_key: Option<&Secret>,
+) -> Result<BTreeMap<String, Secret>, VaultError> {
+    let open = |(name, record): (&String, &SecretRecord)| {
+        let (stored, bytes) = state.data_key.as_ref().zip(data_key).ok_or(VaultError::NoCopy)?;
+        let opened = SealingKey::new(bytes)
+            .and_then(|key| key.open(&secret_context(&stored.id, name), &record.value));
+        Ok((name.clone(), opened.map_err(VaultError::Secret)?))
+    };
+    state.secrets.iter().map(open).collect()
 }
 
 /// Encrypts the data key `id` for the master with this node key.

@@ -185,16 +185,31 @@ pub async fn join(
     token: &JoinToken,
     joining_node: JoiningNode<'_>,
 ) -> Result<JoinResult, JoinError> {
-    let local: SocketAddr = match addr {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let endpoint = Endpoint::bind(local, None).map_err(JoinError::Connect)?;
+    let endpoint = anonymous_endpoint(addr).map_err(JoinError::Connect)?;
     let outcome =
         tokio::time::timeout(JOIN_TIMEOUT, send_join_request(&endpoint, addr, token, joining_node))
             .await;
     endpoint.close().await;
     outcome.map_err(|_| JoinError::TimedOut)?
+}
+
+/// Returns whether a master of the cluster with this CA certificate responds at `addr`.
+pub async fn is_master_at(addr: SocketAddr, ca: &[u8]) -> bool {
+    const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+    let Ok(endpoint) = anonymous_endpoint(addr) else { return false };
+    let connecting = endpoint.connect_to_join(addr, Sha256::digest(ca).into());
+    let has_responded =
+        matches!(tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting).await, Ok(Ok(_)));
+    endpoint.close().await;
+    has_responded
+}
+
+fn anonymous_endpoint(peer: SocketAddr) -> Result<Endpoint, EndpointError> {
+    let local: SocketAddr = match peer {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+    };
+    Endpoint::bind(local, None)
 }
 
 async fn send_join_request(

@@ -39,8 +39,8 @@ pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, issued_
 pub use forward::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
 pub use http_client::{Trust, certificate_valid_from, http_client};
 pub use join::{
-    Admit, AdmitFuture, Admitted, Candidate, JoinError, JoinResult, JoiningNode, Refusal, join,
-    serve_join,
+    Admit, AdmitFuture, Admitted, Candidate, JoinError, JoinResult, JoiningNode, Refusal,
+    is_master_at, join, serve_join,
 };
 pub use kernel::cluster_address;
 pub use kernel::conntrack::{Flow, delete_flows, delete_flows_where};

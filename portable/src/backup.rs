@@ -2,7 +2,8 @@
 
 use crate::seal::{SealError, SealingKey};
 use bramble_core::model::{Sealed, Time};
-use bramble_protocol::codec::{self, CodecError};
+use bramble_protocol::backup::BackupContents;
+use bramble_protocol::codec::{self, CodecError, octets};
 use bramble_protocol::secret::Secret;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -45,7 +46,7 @@ pub enum FileError {
 
 /// The contents of a backup. The field names are part of the file format, and new fields must be
 /// optional.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Backup {
     pub cluster_id: String,
     /// Cluster time at which the backup was created.
@@ -70,19 +71,9 @@ pub struct Backup {
     /// The key that encrypts the secrets in the state; `None` if the cluster never had one.
     #[serde(default)]
     pub data_key: Option<Secret>,
-}
-
-/// Serializes bytes as one byte string.
-mod octets {
-    use serde::{Deserializer, Serializer};
-
-    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(bytes)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
-        bramble_core::model::bytes(deserializer)
-    }
+    /// The data that a full backup has besides this file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contents: Option<BackupContents>,
 }
 
 /// Backup metadata that is readable without the passphrase.
@@ -232,6 +223,7 @@ mod tests {
             cluster_id: "c1".into(),
             created_at: Time(7),
             index: 9,
+            contents: None,
             bramble: "0.1.0".into(),
             snapshot: vec![1, 2, 3],
             ca_key: secret("authority"),

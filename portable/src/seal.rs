@@ -42,6 +42,9 @@ impl fmt::Debug for SealingKey {
 }
 
 impl SealingKey {
+    /// The bytes that encryption adds to a value: the format version, the nonce and the tag.
+    pub const OVERHEAD_BYTES: usize = 1 + NONCE_LEN + ring::aead::MAX_TAG_LEN;
+
     /// Generates the bytes of a new random key.
     ///
     /// # Errors

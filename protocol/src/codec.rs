@@ -88,6 +88,19 @@ pub fn body_length(head: &[u8; FRAME_HEADER_BYTES]) -> Result<usize, CodecError>
     Ok(length)
 }
 
+/// Serializes bytes as one byte string.
+pub mod octets {
+    use serde::{Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(bytes)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+        bramble_core::model::bytes(deserializer)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

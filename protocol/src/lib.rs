@@ -1,6 +1,7 @@
 //! All interfaces between bramble's processes: frames between master and agent, between nodes,
 //! between agent and executor, and the REST JSON of the Marathon-compatible API.
 
+pub mod backup;
 pub mod chronos;
 pub mod codec;
 pub mod etcd;
@@ -40,6 +41,7 @@ pub const ACME_ORDERS: &str = "acme-orders";
 /// Whether a secret belongs to the cluster itself. Only administrators may change or mount one.
 pub fn is_cluster_secret(name: &str) -> bool {
     [HTTPS_CA_SECRET, FIRST_USER_CODE, ACME_ACCOUNT, ACME_ORDERS].contains(&name)
+        || name.starts_with(backup::SECRETS_PREFIX)
 }
 
 /// Returns the name of the secret that holds a host's ACME certificate.

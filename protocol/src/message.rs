@@ -425,6 +425,26 @@ pub enum StreamRequest {
         force_pull: bool,
         login: Option<(String, Secret)>,
     },
+    /// The reply is followed by an image archive, like that of [`VolumeRequest::Export`]. Older
+    /// agents do not support this request or the next.
+    SaveImage { reference: String },
+    /// Exports, imports or lends a directory of the host. Without a request, the reply is followed by
+    /// one `bool` frame, which says whether the directory is empty or missing.
+    HostDirectory { path: String, request: Option<VolumeRequest> },
+}
+
+impl StreamRequest {
+    /// Whether the agent sends data for as long as the reader accepts it.
+    pub fn has_unbounded_response(&self) -> bool {
+        matches!(
+            self,
+            Self::Logs { .. }
+                | Self::Exec { .. }
+                | Self::Volume { .. }
+                | Self::SaveImage { .. }
+                | Self::HostDirectory { .. }
+        )
+    }
 }
 
 /// Requests to a node that runs from a system image.

@@ -5,6 +5,7 @@
 
 mod agents;
 mod apps;
+mod backups;
 mod certificates;
 mod deployments;
 mod frameworks;
@@ -21,6 +22,7 @@ mod why;
 
 pub use agents::*;
 pub use apps::*;
+pub use backups::*;
 pub use certificates::*;
 pub use deployments::*;
 pub use frameworks::*;

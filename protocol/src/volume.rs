@@ -44,6 +44,12 @@ pub enum VolumeRequest {
         size_bytes: u64,
         dry_run: bool,
     },
+    /// Makes data available to a backup task. The reply is followed by a `Result<String, String>`
+    /// frame with a path on the node. The master sends empty data when the task has finished, and
+    /// receives a [`VolumeOutcome`] frame. A writable directory is new, and is then stored like an import.
+    Lend {
+        writable: bool,
+    },
 }
 
 /// The snapshot that a request has created, if any, or the reason why it failed.

@@ -80,9 +80,7 @@ fn a_cluster_is_restored_from_a_backup() {
         "is not a directory",
     );
     assert!(!nowhere.exists());
-    let url = ["--url", "http://127.0.0.1:8080", "backup", &path, "--unencrypted"];
-    assert_fails_with(&node.bramble(&url), "only served on the local socket");
-    assert!(!file.exists());
+    node.succeeds(&["--url", "http://127.0.0.1:8080", "backup", &path, "--unencrypted"]);
     let passphrase_path = passphrase_file.display().to_string();
     let stdout =
         stdout_of(&node.bramble(&["backup", &path, "--passphrase-file", &passphrase_path]));

@@ -46,7 +46,7 @@ fn assert_intact(node: &Node) {
     assert_eq!(node.shell("app", "grep -c '^marker-of-the-file$' data/file"), "5263\n");
 }
 
-fn alert(node: &Node, kind: &str) -> Option<Value> {
+pub fn alert(node: &Node, kind: &str) -> Option<Value> {
     let alerts = node.get("/v1/bramble/status")["attention"].take();
     alerts.as_array()?.iter().find(|alert| alert["kind"] == kind).cloned()
 }

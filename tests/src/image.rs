@@ -19,6 +19,8 @@ pub struct BusyboxImage {
     pub files: Vec<(String, Vec<u8>)>,
     /// Symbolic links: path in the image, and target.
     pub links: Vec<(String, String)>,
+    /// The absolute paths of programs and libraries to copy from the host.
+    pub programs: Vec<String>,
 }
 
 impl BusyboxImage {
@@ -35,6 +37,7 @@ impl BusyboxImage {
             architecture: host_architecture().into(),
             files: Vec::new(),
             links: Vec::new(),
+            programs: Vec::new(),
         }
     }
 
@@ -71,6 +74,10 @@ impl BusyboxImage {
         }
         for (path, content) in &self.files {
             append(&mut layer, path, content, 0o644, tar::EntryType::Regular);
+        }
+        for path in &self.programs {
+            let content = std::fs::read(path).expect("the program is installed");
+            append(&mut layer, &path[1..], &content, 0o755, tar::EntryType::Regular);
         }
         layer.into_inner().expect("the layer is complete")
     }

@@ -119,6 +119,10 @@ pub(super) async fn resolve(
                 }
                 ExternalMount::Files { root }
             }
+            ExternalSource::Loan(path) if driver.volumes.is_lent(Path::new(path)) => {
+                ExternalMount::Volume { directory: path.into(), populate: false }
+            }
+            ExternalSource::Loan(_) => return Err(TerminalStatus::error("the backup has ended")),
             ExternalSource::Share(share) => {
                 let address = reach(&share).await;
                 let address =

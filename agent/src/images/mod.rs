@@ -370,6 +370,21 @@ impl Images {
         Ok(parts.map(|parts| source::to_peer_image(parts, local_name)))
     }
 
+    /// Writes an image as an archive.
+    ///
+    /// # Errors
+    /// This node lacks the image, or reading or writing fails.
+    pub async fn save(
+        &self,
+        reference: &str,
+        output: impl std::io::Write + Send + 'static,
+    ) -> std::io::Result<()> {
+        let (store, reference) =
+            (Arc::clone(&self.store), reference.parse().map_err(std::io::Error::other)?);
+        tokio::task::spawn_blocking(move || bramble_oci::save_archive(&store, &reference, output))
+            .await?
+    }
+
     /// Opens a local blob and returns it with its size.
     ///
     /// # Errors

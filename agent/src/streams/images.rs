@@ -1,9 +1,10 @@
-//! Serves an image load stream, which receives an archive and reports progress.
+//! Serves the streams that load an image from an archive, and that save one as an archive.
 
 use super::StreamError;
 use crate::images::{Images, Naming};
-use bramble_net::write_frame;
+use bramble_net::{end_data, write_data, write_frame};
 use bramble_protocol::message::LoadProgress;
+use bramble_protocol::volume::{CHUNK_BYTES_MAX, VolumeOutcome};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,6 +56,40 @@ pub(super) async fn load(
     }
     write_frame(send, &LoadProgress::Read(bytes_read.load(Ordering::Relaxed))).await?;
     Ok(write_frame(send, &final_frame).await?)
+}
+
+/// Passes what a blocking thread writes to an async task.
+struct ChannelWriter(mpsc::Sender<Vec<u8>>);
+
+impl std::io::Write for ChannelWriter {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.blocking_send(bytes.to_vec()).map(|()| bytes.len()).map_err(std::io::Error::other)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(super) async fn save(
+    images: &Images,
+    reference: &str,
+    send: &mut (impl AsyncWrite + Unpin),
+) -> Result<(), StreamError> {
+    let (sender, mut chunks) = mpsc::channel(1);
+    let saving = images
+        .save(reference, std::io::BufWriter::with_capacity(CHUNK_BYTES_MAX, ChannelWriter(sender)));
+    let writer = &mut *send;
+    let sending = async move {
+        while let Some(chunk) = chunks.recv().await {
+            write_data(writer, &chunk).await?;
+        }
+        end_data(writer).await
+    };
+    let (saved, sent) = tokio::join!(saving, sending);
+    sent.map_err(bramble_net::FrameError::Write)?;
+    let outcome: VolumeOutcome = saved.map(|()| None).map_err(|error| error.to_string());
+    Ok(write_frame(send, &outcome).await?)
 }
 
 /// Counts the bytes that are read through it.

@@ -49,6 +49,8 @@ pub enum VolumeError {
         "it contains btrfs subvolumes, which no copy, snapshot or export includes. Replace them with directories; `find -inum 256` lists them"
     )]
     NestedSubvolumes,
+    #[error("{} is not empty. Move its files away first", .0.display())]
+    Occupied(PathBuf),
     #[error("the tar archive is incomplete")]
     ArchiveTruncated,
     #[error("the transfer was interrupted")]

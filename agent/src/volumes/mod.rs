@@ -5,7 +5,9 @@
 
 mod btrfs;
 mod error;
+mod host_directory;
 mod layout;
+mod loans;
 mod loop_device;
 mod owner;
 mod programs;
@@ -59,6 +61,7 @@ struct Node {
     images: Arc<Images>,
     links: OnceLock<Arc<Links>>,
     users: Users,
+    loans: loans::Loans,
     reports: watch::Sender<Reports>,
 }
 
@@ -87,6 +90,7 @@ impl Volumes {
             images,
             links: OnceLock::new(),
             users: Users::default(),
+            loans: loans::Loans::default(),
             reports: watch::Sender::default(),
         };
         let volumes =
@@ -103,6 +107,25 @@ impl Volumes {
     pub fn connect(&self, links: Arc<Links>) {
         // Only the first call has an effect.
         let _ = self.node.links.set(links);
+    }
+
+    /// Whether a backup task may mount a directory.
+    pub fn is_lent(&self, directory: &Path) -> bool {
+        self.node.loans.contains(directory)
+    }
+
+    /// Serves a request for a host directory. Without one, responds whether a restore may fill it.
+    ///
+    /// # Errors
+    /// The stream fails.
+    pub async fn serve_host_directory(
+        &self,
+        path: PathBuf,
+        request: Option<VolumeRequest>,
+        send: &mut SendStream,
+        receive: &mut RecvStream,
+    ) -> Result<(), VolumeError> {
+        disk_bound::run(host_directory::serve(&self.node.loans, path, request, send, receive)).await
     }
 
     pub fn users(&self) -> &Users {

@@ -290,7 +290,7 @@ async fn operate(
             }
             store.update_meta(|meta| meta.handed_over = Some(operation.id))?;
         }
-        OperationKind::Failover => return Err(VolumeError::NotOwner),
+        OperationKind::Failover | OperationKind::Pause => return Err(VolumeError::NotOwner),
         _ if store.meta().completed == Some(operation.id) => {}
         OperationKind::Rollback { snapshot } => {
             roll_back(volume, epoch, *snapshot, operation.id).await?;
@@ -332,7 +332,7 @@ async fn prepare(
             super::programs::find("tar")?;
             Sender::new(volume, assignment.epoch, to).probe().await?;
         }
-        OperationKind::Failover => return Err(VolumeError::NotOwner),
+        OperationKind::Failover | OperationKind::Pause => return Err(VolumeError::NotOwner),
         OperationKind::Rollback { snapshot } => {
             consumed_by_rollback(volume, store.snapshot(*snapshot)?)?;
         }

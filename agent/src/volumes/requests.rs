@@ -10,7 +10,7 @@ use bramble_net::{end_data, write_frame};
 use bramble_protocol::message::StreamReply;
 use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
 use quinn::{RecvStream, SendStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 pub(super) async fn serve(
     volume: &Volume,
@@ -27,7 +27,22 @@ pub(super) async fn serve(
             VolumeRequest::Export { snapshot } => {
                 export(volume, *snapshot, send, &mut temporary).await.map(|()| None)
             }
-            VolumeRequest::Import => import(volume, receive, &mut temporary).await.map(Some),
+            VolumeRequest::Import => {
+                let directory = new_directory(volume, &mut temporary).await?;
+                Program::extract(&directory)?.receive_input(receive, &directory).await?;
+                store_import(volume, &directory).await.map(Some)
+            }
+            VolumeRequest::Lend { writable: true } => {
+                let directory = new_directory(volume, &mut temporary).await?;
+                volume.node.loans.lend(&directory, send, receive).await?;
+                store_import(volume, &directory).await.map(Some)
+            }
+            VolumeRequest::Lend { writable: false } => volume
+                .node
+                .loans
+                .lend(&current_data(volume, &mut temporary).await?, send, receive)
+                .await
+                .map(|()| None),
             VolumeRequest::TakeSnapshot => take_snapshot(volume).await.map(Some),
             VolumeRequest::RemoveSnapshot(id) => remove_snapshot(volume, *id).await.map(|()| None),
             VolumeRequest::Grow { size_bytes, dry_run } => {
@@ -51,7 +66,7 @@ pub(super) async fn serve(
     finish(send, result, matches!(request, VolumeRequest::Export { .. })).await.and(deleted)
 }
 
-async fn finish(
+pub(super) async fn finish(
     send: &mut SendStream,
     result: Result<Option<Snapshot>, VolumeError>,
     is_export: bool,
@@ -79,39 +94,49 @@ pub(super) async fn export_unassigned(
     finish(send, result, true).await
 }
 
-/// Sends a snapshot, or the live data. Live btrfs data is read from a temporary snapshot.
+/// Sends a snapshot, or the live data.
 async fn export(
     volume: &Volume,
     snapshot: Option<SnapshotId>,
     send: &mut SendStream,
     temporary: &mut Option<PathBuf>,
 ) -> Result<(), VolumeError> {
-    let store = &volume.store;
     let pin = match snapshot {
         Some(id) => Some(volume.pin_input(id).await?),
         None => None,
     };
     let directory = match &pin {
-        Some(pin) => store.path_of(&pin.1),
-        None if volume.owned_epoch().map(|_| store.is_btrfs())? => {
-            let path = temporary.insert(store.temporary_path());
-            btrfs::snapshot(&store.live(), path).await?;
-            path.clone()
-        }
-        None => store.live(),
+        Some(pin) => volume.store.path_of(&pin.1),
+        None => current_data(volume, temporary).await?,
     };
     Program::archive(&directory)?.send_output(send, |_| {}).await
 }
 
-/// Stores an archive as a snapshot. The live data changes only with the rollback that follows.
-async fn import(
+/// Returns the live data, or a temporary snapshot of it on btrfs.
+async fn current_data(
     volume: &Volume,
-    receive: &mut RecvStream,
     temporary: &mut Option<PathBuf>,
-) -> Result<Snapshot, VolumeError> {
+) -> Result<PathBuf, VolumeError> {
+    let store = &volume.store;
+    if !volume.owned_epoch().map(|_| store.is_btrfs())? {
+        return Ok(store.live());
+    }
+    let path = temporary.insert(store.temporary_path());
+    btrfs::snapshot(&store.live(), path).await?;
+    Ok(path.clone())
+}
+
+async fn new_directory(
+    volume: &Volume,
+    temporary: &mut Option<PathBuf>,
+) -> Result<PathBuf, VolumeError> {
+    volume.owned_epoch()?;
+    Ok(temporary.insert(volume.store.create_temporary().await?).clone())
+}
+
+/// Stores a directory as a snapshot. The live data changes only with the rollback that follows.
+async fn store_import(volume: &Volume, directory: &Path) -> Result<Snapshot, VolumeError> {
     let (store, epoch) = (&volume.store, volume.owned_epoch()?);
-    let directory = temporary.insert(store.create_temporary().await?);
-    Program::extract(directory)?.receive_input(receive, directory).await?;
     sync(directory).await?;
     let _exclusive = volume.snapshot_lock.lock().await;
     let snapshot = store.new_snapshot(epoch, SnapshotKind::Imported);

@@ -20,7 +20,7 @@ mod waiting;
 
 pub use check_kernel::run as check_kernel;
 pub use down::{run as down, stop_for_shutdown};
-pub use offline::{Restore, recover, restore};
+pub use offline::{recover, restore};
 pub use reset_identity::{ResetArgs, run as reset_identity};
 pub use uninstall::{UninstallOptions, run as uninstall};
 

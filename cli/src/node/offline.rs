@@ -6,6 +6,7 @@ use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_client::api::{Client, Target};
 use bramble_client::commands::passphrase;
+use bramble_client::commands::restore::RestoreArgs;
 use bramble_client::output::{print, print_json};
 use bramble_core::model::{NodeId, Time};
 use bramble_master::backup::{self, AutomaticBackups};
@@ -18,7 +19,7 @@ use bramble_protocol::timestamp;
 use http::StatusCode;
 use serde_json::json;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 const LOCK_FILE: &str = "lock";
@@ -26,18 +27,17 @@ const LOCK_FILE: &str = "lock";
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The arguments of `restore`.
-pub struct Restore {
-    pub file: Option<PathBuf>,
-    pub passphrase_file: Option<PathBuf>,
-    pub yes: bool,
-}
-
 /// `bramble restore`: restores a backup with this node as the only master.
-pub async fn restore(config: NodeConfig, options: Restore, as_json: bool) -> Result<u8> {
+pub async fn restore(config: NodeConfig, options: RestoreArgs, as_json: bool) -> Result<u8> {
     let data_dir = &config.data_dir;
     let damaged = damaged_master(data_dir)?;
-    let backup = match (&options.file, &damaged) {
+    let backup = match (&options.path, &damaged) {
+        (Some(path), _) if path.is_dir() => {
+            bail!(
+                "{} is a directory. To restore a full backup, start the nodes and add --all",
+                path.display()
+            )
+        }
         (Some(file), _) => {
             let bytes = read(file)?;
             let (header, sealed) = is_sealed(&bytes)?;

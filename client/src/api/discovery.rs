@@ -20,7 +20,10 @@ const DEFAULT_PORT: u16 = 8080;
 /// The announced nodes of one cluster.
 #[derive(Debug, Default)]
 pub struct FoundCluster {
+    pub id: String,
     pub names: BTreeSet<String>,
+    /// The names of the nodes that are masters.
+    pub masters: BTreeSet<String>,
     /// API addresses, IPv4 first.
     pub addresses: BTreeSet<SocketAddr>,
 }
@@ -29,7 +32,11 @@ impl FoundCluster {
     fn add(&mut self, node: &ResolvedService) {
         // The instance name is the node's name, a hyphen and the start of its ID.
         let instance = node.get_fullname().trim_end_matches(SERVICE_TYPE);
-        self.names.insert(instance.rsplit_once('-').map_or(instance, |(name, _)| name).into());
+        let name = instance.rsplit_once('-').map_or(instance, |(name, _)| name);
+        self.names.insert(name.into());
+        if node.get_property_val_str("role") != Some("agent") {
+            self.masters.insert(name.into());
+        }
         let port = node.get_property_val_str("api").and_then(|port| port.parse().ok());
         // A link-local IPv6 address is useless without its interface.
         let is_routable = |ip: &IpAddr| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
@@ -52,7 +59,8 @@ pub async fn find_clusters() -> Result<Vec<FoundCluster>> {
         if let ServiceEvent::ServiceResolved(node) = event
             && let Some(cluster) = node.get_property_val_str("cluster")
         {
-            clusters.entry(cluster.into()).or_default().add(&node);
+            let new = || FoundCluster { id: cluster.into(), ..FoundCluster::default() };
+            clusters.entry(cluster.into()).or_insert_with(new).add(&node);
             deadline = deadline.min(Instant::now() + COLLECT_TIME);
         }
     }

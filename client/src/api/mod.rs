@@ -1,5 +1,6 @@
 //! API client: HTTP/1.1 over the local Unix socket, or over TCP to any node.
 
+mod backup_api;
 pub mod compat;
 mod discovery;
 mod error;

@@ -3,6 +3,7 @@
 use super::{ApiResult, Body, Client, ClientError, encode, full_body, response_error};
 use bramble_protocol::native::{SnapshotView, VolumeAction, VolumeSettings, VolumeView};
 use http::{Method, Response};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::json;
 
@@ -76,19 +77,17 @@ impl Client {
         successful(self.open(Method::GET, &path, &[], full_body(&[])).await?).await
     }
 
-    /// Returns the body of the response, which is the volume.
-    pub async fn import_volume(
-        &self,
-        volume: &str,
-        archive: Body,
-    ) -> Result<Incoming, ClientError> {
+    /// Returns the volume, whose operation replaces its data with the archive.
+    pub async fn import_volume(&self, volume: &str, archive: Body) -> anyhow::Result<VolumeView> {
         let headers = [("Content-Type", "application/x-tar")];
-        successful(self.open(Method::PUT, &path(volume, "/archive"), &headers, archive).await?)
-            .await
+        let body =
+            successful(self.open(Method::PUT, &path(volume, "/archive"), &headers, archive).await?)
+                .await?;
+        Ok(serde_json::from_slice(&body.collect().await?.to_bytes())?)
     }
 }
 
-async fn successful(response: Response<Incoming>) -> Result<Incoming, ClientError> {
+pub(super) async fn successful(response: Response<Incoming>) -> Result<Incoming, ClientError> {
     if response.status().is_success() {
         Ok(response.into_body())
     } else {

@@ -2,6 +2,7 @@
 
 mod access;
 mod args;
+mod backups;
 mod batch;
 mod cluster;
 mod data;
@@ -13,7 +14,7 @@ mod wait;
 mod workloads;
 
 pub use args::{GlobalArgs, RUN_DIR, RUN_DIR_VARIABLE};
-pub use cluster::passphrase;
+pub use backups::{passphrase, restore};
 
 use crate::api::Client;
 use anyhow::Result;
@@ -213,12 +214,17 @@ pub enum ClientCommand {
     /// Collect diagnostics into an archive, excluding secrets
     #[command(name = "support-bundle")]
     Support(diagnostics::support::SupportArgs),
-    /// Back up the cluster state to an encrypted file
+    /// Back up the cluster state, or everything, with encryption
     ///
-    /// Includes definitions, versions, deployments, secrets, the key-value store and cluster keys. Excludes images,
-    /// volume data and task logs. Restore it with `bramble restore`.
-    #[command(after_help = "Examples:\n  bramble backup home.backup")]
-    Backup(cluster::backup::BackupArgs),
+    /// The state has the definitions, versions, deployments, secrets, the key-value store and cluster
+    /// keys. With --all, the backup also has loaded images, project files and volumes. Restore it with
+    /// `bramble restore`.
+    #[command(
+        after_help = "Examples:\n  bramble backup home.backup\n  bramble backup --all /mnt/usb/home --pause"
+    )]
+    Backup(backups::BackupArgs),
+    /// Show, schedule or run off-site backups with restic
+    Backups(backups::schedule::BackupsArgs),
 }
 
 /// Runs a client command and returns the process exit code.
@@ -327,7 +333,8 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Masters => cluster::members::masters(client, global).await,
         ClientCommand::RmNode(args) => cluster::members::remove(client, global, args).await,
         ClientCommand::Token(args) => cluster::members::token(client, global, args).await,
-        ClientCommand::Backup(args) => cluster::backup::run(client, global, args).await,
+        ClientCommand::Backup(args) => backups::run(client, global, args).await,
+        ClientCommand::Backups(args) => backups::schedule::run(client, global, args).await,
     }
 }
 

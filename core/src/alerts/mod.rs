@@ -3,6 +3,7 @@
 //! This module derives alerts from the state and the agents' offers. The master adds those that only
 //! it can observe, and all outputs read that one list.
 
+mod backups;
 mod kinds;
 mod nodes;
 #[cfg(test)]
@@ -129,5 +130,6 @@ impl Alert {
 pub fn derived_alerts(state: &State, offers: &[Offer], now: Time) -> Vec<Alert> {
     let mut alerts = nodes::alerts(state, offers);
     alerts.extend(workloads::alerts(state, now));
+    alerts.extend(backups::alert(state, now));
     alerts
 }

@@ -98,6 +98,17 @@ impl VolumeFacts<'_> {
 
     fn unavailable(self, id: &VolumeId, volume: &VolumeRecord) -> Option<Alert> {
         let Self { state, reports, now, .. } = self;
+        if volume.awaits_restore {
+            let name = &volume.name;
+            return Some(AlertSubject::Volume(name.clone()).alert(
+                Kind::VolumeUnavailable,
+                "it waits for its data from a backup",
+                format!(
+                    "repeat `bramble restore --all`, or run `bramble volume import {name}`. To start with an empty \
+                     volume, run `bramble volume rm --force {name}`"
+                ),
+            ));
+        }
         let owner =
             volume.node.as_ref().filter(|_| volume.provisioned && volume.replication.is_some())?;
         let (name, host) = (&volume.name, state.agent_name(owner));

@@ -1,9 +1,11 @@
 //! The commands that change cluster state, and the reasons for rejecting them.
 
+mod backup;
 mod framework;
 mod kv;
 mod volume;
 
+pub use backup::{BackupChange, RestoredRecord};
 pub use framework::{ExecutorLaunch, FrameworkChange, FrameworkRejection, TaskLaunch};
 pub use kv::{KeyCondition, KeyContent, KeyError, KeyErrorKind, KeyOperation, KeyWrite, KvCommand};
 pub use volume::{FoundVolume, NewVolume, VolumeChange, VolumeRejection};
@@ -230,6 +232,8 @@ pub enum Command {
         agent_id: AgentId,
         message: String,
     },
+    /// Requires [`crate::level::FULL_BACKUP`].
+    ChangeBackups(BackupChange),
 }
 
 /// How a command is treated while the leader's disk is full.
@@ -284,6 +288,7 @@ impl Command {
             | Command::PutSecret { .. }
             | Command::CreateNetwork { .. }
             | Command::ChangeVolume(VolumeChange::Create(_))
+            | Command::ChangeBackups(BackupChange::Restore { .. })
             | Command::RunJob { .. } => DiskPriority::Adds,
             // Clients can repeat these without limit, but a full disk should not end their leases
             // at once.
@@ -528,6 +533,18 @@ pub enum Rejection {
     Framework(#[from] FrameworkRejection),
     #[error(transparent)]
     Key(#[from] KeyError),
+    #[error("no backup is scheduled. Run `bramble backups schedule`")]
+    NoBackupSchedule,
+    #[error(
+        "a full restore needs an empty cluster, but this one has {0}. Remove it, or restore single \
+         volumes with --volume NAME"
+    )]
+    NotEmpty(String),
+    #[error(
+        "this cluster was restored from another backup. Name that backup to resume, or reinstall the \
+         nodes to start again"
+    )]
+    RestoredBefore,
 }
 
 /// Lists the first few apps, pods and jobs.

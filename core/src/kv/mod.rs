@@ -116,6 +116,15 @@ impl KvStore {
         }
     }
 
+    /// Returns an index beyond that of any change so far.
+    pub(crate) fn next_index(&self) -> u64 {
+        self.spaces
+            .values()
+            .map(|space| space.index)
+            .fold(self.first_index, u64::max)
+            .saturating_add(1)
+    }
+
     /// Returns when the next key expires.
     pub fn next_deadline(&self) -> Option<Time> {
         self.spaces.values().filter_map(|space| Some(space.deadlines.first()?.0)).min()

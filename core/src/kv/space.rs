@@ -107,7 +107,7 @@ impl KeySpace {
     }
 
     /// Adds or replaces one record. A directory keeps its entries.
-    pub(super) fn insert(&mut self, key: Arc<str>, record: KeyRecord) {
+    pub(crate) fn insert(&mut self, key: Arc<str>, record: KeyRecord) {
         self.remove(&key);
         self.bytes += record.bytes(&key);
         self.deadlines.extend(record.ttl.map(|ttl| (ttl.deadline, key.clone())));

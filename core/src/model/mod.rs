@@ -1,5 +1,6 @@
 //! The data types of the cluster, with the names that Mesos and Marathon use.
 
+mod backup;
 mod deployment;
 mod framework;
 mod group;
@@ -23,6 +24,7 @@ mod timestamp;
 mod user;
 mod volumes;
 
+pub use backup::*;
 pub use deployment::*;
 pub use framework::*;
 pub use group::*;

@@ -111,6 +111,10 @@ pub struct State {
     pub roles: BTreeMap<String, super::RoleSettings>,
     #[serde(default, skip_serializing_if = "super::KvStore::is_unused")]
     pub kv: super::KvStore,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups: Option<super::BackupSchedule>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<super::RestoreRecord>,
     /// The feature level of all masters: see [`crate::level`].
     #[serde(default)]
     pub level: u32,

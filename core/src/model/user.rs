@@ -126,6 +126,7 @@ impl State {
         filtered.volumes.retain(|_, volume| is_visible(&volume.scope));
         filtered.frameworks.retain(|id, _| is_app_visible(&id.path()));
         filtered.kv.spaces.clear();
+        filtered.backups = None;
         filtered.callbacks.clear();
         filtered.users.clear();
         filtered

@@ -86,6 +86,7 @@ impl<'a> VolumeNeeds<'a> {
             all.into_iter().partition(|volume| volume.node.is_some());
         let mut needs = Self {
             blocked: busy(&bound)
+                .or_else(|| busy(&unbound))
                 .or_else(|| split(state, &bound))
                 .or_else(|| previous_writer(state, app)),
             // The scheduler itself enforces the node of a reservation.
@@ -145,8 +146,8 @@ impl<'a> VolumeNeeds<'a> {
 
 fn busy(volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
     volumes.iter().find_map(|volume| {
-        let operation =
-            volume.operation.as_ref().filter(|operation| operation.stops_tasks)?.kind.name();
+        let stopping = volume.operation.as_ref().filter(|operation| operation.stops_tasks);
+        let operation = if volume.awaits_restore { "restore" } else { stopping?.kind.name() };
         Some(VolumeConflict::Busy { volume: volume.name.clone(), operation })
     })
 }

@@ -8,6 +8,7 @@ mod apps;
 mod assign;
 mod audit;
 mod backoff;
+mod backups;
 mod callbacks;
 mod compat;
 mod deployments;
@@ -184,6 +185,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::RemoveNetwork { name } => networks::remove(state, name),
         Command::CheckTunnels => Ok(networks::check_tunnels(state)),
         Command::ChangeVolume(change) => Ok(volumes::change(state, change)?),
+        Command::ChangeBackups(change) => backups::change(state, change),
         Command::ChangeFramework { id, change } => Ok(frameworks::change(state, id, change)?),
         Command::PutRole { name, settings } => {
             Ok(frameworks::put_role(state, name, settings.clone())?)

@@ -122,7 +122,7 @@ fn remove_unused(state: &mut State, is_removable: impl Fn(&NetworkOrigin) -> boo
     }
 }
 
-fn choose_range(state: &mut State) {
+pub(super) fn choose_range(state: &mut State) {
     if state.overlay.range.is_none() {
         let range = state.settings.network_range.unwrap_or_else(|| state.default_network_range());
         state.overlay.range = Some(range);

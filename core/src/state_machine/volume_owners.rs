@@ -23,7 +23,7 @@ pub(super) fn begin(
     volume.check_idle()?;
     let ids: Vec<VolumeId> = match kind {
         OperationKind::Move { to } => check_move(state, id, to)?.into_iter().cloned().collect(),
-        OperationKind::Failover => {
+        OperationKind::Failover | OperationKind::Pause => {
             let members = state.moves_with(id);
             members.iter().try_for_each(|id| state.existing_volume(id)?.check_idle())?;
             members.into_iter().cloned().collect()
@@ -92,7 +92,11 @@ pub(super) fn end(state: &mut State, operation: u64, error: Option<&str>) {
             }
             (OperationKind::Convert, None) => volume.format = VolumeFormat::Btrfs,
             (OperationKind::Convert, Some(_)) => volume.abandon_replication(),
-            (OperationKind::Rollback { .. } | OperationKind::Failover, _) => {}
+            (OperationKind::Rollback { .. }, None) => volume.awaits_restore = false,
+            (
+                OperationKind::Rollback { .. } | OperationKind::Failover | OperationKind::Pause,
+                _,
+            ) => {}
         }
     }
 }

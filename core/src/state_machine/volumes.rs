@@ -162,7 +162,7 @@ fn remove(state: &mut State, id: &VolumeId, force: bool) -> Outcome {
     events.extend(instances::wipe(state, holder.as_slice()));
     retention::release_record(state, id);
     if is_used && volume.instance_of.is_none() {
-        let mut empty = volume;
+        let mut empty = VolumeRecord { awaits_restore: false, backed_up_at: None, ..volume };
         empty.reset();
         state.volumes.insert(VolumeId::named(&empty.name, state.now, state.applied_index), empty);
     }

@@ -107,6 +107,8 @@ pub(super) fn external(app: &App, volume: &Volume, path: &str, violations: &mut 
     if let Some(Err((field, message))) = volume.external_source() {
         violations.add(format!("{path}/external/{field}"), message);
     }
+    let is_loan = matches!(volume.external_source(), Some(Ok(ExternalSource::Loan(_))));
+    violations.require(!is_loan, format!("{path}/external/provider"), "is reserved for backups");
     violations.require(
         container_path.split('/').any(|part| !matches!(part, "" | "."))
             && !container_path.split('/').any(|part| part == "..")

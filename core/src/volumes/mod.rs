@@ -34,6 +34,8 @@ pub struct Observations<'a> {
     /// The same for each of the [`failing_copies`]. For an owner that sends no report, it is at most the
     /// time since its last request for a lease.
     pub failing_ms: &'a BTreeMap<(VolumeId, AgentId), u64>,
+    /// The volume whose pause this leader's backup needs. Any other pause has lost its backup.
+    pub paused: Option<&'a VolumeId>,
 }
 
 impl Observations<'_> {
@@ -211,6 +213,15 @@ fn advance(
     if kind.is_failover() {
         return failover::advance(state, current, &members, seen);
     }
+    // Apps keep running until the job runs have finished.
+    let mut tasks = members.iter().flat_map(|(id, _)| state.tasks_mounting(id));
+    let has_job_runs = tasks.any(|(instance, _)| !instance.owner.is_app());
+    if *kind == OperationKind::Pause {
+        if members.iter().all(|(id, _)| seen.paused != Some(id)) {
+            return end(None);
+        }
+        return (!stops_tasks && !has_job_runs).then_some(VolumeChange::StopTasks { operation });
+    }
     for stage in &stages {
         if let Some(OperationStage::Failed(error)) = stage {
             return end(Some(error.clone()));
@@ -240,12 +251,10 @@ fn advance(
             }
         }
     }
-    // Apps keep running until the job runs have finished.
-    let mut tasks = members.iter().flat_map(|(id, _)| state.tasks_mounting(id));
     (all_are(OperationStage::Prepared)
         && members.iter().all(|(id, volume)| is_verified(id, volume, reports))
-        && tasks.all(|(instance, _)| instance.owner.is_app()))
-    .then_some(VolumeChange::StopTasks { operation })
+        && !has_job_runs)
+        .then_some(VolumeChange::StopTasks { operation })
 }
 
 /// Whether the destination of a move has verified its copy. A corrupt replica is first sent again. On

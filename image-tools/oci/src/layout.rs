@@ -16,7 +16,7 @@ const INDEX: &str = "index.json";
 const LAYOUT_FILE: &str = "oci-layout";
 /// Annotation in which containerd and buildx store the full image name. They put only the tag in
 /// the standard annotation.
-const CONTAINERD_NAME: &str = "io.containerd.image.name";
+pub(super) const CONTAINERD_NAME: &str = "io.containerd.image.name";
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
 /// Maximum number of manifests reachable from an index, across all levels.
 const CANDIDATES_MAX: usize = 1024;

@@ -11,8 +11,8 @@ use super::network_permissions::denied_network;
 use bramble_core::command::{AppChange, Command, GroupChange, KvCommand, UserChange, VolumeChange};
 use bramble_core::kv::task_space;
 use bramble_core::model::{
-    App, AppId, DeploymentId, ExternalSource, GroupId, InstanceId, JobName, LABEL_REPLICATION,
-    Permissions, Role, SpaceId, State, TaskId, VolumeId, role_at,
+    App, AppId, BACKUP_JOB, DeploymentId, ExternalSource, GroupId, InstanceId, JobName,
+    LABEL_REPLICATION, Permissions, Role, SpaceId, State, TaskId, VolumeId, role_at,
 };
 use bramble_protocol::is_cluster_secret;
 
@@ -64,6 +64,7 @@ pub(super) fn check(
 
 fn decide(requirement: Requirement, target: &RouteMatch, rights: &Permissions) -> Decision {
     let require = |role, path: String| {
+        let role = needed_role(role, &path);
         if role_at(rights, &path) >= Some(role) {
             Decision::Allowed
         } else {
@@ -217,7 +218,14 @@ fn app_of(task: &str) -> String {
     format!("/{}", app.as_deref().unwrap_or(task))
 }
 
+/// The tasks of the backup job have the credentials of the repository, and the data of all volumes.
+fn needed_role(role: Role, path: &str) -> Role {
+    let is_backup_job = path == JobName::new(BACKUP_JOB).path().as_str();
+    if is_backup_job && role == Role::Operate { Role::Admin } else { role }
+}
+
 fn require_role(login: &Login, role: Role, path: &str) -> Result<(), ApiError> {
+    let role = needed_role(role, path);
     if role_at(&login.permissions, path) >= Some(role) {
         Ok(())
     } else {

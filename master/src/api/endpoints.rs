@@ -6,7 +6,7 @@ use super::endpoint::{Endpoint, PathBehavior, Requirement, Resource, ResponseFor
 use super::marathon::{
     apps, artifacts, deployments, events, groups, logging, pods, queue, system, tasks,
 };
-use super::native::{frameworks, kv, volumes};
+use super::native::{backups, frameworks, kv, volumes};
 use super::transport::reply;
 use super::{jobs, mesos, metrics, native, static_pages, web_ui};
 use http::{Method, StatusCode};
@@ -455,7 +455,37 @@ resources! {
     }
     "/v1/bramble/backup", Node {
         /// Download a backup
-        GET Root => |call, _, _| native::backup(call).await,
+        GET Root => |call, _, _| backups::backup(call).await,
+        /// Download an encrypted backup of the state
+        POST VerifiedAdmin Any => |call, _, content| backups::sealed_backup(call, content.body).await,
+    }
+    "/v1/bramble/backups/data", Leader {
+        /// Stream the images and volumes of a full backup
+        POST Trusted Stream => |call, _, content| backups::send_data(call, content.body).await,
+    }
+    "/v1/bramble/backups/schedule", Leader {
+        /// Get the scheduled backup and its status
+        GET ViewAll => |call, _, _| backups::get_schedule(call),
+        /// Create or change the scheduled backup
+        PATCH Trusted => |call, _, content| backups::change_schedule(call, content.body).await,
+        /// Remove the schedule and its credentials
+        DELETE Trusted => |call, _, _| backups::remove_schedule(call).await,
+    }
+    "/v1/bramble/backups/schedule/run", Leader {
+        /// Start the scheduled backup now
+        POST Trusted => |call, _, _| backups::request_backup(call).await,
+    }
+    "/v1/bramble/backups/repository", Leader {
+        /// List or restore the contents of the backup repository
+        POST Trusted Stream => |call, _, content| backups::use_repository(call, content.body).await,
+    }
+    "/v1/bramble/restore", Leader, Streamed {
+        /// Restore the state of a full backup into an empty cluster
+        POST Trusted => |call, _, content| backups::restore(call, content.body).await,
+    }
+    "/v1/bramble/restore/directory", Leader, Streamed {
+        /// Fill an empty host directory from a tar archive
+        PUT Trusted Stream => |call, _, content| backups::import_directory(call, content.body).await,
     }
 
     "/v1/bramble/jobs", Leader {

@@ -212,8 +212,8 @@ pub(crate) enum ApiError {
     #[error(transparent)]
     Artifact(#[from] ArtifactError),
     #[error(
-        "backups contain all keys of the cluster and are only served on the local socket. \
-         Run `bramble backup` as root on a master, without --url"
+        "backups contain all keys of the cluster. Log in as an administrator with `bramble login`, \
+         or run the command as root on a master, without --url"
     )]
     SocketOnly,
     #[error("failed to create backup: {0}")]
@@ -448,6 +448,7 @@ fn rejection_status(rejection: &Rejection) -> StatusCode {
         | Rejection::UserUnknown(_)
         | Rejection::TokenUnknown { .. }
         | Rejection::NetworkUnknown(_)
+        | Rejection::NoBackupSchedule
         | Rejection::Volume(bramble_core::command::VolumeRejection::Unknown(_))
         | Rejection::Framework(bramble_core::command::FrameworkRejection::Unknown(_))
         | Rejection::SecretUnknown(_) => StatusCode::NOT_FOUND,

@@ -42,7 +42,7 @@ pub use waiting::while_waiting;
 
 use crate::alert_board::AlertBoard;
 use crate::artifacts::Artifacts;
-use crate::backup::BackupError;
+use crate::backup::BackupSource;
 use crate::callers::Callers;
 use crate::events::Hub;
 use crate::findings::AppDiagnostics;
@@ -122,8 +122,6 @@ pub type TokenSource = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 /// Returns the node's local view: a state with only its own tasks.
 pub type LocalStateSource = Arc<dyn Fn() -> LocalStateFuture + Send + Sync>;
 pub type LocalStateFuture = Pin<Box<dyn Future<Output = State> + Send>>;
-/// Creates an unencrypted backup of the cluster.
-pub type BackupSource = Arc<dyn Fn() -> Result<Vec<u8>, BackupError> + Send + Sync>;
 
 /// Returns the TLS certificates of apps.
 pub type CertificateSource = Arc<dyn Fn() -> Vec<HostCertificate> + Send + Sync>;

@@ -4,6 +4,7 @@
 
 mod autopilot;
 mod autoscale;
+mod backups;
 mod deployer;
 mod findings;
 mod frameworks;
@@ -19,6 +20,7 @@ mod volumes;
 
 pub use findings::LoopDiagnostics;
 
+use crate::backup::BackupSource;
 use crate::frameworks::Frameworks;
 use crate::offers::OfferBook;
 use crate::peer_contacts::PeerContacts;
@@ -43,6 +45,7 @@ pub struct Control {
     /// Used to query agents for the resource usage of apps, and to make them pull images.
     pub streams: Arc<dyn OpenStream>,
     pub vault: Arc<Vault>,
+    pub backup: BackupSource,
     /// Whether to rebalance tasks onto recently joined agents.
     pub rebalance: bool,
     /// This master's id.
@@ -71,6 +74,7 @@ pub async fn run(control: Control, stop: CancellationToken) {
         jobs::run(&control, &stop),
         key_expiry::run(&control, &stop),
         volumes::run(&control, &stop),
+        backups::run(&control, &stop),
     );
 }
 

@@ -54,6 +54,12 @@ pub struct VolumeView {
     pub last_failure: Option<OperationFailureView>,
     #[serde(default)]
     pub problems: Vec<String>,
+    /// Whether the volume waits for its data from a backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_restore: bool,
+    /// When the last complete scheduled backup with this volume began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_backup: Option<String>,
 }
 
 impl VolumeView {

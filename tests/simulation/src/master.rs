@@ -167,6 +167,7 @@ impl MasterNode {
         };
         self.schedulers.iter().for_each(|schedulers| schedulers.spawn(&calls));
         let control = Control {
+            backup: Arc::new(|| Err(bramble_master::backup::BackupError::NoMaster)),
             store: store.clone(),
             propose,
             offers,

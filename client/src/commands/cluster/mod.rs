@@ -1,12 +1,10 @@
 //! Commands for nodes and cluster-wide operations.
 
 pub(super) mod agents;
-pub(super) mod backup;
 pub(super) mod drain;
 pub(super) mod haproxy;
 pub(super) mod members;
 pub(super) mod network;
 pub(super) mod nodes;
-pub mod passphrase;
 pub(super) mod settings;
 pub(super) mod status;

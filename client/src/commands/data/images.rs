@@ -112,25 +112,35 @@ async fn load_once(client: &Client, args: &LoadArgs) -> Result<Vec<ImageView>> {
         (streamed(file), metadata.is_file().then_some(metadata.len()))
     };
     let bar = progress_bar(bytes);
-    let headers = [("Content-Type", "application/x-tar")];
     let file = args.file.file_name().filter(|_| !stdin).map(|name| name.to_string_lossy());
-    let query: Vec<String> = [
+    let query = [
         ("agent", args.agent.as_deref()),
         ("name", args.name.as_deref()),
         ("file", file.as_deref()),
-    ]
-    .into_iter()
-    .filter_map(|(key, value)| Some(format!("{key}={}", encode(value?))))
-    .collect();
-    let path = format!("/v1/bramble/images?{}", query.join("&"));
-    let response = client.open(Method::POST, &path, &headers, body).await?;
-    if !response.status().is_success() {
-        bar.finish_and_clear();
-        return Err(response_error(response).await.into());
-    }
-    let images = follow(response.into_body(), &bar).await;
+    ];
+    let images = upload_image(client, &query, body, &bar).await;
     bar.finish_and_clear();
     images
+}
+
+/// Loads an archive, with the query parameters that have a value.
+pub(crate) async fn upload_image(
+    client: &Client,
+    query: &[(&str, Option<&str>)],
+    archive: Body,
+    bar: &ProgressBar,
+) -> Result<Vec<ImageView>> {
+    let query: Vec<String> = query
+        .iter()
+        .filter_map(|(key, value)| Some(format!("{key}={}", encode((*value)?))))
+        .collect();
+    let path = format!("/v1/bramble/images?{}", query.join("&"));
+    let response =
+        client.open(Method::POST, &path, &[("Content-Type", "application/x-tar")], archive).await?;
+    if !response.status().is_success() {
+        return Err(response_error(response).await.into());
+    }
+    follow(response.into_body(), bar).await
 }
 
 pub(crate) fn streamed(reader: impl tokio::io::AsyncRead + Send + Sync + 'static) -> Body {

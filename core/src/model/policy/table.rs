@@ -3,7 +3,7 @@
 use super::parse::{self, Balance, CustomMetric, ReadyWhen, ServiceAccess, duration_ms};
 use super::rollout::{CanarySize, canary_size};
 use super::{AppPolicy, Label, LabelTopic, OnInvalid, replication};
-use crate::level::{JOBS, PROJECT_LABEL, ROUTING_LABELS, VOLUMES, WORKING_DIR_LABEL};
+use crate::level::{FULL_BACKUP, JOBS, PROJECT_LABEL, ROUTING_LABELS, VOLUMES, WORKING_DIR_LABEL};
 use crate::model::{DeviceRequest, Replication, device_requests};
 use OnInvalid::{Reject, RejectNew, Warn};
 
@@ -113,6 +113,11 @@ labels! {
             "A list of `copies`, `interval`, `failover` and `failover_after`, such as `copies=2,interval=1m`";
         replication() -> Option<Replication> =
             replication::parse, RejectNew(|text| replication::parse(text).map(drop)), NEW_TASKS;
+
+        /// Runs with `/bin/sh -c` in each task before a [full backup](../guides/backup-and-recovery.md#dump-a-database-first)
+        /// copies any data. If it fails, so does the backup.
+        "BRAMBLE_BACKUP_COMMAND", "A command line";
+        backup_command() -> Option<&'a str> = parse::text, Warn, in_place(FULL_BACKUP);
     }
     Placement {
         /// Prevents tasks from moving to new or returning nodes.

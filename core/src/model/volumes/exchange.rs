@@ -184,7 +184,8 @@ impl State {
     }
 
     fn primary(&self, id: &VolumeId, volume: &VolumeRecord) -> Primary {
-        let operation = volume.operation.as_ref().filter(|operation| !operation.kind.is_failover());
+        let operation =
+            volume.operation.as_ref().filter(|operation| operation.kind.involves_agent());
         let operation = operation.map(|operation| AssignedOperation {
             id: operation.id,
             kind: operation.kind.clone(),

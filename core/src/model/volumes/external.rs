@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 pub const PROVIDER_NAMED: &str = "bramble";
 /// The provider of files images: single-layer images whose [`FILES_IMAGE_ENTRY`] is mounted.
 pub const PROVIDER_FILES: &str = "files";
+/// The provider of the directories that an agent lends to backup tasks. Users cannot name it.
+pub const PROVIDER_LOAN: &str = "bramble-loan";
 /// The file or directory at the root of a files image.
 pub const FILES_IMAGE_ENTRY: &str = "content";
 /// The option that names the app's secret with the password of an SMB share.
@@ -23,6 +25,8 @@ pub enum ExternalSource<'a> {
     Share(NetworkShare),
     /// The reference of a files image.
     Files(&'a str),
+    /// A path on the node.
+    Loan(&'a str),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +79,7 @@ impl Volume {
             },
             PROVIDER_FILES if name.is_empty() => Err(("name", "must name a files image".into())),
             PROVIDER_FILES => Ok(ExternalSource::Files(name)),
+            PROVIDER_LOAN => Ok(ExternalSource::Loan(name)),
             _ => NetworkShare::parse(kind, name, options).map(ExternalSource::Share),
         })
     }

@@ -58,6 +58,12 @@ pub struct VolumeRecord {
     /// The operation ID of the last move that succeeded.
     #[serde(default)]
     pub last_move: Option<u64>,
+    /// The record came from a backup, and no task starts until the data has been imported.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_restore: bool,
+    /// When the last complete scheduled backup with this volume began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backed_up_at: Option<Time>,
 }
 
 /// How a node stores a volume.
@@ -122,6 +128,8 @@ pub enum OperationKind {
     /// Fences an owner that is reachable but failing. Only the leader takes part. Until the tasks are
     /// being stopped, the owner gets no lease.
     Failover,
+    /// Keeps the tasks stopped while a backup copies the data. Only the leader takes part.
+    Pause,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,12 +167,18 @@ impl OperationKind {
         *self == OperationKind::Failover
     }
 
+    /// Whether the owner's agent has work to do.
+    pub fn involves_agent(&self) -> bool {
+        !matches!(self, OperationKind::Failover | OperationKind::Pause)
+    }
+
     pub fn name(&self) -> &'static str {
         match self {
             OperationKind::Move { .. } => "move",
             OperationKind::Rollback { .. } => "rollback",
             OperationKind::Convert => "conversion",
             OperationKind::Failover => "failover",
+            OperationKind::Pause => "backup",
         }
     }
 }
@@ -201,6 +215,8 @@ impl VolumeRecord {
             operation: None,
             failure: None,
             last_move: None,
+            awaits_restore: false,
+            backed_up_at: None,
         }
     }
 
@@ -230,9 +246,11 @@ impl VolumeRecord {
         self.replicas.iter().filter(|(_, replica)| replica.state != ReplicaState::Former)
     }
 
-    /// The number of replicas that the volume should have besides the primary.
+    /// The number of replicas that the volume should have besides the primary. A copy from before a
+    /// restore would be empty, and a failover could use it.
     pub fn desired_replicas(&self) -> usize {
-        self.replication.map_or(0, |replication| replication.copies.saturating_sub(1) as usize)
+        let replication = self.replication.filter(|_| !self.awaits_restore);
+        replication.map_or(0, |replication| replication.copies.saturating_sub(1) as usize)
     }
 
     /// Every node that holds data of the volume or is about to, starting with the owner.

@@ -2,7 +2,7 @@
 
 mod agents;
 pub(super) mod app_logs;
-mod backup;
+pub(super) mod backups;
 mod certificates;
 mod deployments;
 mod drain;
@@ -33,7 +33,6 @@ mod why;
 
 pub(super) use agents::{LiveAgents, change as change_agent, list as agents, one as agent};
 pub(super) use app_logs::logs_of_app;
-pub(super) use backup::{backup, encrypted_backup as seal_backup};
 pub(super) use certificates::certificates;
 pub(super) use deployments::{deployments, promote, withdraw};
 pub(super) use drain::{change as set_drain, one as drain};
@@ -66,12 +65,15 @@ pub(super) use wake::wake;
 pub(super) use why::{ended, why};
 
 use super::Api;
-use super::call::Shared;
+use super::call::{RequestContext, Shared};
 use super::error::ApiError;
 use super::limits::AGENT_TIMEOUT;
+use super::transport::body;
 use crate::streams::{AgentStream, StreamError};
+use axum::body::Body;
 use bramble_core::model::AgentId;
 use bramble_protocol::message::StreamRequest;
+use bramble_protocol::rest::error::FieldError;
 use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -117,4 +119,17 @@ async fn query_agent<T: DeserializeOwned>(
 /// Acquires a permit for a new stream, or fails if the limit has been reached.
 pub(super) fn stream_permit(shared: &Shared) -> Result<OwnedSemaphorePermit, ApiError> {
     shared.streams.clone().try_acquire_owned().map_err(|_| ApiError::TooManyStreams)
+}
+
+/// Reads a JSON body. An empty one is an empty object.
+async fn parse<T: DeserializeOwned>(call: &RequestContext, body: Body) -> Result<T, ApiError> {
+    let body = body::read(&call.headers, body).await?;
+    let text = if body.is_empty() { b"{}" } else { &body[..] };
+    serde_json::from_slice(text).map_err(|error| ApiError::WrongType {
+        details: vec![FieldError::new("/", error.to_string())],
+    })
+}
+
+fn invalid(field: &str, message: impl Into<String>) -> ApiError {
+    ApiError::NotValid { details: vec![FieldError::new(format!("/{field}"), message.into())] }
 }

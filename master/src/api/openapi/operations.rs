@@ -1,6 +1,8 @@
 //! The parameters, bodies and responses of each endpoint under `/v1/bramble`.
 
 use super::content::{Binary, Content, Describe, Empty, Lines, Tar, Text};
+use bramble_core::model::BackupOptions;
+use bramble_protocol::backup::RepositoryRequest;
 use bramble_protocol::etcd::{Response as KeyResponse, SpaceView};
 use bramble_protocol::native::*;
 use bramble_protocol::rest::deployment::DeploymentResult;
@@ -62,6 +64,15 @@ operations! {
     "GET /token" getJoinToken => 200 Token;
     "POST /token/rotate" rotateJoinToken => 200 Token;
     "GET /backup" downloadBackup => 200 Binary;
+    "POST /backup" downloadEncryptedBackup, BackupPassphrase => 200 Binary;
+    "POST /backups/data" streamBackupData, BackupOptions => 200 Binary;
+    "GET /backups/schedule" getBackupSchedule => 200 BackupScheduleView;
+    "PATCH /backups/schedule" changeBackupSchedule(run: Flag), BackupSchedulePatch => 200 BackupScheduleView;
+    "DELETE /backups/schedule" removeBackupSchedule => 204 Empty;
+    "POST /backups/schedule/run" requestBackup => 200 BackupScheduleView;
+    "POST /backups/repository" useBackupRepository, RepositoryRequest => 200 Binary;
+    "POST /restore" restoreState(dryRun: Flag, node: List), Binary => 200 RestoreView;
+    "PUT /restore/directory" restoreDirectory(agent: Required, path: Required), Binary => 204 Empty;
 
     "GET /agents" listAgents => 200 Vec<AgentView>;
     "GET /agents/{agent}" getAgent => 200 AgentView;

@@ -185,6 +185,8 @@ async fn handle_stream(
         | StreamRequest::File { .. }
         | StreamRequest::FetchImage { .. }
         | StreamRequest::PullImage { .. }
+        | StreamRequest::SaveImage { .. }
+        | StreamRequest::HostDirectory { .. }
         | StreamRequest::Volume { .. } => {
             unreachable!("only the leader's loops send these")
         }

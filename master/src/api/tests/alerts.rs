@@ -13,7 +13,13 @@ const HOST: &str = "shop.example.com";
 
 fn subject(kind: AlertKind) -> AlertSubject {
     match (kind, kind.scope()) {
-        (AlertKind::NoQuorum | AlertKind::ClusterAddress, _) => AlertSubject::Cluster,
+        (
+            AlertKind::NoQuorum
+            | AlertKind::ClusterAddress
+            | AlertKind::BackupFailed
+            | AlertKind::BackupOverdue,
+            _,
+        ) => AlertSubject::Cluster,
         (AlertKind::Certificate, _) => AlertSubject::Host(HOST.into()),
         (
             AlertKind::VolumeDegraded

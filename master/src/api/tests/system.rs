@@ -110,15 +110,19 @@ async fn status_agents_and_token() {
 }
 
 #[tokio::test]
-async fn backups_are_only_served_on_the_local_socket() {
+async fn unencrypted_backups_are_only_served_on_the_local_socket() {
     let node = Node::start().await;
     let response = node.unix().await.request("GET", "/v1/bramble/backup", &[], "").await;
     assert_eq!((response.status, response.text.as_str()), (200, "everything"));
     assert_eq!(response.header("content-type"), "application/octet-stream");
     let response = node.get("/v1/bramble/backup").await;
     assert_eq!(response.status, 403);
-    assert!(response.text.contains("only served on the local socket"), "{}", response.text);
-    assert_eq!(node.unix().await.request("POST", "/v1/bramble/backup", &[], "").await.status, 405);
+    assert!(response.text.contains("Log in as an administrator"), "{}", response.text);
+    let short = r#"{"passphrase": "short"}"#;
+    assert_eq!(
+        node.unix().await.request("POST", "/v1/bramble/backup", &[], short).await.status,
+        422
+    );
 }
 
 #[tokio::test]

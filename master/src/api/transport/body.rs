@@ -15,11 +15,20 @@ use serde_json::Value;
 /// # Errors
 /// 413 if the body is too large, 408 if it stalls, 400 if the connection closes before the body is
 /// complete.
-pub(crate) async fn read(headers: &HeaderMap, mut body: Body) -> Result<Vec<u8>, ApiError> {
-    let too_large = ApiError::BodyTooLarge { limit: BODY_BYTES_MAX };
+pub(crate) async fn read(headers: &HeaderMap, body: Body) -> Result<Vec<u8>, ApiError> {
+    read_within(headers, body, BODY_BYTES_MAX).await
+}
+
+/// Like [`read`], with another limit.
+pub(crate) async fn read_within(
+    headers: &HeaderMap,
+    mut body: Body,
+    limit: usize,
+) -> Result<Vec<u8>, ApiError> {
+    let too_large = ApiError::BodyTooLarge { limit };
     let content_length: Option<u64> =
         headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse().ok());
-    if content_length.is_some_and(|bytes| bytes > BODY_BYTES_MAX as u64) {
+    if content_length.is_some_and(|bytes| bytes > limit as u64) {
         // A client that sends `Expect` (curl does above 1 MiB) waits for approval and never sends
         // the body.
         if !headers.contains_key(EXPECT) {
@@ -29,7 +38,7 @@ pub(crate) async fn read(headers: &HeaderMap, mut body: Body) -> Result<Vec<u8>,
     }
     let mut bytes = Vec::new();
     while let Some(chunk) = next(&mut body).await? {
-        if bytes.len() + chunk.len() > BODY_BYTES_MAX {
+        if bytes.len() + chunk.len() > limit {
             drop(bytes);
             discard(body).await;
             return Err(too_large);

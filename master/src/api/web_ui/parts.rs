@@ -72,7 +72,8 @@ fn charts(call: &RequestContext, of: UsageOf<'_>, steps: &[UsageStep]) -> Reply 
 pub(crate) async fn backup(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let form = Query::from_form(&String::from_utf8_lossy(&bytes));
-    let sealed = native::seal_backup(call, form.get("passphrase").unwrap_or_default()).await?;
+    let sealed =
+        native::backups::encrypted_backup(call, form.get("passphrase").unwrap_or_default()).await?;
     let mut response = reply::typed(StatusCode::OK, "application/octet-stream", sealed);
     let name = HeaderValue::from_static("attachment; filename=\"bramble.backup\"");
     response.headers_mut().insert(CONTENT_DISPOSITION, name);

@@ -7,7 +7,7 @@ use crate::commands::data::images::progress_bar;
 use crate::output::{note, write};
 use crate::platform::input_bytes;
 use anyhow::{Context, Result, bail};
-use bramble_protocol::native::{VolumeSettings, VolumeState};
+use bramble_protocol::native::{VolumeSettings, VolumeState, VolumeView};
 use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::{BodyExt, StreamBody};
@@ -58,13 +58,6 @@ pub(super) async fn import(client: &Client, global: &GlobalArgs, name: &str) -> 
             "expected a tar archive on standard input. Run `bramble volume import {name} < FILE.tar`"
         );
     }
-    let is_new = match client.volume(name, false).await {
-        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => true,
-        response => response.map(|_| false)?,
-    };
-    if is_new {
-        client.create_volume(&VolumeSettings { name: Some(name.into()), ..<_>::default() }).await?;
-    }
     let bar = progress_bar(input_bytes());
     let (chunks, mut received) = mpsc::channel(CHUNKS_MAX);
     let reader_bar = bar.clone();
@@ -77,15 +70,34 @@ pub(super) async fn import(client: &Client, global: &GlobalArgs, name: &str) -> 
     });
     let body =
         StreamBody::new(futures_util::stream::poll_fn(move |context| received.poll_recv(context)));
-    let response = client.import_volume(name, BodyExt::boxed(body)).await;
-    bar.finish_and_clear();
-    if response.is_err() && is_new {
+    import_with(client, name, async || {
+        let begun = client.import_volume(name, BodyExt::boxed(body)).await;
+        bar.finish_and_clear();
+        begun
+    })
+    .await?;
+    finish(client, global, name, &format!("imported {name}\n")).await
+}
+
+/// Replaces a volume's data with what `send` stores on its node. A missing volume is created.
+pub(crate) async fn import_with(
+    client: &Client,
+    name: &str,
+    send: impl AsyncFnOnce() -> Result<VolumeView>,
+) -> Result<()> {
+    let is_new = match client.volume(name, false).await {
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => true,
+        response => response.map(|_| false)?,
+    };
+    if is_new {
+        client.create_volume(&VolumeSettings { name: Some(name.into()), ..<_>::default() }).await?;
+    }
+    let begun = send().await;
+    if begun.is_err() && is_new {
         // The import's error matters more than a failure to clean up.
         let _ = client.remove_volume(name, false).await;
     }
-    let response = response.context("nothing was imported")?.collect().await?.to_bytes();
-    replace_data(client, serde_json::from_slice(&response)?).await?;
-    finish(client, global, name, &format!("imported {name}\n")).await
+    replace_data(client, begun.context("nothing was imported")?).await
 }
 
 fn read_archive(

@@ -10,6 +10,9 @@ pub(crate) use operations::remove_unused_of_group;
 pub(crate) use operations::wait_for_replication;
 pub(crate) use removal::NodeVolumes;
 
+pub(crate) use archive::import_with;
+pub(crate) use operations::follow;
+
 use crate::api::Client;
 use crate::commands::args::{GlobalArgs, name};
 use crate::output::{note, print};

@@ -28,7 +28,7 @@ pub(super) async fn finish(
 }
 
 /// Shows the progress of a volume's operation until it ends. Ctrl-C cancels the operation.
-pub(super) async fn follow(client: &Client, mut volume: VolumeView) -> Result<VolumeView> {
+pub(crate) async fn follow(client: &Client, mut volume: VolumeView) -> Result<VolumeView> {
     let Some(id) = volume.operation.as_ref().map(|operation| operation.id) else {
         return Ok(volume);
     };

@@ -2,7 +2,7 @@
 
 use super::ownership::destination;
 use super::views::snapshot_view;
-use super::{commit, find, invalid, parse, respond, wait_for_first_agent};
+use super::{commit, find, invalid, parse, respond, view_of, wait_for_first_agent};
 use crate::api::authorization::permit_name;
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
@@ -13,11 +13,11 @@ use axum::body::Body;
 use bramble_core::command::{Rejection, VolumeChange, VolumeRejection};
 use bramble_core::model::{AgentId, OperationKind, Snapshot, SnapshotId, VolumeId, VolumeRecord};
 use bramble_core::volumes::{copies, report_of};
-use bramble_net::{end_data, read_data, read_frame, write_data};
+use bramble_net::{end_data, write_data};
 use bramble_protocol::message::StreamRequest;
-use bramble_protocol::native::VolumeAction;
+use bramble_protocol::native::{VolumeAction, VolumeView};
 use bramble_protocol::timestamp;
-use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
+use bramble_protocol::volume::VolumeRequest;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::StatusCode;
@@ -39,19 +39,53 @@ fn snapshot_id(text: &str) -> Result<SnapshotId, ApiError> {
     SnapshotId::parse(text).ok_or_else(|| invalid("snapshot", message))
 }
 
-pub(super) async fn outcome(receive: &mut quinn::RecvStream) -> Result<Option<Snapshot>, ApiError> {
-    let outcome: Option<VolumeOutcome> = read_frame(receive).await.ok().flatten();
-    let lost = || Err("the connection to the volume's node was lost".into());
-    outcome.unwrap_or_else(lost).map_err(ApiError::Volume)
+/// Sends an archive to an agent, and returns the snapshot in which it has stored it.
+pub(in crate::api) async fn upload(
+    mut stream: AgentStream,
+    archive: impl Stream<Item = Result<Bytes, ApiError>>,
+) -> Result<Option<Snapshot>, ApiError> {
+    let mut archive = std::pin::pin!(archive);
+    // If the node stops reading, its outcome has the reason.
+    while let Some(chunk) = archive.try_next().await? {
+        if write_data(&mut stream.send, &chunk).await.is_err() {
+            break;
+        }
+    }
+    let _stopped = end_data(&mut stream.send).await;
+    stream.outcome().await.map_err(ApiError::Volume)
 }
 
-/// Returns the next chunk of an export, or `None` after a complete archive.
-async fn next_chunk(receive: &mut quinn::RecvStream) -> Result<Option<Bytes>, ApiError> {
-    let mut chunk = Vec::new();
-    match read_data(receive, &mut chunk).await {
-        Ok(true) => Ok(Some(chunk.into())),
-        _ => outcome(receive).await.map(|_| None),
+pub(in crate::api) async fn begin_rollback(
+    call: &RequestContext,
+    id: &VolumeId,
+    snapshot: SnapshotId,
+) -> Result<VolumeView, ApiError> {
+    commit(
+        call,
+        VolumeChange::Begin { id: id.clone(), kind: OperationKind::Rollback { snapshot } },
+    )
+    .await?;
+    view_of(call, id)
+}
+
+/// Returns a volume that can receive data, and its owner. A volume without a node is placed first.
+pub(in crate::api) async fn prepare_import(
+    call: &RequestContext,
+    name: &str,
+) -> Result<(VolumeId, AgentId), ApiError> {
+    let Target { id, volume, .. } = Target::find(call, name)?;
+    volume.check_idle().map_err(rejected)?;
+    if let Some(owner) = volume.node {
+        return Ok((id, owner));
     }
+    wait_for_first_agent(call).await;
+    let to = call.api().store.read(|state| destination(state, &id, call.query.get("node")))?;
+    commit(
+        call,
+        VolumeChange::Begin { id: id.clone(), kind: OperationKind::Move { to: to.clone() } },
+    )
+    .await?;
+    Ok((id, to))
 }
 
 impl<'a> Target<'a> {
@@ -138,9 +172,10 @@ impl<'a> Target<'a> {
             &snapshot.map_or_else(|| self.working_owner(), |snapshot| self.holder(snapshot))?;
         let permit = stream_permit(&self.call.shared)?;
         let mut source = self.open(node, VolumeRequest::Export { snapshot }).await?;
-        let first = next_chunk(&mut source.receive).await?;
+        let first = source.next_chunk().await.map_err(ApiError::Volume)?.map(Bytes::from);
         let rest = stream::try_unfold((source, permit), |(mut source, permit)| async move {
-            Ok(next_chunk(&mut source.receive).await?.map(|chunk| (chunk, (source, permit))))
+            let chunk = source.next_chunk().await.map_err(ApiError::Volume)?;
+            Ok(chunk.map(|chunk| (chunk.into(), (source, permit))))
         });
         Ok(stream::iter(first.map(Ok)).chain(rest))
     }
@@ -151,26 +186,15 @@ impl<'a> Target<'a> {
         archive: impl Stream<Item = Result<Bytes, ApiError>>,
     ) -> Result<SnapshotId, ApiError> {
         let _permit = stream_permit(&self.call.shared)?;
-        let AgentStream { mut send, mut receive } =
-            self.open(self.owner()?, VolumeRequest::Import).await?;
-        let mut archive = std::pin::pin!(archive);
-        // If the node stops reading, its outcome has the reason.
-        while let Some(chunk) = archive.try_next().await? {
-            if write_data(&mut send, &chunk).await.is_err() {
-                break;
-            }
-        }
-        let _stopped = end_data(&mut send).await;
-        let snapshot = outcome(&mut receive).await?;
+        let snapshot =
+            upload(self.open(self.owner()?, VolumeRequest::Import).await?, archive).await?;
         snapshot
             .map(|snapshot| snapshot.id)
             .ok_or_else(|| ApiError::Volume("the node stored nothing".into()))
     }
 
     async fn begin_rollback(&self, snapshot: SnapshotId) -> Result<Reply, ApiError> {
-        let (id, kind) = (self.id.clone(), OperationKind::Rollback { snapshot });
-        commit(self.call, VolumeChange::Begin { id, kind }).await?;
-        respond(self.call, StatusCode::ACCEPTED, &self.id)
+        Ok(reply::json(StatusCode::ACCEPTED, &begin_rollback(self.call, &self.id, snapshot).await?))
     }
 }
 
@@ -189,21 +213,14 @@ pub(in crate::api) async fn export(call: &RequestContext, name: &str) -> Result<
     Ok(reply::typed(StatusCode::OK, "application/x-tar", Body::from_stream(archive)))
 }
 
-/// `PUT volumes/{volume}/archive?node=`. A volume without a node is placed first.
+/// `PUT volumes/{volume}/archive?node=`.
 pub(in crate::api) async fn import(
     call: &RequestContext,
     name: &str,
     body: Body,
 ) -> Result<Reply, ApiError> {
-    let mut target = Target::find(call, name)?;
-    target.volume.check_idle().map_err(rejected)?;
-    if target.volume.node.is_none() {
-        wait_for_first_agent(call).await;
-        let (id, node) = (target.id, call.query.get("node"));
-        let to = call.api().store.read(|state| destination(state, &id, node))?;
-        commit(call, VolumeChange::Begin { id, kind: OperationKind::Move { to } }).await?;
-        target = Target::find(call, name)?;
-    }
+    prepare_import(call, name).await?;
+    let target = Target::find(call, name)?;
     let snapshot =
         target.upload(body.into_data_stream().map_err(|_| ApiError::BodyTruncated)).await?;
     target.begin_rollback(snapshot).await
@@ -234,8 +251,11 @@ pub(in crate::api) async fn take_snapshot(
     let mut stream = target.open(target.owner()?, VolumeRequest::TakeSnapshot).await?;
     let host =
         target.owner().map(|owner| call.api().store.read(|state| state.agent_name(owner)))?;
-    let snapshot =
-        outcome(&mut stream.receive).await?.map(|snapshot| snapshot_view(snapshot, vec![host]));
+    let snapshot = stream
+        .outcome()
+        .await
+        .map_err(ApiError::Volume)?
+        .map(|snapshot| snapshot_view(snapshot, vec![host]));
     Ok(reply::json(StatusCode::CREATED, &snapshot))
 }
 
@@ -248,6 +268,11 @@ pub(in crate::api) async fn remove_snapshot(
     let (snapshot, target) = (snapshot_id(snapshot)?, Target::find(call, name)?);
     target.volume.check_idle().map_err(rejected)?;
     let request = VolumeRequest::RemoveSnapshot(snapshot);
-    outcome(&mut target.open(&target.holder(snapshot)?, request).await?.receive).await?;
+    target
+        .open(&target.holder(snapshot)?, request)
+        .await?
+        .outcome()
+        .await
+        .map_err(ApiError::Volume)?;
     respond(call, StatusCode::OK, &target.id)
 }

@@ -2,7 +2,7 @@
 //! shrink, so a size that does not fit must be rejected first.
 
 use super::commit;
-use super::data::{outcome, rejected};
+use super::data::rejected;
 use crate::api::authorization::permit;
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
@@ -82,7 +82,7 @@ pub(super) async fn commit_with_size(
             let grown = async {
                 let mut stream =
                     open(api, node, StreamRequest::Volume { id: id.clone(), request }).await?;
-                outcome(&mut stream.receive).await
+                stream.outcome().await.map_err(ApiError::Volume)
             };
             grown.await.map_err(|error| failed((node.clone(), error.message())))?;
         }

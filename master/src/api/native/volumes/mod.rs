@@ -6,29 +6,29 @@ mod ownership;
 mod settings;
 mod views;
 
-pub(in crate::api) use data::{export, import, remove_snapshot, roll_back, take_snapshot};
+pub(in crate::api) use data::{
+    begin_rollback, export, import, prepare_import, remove_snapshot, roll_back, take_snapshot,
+    upload,
+};
 pub(in crate::api) use ownership::{cancel, fail_over, move_to, take_from};
 pub(in crate::api) use settings::{create, remove, update};
 pub(in crate::api) use views::{recorded, views};
 
+use super::{invalid, parse};
 use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::limits::AGENT_CONNECT_TIMEOUT;
-use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
-use axum::body::Body;
 use bramble_core::command::{Command, VolumeChange};
 use bramble_core::level;
 use bramble_core::model::{VolumeId, VolumeRecord};
 use bramble_protocol::native::{VolumeState, VolumeView};
-use bramble_protocol::rest::error::FieldError;
 use http::StatusCode;
-use serde::de::DeserializeOwned;
 
 /// Gives the first agent of a new cluster time to register, because a node serves its API before
 /// its own agent has a session.
-async fn wait_for_first_agent(call: &RequestContext) {
+pub(super) async fn wait_for_first_agent(call: &RequestContext) {
     let store = &call.shared.api.store;
     let mut changes = store.watch();
     let registered = async {
@@ -88,25 +88,17 @@ fn find_to_change(call: &RequestContext, name: &str) -> Result<(VolumeId, Volume
     Ok((id, volume))
 }
 
-async fn parse<T: DeserializeOwned>(call: &RequestContext, body: Body) -> Result<T, ApiError> {
-    let body = body::read(&call.headers, body).await?;
-    let text = if body.is_empty() { b"{}" } else { &body[..] };
-    serde_json::from_slice(text).map_err(|error| ApiError::WrongType {
-        details: vec![FieldError::new("/", error.to_string())],
-    })
-}
-
-fn invalid(field: &str, message: impl Into<String>) -> ApiError {
-    ApiError::NotValid { details: vec![FieldError::new(format!("/{field}"), message.into())] }
-}
-
 async fn commit(call: &RequestContext, change: VolumeChange) -> Result<(), ApiError> {
     tracing::info!(?change, "changing a volume");
     change::commit(call, Command::ChangeVolume(change)).await.map(drop)
 }
 
 fn respond(call: &RequestContext, status: StatusCode, id: &VolumeId) -> Result<Reply, ApiError> {
+    Ok(reply::json(status, &view_of(call, id)?))
+}
+
+fn view_of(call: &RequestContext, id: &VolumeId) -> Result<VolumeView, ApiError> {
     let mut all = views::recorded(call, Some(id)).into_values();
     let view = all.find(|view| view.id == id.as_str() && view.name.is_some());
-    Ok(reply::json(status, &view.ok_or_else(|| ApiError::VolumeUnknown(id.to_string()))?))
+    view.ok_or_else(|| ApiError::VolumeUnknown(id.to_string()))
 }

@@ -131,6 +131,8 @@ impl Context<'_> {
         let Self { state, reports, .. } = *self;
         let owner = volume.owner_report(reports, id);
         view.name = Some(volume.name.clone());
+        view.awaits_restore = volume.awaits_restore;
+        view.last_backup = volume.backed_up_at.map(timestamp::format);
         view.named = volume.instance_of.is_none();
         (view.scope, view.labels) = (volume.scope.clone(), volume.labels.clone());
         (view.epoch, view.reserved_bytes) = (volume.epoch, volume.size_bytes);

@@ -2,9 +2,12 @@
 
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
+use crate::api::native::parse;
 use crate::api::transport::reply::{self, Reply};
 use crate::backup::BackupError;
+use axum::body::Body;
 use bramble_portable::backup;
+use bramble_protocol::native::BackupPassphrase;
 use bramble_protocol::secret::Secret;
 use http::StatusCode;
 
@@ -16,6 +19,26 @@ pub(in crate::api) async fn backup(call: &RequestContext) -> Result<Reply, ApiEr
     Ok(reply::typed(StatusCode::OK, "application/octet-stream", create(call, None).await?))
 }
 
+/// `POST backup`.
+pub(in crate::api) async fn sealed_backup(
+    call: &RequestContext,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let BackupPassphrase { passphrase } = parse(call, body).await?;
+    Ok(reply::typed(
+        StatusCode::OK,
+        "application/octet-stream",
+        encrypted_backup(call, &passphrase).await?,
+    ))
+}
+
+pub(super) fn check_passphrase(passphrase: &str) -> Result<(), ApiError> {
+    let text = || format!("the passphrase must have at least {PASSPHRASE_MIN} characters");
+    (passphrase.chars().count() >= PASSPHRASE_MIN)
+        .then_some(())
+        .ok_or_else(|| ApiError::Argument(text()))
+}
+
 /// Creates a backup that is encrypted with `passphrase`.
 ///
 /// # Errors
@@ -24,10 +47,7 @@ pub(in crate::api) async fn encrypted_backup(
     call: &RequestContext,
     passphrase: &str,
 ) -> Result<Vec<u8>, ApiError> {
-    if passphrase.chars().count() < PASSPHRASE_MIN {
-        let text = format!("the passphrase must have at least {PASSPHRASE_MIN} characters");
-        return Err(ApiError::Argument(text));
-    }
+    check_passphrase(passphrase)?;
     create(call, Some(Secret::new(passphrase.as_bytes().to_vec()))).await
 }
 

@@ -1,0 +1,97 @@
+//! The flags that several backup commands share.
+
+use anyhow::{Context, Result, anyhow};
+use bramble_core::model::{BackupOptions, HostDirectory, PlainVolumeCopy};
+use bramble_protocol::native::BackupSchedulePatch;
+use clap::Args;
+use std::path::{Path, PathBuf};
+
+#[derive(Args, Debug)]
+pub struct ContentArgs {
+    /// Stop the apps of each volume without snapshots while it is copied
+    #[arg(long, conflicts_with = "live")]
+    pause: bool,
+    /// Copy volumes without snapshots while their apps write, which can corrupt the copy of a database
+    #[arg(long)]
+    live: bool,
+    /// Leave out a volume (repeatable)
+    #[arg(long, value_name = "VOLUME", value_parser = crate::commands::args::name)]
+    exclude: Vec<String>,
+    /// Include a directory of a node, which is copied live (repeatable)
+    #[arg(long, value_name = "NODE:PATH", value_parser = host_directory)]
+    host_dir: Vec<HostDirectory>,
+}
+
+#[derive(Args, Debug)]
+pub struct RepositoryArgs {
+    /// restic repository: s3:https://HOST/BUCKET, sftp:USER@HOST:PATH, or a directory on a node
+    #[arg(long, value_name = "REPOSITORY")]
+    repository: Option<String>,
+    /// File with restic's variables, such as RESTIC_PASSWORD and AWS_ACCESS_KEY_ID; they become secrets
+    #[arg(long, value_name = "FILE")]
+    env_file: Option<PathBuf>,
+    /// Node that has the repository, if it is a directory
+    #[arg(long, value_name = "NODE")]
+    repository_node: Option<String>,
+    /// Private key for an SFTP repository
+    #[arg(long, value_name = "FILE")]
+    ssh_key: Option<PathBuf>,
+    /// Host keys of the SFTP server, as `ssh-keyscan` prints them
+    #[arg(long, value_name = "FILE")]
+    known_hosts: Option<PathBuf>,
+    /// Image with restic and /bin/sh [default: restic/restic:0.18.1]
+    #[arg(long, value_name = "IMAGE")]
+    restic_image: Option<String>,
+    /// Memory limit of restic in MiB [default: 256]
+    #[arg(long, value_name = "MIB")]
+    restic_memory: Option<u32>,
+}
+
+fn host_directory(text: &str) -> Result<HostDirectory, &'static str> {
+    let (node, path) =
+        text.split_once(":/").ok_or("expected NODE:PATH, such as pi-1:/srv/media")?;
+    Ok(HostDirectory { node: node.into(), path: format!("/{}", path.trim_end_matches('/')) })
+}
+
+impl ContentArgs {
+    pub fn options(&self) -> BackupOptions {
+        let live = self.live.then_some(PlainVolumeCopy::Live);
+        BackupOptions {
+            plain_volumes: self.pause.then_some(PlainVolumeCopy::Pause).or(live),
+            exclude: self.exclude.iter().cloned().collect(),
+            host_directories: self.host_dir.iter().cloned().collect(),
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>> {
+    std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))
+}
+
+fn read_text(path: &Path) -> Result<String> {
+    let bytes = read(path)?;
+    Ok(bramble_core::text::read(&bytes)
+        .map_err(|error| anyhow!("{}: {error}", path.display()))?
+        .into_owned())
+}
+
+impl RepositoryArgs {
+    /// Returns the change of the schedule that the flags ask for.
+    pub fn patch(&self) -> Result<BackupSchedulePatch> {
+        let environment = self.env_file.as_deref().map(|path| {
+            let parsed =
+                bramble_compose::parse_env_file(&read(path)?, &|name| std::env::var(name).ok());
+            parsed.with_context(|| format!("failed to read {}", path.display()))
+        });
+        Ok(BackupSchedulePatch {
+            repository: self.repository.clone(),
+            node: self.repository_node.clone(),
+            environment: environment.transpose()?.unwrap_or_default(),
+            ssh_key: self.ssh_key.as_deref().map(read_text).transpose()?,
+            known_hosts: self.known_hosts.as_deref().map(read_text).transpose()?,
+            image: self.restic_image.clone(),
+            memory_mib: self.restic_memory,
+            ..BackupSchedulePatch::default()
+        })
+    }
+}

@@ -1,0 +1,83 @@
+//! Commands that back up and restore a cluster.
+
+mod args;
+mod directory;
+mod full;
+pub mod passphrase;
+mod report;
+pub mod restore;
+pub(super) mod schedule;
+mod sealed_file;
+mod source;
+mod state;
+
+use crate::api::Client;
+use crate::commands::args::GlobalArgs;
+use anyhow::{Result, bail};
+use args::ContentArgs;
+use clap::Args;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+
+#[derive(Args, Debug)]
+pub struct BackupArgs {
+    /// Output file (mode 0600), which is overwritten. With --all, a directory in which each backup gets a subdirectory
+    path: PathBuf,
+    /// Also back up loaded images, project files and volumes
+    #[arg(long)]
+    all: bool,
+    /// Read the encryption passphrase from a file instead of prompting
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// Do not encrypt the backup, which contains all cluster keys
+    #[arg(long, conflicts_with = "passphrase_file")]
+    unencrypted: bool,
+    /// After a complete backup, delete all but this many of the cluster's backups in the directory
+    #[arg(long, value_name = "N", requires = "all")]
+    keep: Option<NonZeroUsize>,
+    #[command(flatten)]
+    content: ContentArgs,
+}
+
+pub(super) async fn run(client: &Client, global: &GlobalArgs, args: BackupArgs) -> Result<u8> {
+    let options = args.content.options();
+    if !args.all && options != <_>::default() {
+        bail!("only a full backup contains volumes and directories. Add --all");
+    }
+    let parent = args.path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    if let Some(dir) = parent.filter(|dir| !dir.is_dir()) {
+        bail!("{} is not a directory. Create it or choose another path", dir.display());
+    }
+    // Get the passphrase first, because the download would be wasted without it.
+    let passphrase = if args.unencrypted {
+        None
+    } else {
+        let Some(entered) = passphrase::read(args.passphrase_file.as_deref(), true).await? else {
+            bail!(
+                "a backup contains all cluster keys. Provide a passphrase with \
+                 --passphrase-file FILE, or use --unencrypted"
+            );
+        };
+        Some(entered)
+    };
+    if args.all {
+        Box::pin(full::back_up(
+            client,
+            global,
+            &args.path,
+            passphrase.as_ref(),
+            &options,
+            args.keep,
+        ))
+        .await?;
+    } else {
+        state::back_up(client, global, &args.path, passphrase.as_ref()).await?;
+    }
+    if passphrase.is_none() {
+        crate::output::note!(
+            "bramble: warning: the backup is not encrypted. Anyone who can read it has full \
+             access to the cluster and its secrets"
+        );
+    }
+    Ok(0)
+}

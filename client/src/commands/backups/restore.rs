@@ -1,0 +1,324 @@
+//! `restore --all` and `restore --volume`, which restore a full backup through the API.
+
+use super::args::RepositoryArgs;
+use super::source::Source;
+use crate::api::{Client, find_clusters};
+use crate::commands::args::GlobalArgs;
+use crate::commands::data::images::{UploadRejected, progress_bar, upload_image};
+use crate::commands::data::volumes::{follow, import_with};
+use crate::commands::terminal::prompt_line;
+use crate::output::{note, print, print_json};
+use crate::table::size;
+use anyhow::{Context, Result, bail, ensure};
+use bramble_portable::backup::{self, Backup};
+use bramble_protocol::backup::{BackupItem, ItemKind, RepositoryRequest};
+use bramble_protocol::native::{BackupSchedulePatch, RestoreView};
+use bramble_protocol::timestamp;
+use clap::Args;
+use http::StatusCode;
+use indicatif::ProgressBar;
+use std::io::{IsTerminal, stdin};
+use std::path::PathBuf;
+
+#[derive(Args, Debug)]
+pub struct RestoreArgs {
+    /// Backup file, or the directory of `bramble backup --all` [default: with --all or --volume, the
+    /// restic repository; otherwise this master's latest automatic backup]
+    pub path: Option<PathBuf>,
+    /// Restore everything from a full backup into a running, empty cluster
+    #[arg(long, conflicts_with = "volume")]
+    all: bool,
+    /// Replace the data of one volume with that in a full backup. The previous data is kept as a snapshot
+    #[arg(long, value_name = "NAME", value_parser = crate::commands::args::name)]
+    volume: Option<String>,
+    /// Read the backup's passphrase from a file instead of prompting
+    #[arg(long, value_name = "FILE")]
+    pub passphrase_file: Option<PathBuf>,
+    /// Confirm that the old masters are permanently stopped
+    #[arg(long)]
+    pub yes: bool,
+    /// Choose the node that takes the place of an old node (repeatable)
+    #[arg(long, value_name = "OLD=NEW", requires = "all")]
+    node_map: Vec<String>,
+    /// Backup in the repository, from `bramble backups ls` [default: the newest]
+    #[arg(long, value_name = "ID", conflicts_with = "path")]
+    backup: Option<String>,
+    #[command(flatten)]
+    restic: RepositoryArgs,
+}
+
+impl RestoreArgs {
+    /// Whether the restore goes through the API, and not into the data directory of a stopped node.
+    pub fn uses_api(&self) -> bool {
+        self.all || self.volume.is_some()
+    }
+}
+
+/// # Errors
+/// The backup cannot be read, or the cluster cannot take it.
+pub async fn run(global: &GlobalArgs, args: RestoreArgs) -> Result<u8> {
+    let (client, patch) = (global.client()?, args.restic.patch()?);
+    let passphrase_file = args.passphrase_file.as_deref();
+    let has_repository = patch != BackupSchedulePatch::default();
+    let source = match &args.path {
+        Some(_) if has_repository => bail!("name either a directory or a repository"),
+        Some(path) => Source::from_directory(path, passphrase_file).await?,
+        None => {
+            use_repository(&client, has_repository.then_some(patch)).await?;
+            note!("opening the repository");
+            Source::from_repository(&client, args.backup.as_deref(), passphrase_file).await?
+        }
+    };
+    let restore = Restore { client: &client, source: &source };
+    match &args.volume {
+        Some(name) => restore.one_volume(global, name).await.map(|()| 0),
+        None => Box::pin(restore.everything(global, &args)).await,
+    }
+}
+
+/// Gives the cluster access to a repository, without redirecting its own backups there.
+async fn use_repository(client: &Client, patch: Option<BackupSchedulePatch>) -> Result<()> {
+    let current = match client.backup_schedule().await {
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => None,
+        response => Some(response?.parse()?),
+    };
+    match (current, patch) {
+        (None, None) => bail!(
+            "name the directory of a backup, or a restic repository with --repository and --env-file"
+        ),
+        (Some(_), None) => Ok(()),
+        (Some(current), Some(_)) if !current.paused => bail!(
+            "this cluster backs up to {}. Omit the repository's flags to restore from there",
+            current.repository
+        ),
+        (_, Some(patch)) => {
+            client
+                .change_backup_schedule(&BackupSchedulePatch { paused: Some(true), ..patch })
+                .await?;
+            Ok(())
+        }
+    }
+}
+
+struct Restore<'a> {
+    client: &'a Client,
+    source: &'a Source,
+}
+
+impl Restore<'_> {
+    fn items(&self, kind: ItemKind) -> impl Iterator<Item = &BackupItem> {
+        self.source.contents.items.iter().filter(move |item| item.kind == kind)
+    }
+
+    fn made_at(&self) -> String {
+        timestamp::format(self.source.contents.started_at)
+    }
+
+    async fn one_volume(&self, global: &GlobalArgs, name: &str) -> Result<()> {
+        let item =
+            self.items(ItemKind::Volume).find(|item| item.name == name).with_context(|| {
+                let names: Vec<&str> =
+                    self.items(ItemKind::Volume).map(|item| item.name.as_str()).collect();
+                format!(
+                    "the backup of {} has no volume {name}. Its volumes are: {}",
+                    self.made_at(),
+                    names.join(", ")
+                )
+            })?;
+        self.source.check(item)?;
+        self.step(item, async |bar| self.volume(item, bar).await).await?;
+        if global.json {
+            return print_json(&self.client.volume(name, false).await?.json);
+        }
+        print(&format!("restored {name} as of {}\n", self.made_at()))
+    }
+
+    async fn everything(&self, global: &GlobalArgs, args: &RestoreArgs) -> Result<u8> {
+        self.source.contents.items.iter().try_for_each(|item| self.source.check(item))?;
+        // The new cluster has no use for the old one's keys.
+        let state =
+            backup::write(&Backup { ca_key: None, join_token: None, ..self.source.state.clone() })?;
+        let plan = self.client.restore_state(&state, &args.node_map, true).await?.parse()?;
+        self.check_old_masters().await?;
+        self.confirm(&plan, args.yes)?;
+        let resumable = async {
+            // Apps start as soon as the state has them, so their images and host directories come first.
+            let mut missing = [self.images().await?, plan.missing.clone()].concat();
+            for item in self.items(ItemKind::HostDirectory) {
+                let is_pending = plan
+                    .pending_directories
+                    .iter()
+                    .any(|pending| pending.node == item.node && pending.path == item.name);
+                if let Some(agent) = plan.nodes.get(&item.node).filter(|_| is_pending) {
+                    self.step(item, async |bar| self.directory(item, agent, bar).await).await?;
+                }
+            }
+            let plan = self.client.restore_state(&state, &args.node_map, false).await?.parse()?;
+            for name in &plan.pending_volumes {
+                match self.items(ItemKind::Volume).find(|item| item.name == *name) {
+                    Some(item) => self.pending_volume(item).await?,
+                    None => missing.push(format!(
+                        "the volume {name} is not in the backup, so its apps wait. Run `bramble volume import {name}`, or \
+                         start with an empty volume: `bramble volume rm --force {name}`"
+                    )),
+                }
+            }
+            anyhow::Ok(missing)
+        };
+        let missing = resumable
+            .await
+            .context("the restore is incomplete; run the same command to resume it")?;
+        self.report(global, &plan, &missing)?;
+        Ok(u8::from(!missing.is_empty()))
+    }
+
+    async fn check_old_masters(&self) -> Result<()> {
+        // The leader has tried the old masters' addresses, so this check can do without multicast.
+        let clusters = find_clusters().await.unwrap_or_default();
+        let old = clusters.iter().filter(|cluster| cluster.id == self.source.state.cluster_id);
+        match old.flat_map(|cluster| &cluster.masters).next() {
+            Some(name) => bail!(
+                "{name}, a master of the old cluster, is running. Switch all old nodes off first"
+            ),
+            None => Ok(()),
+        }
+    }
+
+    fn confirm(&self, plan: &RestoreView, yes: bool) -> Result<()> {
+        let bytes = size(self.source.contents.items.iter().map(|item| item.bytes).sum());
+        note!(
+            "{} the backup of {}: {} apps, {} jobs, {} images and {} volumes, {bytes}",
+            if plan.resumed { "resuming the restore of" } else { "restoring" },
+            self.made_at(),
+            plan.apps,
+            plan.jobs,
+            self.items(ItemKind::Image).count(),
+            self.items(ItemKind::Volume).count()
+        );
+        plan.nodes.iter().for_each(|(old, new)| note!("  {new} takes the place of {old}"));
+        plan.warnings.iter().chain(&plan.missing).for_each(|warning| note!("warning: {warning}"));
+        self.source.contents.omitted.iter().for_each(|what| note!("not in the backup: {what}"));
+        if yes || plan.resumed {
+            return Ok(());
+        }
+        ensure!(
+            stdin().is_terminal(),
+            "if the old cluster runs again, its apps and jobs run twice. Switch all its nodes off, then add --yes"
+        );
+        let answer = prompt_line("Are all nodes of the old cluster switched off for good? [y/N] ")?;
+        ensure!(
+            matches!(answer.to_lowercase().as_str(), "y" | "yes"),
+            "canceled; nothing was restored"
+        );
+        Ok(())
+    }
+
+    async fn step<T>(
+        &self,
+        item: &BackupItem,
+        work: impl AsyncFnOnce(&ProgressBar) -> Result<T>,
+    ) -> Result<T> {
+        note!("restoring {item} ({})", size(item.bytes));
+        let bar =
+            if item.is_archive { progress_bar(Some(item.bytes)) } else { ProgressBar::hidden() };
+        let result = work(&bar).await;
+        bar.finish_and_clear();
+        result.with_context(|| format!("failed to restore {item}"))
+    }
+
+    /// Loads the images that the cluster lacks, and describes those that no node accepts.
+    async fn images(&self) -> Result<Vec<String>> {
+        let (present, agents) =
+            (self.client.images().await?.parse()?, self.client.agents().await?.parse()?);
+        let is_present = |item: &&BackupItem| {
+            present.iter().any(|image| {
+                image.reference == item.name && Some(&image.digest) == item.digest.as_ref()
+            })
+        };
+        let mut rejected = Vec::new();
+        for item in self.items(ItemKind::Image).filter(|item| !is_present(item)) {
+            // In a cluster with several architectures, only some agents accept an image.
+            let singly =
+                agents.iter().filter(|_| agents.len() > 1).map(|agent| Some(agent.id.as_str()));
+            let load = async |bar: &ProgressBar| {
+                let mut reason = None;
+                for agent in [None].into_iter().chain(singly) {
+                    bar.reset();
+                    let archive =
+                        self.source.archive(self.client, item, &ProgressBar::hidden()).await?;
+                    match upload_image(self.client, &[("agent", agent)], archive, bar).await {
+                        Ok(_) => return Ok(None),
+                        Err(error) => reason = Some(error.downcast::<UploadRejected>()?),
+                    }
+                }
+                Ok(reason)
+            };
+            rejected.extend(
+                self.step(item, load)
+                    .await?
+                    .map(|reason| format!("no node accepted {item}: {reason}")),
+            );
+        }
+        Ok(rejected)
+    }
+
+    async fn directory(&self, item: &BackupItem, agent: &str, bar: &ProgressBar) -> Result<()> {
+        if item.is_archive {
+            let archive = self.source.archive(self.client, item, bar).await?;
+            return Ok(self.client.restore_directory(agent, &item.name, archive).await?);
+        }
+        let request =
+            RepositoryRequest::RestoreDirectory { item: item.clone(), agent: agent.into() };
+        self.client.use_repository(&request).await?.all_data().await.map(drop)
+    }
+
+    async fn pending_volume(&self, item: &BackupItem) -> Result<()> {
+        // An interrupted restore may have sent the data, and the apps may have used it since.
+        let _may_have_failed =
+            follow(self.client, self.client.volume(&item.name, false).await?.parse()?).await;
+        if self.client.volume(&item.name, false).await?.parse()?.awaits_restore {
+            self.step(item, async |bar| self.volume(item, bar).await).await?;
+        }
+        Ok(())
+    }
+
+    async fn volume(&self, item: &BackupItem, bar: &ProgressBar) -> Result<()> {
+        import_with(self.client, &item.name, async || {
+            let begun = if item.is_archive {
+                self.client
+                    .import_volume(&item.name, self.source.archive(self.client, item, bar).await?)
+                    .await?
+            } else {
+                self.client
+                    .use_repository(&RepositoryRequest::RestoreVolume(item.clone()))
+                    .await?
+                    .json()
+                    .await?
+            };
+            bar.finish_and_clear();
+            Ok(begun)
+        })
+        .await
+    }
+
+    fn report(&self, global: &GlobalArgs, plan: &RestoreView, missing: &[String]) -> Result<()> {
+        if global.json {
+            return print_json(&serde_json::json!({
+                "cluster": self.source.state.cluster_id, "madeAt": self.made_at(), "apps": plan.apps, "jobs": plan.jobs,
+                "nodes": plan.nodes, "warnings": plan.warnings, "missing": missing,
+            }));
+        }
+        missing.iter().for_each(|what| note!("bramble: {what}"));
+        let extent = if missing.is_empty() { "restored" } else { "partly restored" };
+        print(&format!(
+            "{extent} the cluster as of {}. Its apps are starting; see `bramble status`\n",
+            self.made_at()
+        ))?;
+        if plan.has_schedule {
+            print(
+                "scheduled backups are paused. Check your data, then run `bramble backups resume`\n",
+            )?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,23 @@
+//! The alerts about scheduled backups.
+
+use super::{Alert, AlertKind, AlertSubject};
+use crate::model::{State, Time};
+
+pub(super) fn alert(state: &State, now: Time) -> Option<Alert> {
+    let backups = state.backups.as_ref()?;
+    if let Some(failure) = &backups.last_failure {
+        let what = format!("the last backup failed: {}", failure.message);
+        let remedy = "fix the cause, and run `bramble backups run`";
+        return Some(AlertSubject::Cluster.alert(AlertKind::BackupFailed, what, remedy));
+    }
+    backups.settings.schedule.next_after(backups.due()?).filter(|second| *second <= now)?;
+    let (what, remedy) = if backups.settings.paused {
+        ("backups are paused", "run `bramble backups resume`, or `bramble backups unschedule`")
+    } else {
+        (
+            "a backup has not finished by the time of the next one",
+            "`bramble backups` shows its progress",
+        )
+    };
+    Some(AlertSubject::Cluster.alert(AlertKind::BackupOverdue, what, remedy))
+}

@@ -1,0 +1,210 @@
+//! Lists what a full backup copies, how it does so, and what it leaves out.
+
+use crate::model::{
+    AgentId, App, AppId, BackupOptions, ExternalSource, HostDirectory, PlainVolumeCopy, State,
+    TaskId, TaskState, Volume, VolumeFormat, VolumeId, VolumeRecord, VolumeSource,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupPlan {
+    pub hooks: Vec<Hook>,
+    pub volumes: Vec<VolumeSet>,
+    pub host_directories: Vec<(AgentId, HostDirectory)>,
+    /// Describes the data of apps that the backup does not contain.
+    pub omitted: Vec<String>,
+}
+
+/// A command that runs in a task before any data is copied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hook {
+    pub app: AppId,
+    pub agent_id: AgentId,
+    pub task_id: TaskId,
+    pub command: String,
+}
+
+/// Volumes that are mounted together, and that are therefore copied during the same pause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeSet {
+    pub agent_id: AgentId,
+    pub volumes: Vec<PlannedVolume>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedVolume {
+    pub id: VolumeId,
+    pub name: String,
+    pub method: CopyMethod,
+}
+
+/// The consistency of a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum CopyMethod {
+    /// From a snapshot, which is like the data after a power cut.
+    Snapshot,
+    /// While its apps were stopped.
+    Paused,
+    /// While its apps could write.
+    Live,
+    /// No app or job uses the volume.
+    Unused,
+}
+
+impl CopyMethod {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Snapshot => "snapshot",
+            Self::Paused => "paused",
+            Self::Live => "live",
+            Self::Unused => "unused",
+        }
+    }
+}
+
+impl VolumeRecord {
+    /// Whether a node holds data that a backup must contain. A seed is saved as an image.
+    pub(super) fn has_data(&self) -> bool {
+        self.node.is_some() && self.seed.is_none()
+    }
+}
+
+/// # Errors
+/// The options name something that does not exist, a choice is missing, or data is out of reach.
+pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan, String> {
+    let mut plan = BackupPlan { volumes: volume_sets(state, options)?, ..BackupPlan::default() };
+    for directory in &options.host_directories {
+        let HostDirectory { node, path } = directory;
+        let agent = state.agents.values().find(|agent| agent.name == *node);
+        let agent = agent
+            .ok_or_else(|| format!("cannot back up {node}:{path}: no agent is named {node}"))?;
+        if !agent.reachable {
+            return Err(format!("cannot back up {node}:{path}: {node} is unreachable"));
+        }
+        plan.host_directories.push((agent.id.clone(), directory.clone()));
+    }
+    let excluded = options.exclude.iter().filter(|name| state.volume_named(name).is_some());
+    plan.omitted.extend(excluded.map(|name| format!("the volume {name}, which was excluded")));
+    for app in state.apps.values().map(|record| &*record.app) {
+        add_hooks(state, app, &mut plan);
+    }
+    let jobs = state.lasting_jobs().filter_map(|name| Some(&*state.jobs.get(name)?.job.app));
+    for app in state.apps.values().map(|record| &*record.app).chain(jobs) {
+        plan.omitted.extend(outside_data(state, app, options));
+    }
+    Ok(plan)
+}
+
+fn volume_sets(state: &State, options: &BackupOptions) -> Result<Vec<VolumeSet>, String> {
+    let is_included =
+        |volume: &VolumeRecord| volume.has_data() && !options.exclude.contains(&volume.name);
+    let (users, mut planned) = (state.apps_by_volume(), BTreeSet::new());
+    let (mut sets, mut undecided) = (Vec::new(), Vec::new());
+    for (id, volume) in &state.volumes {
+        let Some(owner) =
+            volume.node.as_ref().filter(|_| is_included(volume) && !planned.contains(id))
+        else {
+            continue;
+        };
+        let members =
+            state.moves_with(id).into_iter().filter_map(|id| state.volumes.get_key_value(id));
+        let members: Vec<_> = members.filter(|(_, volume)| is_included(volume)).collect();
+        // Two snapshots are not taken at the same instant.
+        let pauses = options.plain_volumes == Some(PlainVolumeCopy::Pause)
+            && (members.len() > 1 || volume.format != VolumeFormat::Btrfs)
+            && members.iter().any(|(id, _)| users.contains_key(id));
+        let mut set = VolumeSet { agent_id: owner.clone(), volumes: Vec::new() };
+        for (id, volume) in members {
+            check_available(state, volume, owner)?;
+            let method = match volume.format {
+                _ if pauses => CopyMethod::Paused,
+                VolumeFormat::Btrfs => CopyMethod::Snapshot,
+                VolumeFormat::Directory if users.contains_key(id) => CopyMethod::Live,
+                VolumeFormat::Directory => CopyMethod::Unused,
+            };
+            if method == CopyMethod::Live && options.plain_volumes.is_none() {
+                undecided.push(volume.name.as_str());
+            }
+            planned.insert(id);
+            set.volumes.push(PlannedVolume { id: id.clone(), name: volume.name.clone(), method });
+        }
+        sets.push(set);
+    }
+    if undecided.is_empty() {
+        return Ok(sets);
+    }
+    Err(format!(
+        "these volumes are in use and have no snapshots: {}. Add --pause to stop their apps during the \
+         copy, or --live to copy them while the apps write, which can corrupt the copy of a database",
+        undecided.join(", ")
+    ))
+}
+
+fn check_available(state: &State, volume: &VolumeRecord, owner: &AgentId) -> Result<(), String> {
+    let name = &volume.name;
+    let problem = if volume.awaits_restore {
+        "it still waits for its data from a backup. Finish that restore".to_string()
+    } else if state.is_reachable(owner) {
+        return Ok(());
+    } else {
+        format!("{} is unreachable. Start that node", state.agent_name(owner))
+    };
+    Err(format!("cannot back up the volume {name}: {problem}, or add --exclude {name}"))
+}
+
+fn add_hooks(state: &State, app: &App, plan: &mut BackupPlan) {
+    let Some(command) = app.policy().backup_command() else { return };
+    let tasks = state.instances_of(&app.id).filter_map(|instance| instance.task.as_ref());
+    let running = tasks.filter(|task| task.state == TaskState::Running && app.pod.is_none());
+    let count = plan.hooks.len();
+    plan.hooks.extend(running.map(|task| Hook {
+        app: app.id.clone(),
+        agent_id: task.agent_id.clone(),
+        task_id: task.id.clone(),
+        command: command.into(),
+    }));
+    if plan.hooks.len() == count {
+        let reason = if app.pod.is_some() { "is a pod" } else { "is not running" };
+        plan.omitted
+            .push(format!("new output of the backup command of {}, which {reason}", app.id));
+    }
+}
+
+/// Describes the shares and host paths that an app mounts, except for those in the backup.
+fn outside_data(state: &State, app: &App, options: &BackupOptions) -> Vec<String> {
+    let volumes = || app.container.iter().flat_map(|container| &container.volumes);
+    let mut data: Vec<String> = volumes()
+        .filter_map(|volume| match volume.external_source()? {
+            Ok(ExternalSource::Share(share)) => Some(format!("the share {}", share.device())),
+            _ => None,
+        })
+        .collect();
+    let of_app = volumes().filter_map(|volume| match volume {
+        Volume::Host { host_path, .. } => Some(host_path),
+        _ => None,
+    });
+    let of_pod =
+        app.pod.iter().flat_map(|pod| &pod.volumes).filter_map(|volume| match &volume.source {
+            VolumeSource::Host(path) => Some(path),
+            _ => None,
+        });
+    let tasks = state.instances_of(&app.id).filter_map(|instance| instance.task.as_ref());
+    let nodes: BTreeSet<String> = tasks.map(|task| state.agent_name(&task.agent_id)).collect();
+    // A relative path is in the task's sandbox.
+    for path in of_app.chain(of_pod).filter(|path| path.starts_with('/')) {
+        let saved = options
+            .host_directories
+            .iter()
+            .filter(|saved| Path::new(path).starts_with(&saved.path));
+        let saved_on: BTreeSet<String> = saved.map(|saved| saved.node.clone()).collect();
+        data.extend(nodes.difference(&saved_on).map(|node| format!("the host path {node}:{path}")));
+        if nodes.is_empty() && saved_on.is_empty() {
+            data.push(format!("the host path {path}"));
+        }
+    }
+    data.into_iter().map(|what| format!("{what}, which {} mounts", app.id.owner())).collect()
+}

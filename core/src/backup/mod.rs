@@ -1,0 +1,8 @@
+//! Decides what a full backup contains, and where its contents go in a new cluster.
+
+mod contents;
+mod placement;
+mod restore;
+
+pub use contents::{BackupPlan, CopyMethod, Hook, PlannedVolume, VolumeSet, plan_backup};
+pub use restore::{RestorePlan, RestoreRequest, plan_restore};

@@ -1,0 +1,268 @@
+//! Turns the state in a full backup into records for a new cluster, which keeps its own nodes and keys.
+
+use super::placement::{self, Successors};
+use crate::command::{Rejection, RestoredRecord};
+use crate::model::{
+    Agent, AgentId, AppRecord, Goal, Instance, InstanceId, Reservation, RetainedData, State, Time,
+    VolumeFormat, VolumeId, VolumeRecord,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Restored volumes skip this many epochs. A disk of the old cluster that turns up later may be from
+/// a later epoch than the backup, and must not replace the restored data.
+const EPOCH_JUMP: u64 = 1000;
+
+pub struct RestoreRequest {
+    /// Identifies the backup.
+    pub backup: String,
+    /// The names of the new nodes that the user chose, by the names of the old ones.
+    pub nodes: BTreeMap<String, String>,
+    /// The bytes of each volume whose data is in the backup, by name.
+    pub sizes: BTreeMap<String, u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestorePlan {
+    /// See [`crate::model::RestoreRecord::nodes`].
+    pub nodes: BTreeMap<String, AgentId>,
+    /// Each record follows those on which it depends.
+    pub records: Vec<RestoredRecord>,
+    /// The names of the volumes that need their data.
+    pub pending_volumes: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl State {
+    /// Checks that the cluster is empty, or that it is being restored from the same backup.
+    pub(crate) fn check_restorable(&self, backup: &str) -> Result<(), Rejection> {
+        match &self.restore {
+            Some(restore) if restore.backup == backup => return Ok(()),
+            // Its agents may still be deleting volumes with the same IDs.
+            Some(_) => return Err(Rejection::RestoredBefore),
+            None => {}
+        }
+        let apps = self.apps.keys().map(|id| format!("the app {id}"));
+        let jobs = self.lasting_jobs().map(|name| format!("the job {}", name.as_str()));
+        let volumes = self.volumes.values().map(|volume| format!("the volume {}", volume.name));
+        let spaces = self.kv.spaces.keys().map(|id| format!("the key space {id}"));
+        apps.chain(jobs)
+            .chain(volumes)
+            .chain(spaces)
+            .next()
+            .map_or(Ok(()), |what| Err(Rejection::NotEmpty(what)))
+    }
+}
+
+/// # Errors
+/// The cluster is not empty, or its nodes cannot hold the volumes.
+pub fn plan_restore(
+    state: &State,
+    mut saved: State,
+    request: &RestoreRequest,
+) -> Result<RestorePlan, String> {
+    state.check_restorable(&request.backup).map_err(|rejection| rejection.to_string())?;
+    let mut target = state.clone();
+    // Only the node with a local repository can restore the volumes that were stored next to it.
+    let repository_node = |state: &State| state.backups.as_ref()?.settings.repository.node.clone();
+    let mut requested = BTreeMap::from_iter(repository_node(&saved).zip(repository_node(state)));
+    requested.retain(|old, _| saved.agents.values().any(|agent| agent.name == *old));
+    requested.extend(request.nodes.clone());
+    let successors = placement::successors(state, &saved, &requested)?;
+    let mut records = cluster_records(&saved, &successors);
+    for record in &records {
+        if let RestoredRecord::Agent(id, settings) = record {
+            target.agent_settings.entry(id.clone()).or_insert_with(|| settings.clone());
+        }
+    }
+    let mut warnings = adapt_definitions(&mut saved, &successors);
+    let owners = placement::owners(&target, &saved, &successors, &request.sizes)?;
+    let workloads = Workloads { saved: &saved, owners, now: state.now.max(saved.now) };
+    let first_workload = records.len();
+    records.extend(workloads.records());
+    let is_finished = state.restore.as_ref().is_some_and(|restore| restore.has_all_records);
+    let planned = records[first_workload..].iter().filter_map(|record| match record {
+        RestoredRecord::Volume(_, volume) => state
+            .volume_named(&volume.name)
+            .map(|(_, current)| current)
+            .or((!is_finished).then_some(&**volume)),
+        _ => None,
+    });
+    let pending_volumes =
+        planned.filter(|volume| volume.awaits_restore).map(|volume| volume.name.clone()).collect();
+    for app in saved.apps.values().map(|record| &record.app).filter(|app| app.instances > 0) {
+        if !target.agents.values().any(|agent| placement::meets_constraints(&target, agent, app)) {
+            warnings.push(format!(
+                "no node meets the constraints of {}, so it will stay pending",
+                app.id
+            ));
+        }
+    }
+    let nodes = successors.into_iter().map(|(old, new)| (old, new.id.clone())).collect();
+    Ok(RestorePlan { nodes, records, pending_volumes, warnings })
+}
+
+/// Returns the records that do not depend on the placement of volumes.
+fn cluster_records(saved: &State, successors: &Successors<'_>) -> Vec<RestoredRecord> {
+    use RestoredRecord as Record;
+    let clock = Record::Clock { now: saved.now, networks_since: saved.overlay.since };
+    let mut records = vec![clock, Record::Settings(saved.settings.clone())];
+    records.extend(saved.agent_settings.iter().filter_map(|(id, settings)| {
+        Some(Record::Agent(successors.get(&saved.agent_name(id))?.id.clone(), settings.clone()))
+    }));
+    records.extend(saved.users.clone().into_iter().map(|(name, user)| Record::User(name, user)));
+    records.extend(saved.roles.clone().into_iter().map(|(name, role)| Record::Role(name, role)));
+    records.extend(saved.callbacks.iter().cloned().map(Record::Callback));
+    let networks = saved.overlay.networks.clone();
+    records.extend(networks.into_iter().map(|(name, network)| Record::Network(name, network)));
+    records.extend(
+        saved.image_names.clone().into_iter().map(|(name, image)| Record::Image(name, image)),
+    );
+    for (id, space) in &saved.kv.spaces {
+        records.extend(
+            space
+                .keys
+                .iter()
+                .map(|(key, record)| Record::Key(id.clone(), key.clone(), record.clone())),
+        );
+    }
+    records.extend((!saved.kv.is_unused()).then(|| Record::KeyIndex(saved.kv.next_index())));
+    records.extend(saved.groups.clone().into_iter().map(|(id, group)| Record::Group(id, group)));
+    records.extend(saved.backups.clone().map(|backups| {
+        let mut settings = Box::new(backups.settings);
+        let rename = |node: String| successors.get(&node).map_or(node, |new| new.name.clone());
+        settings.repository.node = settings.repository.node.take().map(rename);
+        let directories = std::mem::take(&mut settings.options.host_directories).into_iter();
+        settings.options.host_directories = directories
+            .map(|directory| crate::model::HostDirectory {
+                node: rename(directory.node),
+                ..directory
+            })
+            .collect();
+        Record::Schedule(settings)
+    }));
+    records
+}
+
+/// Pins apps and jobs to the new nodes, and drops versions that were never promoted. Returns warnings.
+fn adapt_definitions(saved: &mut State, successors: &Successors<'_>) -> Vec<String> {
+    let stable =
+        saved.apps.keys().filter_map(|id| Some((id.clone(), saved.staged_rollout(id)?.stable)));
+    let stable: BTreeMap<_, _> = stable.collect();
+    let mut warnings = Vec::new();
+    for (id, record) in &mut saved.apps {
+        if let Some(at) =
+            record.versions.iter().position(|app| Some(&app.version) == stable.get(id))
+        {
+            record.app = record.versions.remove(at);
+            record.versions.truncate(at);
+            warnings.push(format!(
+                "{id} returns to its stable version, because its update was not promoted"
+            ));
+        }
+        for app in record.versions.iter_mut().chain([&mut record.app]) {
+            placement::repin(Arc::make_mut(app), successors);
+        }
+    }
+    for record in saved.jobs.values_mut() {
+        placement::repin(Arc::make_mut(&mut Arc::make_mut(record).job.app), successors);
+    }
+    warnings
+}
+
+/// The saved volumes, apps and jobs, with the new owners of the volumes.
+struct Workloads<'a> {
+    saved: &'a State,
+    owners: BTreeMap<VolumeId, &'a Agent>,
+    now: Time,
+}
+
+impl Workloads<'_> {
+    fn records(&self) -> Vec<RestoredRecord> {
+        let saved = self.saved;
+        let instances = || saved.instances.values().filter(|instance| !instance.wiped);
+        let mut retained: BTreeMap<InstanceId, RetainedData> = saved.retained_data.clone();
+        for instance in instances().filter(|instance| !saved.apps.contains_key(&instance.app_id)) {
+            let Some(reservation) = instance.reservation.clone() else { continue };
+            let (app_id, incarnation) =
+                (instance.app_id.clone(), instance.incarnation.saturating_add(1));
+            retained.insert(
+                instance.id.clone(),
+                RetainedData { app_id, reservation, incarnation, since: self.now },
+            );
+        }
+        let reservations = instances().flat_map(|instance| &instance.reservation);
+        let reservations = reservations.chain(retained.values().map(|data| &data.reservation));
+        let reserved: BTreeSet<&VolumeId> =
+            reservations.flat_map(Reservation::volume_ids).collect();
+        let volumes = saved
+            .volumes
+            .iter()
+            .filter(|(id, volume)| volume.instance_of.is_none() || reserved.contains(id));
+        let mut records: Vec<_> = volumes
+            .map(|(id, volume)| {
+                RestoredRecord::Volume(id.clone(), Box::new(self.volume(id, volume)))
+            })
+            .collect();
+        records.extend(retained.into_iter().filter_map(|(id, data)| {
+            let reservation = self.reservation(&data.reservation)?;
+            Some(RestoredRecord::Retained(
+                id,
+                RetainedData { reservation, since: self.now, ..data },
+            ))
+        }));
+        for (id, record) in &saved.apps {
+            let instances = saved.instances_of(id).filter_map(|instance| self.instance(instance));
+            let record =
+                AppRecord { delay: <_>::default(), failures: BTreeMap::new(), ..record.clone() };
+            records.push(RestoredRecord::App(Box::new(record), instances.collect()));
+        }
+        records.extend(
+            saved
+                .lasting_jobs()
+                .filter_map(|name| saved.jobs.get(name))
+                .cloned()
+                .map(RestoredRecord::Job),
+        );
+        records
+    }
+
+    fn volume(&self, id: &VolumeId, saved: &VolumeRecord) -> VolumeRecord {
+        let mut volume = saved.clone();
+        volume.reset();
+        VolumeRecord {
+            node: self.owners.get(id).map(|owner| owner.id.clone()),
+            format: if saved.needs_btrfs() { VolumeFormat::Btrfs } else { VolumeFormat::Directory },
+            epoch: saved.epoch.saturating_add(EPOCH_JUMP),
+            awaits_restore: saved.has_data(),
+            last_move: None,
+            backed_up_at: None,
+            ..volume
+        }
+    }
+
+    fn reservation(&self, saved: &Reservation) -> Option<Reservation> {
+        let owner = saved.volume_ids().find_map(|id| self.owners.get(id))?;
+        Some(Reservation {
+            agent_id: owner.id.clone(),
+            host: owner.name.clone(),
+            volumes: saved.volumes.clone(),
+        })
+    }
+
+    /// Returns an instance that outlasts its task. One with volumes is parked, and the app starts
+    /// again with those that were parked last.
+    fn instance(&self, saved: &Instance) -> Option<Instance> {
+        let reservation =
+            saved.reservation.as_ref().and_then(|reservation| self.reservation(reservation));
+        (!saved.wiped && (saved.completed || reservation.is_some())).then(|| Instance {
+            goal: if saved.completed { saved.goal } else { Goal::Stopped },
+            since: if saved.goal == Goal::Running { self.now } else { saved.since },
+            incarnation: saved.incarnation.saturating_add(1),
+            task: None,
+            address: None,
+            reservation,
+            ..saved.clone()
+        })
+    }
+}

@@ -1,0 +1,138 @@
+//! Records scheduled backups, and adds the records of a full backup to the state.
+
+use super::networks;
+use crate::command::{BackupChange, Rejection, RestoredRecord};
+use crate::event::Event;
+use crate::model::{BackupFailure, BackupSchedule, BackupSettings, RestoreRecord, State, Time};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Event>, Rejection> {
+    match change {
+        BackupChange::Schedule { settings, date } => schedule(state, settings, *date),
+        BackupChange::Unschedule => drop(state.backups.take().ok_or(Rejection::NoBackupSchedule)?),
+        BackupChange::Request => {
+            let backups = state.backups.as_mut().ok_or(Rejection::NoBackupSchedule)?;
+            backups.request = Some(state.applied_index);
+        }
+        BackupChange::Finish { started_at, request, volumes, error } => {
+            let backups = state.backups.as_mut().ok_or(Rejection::NoBackupSchedule)?;
+            backups.handled_until = *started_at;
+            backups.request.take_if(|current| Some(*current) == *request);
+            backups.last_failure =
+                error.clone().map(|message| BackupFailure { at: state.now, message });
+            let Some(saved) = volumes else { return Ok(Vec::new()) };
+            backups.last_success = Some(*started_at);
+            for id in saved {
+                state
+                    .volumes
+                    .entry(id.clone())
+                    .and_modify(|volume| volume.backed_up_at = Some(*started_at));
+            }
+        }
+        BackupChange::Restore { restore, records } => add_records(state, restore, records)?,
+    }
+    Ok(Vec::new())
+}
+
+fn schedule(state: &mut State, settings: &BackupSettings, date: Time) {
+    let place = |settings: &BackupSettings| {
+        (settings.repository.location.clone(), settings.repository.node.clone())
+    };
+    match state.backups.as_mut().filter(|current| place(&current.settings) == place(settings)) {
+        Some(current) => {
+            if current.settings.schedule != settings.schedule {
+                current.handled_until = date;
+            }
+            current.settings = settings.clone();
+        }
+        None => {
+            state.volumes.values_mut().for_each(|volume| volume.backed_up_at = None);
+            state.backups = Some(BackupSchedule {
+                settings: settings.clone(),
+                handled_until: date,
+                request: None,
+                last_success: None,
+                last_failure: None,
+            });
+        }
+    }
+}
+
+fn add_records(
+    state: &mut State,
+    restore: &RestoreRecord,
+    records: &[RestoredRecord],
+) -> Result<(), Rejection> {
+    state.check_restorable(&restore.backup)?;
+    if state.restore.as_ref().is_none_or(|current| !current.has_all_records) {
+        records.iter().for_each(|record| add(state, record));
+        state.restore = Some(restore.clone());
+    }
+    Ok(())
+}
+
+fn add_missing<K: Ord + Clone, V: Clone>(map: &mut BTreeMap<K, V>, key: &K, value: &V) {
+    map.entry(key.clone()).or_insert_with(|| value.clone());
+}
+
+fn add(state: &mut State, record: &RestoredRecord) {
+    match record {
+        RestoredRecord::Clock { now, networks_since } => {
+            (state.now, state.overlay.since) = (state.now.max(*now), *networks_since);
+        }
+        RestoredRecord::Settings(settings) if state.settings.is_default() => {
+            // No task is running that a new network range would stop.
+            networks::put_settings(state, settings);
+        }
+        RestoredRecord::Agent(id, settings) if state.agents.contains_key(id) => {
+            add_missing(&mut state.agent_settings, id, settings);
+        }
+        RestoredRecord::User(name, saved) => {
+            // The administrator who restores keeps the new password and login.
+            let user = state.users.entry(name.clone()).or_insert_with(|| saved.clone());
+            saved
+                .tokens
+                .iter()
+                .for_each(|(name, token)| add_missing(&mut user.tokens, name, token));
+        }
+        RestoredRecord::Role(name, role) => add_missing(&mut state.roles, name, role),
+        RestoredRecord::Callback(url) => drop(state.callbacks.insert(url.clone())),
+        RestoredRecord::Network(name, network) => {
+            add_missing(&mut state.overlay.networks, name, network);
+            networks::choose_range(state);
+        }
+        RestoredRecord::Image(name, image) => {
+            drop(state.image_names.insert(name.clone(), image.clone()))
+        }
+        RestoredRecord::Key(space, key, record) => {
+            let space = state.kv.spaces.entry(space.clone()).or_default();
+            Arc::make_mut(space).insert(key.clone(), record.clone());
+        }
+        RestoredRecord::KeyIndex(index) => state.kv.skip_to(state.kv.next_index().max(*index)),
+        RestoredRecord::Group(id, group) => add_missing(&mut state.groups, id, group),
+        RestoredRecord::Volume(id, volume) if state.volume_named(&volume.name).is_none() => {
+            add_missing(&mut state.volumes, id, volume);
+        }
+        RestoredRecord::Retained(id, data) => add_missing(&mut state.retained_data, id, data),
+        RestoredRecord::App(record, instances) if !state.apps.contains_key(&record.app.id) => {
+            add_missing(&mut state.apps, &record.app.id, record);
+            for instance in instances {
+                state.instances.insert(instance.id.clone(), instance.clone());
+            }
+        }
+        RestoredRecord::Job(record) => add_missing(&mut state.jobs, &record.job.name, record),
+        RestoredRecord::Schedule(saved) => {
+            let mut settings = BackupSettings { paused: true, ..(**saved).clone() };
+            // A restore from a repository has just shown how these nodes reach it.
+            if let Some(current) = &state.backups {
+                settings.repository = current.settings.repository.clone();
+            }
+            schedule(state, &settings, state.now);
+        }
+        RestoredRecord::Settings(_)
+        | RestoredRecord::Agent(..)
+        | RestoredRecord::Volume(..)
+        | RestoredRecord::App(..) => {}
+    }
+}

@@ -1,0 +1,87 @@
+//! The endpoints for backups and restores.
+
+mod data;
+mod repository;
+mod restore;
+mod schedule;
+mod state;
+
+pub(in crate::api) use data::{import_directory, send_data};
+pub(in crate::api) use repository::use_repository;
+pub(in crate::api) use restore::restore;
+pub(in crate::api) use schedule::{change_schedule, get_schedule, remove_schedule, request_backup};
+pub(in crate::api) use state::{backup, encrypted_backup, sealed_backup};
+
+use super::stream_permit;
+use crate::api::Api;
+use crate::api::call::RequestContext;
+use crate::api::error::ApiError;
+use crate::api::transport::reply::{self, Reply};
+use crate::backup::{Leader, Outcome};
+use axum::body::Body;
+use bramble_core::level;
+use bramble_core::model::{BackupOptions, State};
+use bramble_protocol::backup::{BackupContents, BackupFrame};
+use bramble_protocol::codec;
+use http::StatusCode;
+use tokio::sync::mpsc;
+
+/// The number of frames that wait for the client.
+const FRAMES_MAX: usize = 4;
+
+/// Sends frames to the client.
+struct FrameSender(mpsc::Sender<BackupFrame>);
+
+impl FrameSender {
+    async fn send(&self, frame: BackupFrame) -> Outcome<()> {
+        self.0.send(frame).await.map_err(|_| "the client has disconnected".into())
+    }
+}
+
+/// Responds with the frames that `work` sends, and then its result. The work is cancelled if the client
+/// disconnects.
+fn respond_with_frames<F: Future<Output = Outcome<BackupContents>> + Send + 'static>(
+    call: &RequestContext,
+    work: impl FnOnce(FrameSender) -> F,
+) -> Result<Reply, ApiError> {
+    let (permit, stop) = (stream_permit(&call.shared)?, call.shared.shutdown.clone());
+    let (sender, mut frames) = mpsc::channel(FRAMES_MAX);
+    let work = work(FrameSender(sender.clone()));
+    tokio::spawn(async move {
+        let _permit = permit;
+        let last = tokio::select! {
+            () = stop.cancelled() => return,
+            () = sender.closed() => return,
+            result = work => result.map_or_else(BackupFrame::Failed, BackupFrame::Done),
+        };
+        let _disconnected = sender.send(last).await;
+    });
+    let body = futures_util::stream::poll_fn(move |context| {
+        frames.poll_recv(context).map(|frame| frame.map(|frame| codec::to_frame(&frame)))
+    });
+    Ok(reply::typed(StatusCode::OK, "application/octet-stream", Body::from_stream(body)))
+}
+
+fn leader(call: &RequestContext) -> Result<Leader, ApiError> {
+    call.require_level(level::FULL_BACKUP, "full backups")?;
+    let Api { store, propose, streams, offers, .. } = call.api().clone();
+    Ok(Leader { store, propose, streams, offers })
+}
+
+/// Checks the options that a user has just entered. Stored ones may name volumes that are gone.
+fn check_options(state: &State, options: &BackupOptions) -> Result<(), ApiError> {
+    if let Some(name) = options.exclude.iter().find(|name| state.volume_named(name).is_none()) {
+        return Err(ApiError::VolumeUnknown(name.clone()));
+    }
+    options.host_directories.iter().try_for_each(|directory| check_host_path(&directory.path))
+}
+
+fn check_host_path(path: &str) -> Result<(), ApiError> {
+    let is_plain = path
+        .strip_prefix('/')
+        .is_some_and(|rest| rest.split('/').all(|part| !matches!(part, "" | "." | "..")));
+    let message = || {
+        format!("the host directory '{path}' must be an absolute path below /, such as /srv/media")
+    };
+    is_plain.then_some(()).ok_or_else(|| ApiError::Argument(message()))
+}

@@ -1,0 +1,79 @@
+//! Reads from the restic repository of the scheduled backup, for `bramble restore`.
+
+use super::{FrameSender, check_host_path, leader, respond_with_frames};
+use crate::api::call::RequestContext;
+use crate::api::error::ApiError;
+use crate::api::native::{agents, parse, volumes};
+use crate::api::transport::reply::Reply;
+use crate::backup::{Directory, DirectorySource, Leader, Outcome, offsite};
+use crate::propose::ProposeError;
+use axum::body::Body;
+use bramble_core::command::Rejection;
+use bramble_core::model::Repository;
+use bramble_protocol::backup::{BackupContents, BackupFrame, RepositoryRequest};
+use serde::Serialize;
+
+/// `POST backups/repository`.
+pub(in crate::api) async fn use_repository(
+    call: &RequestContext,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let (leader, request) = (leader(call)?, parse(call, body).await?);
+    let repository =
+        leader.store.read(|state| Some(state.backups.as_ref()?.settings.repository.clone()));
+    let repository = repository.ok_or(ProposeError::Rejected(Rejection::NoBackupSchedule))?;
+    let own_call = call.clone();
+    respond_with_frames(call, |frames| async move {
+        serve(&own_call, &leader, &repository, request, &frames)
+            .await
+            .map(|()| BackupContents::default())
+    })
+}
+
+async fn serve(
+    call: &RequestContext,
+    leader: &Leader,
+    repository: &Repository,
+    request: RepositoryRequest,
+    frames: &FrameSender,
+) -> Outcome<()> {
+    let describe = |error: ApiError| error.message();
+    match request {
+        RepositoryRequest::List => {
+            send_json(frames, offsite::list(leader, repository).await?).await
+        }
+        RepositoryRequest::Read { snapshot, path } => {
+            offsite::read_file(leader, repository, (&snapshot, &path), |bytes| {
+                frames.send(BackupFrame::Data(bytes))
+            })
+            .await
+        }
+        RepositoryRequest::RestoreVolume(item) => {
+            let (id, agent_id) =
+                volumes::prepare_import(call, &item.name).await.map_err(describe)?;
+            let directory = Directory { agent_id, source: DirectorySource::Volume(id.clone()) };
+            let snapshot =
+                offsite::restore_directory(leader, repository, &item, &directory).await?;
+            let snapshot = snapshot.ok_or("the node stored nothing")?.id;
+            send_json(frames, volumes::begin_rollback(call, &id, snapshot).await.map_err(describe)?)
+                .await
+        }
+        RepositoryRequest::RestoreDirectory { item, agent } => {
+            check_host_path(&item.name).map_err(describe)?;
+            let found = leader
+                .store
+                .read(|state| agents::find(state, &agent).map(|agent| agent.id.clone()));
+            let directory = Directory {
+                agent_id: found.map_err(describe)?,
+                source: DirectorySource::Host(item.name.clone()),
+            };
+            offsite::restore_directory(leader, repository, &item, &directory).await.map(drop)
+        }
+    }
+}
+
+async fn send_json(frames: &FrameSender, value: impl Serialize) -> Outcome<()> {
+    frames
+        .send(BackupFrame::Data(serde_json::to_vec(&value).map_err(|error| error.to_string())?))
+        .await
+}

@@ -1,0 +1,95 @@
+//! Runs a command in a task, for backup commands and restic.
+
+use super::leader::{Leader, Outcome};
+use crate::streams::AgentStream;
+use bramble_core::model::{AgentId, TaskId};
+use bramble_net::{read_frame, write_frame};
+use bramble_protocol::message::{ExecInput, ExecOutput, StreamRequest};
+
+/// How much of the end of a command's error output is retained, in bytes.
+const ERROR_BYTES_MAX: usize = 16 * 1024;
+/// How many of its last lines an error message quotes, and how much of each.
+const QUOTED_LINES: usize = 3;
+const QUOTED_CHARS: usize = 300;
+const INPUT_BYTES: usize = 64 * 1024;
+
+/// The standard input of a command. The command is killed when both halves are dropped.
+pub struct Input(quinn::SendStream);
+
+pub struct Output {
+    receive: quinn::RecvStream,
+    errors: Vec<u8>,
+    exit_code: Option<i32>,
+}
+
+pub async fn exec(
+    leader: &Leader,
+    agent_id: &AgentId,
+    task_id: &TaskId,
+    command: Vec<String>,
+) -> Outcome<(Input, Output)> {
+    let request =
+        StreamRequest::Exec { task_id: task_id.clone(), command, tty: false, rows: 0, columns: 0 };
+    let AgentStream { send, receive } = leader.open(agent_id, request).await?;
+    Ok((Input(send), Output { receive, errors: Vec::new(), exit_code: None }))
+}
+
+impl Input {
+    /// Returns false if the command has exited. Its output then has the reason.
+    pub async fn write(&mut self, bytes: &[u8]) -> bool {
+        for chunk in bytes.chunks(INPUT_BYTES) {
+            if write_frame(&mut self.0, &ExecInput::Stdin(chunk.to_vec())).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    pub async fn close(&mut self) {
+        let _exited = write_frame(&mut self.0, &ExecInput::StdinClosed).await;
+    }
+}
+
+impl Output {
+    /// Returns the next part of the standard output, or `None` once the command has succeeded.
+    pub async fn next(&mut self) -> Outcome<Option<Vec<u8>>> {
+        loop {
+            match read_frame(&mut self.receive).await.ok().flatten() {
+                Some(ExecOutput::Stdout(bytes)) => return Ok(Some(bytes)),
+                Some(ExecOutput::Stderr(bytes)) => {
+                    self.errors.extend(bytes);
+                    self.errors.drain(..self.errors.len().saturating_sub(ERROR_BYTES_MAX));
+                }
+                Some(ExecOutput::Exited(0)) => return Ok(None),
+                Some(ExecOutput::Exited(code)) => {
+                    self.exit_code = Some(code);
+                    return Err(self.describe(&format!("exit code {code}")));
+                }
+                Some(ExecOutput::Failed(reason)) => return Err(reason),
+                None => return Err(self.describe("the task or its node has stopped")),
+            }
+        }
+    }
+
+    /// Returns the exit code of a command that has failed.
+    pub fn exit_code(&self) -> Option<i32> {
+        self.exit_code
+    }
+
+    /// Returns the lines of the error output, unless some were dropped.
+    pub fn all_errors(&self) -> Option<String> {
+        (self.errors.len() < ERROR_BYTES_MAX)
+            .then(|| String::from_utf8_lossy(&self.errors).into_owned())
+    }
+
+    /// Appends the last lines of the error output to a description.
+    pub fn describe(&self, what: &str) -> String {
+        let errors = String::from_utf8_lossy(&self.errors);
+        let lines: Vec<&str> =
+            errors.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+        let last = lines[lines.len().saturating_sub(QUOTED_LINES)..].iter();
+        let quoted: Vec<String> =
+            last.map(|line| line.chars().take(QUOTED_CHARS).collect()).collect();
+        if quoted.is_empty() { what.into() } else { format!("{what}: {}", quoted.join("; ")) }
+    }
+}

@@ -1,0 +1,226 @@
+//! Takes a full backup: runs the apps' backup commands, and passes each image, volume and host
+//! directory to a destination.
+
+use super::exec::exec;
+use super::leader::{Directory, DirectorySource, Leader, Outcome};
+use crate::backup_activity::ActivityGuard;
+use crate::streams::AgentStream;
+use bramble_core::backup::{BackupPlan, CopyMethod, Hook, VolumeSet};
+use bramble_core::command::{Command, VolumeChange};
+use bramble_core::model::{AgentId, OperationKind, State, VolumeId};
+use bramble_protocol::backup::{BackupItem, ItemKind};
+use bramble_protocol::message::{ImageSummary, StreamRequest};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const HOOK_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+/// How long a pause waits for job runs to finish and for tasks to exit.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// How long the apps of a volume may take to be scheduled again before the next ones stop.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Where a backup is stored.
+pub trait Destination {
+    /// Reports the current step.
+    async fn progress(&mut self, step: &str) -> Outcome<()>;
+    /// Saves the tar archive that an agent sends.
+    async fn save_archive(&mut self, item: BackupItem, archive: AgentStream) -> Outcome<()>;
+    async fn save_directory(&mut self, item: BackupItem, directory: &Directory) -> Outcome<()>;
+}
+
+/// The agents that have each loaded image, by name and digest.
+pub type LoadedImages = BTreeMap<(String, String), Vec<AgentId>>;
+
+pub struct FullBackup<'a, D> {
+    pub leader: &'a Leader,
+    pub activity: &'a ActivityGuard<'a>,
+    pub destination: &'a mut D,
+}
+
+/// Asks the connected agents for their images, and returns those that no registry has.
+pub async fn loaded_images(leader: &Leader) -> Outcome<LoadedImages> {
+    let mut images = LoadedImages::new();
+    for agent_id in leader.streams.connected() {
+        let listing = leader.open(&agent_id, StreamRequest::ListImages).await?.read_response();
+        let listing: Vec<ImageSummary> = listing.await.map_err(|error| error.to_string())?;
+        for ImageSummary { reference, digest, .. } in listing {
+            images.entry((reference, digest)).or_default().push(agent_id.clone());
+        }
+    }
+    Ok(images)
+}
+
+impl<D: Destination> FullBackup<'_, D> {
+    /// Copies everything in a plan, and returns what the backup does not contain.
+    pub async fn run(&mut self, plan: &BackupPlan) -> Outcome<Vec<String>> {
+        let mut images = loaded_images(self.leader).await?;
+        let mut omitted = self.leader.store.read(|state| {
+            images.retain(|(name, digest), _| state.image_digests(name).contains(digest));
+            lost_images(state, &images)
+        })?;
+        for hook in &plan.hooks {
+            self.step(format!("running the backup command of {}", hook.app)).await?;
+            let ran = tokio::time::timeout(HOOK_TIMEOUT, run_hook(self.leader, hook)).await;
+            ran.unwrap_or_else(|_| Err("it did not finish within an hour".into()))
+                .map_err(|error| format!("the backup command of {} failed: {error}", hook.app))?;
+        }
+        for ((name, digest), holders) in images {
+            let saved = self.save_image(&name, digest, &holders).await;
+            saved.map_err(|error| format!("failed to back up the image {name}: {error}"))?;
+        }
+        for set in &plan.volumes {
+            self.save_volumes(set).await?;
+        }
+        for (agent_id, host) in &plan.host_directories {
+            let item = BackupItem::new(ItemKind::HostDirectory, &host.path, &host.node);
+            self.save_directory(
+                item,
+                CopyMethod::Live,
+                agent_id,
+                DirectorySource::Host(host.path.clone()),
+            )
+            .await?;
+        }
+        omitted.extend(plan.omitted.iter().cloned());
+        Ok(omitted)
+    }
+
+    async fn step(&mut self, step: String) -> Outcome<()> {
+        self.destination.progress(&step).await?;
+        self.activity.update(|running| running.progress = step);
+        Ok(())
+    }
+
+    async fn save_image(&mut self, name: &str, digest: String, holders: &[AgentId]) -> Outcome<()> {
+        self.step(format!("copying the image {name}")).await?;
+        let mut failure = String::new();
+        for holder in holders {
+            match self
+                .leader
+                .open(holder, StreamRequest::SaveImage { reference: name.into() })
+                .await
+            {
+                Ok(archive) => {
+                    let item =
+                        BackupItem::new(ItemKind::Image, name, &self.leader.agent_name(holder));
+                    return self
+                        .destination
+                        .save_archive(BackupItem { digest: Some(digest), ..item }, archive)
+                        .await;
+                }
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    async fn save_directory(
+        &mut self,
+        item: BackupItem,
+        method: CopyMethod,
+        agent_id: &AgentId,
+        source: DirectorySource,
+    ) -> Outcome<()> {
+        let (what, node) = (item.to_string(), item.node.clone());
+        self.step(format!("copying {what}")).await?;
+        let directory = Directory { agent_id: agent_id.clone(), source };
+        let saved = self
+            .destination
+            .save_directory(BackupItem { method: Some(method), ..item }, &directory)
+            .await;
+        saved.map_err(|error| format!("failed to back up {what} from {node}: {error}"))
+    }
+
+    async fn save_volumes(&mut self, set: &VolumeSet) -> Outcome<()> {
+        let first = set.volumes.first().filter(|volume| volume.method == CopyMethod::Paused);
+        let mut pause = None;
+        if let Some(first) = first {
+            self.step(format!("stopping the apps of the volume {}", first.name)).await?;
+            let paused = self.pause(&first.id).await;
+            pause = Some((
+                first,
+                paused.map_err(|error| {
+                    format!("cannot pause the apps of the volume {}: {error}", first.name)
+                })?,
+            ));
+        }
+        for volume in &set.volumes {
+            // The volume may have moved since the backup began.
+            let owner = self.leader.store.read(|state| state.volumes.get(&volume.id)?.node.clone());
+            let owner = owner.unwrap_or_else(|| set.agent_id.clone());
+            let item =
+                BackupItem::new(ItemKind::Volume, &volume.name, &self.leader.agent_name(&owner));
+            self.save_directory(
+                item,
+                volume.method,
+                &owner,
+                DirectorySource::Volume(volume.id.clone()),
+            )
+            .await?;
+        }
+        let Some((first, operation)) = pause else { return Ok(()) };
+        let is_paused = |state: &State| pause_of(state, &first.id) == Some(operation);
+        if !self.leader.store.read(is_paused) {
+            return Err(format!(
+                "the apps of the volume {} started again during the copy",
+                first.name
+            ));
+        }
+        self.activity.update(|running| running.paused = None);
+        self.leader.wait_for(RESUME_TIMEOUT, |state| (!is_paused(state)).then_some(())).await;
+        Ok(())
+    }
+
+    /// Stops the tasks of a volume and of those that are mounted with it, and returns the operation.
+    /// The volume loop ends that operation as soon as no backup on this leader needs it.
+    async fn pause(&self, id: &VolumeId) -> Outcome<u64> {
+        self.activity.update(|running| running.paused = Some(id.clone()));
+        let begin = VolumeChange::Begin { id: id.clone(), kind: OperationKind::Pause };
+        let operation = self.leader.commit(Command::ChangeVolume(begin)).await?.index;
+        let stopped = self.leader.wait_for(PAUSE_TIMEOUT, |state| {
+            let current = state.volumes.get(id).and_then(|volume| volume.operation.as_ref());
+            let Some(current) = current.filter(|current| current.id == operation) else {
+                return Some(
+                    Err("its node is unreachable, or the pause was cancelled".to_string()),
+                );
+            };
+            let is_unused = |id| state.tasks_mounting(id).next().is_none();
+            (current.stops_tasks && state.moves_with(id).into_iter().all(is_unused))
+                .then_some(Ok(operation))
+        });
+        stopped
+            .await
+            .unwrap_or_else(|| Err("a task or job run still uses it after 15 minutes".into()))
+    }
+}
+
+fn pause_of(state: &State, id: &VolumeId) -> Option<u64> {
+    Some(state.volumes.get(id)?.operation.as_ref()?.id)
+}
+
+/// Describes the loaded images that are in use, and that no connected agent has.
+fn lost_images(state: &State, found: &LoadedImages) -> Outcome<Vec<String>> {
+    let absent: Vec<&str> =
+        state.agents.values().filter(|agent| !agent.reachable).map(|agent| &*agent.name).collect();
+    let is_lost = |name: &String| {
+        state.image_names.contains_key(name) && found.keys().all(|(other, _)| other != name)
+    };
+    let lost = state.image_users().into_keys().filter(is_lost).map(|name| {
+        if absent.is_empty() {
+            return Ok(format!("the image {name}, which no node has"));
+        }
+        Err(format!(
+            "no connected node has the image {name}. Start {}, or load it again",
+            absent.join(" or ")
+        ))
+    });
+    lost.collect()
+}
+
+async fn run_hook(leader: &Leader, hook: &Hook) -> Outcome<()> {
+    let command = vec!["/bin/sh".into(), "-c".into(), hook.command.clone()];
+    let (mut input, mut output) = exec(leader, &hook.agent_id, &hook.task_id, command).await?;
+    input.close().await;
+    while output.next().await?.is_some() {}
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! Reads backups from a restic repository.
+
+use super::session::Session;
+use super::{COMPLETE, ID_TAG};
+use crate::backup::leader::{Directory, Leader, Outcome};
+use bramble_core::model::{Repository, Snapshot};
+use bramble_protocol::backup::{BackupItem, StoredBackup};
+use serde::Deserialize;
+use std::time::Duration;
+
+/// How long restic may take to open a repository, and for a command that reads or rewrites its data.
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const DATA_TIMEOUT: Duration = Duration::from_secs(48 * 60 * 60);
+const LIST_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+/// An element of the output of `restic snapshots --json`.
+#[derive(Deserialize)]
+pub(super) struct ResticSnapshot {
+    pub id: String,
+    hostname: String,
+    #[serde(default)]
+    tags: Vec<String>,
+}
+
+impl ResticSnapshot {
+    /// Returns the ID of the backup to which the snapshot belongs, unless something else made it.
+    pub fn backup(&self) -> Option<&str> {
+        self.tags.iter().find_map(|tag| tag.strip_prefix(ID_TAG))
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.tags.iter().any(|tag| tag == COMPLETE)
+    }
+}
+
+pub(super) async fn check_access(session: &Session) -> Outcome<()> {
+    let opened = session.run(&["cat", "config", "--no-lock"], OPEN_TIMEOUT).await;
+    opened.map(drop).map_err(|error| format!("cannot open the repository: {error}"))
+}
+
+pub(super) async fn snapshots(session: &Session, filter: &[&str]) -> Outcome<Vec<ResticSnapshot>> {
+    let output = session
+        .run(&[&["snapshots", "--json", "--no-lock"], filter].concat(), LIST_TIMEOUT)
+        .await?;
+    let parsed: Result<Option<_>, _> = serde_json::from_slice(&output);
+    parsed
+        .map(Option::unwrap_or_default)
+        .map_err(|error| format!("unexpected output of restic snapshots: {error}"))
+}
+
+/// Returns the complete backups of all clusters, oldest first.
+pub async fn list(leader: &Leader, repository: &Repository) -> Outcome<Vec<StoredBackup>> {
+    let session = Session::start(leader, repository).await?;
+    let found = async {
+        check_access(&session).await?;
+        snapshots(&session, &["--tag", COMPLETE]).await
+    };
+    let found = found.await;
+    session.stop().await;
+    let stored = found?.into_iter().filter_map(|snapshot| {
+        Some(StoredBackup {
+            id: snapshot.backup()?.into(),
+            host: snapshot.hostname,
+            snapshot: snapshot.id,
+        })
+    });
+    let mut stored: Vec<StoredBackup> = stored.collect();
+    stored.sort();
+    Ok(stored)
+}
+
+/// Passes the content of a file in a snapshot to `write`.
+pub async fn read_file<F: Future<Output = Outcome<()>>>(
+    leader: &Leader,
+    repository: &Repository,
+    (snapshot, path): (&str, &str),
+    write: impl Fn(Vec<u8>) -> F,
+) -> Outcome<()> {
+    let session = Session::start(leader, repository).await?;
+    let reading = async {
+        let (_input, mut output) =
+            session.spawn(&["dump", "--no-lock", "--", snapshot, path]).await?;
+        while let Some(bytes) =
+            output.next().await.map_err(|error| format!("restic dump failed: {error}"))?
+        {
+            write(bytes).await?;
+        }
+        Ok(())
+    };
+    let result = reading.await;
+    session.stop().await;
+    result
+}
+
+/// Restores an item into a host directory, or into a new snapshot of a volume, which it returns.
+pub async fn restore_directory(
+    leader: &Leader,
+    repository: &Repository,
+    item: &BackupItem,
+    directory: &Directory,
+) -> Outcome<Option<Snapshot>> {
+    let snapshot = item.snapshot.as_deref().ok_or("the item has no snapshot")?;
+    let (here, needed) = (leader.agent_name(&directory.agent_id), repository.node.as_ref());
+    if let Some(needed) = needed.filter(|needed| **needed != here) {
+        return Err(format!(
+            "the repository is a directory on {needed}, which {here} cannot read. Move the volume to {needed} first"
+        ));
+    }
+    let arguments = ["restore", "--no-lock", "--quiet", "--target", "/", "--", snapshot];
+    let restore = async |session: &Session| session.run(&arguments, DATA_TIMEOUT).await;
+    Ok(Session::with_directory(leader, repository, (directory, &item.path, true), restore).await?.1)
+}

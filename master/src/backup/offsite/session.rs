@@ -1,0 +1,270 @@
+//! A task in which restic commands run.
+
+use super::BackupSecret;
+use crate::backup::exec::{Input, Output, exec};
+use crate::backup::leader::{Directory, Leader, Outcome};
+use crate::normalize::job::checked;
+use bramble_core::command::Command;
+use bramble_core::event::Event;
+use bramble_core::model::{
+    AgentId, BACKUP_JOB, InstanceId, Job, JobName, PROVIDER_LOAN, Repository, RunCounts, Snapshot,
+    State, TaskId, TaskState, Trigger, Volume, VolumeMode,
+};
+use bramble_net::{end_data, read_frame};
+use bramble_protocol::volume::VolumeRequest;
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a run may wait for capacity, and then for its image.
+const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// A run on a node without a connection to the masters stops after this many seconds.
+const DISCONNECTED_SECONDS: u64 = 60;
+/// The limit for the output of commands that are read into memory.
+const OUTPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The main process of a session, which exits successfully when it is told to.
+const IDLE: &str = "trap 'exit 0' TERM; echo $$ > /tmp/session; sleep 2147483647 & wait";
+const END: &str = "until [ -s /tmp/session ]; do sleep 1; done; kill $(cat /tmp/session)";
+
+/// A directory that the node has lent, at another path in the task.
+struct Mount<'a> {
+    host_path: &'a str,
+    path: &'a str,
+    writable: bool,
+}
+
+/// A running task. Dropping the session kills it.
+pub(super) struct Session {
+    leader: Leader,
+    run: InstanceId,
+    task: Option<(AgentId, TaskId)>,
+}
+
+/// Returns the job as it is stored. A run that an administrator starts lists the snapshots.
+///
+/// # Errors
+/// The settings do not make a valid definition.
+pub fn job(state: &State, repository: &Repository) -> Outcome<Job> {
+    job_with(state, repository, "restic snapshots", None, None)
+}
+
+fn job_with(
+    state: &State,
+    repository: &Repository,
+    script: &str,
+    node: Option<&str>,
+    mount: Option<Mount<'_>>,
+) -> Outcome<Job> {
+    let (mut secrets, mut env, mut volumes) = (Map::new(), Map::new(), Vec::new());
+    let prefix = BackupSecret::Variable("").name();
+    for (name, variable) in
+        state.secrets.keys().filter_map(|name| Some((name, name.strip_prefix(&prefix)?)))
+    {
+        secrets.insert(variable.into(), json!({ "source": name }));
+        env.insert(variable.into(), json!({ "secret": variable }));
+    }
+    // ssh tries this file whatever the type of the key in it.
+    for (secret, file) in
+        [(BackupSecret::SshKey, "id_rsa"), (BackupSecret::KnownHosts, "known_hosts")]
+    {
+        if state.secrets.contains_key(&secret.name()) {
+            secrets.insert(format!("ssh-{file}"), json!({ "source": secret.name() }));
+            volumes.push(json!({ "containerPath": format!("/root/.ssh/{file}"), "secret": format!("ssh-{file}") }));
+        }
+    }
+    let local = repository.node.as_ref().map(|_| &repository.location);
+    volumes
+        .extend(local.map(|path| json!({ "containerPath": path, "hostPath": path, "mode": "RW" })));
+    // The Go runtime otherwise lets its heap grow to twice the live data.
+    env.entry("GOMEMLIMIT").or_insert(format!("{}MiB", repository.memory_mib / 4 * 3).into());
+    let node = node.or(repository.node.as_deref());
+    let constraints: Vec<Value> =
+        node.iter().map(|node| json!(["hostname", "CLUSTER", node])).collect();
+    let definition = json!({
+        "args": ["-c", script], "cpus": 0.1, "mem": repository.memory_mib, "env": env, "secrets": secrets,
+        "constraints": constraints, "networks": [{ "mode": "host" }], "portDefinitions": [], "user": "0",
+        "container": { "type": "DOCKER", "volumes": volumes, "docker": {
+            "image": repository.image, "parameters": [{ "key": "entrypoint", "value": "/bin/sh" }],
+        } },
+    });
+    let (mut app, errors) = checked(&definition, state.now);
+    if let Some(error) = errors.first() {
+        return Err(format!(
+            "restic's task is not valid at {}: {}",
+            error.path,
+            error.errors.join(", ")
+        ));
+    }
+    if let Some((container, mount)) = app.container.as_mut().zip(mount) {
+        container.volumes.push(Volume::External {
+            container_path: mount.path.into(),
+            mode: if mount.writable { VolumeMode::ReadWrite } else { VolumeMode::ReadOnly },
+            name: Some(mount.host_path.into()),
+            provider: Some(PROVIDER_LOAN.into()),
+            options: <_>::default(),
+            size_mib: None,
+            shared: false,
+        });
+    }
+    let mut job = Job::new(JobName::new(BACKUP_JOB), Trigger::Request, app);
+    job.stop_when_disconnected(DISCONNECTED_SECONDS);
+    (job.concurrent, job.command) = (true, script.into());
+    job.description = "Runs restic for `bramble backups`".into();
+    Ok(job)
+}
+
+/// Kills the sessions of an earlier leader.
+pub async fn stop_runs(leader: &Leader) -> Outcome<()> {
+    let name = JobName::new(BACKUP_JOB);
+    let ids: Vec<InstanceId> =
+        leader.store.read(|state| state.runs_of(&name).iter().map(|run| run.id.clone()).collect());
+    if ids.is_empty() {
+        Ok(())
+    } else {
+        leader.commit(Command::StopRuns { ids, overdue: false }).await.map(drop)
+    }
+}
+
+impl Session {
+    /// Starts a session on any node that reaches the repository.
+    pub async fn start(leader: &Leader, repository: &Repository) -> Outcome<Self> {
+        Self::start_with(leader, repository, None, None).await
+    }
+
+    /// Runs `work` in a session that has a directory at `path`. A writable one is new and empty, and
+    /// holds the volume's next data if the work succeeds. Returns the snapshot with that data.
+    pub async fn with_directory<T>(
+        leader: &Leader,
+        repository: &Repository,
+        (directory, path, writable): (&Directory, &str, bool),
+        work: impl AsyncFnOnce(&Session) -> Outcome<T>,
+    ) -> Outcome<(T, Option<Snapshot>)> {
+        let mut loan = leader.open_directory(directory, VolumeRequest::Lend { writable }).await?;
+        let host_path: Option<Outcome<String>> = read_frame(&mut loan.receive).await.ok().flatten();
+        let host_path = host_path.ok_or("the connection to the node was lost")??;
+        let (node, mount) = (
+            leader.agent_name(&directory.agent_id),
+            Mount { host_path: &host_path, path, writable },
+        );
+        let session = Self::start_with(leader, repository, Some(&node), Some(mount)).await?;
+        let result = work(&session).await;
+        session.stop().await;
+        let value = result?;
+        // If the node has stopped reading, its outcome has the reason.
+        let _stopped = end_data(&mut loan.send).await;
+        Ok((value, loan.outcome().await?))
+    }
+
+    async fn start_with(
+        leader: &Leader,
+        repository: &Repository,
+        node: Option<&str>,
+        mount: Option<Mount<'_>>,
+    ) -> Outcome<Self> {
+        let name = JobName::new(BACKUP_JOB);
+        let (stored, own) = leader.store.read(|state| {
+            let own = job_with(state, repository, IDLE, node, mount)?;
+            Ok::<_, String>((job(state, repository)?, own))
+        })?;
+        let (next, left, counts) = (None, None, RunCounts::default());
+        leader.commit(Command::PutJob { job: Box::new(stored), next, left, counts }).await?;
+        let app = Some(Box::new(Arc::unwrap_or_clone(own.app)));
+        let events = leader.commit(Command::RunJob { name: name.clone(), app }).await?.events;
+        let run = events.into_iter().find_map(|event| match event {
+            Event::RunAdded { instance_id, .. } => Some(instance_id),
+            _ => None,
+        });
+        let mut session = Self {
+            leader: leader.clone(),
+            run: run.ok_or("restic's task was not created")?,
+            task: None,
+        };
+        let run = &session.run;
+        let is_placed = |state: &State| {
+            state.instances.get(run).is_none_or(|run| run.task.is_some()).then_some(())
+        };
+        leader.wait_for(SCHEDULING_TIMEOUT, is_placed).await.ok_or_else(|| {
+            let (place, mib) = (node.or(repository.node.as_deref()).unwrap_or("the cluster"), repository.memory_mib);
+            let setting = if repository.node.is_some() { ", and allow-host-volumes for its repository" } else { "" };
+            format!("{place} cannot run restic, which needs 0.1 CPUs and {mib} MiB on a node that is not drained{setting}")
+        })?;
+        let started = leader.wait_for(START_TIMEOUT, |state| {
+            let Some(instance) = state.instances.get(run) else {
+                let past = state
+                    .jobs
+                    .get(&name)
+                    .and_then(|job| job.runs.iter().find(|past| past.instance_id == *run));
+                return Some(
+                    Err(past.map_or("it was removed".into(), |past| past.message.clone())),
+                );
+            };
+            let task = instance.task.as_ref().filter(|task| task.state == TaskState::Running)?;
+            Some(Ok((task.agent_id.clone(), task.id.clone())))
+        });
+        let started = started.await.unwrap_or_else(|| Err("timed out".into()));
+        session.task = Some(
+            started.map_err(|error| format!("failed to start {}: {error}", repository.image))?,
+        );
+        Ok(session)
+    }
+
+    /// Starts a shell script with positional parameters.
+    pub async fn spawn_script(&self, script: &str, arguments: &[&str]) -> Outcome<(Input, Output)> {
+        let (agent_id, task_id) = self.task.as_ref().ok_or("restic's task is not running")?;
+        let command = ["/bin/sh", "-c", script, "sh"].into_iter().chain(arguments.iter().copied());
+        exec(&self.leader, agent_id, task_id, command.map(str::to_string).collect()).await
+    }
+
+    pub async fn spawn(&self, arguments: &[&str]) -> Outcome<(Input, Output)> {
+        self.spawn_script(r#"exec restic "$@""#, arguments).await
+    }
+
+    /// Runs restic, and returns its output. restic retries an unreachable server for many minutes.
+    pub async fn run(&self, arguments: &[&str], timeout: Duration) -> Outcome<Vec<u8>> {
+        let (mut input, mut output) = self.spawn(arguments).await?;
+        input.close().await;
+        let mut all = Vec::new();
+        let reading = async {
+            while let Some(bytes) = output.next().await? {
+                all.extend(bytes);
+                if all.len() > OUTPUT_BYTES_MAX {
+                    return Err("its output is too long".to_string());
+                }
+            }
+            Ok(())
+        };
+        let finished = tokio::time::timeout(timeout, reading).await;
+        let finished = finished.unwrap_or_else(|_| {
+            Err(output.describe(&format!("no result after {} s", timeout.as_secs())))
+        });
+        finished.map_err(|error| {
+            format!("restic {} failed: {error}", arguments.first().unwrap_or(&""))
+        })?;
+        Ok(all)
+    }
+
+    /// Ends the run successfully, and waits until it has released its memory and mounts.
+    pub async fn stop(self) {
+        if let Ok(_running) = self.spawn_script(END, &[]).await {
+            self.leader
+                .wait_for(STOP_TIMEOUT, |state| {
+                    state.instances.get(&self.run).is_none().then_some(())
+                })
+                .await;
+        }
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        if self.leader.store.read(|state| state.instances.get(&self.run).is_some()) {
+            let (leader, ids) = (self.leader.clone(), vec![self.run.clone()]);
+            // If this fails, the next leader stops the run.
+            tokio::spawn(async move {
+                leader.commit(Command::StopRuns { ids, overdue: false }).await.map(drop)
+            });
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The full backup that this leader is taking. There is at most one at a time.
+
+use bramble_core::model::VolumeId;
+use tokio::sync::watch;
+
+#[derive(Debug, Default)]
+pub struct BackupActivity(watch::Sender<Option<RunningBackup>>);
+
+#[derive(Clone, Debug, Default)]
+pub struct RunningBackup {
+    pub progress: String,
+    /// The volume whose apps the backup keeps stopped.
+    pub paused: Option<VolumeId>,
+}
+
+/// Marks a backup as running until it is dropped.
+pub struct ActivityGuard<'a>(&'a BackupActivity);
+
+impl BackupActivity {
+    /// Returns `None` while another backup is running.
+    pub fn begin(&self) -> Option<ActivityGuard<'_>> {
+        let has_begun = self.0.send_if_modified(|current| {
+            let is_idle = current.is_none();
+            current.get_or_insert_default();
+            is_idle
+        });
+        has_begun.then(|| ActivityGuard(self))
+    }
+
+    pub fn current(&self) -> Option<RunningBackup> {
+        self.0.borrow().clone()
+    }
+
+    pub fn watch(&self) -> watch::Receiver<Option<RunningBackup>> {
+        self.0.subscribe()
+    }
+}
+
+impl ActivityGuard<'_> {
+    pub fn update(&self, change: impl FnOnce(&mut RunningBackup)) {
+        self.0.0.send_modify(|current| change(current.get_or_insert_default()));
+    }
+}
+
+impl Drop for ActivityGuard<'_> {
+    fn drop(&mut self) {
+        self.0.0.send_replace(None);
+    }
+}

@@ -1,0 +1,94 @@
+//! Takes the scheduled backup when it is due or requested. A new leader repeats an interrupted one.
+
+use super::{Control, RETRY_MS, sleep_or_never};
+use crate::backup::{Leader, offsite};
+use bramble_core::command::{BackupChange, Command};
+use bramble_core::model::{BackupSchedule, Time};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// Maximum interval between passes, so that clock adjustments are noticed.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// A date further back than the last backup by this many milliseconds means that the clock was wrong then.
+const CLOCK_STEP_BACK_MAX_MS: u64 = 24 * 60 * 60 * 1000;
+
+pub(super) async fn run(control: &Control, stop: &CancellationToken) {
+    let Control { store, propose, streams, offers, .. } = control.clone();
+    stop.run_until_cancelled(Box::pin(take_backups(
+        control,
+        &Leader { store, propose, streams, offers },
+    )))
+    .await;
+}
+
+async fn take_backups(control: &Control, leader: &Leader) {
+    if let Err(error) = offsite::stop_runs(leader).await {
+        tracing::warn!(error, "failed to stop the backup tasks of an earlier leader");
+    }
+    let (mut changes, mut activity) = (control.store.watch(), control.offers.backup.watch());
+    loop {
+        changes.mark_unchanged();
+        let (schedule, date) =
+            (control.store.read(|state| state.backups.clone()), control.store.date());
+        let wait = schedule.as_ref().and_then(|schedule| time_until_due(schedule, date));
+        if let Some(schedule) = schedule.filter(|_| wait == Some(Duration::ZERO)) {
+            activity.mark_unchanged();
+            if !take_backup(control, leader, &schedule, date).await {
+                let _sender_outlives_the_loop = activity.changed().await;
+            }
+            continue;
+        }
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            () = sleep_or_never(wait.map(|wait| wait.min(POLL_INTERVAL_MAX))) => {}
+        }
+    }
+}
+
+fn time_until_due(schedule: &BackupSchedule, date: Time) -> Option<Duration> {
+    if schedule.request.is_some() {
+        return Some(Duration::ZERO);
+    }
+    let has_stepped_back = schedule.handled_until > date.plus_ms(CLOCK_STEP_BACK_MAX_MS);
+    let due = if has_stepped_back { Some(date) } else { schedule.due() };
+    due.filter(|_| !schedule.settings.paused).map(|due| Duration::from_millis(due.since_ms(date)))
+}
+
+/// Returns false if another backup is running.
+async fn take_backup(
+    control: &Control,
+    leader: &Leader,
+    schedule: &BackupSchedule,
+    started_at: Time,
+) -> bool {
+    let Some(activity) = control.offers.backup.begin() else { return false };
+    let taking = offsite::take_backup(
+        leader,
+        (&control.vault, &control.backup),
+        &activity,
+        schedule,
+        started_at,
+    );
+    let repository = &schedule.settings.repository;
+    let replaced = leader.wait_for(Duration::MAX, |state| {
+        state
+            .backups
+            .as_ref()
+            .is_none_or(|current| current.settings.repository != *repository)
+            .then_some(())
+    });
+    let (volumes, error) = tokio::select! {
+        result = taking => result.map_or_else(|error| (None, Some(error)), |(volumes, error)| (Some(volumes), error)),
+        _ = replaced => return true,
+    };
+    drop(activity);
+    tracing::info!(complete = volumes.is_some(), error, "scheduled backup finished");
+    let finish = BackupChange::Finish { started_at, request: schedule.request, volumes, error };
+    while let Err(error) = leader.commit(Command::ChangeBackups(finish.clone())).await
+        && control.store.read(|state| state.backups.is_some())
+    {
+        tracing::warn!(error, "failed to record a backup, will retry");
+        tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
+    }
+    true
+}

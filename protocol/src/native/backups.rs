@@ -1,0 +1,89 @@
+//! Scheduled backups, and the restore of a full backup.
+
+use bramble_core::model::{BackupOptions, HostDirectory, PlainVolumeCopy, Retention};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The body of `POST /v1/bramble/backup`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupPassphrase {
+    pub passphrase: String,
+}
+
+/// The body of `PATCH /v1/bramble/backups/schedule`. An absent field keeps its value.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct BackupSchedulePatch {
+    /// The repository in restic's notation, such as `s3:https://HOST/BUCKET`.
+    pub repository: Option<String>,
+    /// The node that has the repository, if it is a local directory.
+    pub node: Option<String>,
+    /// Variables for restic, such as `RESTIC_PASSWORD`. An empty value removes a variable.
+    pub environment: BTreeMap<String, String>,
+    /// The private key for an SFTP repository.
+    pub ssh_key: Option<String>,
+    /// The host keys of an SFTP server, in the format of `known_hosts`.
+    pub known_hosts: Option<String>,
+    /// An image with `restic` and `/bin/sh`.
+    pub image: Option<String>,
+    pub memory_mib: Option<u32>,
+    /// Encrypts the cluster state. restic never receives it.
+    pub passphrase: Option<String>,
+    /// A cron expression, or an ISO 8601 interval.
+    pub schedule: Option<String>,
+    pub time_zone: Option<String>,
+    pub plain_volumes: Option<PlainVolumeCopy>,
+    /// The names of the volumes to leave out.
+    pub exclude: Option<BTreeSet<String>>,
+    pub host_directories: Option<BTreeSet<HostDirectory>>,
+    pub keep_daily: Option<u32>,
+    pub keep_weekly: Option<u32>,
+    pub keep_monthly: Option<u32>,
+    pub paused: Option<bool>,
+}
+
+/// The response to `GET /v1/bramble/backups/schedule`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupScheduleView {
+    pub repository: String,
+    pub node: Option<String>,
+    pub image: String,
+    pub memory_mib: u32,
+    pub schedule: String,
+    pub time_zone: String,
+    pub options: BackupOptions,
+    pub keep: Retention,
+    pub paused: bool,
+    pub next: Option<String>,
+    /// Whether a backup that a user requested has not finished yet.
+    pub requested: bool,
+    /// The current step of the backup that is running.
+    pub progress: Option<String>,
+    pub last_success: Option<String>,
+    /// Why the last attempt failed.
+    pub last_error: Option<String>,
+    /// Describes the data of apps that backups do not contain.
+    pub omitted: Vec<String>,
+}
+
+/// The response to `POST /v1/bramble/restore`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreView {
+    /// Whether a restore of this backup has begun before.
+    pub resumed: bool,
+    pub apps: usize,
+    pub jobs: usize,
+    /// The name of the node that takes the place of each old node.
+    pub nodes: BTreeMap<String, String>,
+    /// The volumes that wait for their data.
+    pub pending_volumes: Vec<String>,
+    /// The host directories that are missing or empty on their new nodes, by their old nodes.
+    pub pending_directories: Vec<HostDirectory>,
+    /// Describes the host directories that cannot be restored.
+    pub missing: Vec<String>,
+    pub has_schedule: bool,
+    pub warnings: Vec<String>,
+}

@@ -1,0 +1,149 @@
+//! Scheduled backups with restic, and their restore onto a new cluster.
+
+use crate::scenarios::full_backup::{Workloads, passphrase_file, text};
+use crate::scenarios::volume_faults::alert;
+use crate::scenarios::volumes::{create, sh};
+use bramble_tests::{Node, ResticServer, e2e, eventually, restic, restic_image, volume_app};
+use serde_json::Value;
+use std::path::PathBuf;
+
+const PASSWORD: &str = "of the repository";
+const SCHEDULE: &str = "/v1/bramble/backups/schedule";
+
+fn env_file(node: &Node, password: &str) -> PathBuf {
+    let path = node.root().join("restic.env");
+    std::fs::write(&path, format!("\u{feff}export RESTIC_PASSWORD='{password}'\r\n")).unwrap();
+    path
+}
+
+#[e2e(full, seconds = 100, slots = 2)]
+fn a_scheduled_backup_is_restored_by_bramble_and_by_plain_restic() {
+    let mut old = Node::builder().name("old").start();
+    let second = old.add_joined_agent(&old, "second", "127.0.0.1:7443", &[]);
+    let server = ResticServer::start(&old, &old.root().join("server"));
+    let workloads = Workloads::deploy(&old, "second");
+    old.load(&restic_image(&["restic"]));
+    let (environment, passphrase) = (env_file(&old, PASSWORD), passphrase_file(&old));
+    let access = [
+        "--repository",
+        ResticServer::URL,
+        "--env-file",
+        text(&environment),
+        "--restic-image",
+        "restic",
+        "--passphrase-file",
+        text(&passphrase),
+    ];
+    let schedule = [&["backups", "schedule"], &access[..]].concat();
+    assert!(old.fails(&schedule).contains("--pause stops their apps"));
+    let output = old.bramble(&[&schedule[..], &["--pause"]].concat());
+    assert!(
+        output.status.success()
+            && String::from_utf8_lossy(&output.stderr).contains("outside the cluster"),
+        "{output:?}"
+    );
+    assert_eq!(old.volume("db")["lastBackup"], old.get(SCHEDULE)["lastSuccess"]);
+    let shown = [SCHEDULE, "/v1/bramble/jobs/bramble-backup"]
+        .map(|path| old.get(path).to_string())
+        .concat();
+    assert!(!shown.contains("hunter2") && !shown.contains("bramble-backup/passphrase"), "{shown}");
+
+    let files = old.root().join("files");
+    restic(
+        &server.directory,
+        PASSWORD,
+        &["restore", "latest", "--path", "/backup/volumes/db", "--target", text(&files)],
+    );
+    assert_eq!(
+        sh(&files, "cd backup/volumes/db && stat -c '%u %a' . && cat file"),
+        "70 750\ncontent\n"
+    );
+
+    let directory = server.directory.parent().unwrap().to_path_buf();
+    drop((server, second));
+    old.down();
+    let new = Node::builder().name("new").start();
+    let _server = ResticServer::start(&new, &directory);
+    new.load(&restic_image(&["restic"]));
+    let restore = [&["restore", "--all", "--yes"], &access[..]].concat();
+    env_file(&old, "a wrong one");
+    assert!(new.fails(&restore).contains("wrong password"));
+    env_file(&old, PASSWORD);
+    assert!(new.succeeds(&restore).contains("scheduled backups are paused"));
+    workloads.assert_restored(&new);
+    assert_eq!(new.get(SCHEDULE)["paused"], true);
+}
+
+#[e2e(full, seconds = 90, slots = 2)]
+fn a_partial_backup_raises_an_alert_and_displaces_no_complete_one() {
+    let node = Node::builder().name("first").arg("--allow-host-volumes").start();
+    let _second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
+    node.load(&restic_image(&["restic"]));
+    for (name, host) in [("near", "first"), ("far", "second")] {
+        node.succeeds(&["volume", "create", name, "--node", host]);
+        create(&node, &volume_app(name, name, "exec sleep 1000"));
+        node.shell(name, "echo saved > data/file");
+    }
+    let (disk, media) = (node.root().join("disk"), node.root().join("media"));
+    sh(node.root(), "mkdir disk media");
+    let (environment, passphrase, host_dir) =
+        (env_file(&node, PASSWORD), passphrase_file(&node), format!("first:{}", text(&media)));
+    node.succeeds(&[
+        "backups",
+        "schedule",
+        "--repository",
+        text(&disk),
+        "--repository-node",
+        "first",
+        "--live",
+        "--env-file",
+        text(&environment),
+        "--restic-image",
+        "restic",
+        "--passphrase-file",
+        text(&passphrase),
+        "--host-dir",
+        &host_dir,
+        "--keep-daily",
+        "0",
+        "--keep-weekly",
+        "0",
+        "--keep-monthly",
+        "0",
+    ]);
+    let snapshots = || {
+        serde_json::from_str::<Vec<Value>>(&restic(
+            &disk,
+            PASSWORD,
+            &["snapshots", "--json", "--no-lock"],
+        ))
+        .unwrap()
+        .len()
+    };
+    let (complete, count) = (node.succeeds(&["backups", "ls"]), snapshots());
+
+    // The host directory is saved last, so the volumes of this backup have snapshots.
+    sh(node.root(), "rmdir media");
+    for name in ["near", "far"] {
+        node.shell(name, "echo unsaved > data/file");
+    }
+    assert!(node.fails(&["backups", "run"]).contains("failed to back up the directory first:"));
+    assert!(alert(&node, "backup-failed").is_some() && snapshots() > count);
+    assert_eq!(node.succeeds(&["backups", "ls"]), complete);
+    for name in ["near", "far"] {
+        node.succeeds(&["restore", "--volume", name, "--passphrase-file", text(&passphrase)]);
+        assert_eq!(node.shell(name, "cat data/file"), "saved\n");
+    }
+
+    let first = node.get(SCHEDULE)["lastSuccess"].clone();
+    node.succeeds(&["backups", "schedule", "--reset-contents", "--cron", "R1//PT1S"]);
+    eventually("a backup at its time", || {
+        (node.get(SCHEDULE)["lastSuccess"] != first).then_some(())
+    });
+    node.succeeds(&["backups", "unschedule"]);
+    assert!(
+        alert(&node, "backup-failed").is_none()
+            && !node.succeeds(&["secret", "ls"]).contains("bramble-backup")
+    );
+    assert_eq!(snapshots(), count - 1, "only the newest backup remains, without the directory");
+}
