@@ -65,3 +65,4 @@ pub use pki::web_tls::{WebTlsError, certified_key, web_server, web_server_with};
 pub use port::Port;
 pub use probe::{NodeProbeResult, probe};
 pub use silence::wait_for_silence;
+pub use transport::widen_agent_link;

@@ -160,6 +160,12 @@ pub(super) fn raise_limits(connection: &quinn::Connection, alpn: Alpn, dialled: 
     connection.set_receive_window(VarInt::from_u32(window));
 }
 
+/// Gives each stream from an agent its own share of the link's window. Otherwise, a client that reads
+/// an export or a log slowly would hold up the session's status updates and lease requests.
+pub fn widen_agent_link(connection: &quinn::Connection) {
+    connection.set_receive_window(VarInt::from_u32(STREAMS_AGENT_MAX * STREAM_WINDOW_BYTES));
+}
+
 /// Timestamps address validation tokens with the monotonic clock. With the wall clock, tokens would
 /// appear expired when the time jumps after boot.
 struct MonotonicTimeSource(Instant);

@@ -441,6 +441,9 @@ impl Dispatcher {
     ) -> Result<AgentStream, StreamError> {
         let session = self.sessions().get(&agent_id).and_then(|s| s.link.connection().cloned());
         if let Some(session) = session {
+            if request.has_unbounded_response() {
+                bramble_net::widen_agent_link(&session);
+            }
             let opened = session.open_bi().await;
             let streams = opened.map_err(|error| StreamError::no_response(&agent_id, &error))?;
             return AgentStream::request(streams, &request, &agent_id).await;
