@@ -22,6 +22,7 @@ macro_rules! texts {
 
 mod access;
 mod apps;
+mod backups;
 mod cluster;
 mod editor;
 mod events;

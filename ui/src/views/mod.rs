@@ -3,6 +3,7 @@
 pub mod alerts;
 pub mod app;
 pub mod apps;
+mod backups;
 pub mod deployments;
 pub mod editor;
 pub mod events;

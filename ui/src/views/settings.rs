@@ -22,6 +22,7 @@ pub(crate) fn view(context: &Context<'_>) -> View {
             @if is_admin { (users(context)) }
             (section(t.masters(), html! {},
                 part("/ui/part/masters", offline, empty(t.loading(), "", html! {}))))
+            @if is_admin { (super::backups::view(context)) }
             @if is_admin { (section(t.backup(), html! {}, html! {
                 form.card.pad.stack method="post" action="/ui/backup" data-download {
                     p.muted { (t.backup_hint()) }

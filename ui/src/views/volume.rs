@@ -43,6 +43,7 @@ pub(crate) fn view(context: &Context<'_>, name: &str) -> Option<View> {
                 (t.node(), volumes::node(volume)),
                 (t.used_by(), volumes::users(volume)),
                 (t.usage(), part(&usage_url, volume.epoch, volumes::usage(t, volume))),
+                (t.last_backup(), volumes::last_backup(t, volume)),
                 (t.replication(), html! { @match replication {
                     Some(replication) => (t.copies_every(replication.copies, t.duration(replication.interval_seconds * 1000))),
                     None => (t.not_replicated()),

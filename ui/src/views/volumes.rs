@@ -2,7 +2,7 @@
 
 use crate::components::{
     Action, Form, Header, Input, Select, Table, Tone, badge, empty, menu, meter, opener, part,
-    state,
+    state, time,
 };
 use crate::context::{Context, Request, View};
 use crate::texts::Language;
@@ -21,7 +21,8 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     // Measuring the usage reads all files, so it is repeated early only after these changes.
     let mut revision = DefaultHasher::new();
     for volume in volumes {
-        (&volume.id, &volume.host, status(t, volume).1, &volume.users).hash(&mut revision);
+        (&volume.id, &volume.host, status(t, volume).1, &volume.users, &volume.last_backup)
+            .hash(&mut revision);
         volume.replicas.iter().for_each(|replica| {
             (&replica.host, &replica.state, replica.reachable).hash(&mut revision)
         });
@@ -65,7 +66,8 @@ fn create_dialog(t: Language) -> Markup {
 
 pub(crate) fn list(request: Request<'_>, volumes: &[VolumeView]) -> Markup {
     let t = request.language;
-    let mut table = Table::new(&[t.name(), t.status(), t.node(), t.usage(), t.copies(), ""]);
+    let mut table =
+        Table::new(&[t.name(), t.status(), t.node(), t.usage(), t.copies(), t.last_backup(), ""]);
     let mut volumes: Vec<&VolumeView> = volumes.iter().collect();
     volumes.sort_by_key(|volume| self::name(volume));
     for volume in volumes {
@@ -87,6 +89,7 @@ pub(crate) fn list(request: Request<'_>, volumes: &[VolumeView]) -> Markup {
                     }
                     @if volume.replicas.is_empty() { span.muted { (t.not_replicated()) } }
                 },
+                last_backup(t, volume),
                 menu(&t.actions_for(name), actions(request, volume)),
             ],
         );
@@ -131,6 +134,7 @@ pub(super) fn status(t: Language, volume: &VolumeView) -> (Tone, &'static str) {
         (_, Some("move")) => (Tone::Busy, t.moving()),
         (_, Some("failover")) => (Tone::Busy, t.failing_over()),
         (_, Some("rollback")) => (Tone::Busy, t.rolling_back()),
+        (_, Some("backup")) => (Tone::Busy, t.backing_up()),
         (_, Some(_)) => (Tone::Busy, t.converting()),
         _ if !volume.problems.is_empty() => (Tone::Warn, t.degraded()),
         (VolumeState::Used, _) => (Tone::Ok, t.in_use()),
@@ -148,6 +152,13 @@ pub(super) fn users(volume: &VolumeView) -> Markup {
             .iter()
             .map(|user| user.strip_prefix("job ").map_or_else(|| links::app(user), links::job)),
     )
+}
+
+pub(super) fn last_backup(t: Language, volume: &VolumeView) -> Markup {
+    volume
+        .last_backup
+        .as_deref()
+        .map_or_else(|| html! { span.muted { (t.never()) } }, time::ago_text)
 }
 
 pub(super) fn node(volume: &VolumeView) -> Markup {
