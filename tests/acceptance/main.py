@@ -6,6 +6,7 @@ import shutil
 import sys
 
 import arm
+import backup
 import boot
 import image
 import lab
@@ -21,6 +22,7 @@ JOURNEYS = {
     "image": image.run,
     "network": network.run,
     "volumes": volumes.run,
+    "backup": backup.run,
     "package": functools.partial(package.run, docker=False),
     "package-docker": functools.partial(package.run, docker=True),
     "lab": lab.run,

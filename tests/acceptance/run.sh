@@ -3,7 +3,7 @@
 #
 #   tests/acceptance/run.sh [JOURNEY...]
 #
-# The default is all of: image network volumes package package-docker lab slow windows arm.
+# The default is all of: image network volumes backup package package-docker lab slow windows arm.
 # Two more are not part of the default: `boot`, CI's short journey for a debug image, and `timing`.
 # Each journey has its own network, mount and PID namespaces, so nothing outlives it.
 set -euo pipefail
@@ -15,7 +15,7 @@ results=$TARGET_DIR/acceptance
 # Detects a hang: the longest journeys take about 20 minutes without KVM. Preparation does not count.
 journey_seconds_max=2400
 journeys=("$@")
-[[ $# -gt 0 ]] || journeys=(image network volumes package package-docker lab slow windows arm)
+[[ $# -gt 0 ]] || journeys=(image network volumes backup package package-docker lab slow windows arm)
 
 fail() {
     echo "make acceptance: $*" >&2
@@ -32,6 +32,11 @@ prepare() {
         tests/acceptance/debian.sh "$results/debian"
         ;;
     volumes) cross/prerequisites.sh file-servers ;;
+    backup)
+        cross/prerequisites.sh test-full
+        # Debian 12's rclone has no S3 server.
+        tests/conformance/install.sh rclone "$results"
+        ;;
     lab) cross/prerequisites.sh lab ;;
     windows) cross/prerequisites.sh wine ;;
     arm)
@@ -40,15 +45,15 @@ prepare() {
         ;;
     esac
     case $1 in
-    image | volumes | slow) python3 tests/acceptance/release.py x86 ;;
+    image | volumes | backup | slow) python3 tests/acceptance/release.py x86 ;;
     arm) python3 tests/acceptance/release.py pi ;;
     esac
     export PREVIOUS
 }
 
 for journey in "${journeys[@]}"; do
-    [[ " image network volumes package package-docker lab slow windows arm boot timing " == *" $journey "* ]] ||
-        fail "there is no journey '$journey'; choose image, network, volumes, package, package-docker, lab, slow, windows or arm"
+    [[ " image network volumes backup package package-docker lab slow windows arm boot timing " == *" $journey "* ]] ||
+        fail "there is no journey '$journey'; choose image, network, volumes, backup, package, package-docker, lab, slow, windows or arm"
     [[ $journey == boot || -e $TARGET_DIR/dist/SHA256SUMS ]] || fail "there is no release; run 'make dist-fast' first"
     [[ $journey != timing || ! -e $TARGET_DIR/dist/FAST-BUILD ]] || fail "timings need the output of 'make dist'"
 done

@@ -168,7 +168,7 @@ def check_shares(work: pathlib.Path, client: workload.Client) -> None:
 
 
 def daemon(work: pathlib.Path, *command: str) -> subprocess.Popen[bytes]:
-    with open(work / f"{command[0]}.log", "w") as log:
+    with open(work / f"{pathlib.Path(command[0]).name}.log", "w") as log:
         return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log,
                                 start_new_session=True)
 
