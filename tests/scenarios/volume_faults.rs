@@ -226,3 +226,67 @@ volumes: {{data: {{}}}}"
     deploy(&node, &directory, &["--wait", "--project-name", "shop"]);
     assert_eq!(log("shop/third", 5), "start\nstop\nstart\nstop\nstart\n");
 }
+
+#[e2e(seconds = 40)]
+fn data_within_the_size_survives_partial_overwrites_full_transfers_and_imports() {
+    const BLOCK: u64 = 4096;
+    const BLOCKS: u64 = 31 * 256;
+    require_btrfs();
+    let node = Node::builder().name("first").start();
+    let _second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
+    for name in ["db", "imported"] {
+        node.succeeds(&[
+            "volume",
+            "create",
+            name,
+            "--size",
+            "32M",
+            "--copies",
+            "2",
+            "--interval",
+            "1s",
+            "--node",
+            "first",
+        ]);
+        node.replicated(name);
+    }
+    let mounted = std::fs::read_dir(node.run_dir().join("volumes"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path().join("live"));
+    let mounted: Vec<PathBuf> = mounted.collect();
+    create(&node, &volume_app("app", "db", "sleep 1000"));
+    node.shell("app", &format!("head -c {} /dev/urandom > data/file && sync", BLOCK * BLOCKS));
+    let path = mounted.iter().map(|live| live.join("file")).find(|path| path.exists()).unwrap();
+
+    // One block of each large extent stays in use, so the file takes twice its length.
+    let file = std::fs::File::options().write(true).open(&path).unwrap();
+    for round in 0..2 {
+        for part in 0..16 {
+            let blocks =
+                (part * BLOCKS / 16..(part + 1) * BLOCKS / 16).filter(|block| block % 64 != 0);
+            blocks.for_each(|block| {
+                file.write_all_at(&[round; BLOCK as usize], block * BLOCK).unwrap()
+            });
+            file.sync_all().unwrap();
+            // The owner checks its free space twice per second.
+            eventually("room for the next part", || {
+                let space = nix::sys::statvfs::statvfs(&path).unwrap();
+                (space.blocks_available() * 100 / space.blocks() >= 20).then_some(())
+            });
+        }
+    }
+    let checksum = node.shell("app", "sha256sum data/file");
+    drop(file);
+    node.succeeds(&["volume", "move", "db", "second"]);
+    assert_eq!(node.shell("app", "sha256sum data/file"), checksum);
+
+    // The second import needs room beside the first, and its replica gets a full transfer.
+    let archive = node.bramble(&["volume", "export", "db"]).stdout;
+    for _ in 0..2 {
+        let output = node.bramble_with_input(&["volume", "import", "imported"], &archive);
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        node.replicated("imported");
+    }
+    node.succeeds(&["volume", "move", "imported", "second"]);
+    assert_eq!(node.volume("imported")["reservedBytes"], 32 << 20);
+}

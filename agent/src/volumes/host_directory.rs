@@ -44,7 +44,7 @@ pub(super) async fn serve(
             }
             VolumeRequest::Import => {
                 restore(&path, async |staging| {
-                    Program::extract(staging)?.receive_input(receive, staging).await
+                    Program::extract(staging)?.receive_input(receive, staging, None).await
                 })
                 .await
             }

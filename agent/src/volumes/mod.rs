@@ -5,6 +5,7 @@
 
 mod btrfs;
 mod error;
+mod headroom;
 mod host_directory;
 mod layout;
 mod loans;

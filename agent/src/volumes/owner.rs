@@ -5,7 +5,7 @@ use super::programs::{blocking, copy_tree, sync};
 use super::store::{Store, rename};
 use super::transfer::Sender;
 use super::volume::{LastRound, Volume};
-use super::{VolumeError, btrfs};
+use super::{VolumeError, btrfs, headroom};
 use bramble_core::model::{
     AgentId, AssignedOperation, OperationKind, OperationReport, OperationStage, Primary,
     ReplicaReport, STALE_AFTER_INTERVALS, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment,
@@ -25,6 +25,8 @@ const EARLY_ROUND_FREE_PERCENT: u64 = 20;
 /// Below this share, all scheduled snapshots that no operation needs are deleted, at the cost of a
 /// full transfer later.
 const EMERGENCY_FREE_PERCENT: u64 = 5;
+/// The minimum time between failed attempts to enlarge the loop file.
+const EXTENSION_PAUSE: Duration = Duration::from_secs(30);
 /// The minimum time between rounds that start early.
 const EARLY_ROUND_PAUSE: Duration = Duration::from_secs(5);
 /// The first and the maximum delay before a failed transfer is repeated.
@@ -133,7 +135,7 @@ async fn take_snapshots(
 /// Deletes snapshots before the tasks run out of space. It writes nothing while there is enough.
 async fn watch_space(volume: &Volume, early: &Notify) {
     let store = &volume.store;
-    let mut previous_bytes = u64::MAX;
+    let (mut previous_bytes, mut next_extension) = (u64::MAX, Instant::now());
     loop {
         if store.is_read_only() {
             volume.report(|report| report.fault = Some(VolumeFault::Unusable));
@@ -143,6 +145,17 @@ async fn watch_space(volume: &Volume, early: &Notify) {
             let space = btrfs::space(&store.mount_point)?;
             let is_shrinking = space.free_bytes < previous_bytes;
             previous_bytes = space.free_bytes;
+            // Measuring the data reads all directories, so a refusal stands for a while.
+            if space.free_percent() < headroom::LOW_FREE_PERCENT
+                && is_shrinking
+                && next_extension <= Instant::now()
+            {
+                if headroom::extend_for_tasks(volume).await? {
+                    previous_bytes = u64::MAX;
+                    return Ok((btrfs::space(&store.mount_point)?.free_percent(), Ok(())));
+                }
+                next_extension = Instant::now() + EXTENSION_PAUSE;
+            }
             if space.free_percent() < EMERGENCY_FREE_PERCENT && is_shrinking {
                 for snapshot in store.snapshots().into_iter().filter(Snapshot::is_scheduled) {
                     volume.delete_unless_input(snapshot).await?;

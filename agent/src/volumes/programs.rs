@@ -1,6 +1,7 @@
 //! Runs GNU tar and btrfs-progs, and connects them to streams.
 
 use super::VolumeError;
+use super::headroom::Headroom;
 use bramble_host::Pacer;
 use bramble_net::{end_data, read_data, write_data};
 use bramble_protocol::volume::CHUNK_BYTES_MAX;
@@ -128,12 +129,13 @@ impl Program {
         mut self,
         receive: &mut (impl AsyncRead + Unpin),
         destination: &Path,
+        headroom: Option<Headroom<'_>>,
     ) -> Result<(), VolumeError> {
         self.command.stdin(Stdio::piped());
         let end_bytes = self.end_bytes;
         let mut running = self.spawn()?;
         let mut stdin = running.child.stdin.take();
-        let fed = feed(receive, &mut stdin, &mut running, destination).await;
+        let fed = feed(receive, &mut stdin, &mut running, destination, headroom).await;
         match fed {
             Ok(trailing_zeros) => {
                 drop(stdin);
@@ -155,6 +157,7 @@ async fn feed(
     stdin: &mut Option<ChildStdin>,
     running: &mut Running,
     destination: &Path,
+    mut headroom: Option<Headroom<'_>>,
 ) -> Result<usize, VolumeError> {
     let (mut buffer, mut trailing_zeros) = (Vec::new(), 0_usize);
     let mut pacer = Pacer::default();
@@ -162,6 +165,9 @@ async fn feed(
         let zeros = buffer.iter().rev().take_while(|byte| **byte == 0).count();
         trailing_zeros =
             if zeros == buffer.len() { trailing_zeros.saturating_add(zeros) } else { zeros };
+        if let Some(headroom) = &mut headroom {
+            headroom.reserve(buffer.len()).await?;
+        }
         if let Some(pipe) = stdin
             && pipe.write_all(&buffer).await.is_err()
         {
@@ -201,7 +207,7 @@ pub(super) async fn copy_tree(
 ) -> Result<(), VolumeError> {
     let (mut send, mut receive) = tokio::io::duplex(CHUNK_BYTES_MAX);
     let sending = Program::archive(from)?.send_output(&mut send, progress);
-    tokio::try_join!(sending, Program::extract(to)?.receive_input(&mut receive, to)).map(drop)
+    tokio::try_join!(sending, Program::extract(to)?.receive_input(&mut receive, to, None)).map(drop)
 }
 
 /// Runs file system calls that may take long on a blocking thread.

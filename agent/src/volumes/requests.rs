@@ -1,5 +1,6 @@
 //! Serves users' requests for a volume: exports, imports, snapshots and growth.
 
+use super::headroom::{self, Headroom};
 use super::programs::{Program, sync, unless_stalled};
 use super::store::{Store, rename};
 use super::transfer::FAILED;
@@ -29,12 +30,17 @@ pub(super) async fn serve(
             }
             VolumeRequest::Import => {
                 let directory = new_directory(volume, &mut temporary).await?;
-                Program::extract(&directory)?.receive_input(receive, &directory).await?;
+                Program::extract(&directory)?
+                    .receive_input(receive, &directory, Some(Headroom::new(volume)))
+                    .await?;
                 store_import(volume, &directory).await.map(Some)
             }
             VolumeRequest::Lend { writable: true } => {
                 let directory = new_directory(volume, &mut temporary).await?;
-                volume.node.loans.lend(&directory, send, receive).await?;
+                tokio::select! {
+                    returned = volume.node.loans.lend(&directory, send, receive) => returned?,
+                    () = headroom::follow(volume) => {}
+                }
                 store_import(volume, &directory).await.map(Some)
             }
             VolumeRequest::Lend { writable: false } => volume

@@ -7,9 +7,8 @@ use super::store::rename;
 use super::volume::Volume;
 use super::{VolumeError, btrfs, loop_device, owner, verify};
 use bramble_core::model::{
-    FILES_IMAGE_ENTRY, GROWN_FILE_BYTES_MIN, OperationKind, Primary, Snapshot, SnapshotKind,
-    VolumeAssignment, VolumeFault, VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes,
-    newest_copy,
+    FILES_IMAGE_ENTRY, OperationKind, Primary, Snapshot, SnapshotKind, VolumeAssignment,
+    VolumeFault, VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes, newest_copy,
 };
 use std::path::Path;
 use std::sync::Arc;
@@ -105,9 +104,9 @@ async fn grow(volume: &Volume, assignment: &VolumeAssignment) -> Option<String> 
             return Ok(());
         }
         volume.grow(assignment.size_bytes, false).await?;
-        if store.file_bytes() == GROWN_FILE_BYTES_MIN {
-            store
-                .update_meta(|meta| meta.unpadded_bytes = Some(bytes.min(GROWN_FILE_BYTES_MIN)))?;
+        let is_padded = store.file_bytes() > bytes;
+        if store.is_btrfs() {
+            store.update_meta(|meta| meta.unpadded_bytes = is_padded.then_some(bytes))?;
         }
         Ok::<_, VolumeError>(())
     };

@@ -8,8 +8,7 @@ use super::layout::{self, MODE_PRIVATE, MODE_VOLUME, remove_path};
 use super::programs::{blocking, sync};
 use super::{VolumeError, loop_device};
 use bramble_core::model::{
-    GROWN_FILE_BYTES_MIN, Snapshot, SnapshotId, SnapshotKind, StoredVolume, Time, VolumeFormat,
-    newest_scheduled,
+    Snapshot, SnapshotId, SnapshotKind, StoredVolume, Time, VolumeFormat, newest_scheduled,
 };
 use bramble_protocol::codec;
 use serde::{Deserialize, Serialize};
@@ -36,7 +35,7 @@ pub(super) struct Meta {
     pub handed_over: Option<u64>,
     /// The last rollback or conversion that is complete.
     pub completed: Option<u64>,
-    /// The size that the loop file would have without the padding to [`GROWN_FILE_BYTES_MIN`]. A
+    /// The size that the loop file would have without padding and headroom. A
     /// cluster that adopts the data derives the volume's size from it.
     #[serde(default)]
     pub unpadded_bytes: Option<u64>,
@@ -149,10 +148,7 @@ impl Store {
             format: format.unwrap_or_default(),
             epoch,
             primary: primary && format.is_some(),
-            file_bytes: match self.file_bytes() {
-                GROWN_FILE_BYTES_MIN => unpadded_bytes.unwrap_or(GROWN_FILE_BYTES_MIN),
-                bytes => bytes,
-            },
+            file_bytes: unpadded_bytes.unwrap_or(u64::MAX).min(self.file_bytes()),
         })
     }
 

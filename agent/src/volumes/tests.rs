@@ -54,7 +54,7 @@ async fn receive(
     }
     replica.begin_receive(snapshot).await?;
     btrfs::receive(&replica.mount_point)?
-        .receive_input(&mut &chunks[..], &replica.mount_point)
+        .receive_input(&mut &chunks[..], &replica.mount_point, None)
         .await?;
     replica.finish_receive(snapshot).await
 }

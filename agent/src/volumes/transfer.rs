@@ -1,5 +1,6 @@
 //! Sends a volume's data to another node, and receives it there.
 
+use super::headroom::Headroom;
 use super::owner::set_replica;
 use super::programs::{Program, sync, unless_stalled};
 use super::roles::delete_unmountable;
@@ -206,7 +207,9 @@ async fn store(
     match transfer {
         Transfer::Snapshot(snapshot) if store.is_btrfs() && snapshot.is_scheduled() => {
             store.begin_receive(&snapshot).await?;
-            btrfs::receive(&store.mount_point)?.receive_input(receive, &store.mount_point).await?;
+            btrfs::receive(&store.mount_point)?
+                .receive_input(receive, &store.mount_point, Some(Headroom::new(volume)))
+                .await?;
             store.finish_receive(&snapshot).await?;
             // Snapshots are deleted only between transfers, which need them as parents.
             volume.prune().await
@@ -214,7 +217,7 @@ async fn store(
         Transfer::Directory if store.format().is_none() => {
             store.delete(&store.next()).await?;
             let directory = store.create_temporary().await?;
-            Program::extract(&directory)?.receive_input(receive, &directory).await?;
+            Program::extract(&directory)?.receive_input(receive, &directory, None).await?;
             sync(&directory).await?;
             rename(&directory, &store.next()).await
         }

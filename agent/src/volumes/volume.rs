@@ -186,14 +186,18 @@ impl Volume {
     /// checks that the disk has room. A directory needs no change.
     pub async fn grow(&self, size_bytes: u64, dry_run: bool) -> Result<(), VolumeError> {
         let (store, bytes) = (&self.store, loop_file_bytes(size_bytes));
-        let _exclusive = self.growth_lock.lock().await;
         match (store.is_btrfs(), dry_run) {
             (false, _) => Ok(()),
             (_, true) => {
                 super::btrfs::plan_growth(&store.data, &store.mount_point, bytes).map(drop)
             }
-            (_, false) => super::btrfs::grow(&store.data, &store.mount_point, bytes).await,
+            (_, false) => self.grow_file(bytes).await,
         }
+    }
+
+    pub async fn grow_file(&self, bytes: u64) -> Result<(), VolumeError> {
+        let _exclusive = self.growth_lock.lock().await;
+        super::btrfs::grow(&self.store.data, &self.store.mount_point, bytes).await
     }
 
     /// Returns the current epoch if this node is the owner.

@@ -95,8 +95,7 @@ pub struct StoredVolume {
     pub epoch: u64,
     /// Whether the data was the primary copy in that epoch.
     pub primary: bool,
-    /// The size of the loop file, without the padding to [`crate::model::GROWN_FILE_BYTES_MIN`]; 0
-    /// for a directory.
+    /// The size of the loop file, without padding and headroom; 0 for a directory.
     pub file_bytes: u64,
 }
 

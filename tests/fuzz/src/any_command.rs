@@ -1,0 +1,52 @@
+//! Generates any command from its `Deserialize` implementation, so that a new one needs no code here.
+
+use crate::choices::Choices;
+use bramble_core::command::Command;
+use bramble_core::model::State;
+use bramble_golden::{Source, generate};
+
+/// Chooses values that refer to what is in the state, because most others are rejected at once.
+struct StateSource<'a, 'b> {
+    state: &'a State,
+    choices: &'a mut Choices<'b>,
+}
+
+/// Returns `None` if a type rejects the chosen value.
+pub fn any_command(state: &State, choices: &mut Choices<'_>) -> Option<Command> {
+    generate(&mut StateSource { state, choices })
+}
+
+fn texts<T: ToString>(values: impl Iterator<Item = T>) -> Vec<String> {
+    values.map(|value| value.to_string()).collect()
+}
+
+impl Source for StateSource<'_, '_> {
+    fn below(&mut self, end: usize) -> usize {
+        self.choices.below(end)
+    }
+
+    fn number(&mut self) -> u64 {
+        let volumes = self.state.volumes.values();
+        let of_volumes = volumes.flat_map(|volume| [volume.epoch, volume.operation.as_ref().map_or(0, |current| current.id)]);
+        let known: Vec<u64> = [0, 1, 2, 100].into_iter().chain(of_volumes).collect();
+        self.choices.pick(&known).copied().unwrap_or_default()
+    }
+
+    fn text(&mut self, type_name: &str) -> String {
+        let state = self.state;
+        let mut known = match type_name.trim_end_matches('>').rsplit("::").next().unwrap_or_default() {
+            "AgentId" | "NodeId" => texts(state.agents.keys()),
+            "AppId" => texts(state.apps.keys()),
+            "DeploymentId" => texts(state.deployments.keys()),
+            "FrameworkId" => texts(state.frameworks.keys()),
+            "GroupId" => texts(state.groups.keys()),
+            "InstanceId" => texts(state.instances.keys()),
+            "JobName" => texts(state.jobs.keys().map(|name| name.as_str())),
+            "TaskId" => texts(state.instances.values().filter_map(|instance| Some(&instance.task.as_ref()?.id))),
+            "VolumeId" => texts(state.volumes.keys()),
+            _ => vec!["y".into(), "/x".into()],
+        };
+        known.push("x".into());
+        self.choices.pick(&known).cloned().unwrap_or_default()
+    }
+}
