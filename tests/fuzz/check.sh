@@ -9,3 +9,10 @@ tests/build.sh --features bramble-fuzz/libfuzzer --test tidy "${targets[@]/#/--b
 for target in "${targets[@]}"; do
     "${CARGO_TARGET_DIR:-target}/debug/$target" tests/fuzz/seeds/*
 done
+# The commands of `apply` have no readable form, so its inputs are fixed pseudo-random bytes.
+inputs=$(mktemp -d)
+trap 'rm -r "$inputs"' EXIT
+python3 -c 'import random, sys
+for seed in range(int(sys.argv[2])):
+    open(f"{sys.argv[1]}/{seed}", "wb").write(random.Random(seed).randbytes(4000))' "$inputs" "${APPLY_INPUTS:-50}"
+"${CARGO_TARGET_DIR:-target}/debug/apply" "$inputs"/*

@@ -1,6 +1,7 @@
 //! Applies commands in arbitrary order. Nothing may panic, a rejected command must change nothing,
 //! and a snapshot must restore the same state.
 
+use crate::any_command::any_command;
 use crate::choices::Choices;
 use crate::harness::{TestCluster, agent, health_check};
 use crate::normalize::{normalize, resolve_id};
@@ -73,7 +74,8 @@ fn restored(state: &State) -> State {
 fn commands(cluster: &mut TestCluster, choices: &mut Choices<'_>) -> Vec<Command> {
     let deployment_id = DeploymentId::new(format!("d{}", cluster.entries.len()));
     let state = &cluster.state;
-    vec![match choices.below(24) {
+    // The most common commands have arms of their own, which make valid ones more often.
+    vec![match choices.below(40) {
         0..=2 => {
             let changes = choices.some(3, |choices| app_change(choices));
             Command::ChangeApps { deployment_id, changes, force: choices.flag() }
@@ -107,6 +109,7 @@ fn commands(cluster: &mut TestCluster, choices: &mut Choices<'_>) -> Vec<Command
         15 => return member(choices),
         16 => return vec![secret(choices)],
         17 => volumes(state, choices),
+        24.. => return Vec::from_iter(any_command(state, choices)),
         18..=20 => return cluster.deployer(),
         21 | 22 => {
             cluster.place();

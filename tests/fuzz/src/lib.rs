@@ -10,6 +10,7 @@ mod normalize;
 #[allow(dead_code)]
 mod harness;
 
+mod any_command;
 mod app_json;
 mod apply;
 mod choices;

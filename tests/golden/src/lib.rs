@@ -7,6 +7,8 @@
 
 mod sampler;
 
+pub use sampler::{Source, generate};
+
 use bramble_protocol::codec;
 use ciborium::Value;
 use serde::Serialize;

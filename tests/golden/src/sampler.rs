@@ -1,5 +1,5 @@
-//! A serde deserializer that generates values: every option is set, every collection has one item,
-//! and each enum cycles through its variants.
+//! A serde deserializer that generates values. Unless a [`Source`] chooses, every option is set, every
+//! collection has one item, and each enum cycles through its variants.
 
 use serde::de::value::Error;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
@@ -26,19 +26,45 @@ pub fn samples<T: DeserializeOwned>() -> Vec<T> {
     samples
 }
 
+/// Chooses the parts of a generated value.
+pub trait Source {
+    /// Chooses a variant, a length or a boolean.
+    fn below(&mut self, end: usize) -> usize;
+    fn number(&mut self) -> u64;
+    /// `type_name` is that of the innermost field or element that holds the text.
+    fn text(&mut self, type_name: &str) -> String;
+}
+
+/// Returns `None` if a type rejects a value that the source has chosen.
+pub fn generate<T: DeserializeOwned>(source: &mut dyn Source) -> Option<T> {
+    T::deserialize(&mut Sampler { source: Some(source), ..Sampler::default() }).ok()
+}
+
 #[derive(Default)]
-struct Sampler {
+struct Sampler<'s> {
+    source: Option<&'s mut dyn Source>,
+    type_name: &'static str,
     next_variant: BTreeMap<Kind, usize>,
     covered: BTreeSet<(Kind, &'static str)>,
     /// The types that enclose the current value.
     stack: Vec<Kind>,
 }
 
-impl Sampler {
+impl Sampler<'_> {
     /// Options and collections are empty inside a type that contains itself, which ends the
     /// recursion.
-    fn items(&self) -> usize {
-        usize::from(BTreeSet::from_iter(&self.stack).len() == self.stack.len())
+    fn items(&mut self, most: usize) -> usize {
+        let is_recursive = BTreeSet::from_iter(&self.stack).len() < self.stack.len();
+        if is_recursive {
+            0
+        } else {
+            self.source.as_mut().map_or(1, |source| source.below(most + 1))
+        }
+    }
+
+    fn value<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        self.type_name = std::any::type_name::<S::Value>();
+        seed.deserialize(self)
     }
 
     fn inside<T>(&mut self, kind: Kind, visit: impl FnOnce(&mut Self) -> T) -> T {
@@ -49,27 +75,30 @@ impl Sampler {
     }
 }
 
-/// Deserializer methods for types that have one fixed sample.
-macro_rules! fixed {
-    ($($($method:ident)+ => $visit:ident($($value:expr)?);)+) => {$(
-        fixed!(@each $visit ($($value)?) $($method)+);
+/// Deserializer methods for primitive types, with the expression that gives each its value.
+macro_rules! primitives {
+    ($sampler:ident: $($($method:ident)+ => $visit:ident($($value:expr)?);)+) => {$(
+        primitives!(@each $sampler $visit ($($value)?) $($method)+);
     )+};
-    (@each $visit:ident $arguments:tt $($method:ident)+) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    (@each $sampler:ident $visit:ident $arguments:tt $($method:ident)+) => {$(
+        fn $method<V: Visitor<'de>>($sampler, visitor: V) -> Result<V::Value, Error> {
             visitor.$visit $arguments
         }
     )+};
 }
 
-impl<'de> de::Deserializer<'de> for &mut Sampler {
+impl<'de> de::Deserializer<'de> for &mut Sampler<'_> {
     type Error = Error;
 
-    fixed! {
-        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 => visit_u8(7);
+    primitives! {
+        self:
+        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64
+            => visit_u64(self.source.as_mut().map_or(7, |source| source.number()));
         deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 => visit_i8(-7);
         deserialize_f32 deserialize_f64 => visit_f64(0.5);
-        deserialize_bool => visit_bool(true);
-        deserialize_char deserialize_str deserialize_string deserialize_any => visit_str("x");
+        deserialize_bool => visit_bool(self.source.as_mut().is_none_or(|source| source.below(2) == 1));
+        deserialize_char deserialize_str deserialize_string deserialize_any
+            => visit_string(self.source.as_mut().map_or("x".into(), |source| source.text(self.type_name)));
         deserialize_bytes deserialize_byte_buf => visit_bytes(b"x");
         deserialize_unit deserialize_identifier deserialize_ignored_any => visit_unit();
     }
@@ -79,7 +108,7 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.items() == 0 { visitor.visit_none() } else { visitor.visit_some(self) }
+        if self.items(1) == 0 { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(
@@ -99,11 +128,11 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Items(self.items(), self))
+        visitor.visit_seq(Items(self.items(2), self))
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_map(Items(self.items(), self))
+        visitor.visit_map(Items(self.items(2), self))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(
@@ -143,15 +172,17 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
         let round = self.next_variant.entry(kind).and_modify(|round| *round += 1).or_default();
         let uncovered = variants.iter().find(|variant| !self.covered.contains(&(kind, **variant)));
         let variant = *uncovered.unwrap_or(&variants[*round % variants.len()]);
+        let variant =
+            self.source.as_mut().map_or(variant, |source| variants[source.below(variants.len())]);
         self.covered.insert((kind, variant));
         self.inside(kind, |sampler| visitor.visit_enum(Variant(variant, sampler)))
     }
 }
 
 /// The remaining items of a sequence, a map or a struct.
-struct Items<'a>(usize, &'a mut Sampler);
+struct Items<'a, 's>(usize, &'a mut Sampler<'s>);
 
-impl<'de> de::SeqAccess<'de> for Items<'_> {
+impl<'de> de::SeqAccess<'de> for Items<'_, '_> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(
@@ -160,11 +191,11 @@ impl<'de> de::SeqAccess<'de> for Items<'_> {
     ) -> Result<Option<S::Value>, Error> {
         let Some(remaining) = self.0.checked_sub(1) else { return Ok(None) };
         self.0 = remaining;
-        seed.deserialize(&mut *self.1).map(Some)
+        self.1.value(seed).map(Some)
     }
 }
 
-impl<'de> de::MapAccess<'de> for Items<'_> {
+impl<'de> de::MapAccess<'de> for Items<'_, '_> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(
@@ -175,13 +206,13 @@ impl<'de> de::MapAccess<'de> for Items<'_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(&mut *self.1)
+        self.1.value(seed)
     }
 }
 
-struct Variant<'a>(&'static str, &'a mut Sampler);
+struct Variant<'a, 's>(&'static str, &'a mut Sampler<'s>);
 
-impl<'de> de::EnumAccess<'de> for Variant<'_> {
+impl<'de> de::EnumAccess<'de> for Variant<'_, '_> {
     type Error = Error;
     type Variant = Self;
 
@@ -190,7 +221,7 @@ impl<'de> de::EnumAccess<'de> for Variant<'_> {
     }
 }
 
-impl<'de> de::VariantAccess<'de> for Variant<'_> {
+impl<'de> de::VariantAccess<'de> for Variant<'_, '_> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<(), Error> {
@@ -198,7 +229,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self.1)
+        self.1.value(seed)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
