@@ -50,6 +50,10 @@ stage "build of the binaries" build --bins --test e2e
 stage "build of the unit tests" build --tests
 [[ $tier == quick || $tier == any ]] || stage "third-party software and earlier releases" prepare_full_tier
 
+# On a full disk, tests would only time out.
+free_mib=$(df --output=avail -m "${TMPDIR:-/tmp}" | tail -1)
+((free_mib >= 3072)) || { echo "The tests need 3 GiB in ${TMPDIR:-/tmp}, but $((free_mib)) MiB are free." >&2 && exit 1; }
+
 # A version manager's shim takes longer than the interpreter that it starts, and tests start thousands.
 python=$(python3 -c 'import sys; print(sys.executable)')
 [[ $python == "$(command -v python3)" ]] || PATH=$(dirname "$python"):$PATH
