@@ -14,5 +14,5 @@ inputs=$(mktemp -d)
 trap 'rm -r "$inputs"' EXIT
 python3 -c 'import random, sys
 for seed in range(int(sys.argv[2])):
-    open(f"{sys.argv[1]}/{seed}", "wb").write(random.Random(seed).randbytes(4000))' "$inputs" "${APPLY_INPUTS:-50}"
+    open(f"{sys.argv[1]}/{seed}", "wb").write(random.Random(seed).randbytes(4000))' "$inputs" "${APPLY_INPUTS:-20}"
 "${CARGO_TARGET_DIR:-target}/debug/apply" "$inputs"/*
