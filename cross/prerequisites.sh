@@ -146,6 +146,7 @@ bench)
     need wg wireguard-tools "configures wireguard-go"
     need ethtool ethtool "turns off segmentation offload on virtual links"
     need btrfs btrfs-progs "stores replicated volumes"
+    need restic restic "a backup program to compare with"
     need rsync rsync "a file transfer to compare with"
     need etcd etcd-server "a key-value store to compare with"
     need qemu-storage-daemon qemu-system-common "emulates a slow SD card"

@@ -18,13 +18,13 @@ def busybox_image(path, names=("bench:1",), files=()):
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w") as tar:
         tar.add("/bin/busybox", "bin/busybox")
-        for name in ("sh", "sleep"):
+        for name in ("sh", "sleep", "cat", "wc"):
             link = tarfile.TarInfo(f"bin/{name}")
             link.type, link.linkname = tarfile.SYMTYPE, "busybox"
             tar.addfile(link)
         for name, content in files:
             entry = tarfile.TarInfo(name)
-            entry.size = len(content)
+            entry.size, entry.mode = len(content), 0o755
             tar.addfile(entry, io.BytesIO(content))
     save_image(path, layer.getvalue(), names)
 

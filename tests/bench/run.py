@@ -2,14 +2,14 @@
 """Measure bramble on this machine and print a report with medians. Run by `make bench`.
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
-              [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|kv|slow|nomad|
-                      docker|scale|scale-10000]
+              [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|backup|kv|slow|
+                      nomad|docker|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
 Mesos frameworks (`frameworks`), autoscaling (`scaling`), the cluster network beside nebula and
 wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the key-value store beside etcd
-(`kv`). `slow` puts three masters on emulated SD cards.
+(`kv`). `backup` compares with restic, and needs 35 GB. `slow` puts three masters on emulated SD cards.
 `scale` and `scale-10000`, with simulated agents, run only on request.
 `nomad` compares one node with HashiCorp Nomad, if Nomad is installed, and `docker` a cold deploy with
 Docker.
@@ -36,6 +36,7 @@ import time
 
 # Keep bytecode out of the source tree.
 sys.dont_write_bytecode = True
+import backup  # noqa: E402
 import cluster  # noqa: E402
 import docker  # noqa: E402
 import frameworks  # noqa: E402
@@ -56,7 +57,7 @@ parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
-                             "frameworks", "kv", "slow", "nomad", "docker", "scale", "scale-10000"])
+                             "backup", "frameworks", "kv", "slow", "nomad", "docker", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
 parser.add_argument("--idle", type=int, metavar="SECONDS")
 OPTIONS = parser.parse_args()
@@ -336,6 +337,8 @@ def main():
             in_a_directory(functools.partial(network.measure, image=busybox_image), binary, rows)
         if OPTIONS.only in (None, "volumes"):
             in_a_directory(volumes.measure, binary, rows)
+        if OPTIONS.only in (None, "backup"):
+            in_a_directory(backup.measure, binary, rows)
         if OPTIONS.only in (None, "kv"):
             in_a_directory(kv.measure, binary, rows)
         if OPTIONS.only in (None, "slow"):
