@@ -80,7 +80,9 @@ fn the_cli_reference_is_current() {
 #[test]
 fn the_client_knows_every_node_command() {
     let root = Cli::command();
-    let is_for_nodes = |name: &&str| *name != "completion" && !ClientCommand::has_subcommand(name);
+    let is_for_nodes = |name: &&str| {
+        !matches!(*name, "completion" | "restore") && !ClientCommand::has_subcommand(name)
+    };
     let names: Vec<&str> = visible(&root).map(Command::get_name).filter(is_for_nodes).collect();
     assert_eq!(names, NODE_COMMANDS);
 }

@@ -11,11 +11,13 @@ mod full;
 mod leader;
 pub(crate) mod offsite;
 mod restore;
+mod saved;
 
 pub use automatic::AutomaticBackups;
 pub(crate) use full::{Destination, FullBackup, loaded_images};
 pub(crate) use leader::{Directory, DirectorySource, Leader, Outcome};
 pub use restore::{Restored, restore};
+pub(crate) use saved::SavedCluster;
 
 use crate::consensus::{Consensus, ConsensusError, StateSnapshot};
 use crate::membership::authority::{Authority, ClusterKeysError};

@@ -192,8 +192,11 @@ fn one_command_restores_everything_onto_other_nodes() {
     assert_eq!(sh(&media, "stat -c %a . && ls -A && cat song"), "710\nsong\nsong\n");
 
     new.shell("db", "echo later > data/file");
+    new.load(&BusyboxImage::new("app", &["sleep", "2000"]));
+    let images = new.get("/v1/bramble/images");
     new.succeeds(&restore);
     assert_eq!(new.shell("db", "cat data/file"), "later\n", "a finished restore changes nothing");
+    assert_eq!(new.get("/v1/bramble/images"), images);
     new.succeeds(&[
         "restore",
         "--volume",

@@ -23,6 +23,7 @@ fn a_scheduled_backup_is_restored_by_bramble_and_by_plain_restic() {
     let server = ResticServer::start(&old, &old.root().join("server"));
     let workloads = Workloads::deploy(&old, "second");
     old.load(&restic_image(&["restic"]));
+    old.succeeds(&["agents", "set", "second", "--role", "storage"]);
     let (environment, passphrase) = (env_file(&old, PASSWORD), passphrase_file(&old));
     let access = [
         "--repository",
@@ -59,6 +60,8 @@ fn a_scheduled_backup_is_restored_by_bramble_and_by_plain_restic() {
         "70 750\ncontent\n"
     );
 
+    old.api("PATCH", "/v1/bramble/agents/second", Some(r#"{"roles": []}"#)).expect(200);
+    old.succeeds(&["backups", "run"]);
     let directory = server.directory.parent().unwrap().to_path_buf();
     drop((server, second));
     old.down();
@@ -72,6 +75,11 @@ fn a_scheduled_backup_is_restored_by_bramble_and_by_plain_restic() {
     assert!(new.succeeds(&restore).contains("scheduled backups are paused"));
     workloads.assert_restored(&new);
     assert_eq!(new.get(SCHEDULE)["paused"], true);
+    let other = ["restore", "--volume", "db", "--repository", "rest:http://127.0.0.1:9000/other"];
+    assert!(
+        new.fails(&other)
+            .contains("this cluster backs up to rest:http://backup@127.0.0.1:9000/home")
+    );
 }
 
 #[e2e(full, seconds = 90, slots = 2)]

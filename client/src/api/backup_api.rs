@@ -86,12 +86,18 @@ impl Client {
         &self,
         passphrase: Option<String>,
     ) -> Result<Incoming, ClientError> {
-        const PATH: &str = "/v1/bramble/backup";
         match passphrase {
             Some(passphrase) => {
-                self.post_for_body(PATH, &json!(BackupPassphrase { passphrase })).await
+                self.post_for_body(
+                    "/v1/bramble/backups/state",
+                    &json!(BackupPassphrase { passphrase }),
+                )
+                .await
             }
-            None => successful(self.open(Method::GET, PATH, &[], full_body(b"")).await?).await,
+            None => {
+                successful(self.open(Method::GET, "/v1/bramble/backup", &[], full_body(b"")).await?)
+                    .await
+            }
         }
     }
 
@@ -115,6 +121,15 @@ impl Client {
         patch: &BackupSchedulePatch,
     ) -> ApiResult<BackupScheduleView> {
         self.native(Method::PATCH, SCHEDULE, Some(&json!(patch))).await
+    }
+
+    /// Gives the cluster access to a repository, unless it already backs up there.
+    pub async fn open_repository(
+        &self,
+        access: BackupSchedulePatch,
+    ) -> ApiResult<BackupScheduleView> {
+        let patch = json!(BackupSchedulePatch { paused: Some(true), ..access });
+        self.native(Method::PATCH, &format!("{SCHEDULE}?forRestore=true"), Some(&patch)).await
     }
 
     pub async fn remove_backup_schedule(&self) -> ApiResult<IgnoredAny> {

@@ -46,6 +46,18 @@ pub async fn prompt_hidden(prompt: &str) -> Result<String> {
     Ok(line)
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("canceled")]
+pub struct Interrupted;
+
+/// Ends `work` at Ctrl-C. After a hidden prompt, the signal no longer ends the process by itself.
+pub async fn unless_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::select! {
+        result = Box::pin(work) => result,
+        _ = tokio::signal::ctrl_c() => Err(Interrupted.into()),
+    }
+}
+
 /// Returns the terminal's rows and columns, or 24 x 80 without a terminal.
 pub fn size() -> (u16, u16) {
     terminal_size().unwrap_or((24, 80))

@@ -103,6 +103,9 @@ fn volume_sets(state: &State, options: &BackupOptions) -> Result<Vec<VolumeSet>,
     let is_included =
         |volume: &VolumeRecord| volume.has_data() && !options.exclude.contains(&volume.name);
     let (users, mut planned) = (state.apps_by_volume(), BTreeSet::new());
+    let has_app = |volume: &VolumeRecord| {
+        volume.instance_of.as_ref().is_some_and(|app| state.apps.contains_key(app))
+    };
     let (mut sets, mut undecided) = (Vec::new(), Vec::new());
     for (id, volume) in &state.volumes {
         let Some(owner) =
@@ -115,15 +118,17 @@ fn volume_sets(state: &State, options: &BackupOptions) -> Result<Vec<VolumeSet>,
         let members: Vec<_> = members.filter(|(_, volume)| is_included(volume)).collect();
         // Two snapshots are not taken at the same instant.
         let pauses = options.plain_volumes == Some(PlainVolumeCopy::Pause)
-            && (members.len() > 1 || volume.format != VolumeFormat::Btrfs)
-            && members.iter().any(|(id, _)| users.contains_key(id));
+            && (members.len() > 1 || volume.format != VolumeFormat::Btrfs);
         let mut set = VolumeSet { agent_id: owner.clone(), volumes: Vec::new() };
         for (id, volume) in members {
             check_available(state, volume, owner)?;
             let method = match volume.format {
                 _ if pauses => CopyMethod::Paused,
                 VolumeFormat::Btrfs => CopyMethod::Snapshot,
-                VolumeFormat::Directory if users.contains_key(id) => CopyMethod::Live,
+                // An app that is scaled to zero can start during the copy.
+                VolumeFormat::Directory if users.contains_key(id) || has_app(volume) => {
+                    CopyMethod::Live
+                }
                 VolumeFormat::Directory => CopyMethod::Unused,
             };
             if method == CopyMethod::Live && options.plain_volumes.is_none() {

@@ -5,4 +5,5 @@ mod placement;
 mod restore;
 
 pub use contents::{BackupPlan, CopyMethod, Hook, PlannedVolume, VolumeSet, plan_backup};
-pub use restore::{RestorePlan, RestoreRequest, plan_restore};
+pub use placement::RestoreRequest;
+pub use restore::{RestorePlan, plan_restore};

@@ -5,6 +5,18 @@ use crate::scheduler::{AgentFit, free_resources, storage_conflict};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+#[derive(Default)]
+pub struct RestoreRequest {
+    /// Identifies the backup.
+    pub backup: String,
+    /// The names of the new nodes that the user chose, by the names of the old ones.
+    pub nodes: BTreeMap<String, String>,
+    /// The bytes of each volume whose data is in the backup, by name.
+    pub sizes: BTreeMap<String, u64>,
+    /// The volumes that restic itself must write, so that their node must reach the repository.
+    pub unpacked: BTreeSet<String>,
+}
+
 /// The successor of each old node, by the old node's name.
 pub(super) type Successors<'a> = BTreeMap<String, &'a Agent>;
 
@@ -78,12 +90,12 @@ pub(super) fn meets_constraints(state: &State, agent: &Agent, app: &App) -> bool
 }
 
 /// Returns the new owner of each volume that had one. That is the successor of its old owner, if
-/// the volumes that are mounted together fit there. `sizes` has the bytes in the backup, by name.
+/// the volumes that are mounted together fit there.
 pub(super) fn owners<'a>(
     state: &'a State,
     saved: &State,
     successors: &Successors<'a>,
-    sizes: &BTreeMap<String, u64>,
+    request: &RestoreRequest,
 ) -> Result<BTreeMap<VolumeId, &'a Agent>, String> {
     let mut free: BTreeMap<&AgentId, u64> =
         free_resources(state).into_iter().map(|(id, free)| (id, free.disk_bytes)).collect();
@@ -96,7 +108,7 @@ pub(super) fn owners<'a>(
             state.agents.get(state.volume_named(&volume.name)?.1.node.as_ref()?)
         });
         let need = |volume: &VolumeRecord| {
-            volume.reserved_bytes().max(sizes.get(&volume.name).copied().unwrap_or(0))
+            volume.reserved_bytes().max(request.sizes.get(&volume.name).copied().unwrap_or(0))
         };
         let need_bytes = records().map(need).fold(0, u64::saturating_add);
         let free_on = |agent: &Agent| free.get(&agent.id).copied().unwrap_or(0);
@@ -107,7 +119,12 @@ pub(super) fn owners<'a>(
         };
         let (users, successor) =
             (saved.volume_group([id]).1, successors.get(&saved.agent_name(old)));
-        let best = usable_agents(state).max_by_key(|agent| {
+        let required = state
+            .repository_node()
+            .filter(|_| records().any(|volume| request.unpacked.contains(&volume.name)));
+        let candidates =
+            usable_agents(state).filter(|agent| required.is_none_or(|name| agent.name == *name));
+        let best = candidates.max_by_key(|agent| {
             let suits_apps = users.iter().all(|user| meets_constraints(state, agent, user.app));
             let is_successor = successor.is_some_and(|successor| successor.id == agent.id);
             (conflict(agent).is_none(), suits_apps, is_successor, free_on(agent))

@@ -1,6 +1,6 @@
 //! Turns the state in a full backup into records for a new cluster, which keeps its own nodes and keys.
 
-use super::placement::{self, Successors};
+use super::placement::{self, RestoreRequest, Successors};
 use crate::command::{Rejection, RestoredRecord};
 use crate::model::{
     Agent, AgentId, AppRecord, Goal, Instance, InstanceId, Reservation, RetainedData, State, Time,
@@ -12,15 +12,6 @@ use std::sync::Arc;
 /// Restored volumes skip this many epochs. A disk of the old cluster that turns up later may be from
 /// a later epoch than the backup, and must not replace the restored data.
 const EPOCH_JUMP: u64 = 1000;
-
-pub struct RestoreRequest {
-    /// Identifies the backup.
-    pub backup: String,
-    /// The names of the new nodes that the user chose, by the names of the old ones.
-    pub nodes: BTreeMap<String, String>,
-    /// The bytes of each volume whose data is in the backup, by name.
-    pub sizes: BTreeMap<String, u64>,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestorePlan {
@@ -63,9 +54,9 @@ pub fn plan_restore(
 ) -> Result<RestorePlan, String> {
     state.check_restorable(&request.backup).map_err(|rejection| rejection.to_string())?;
     let mut target = state.clone();
-    // Only the node with a local repository can restore the volumes that were stored next to it.
-    let repository_node = |state: &State| state.backups.as_ref()?.settings.repository.node.clone();
-    let mut requested = BTreeMap::from_iter(repository_node(&saved).zip(repository_node(state)));
+    // The volumes that were stored next to a local repository must be next to it again.
+    let mut requested =
+        BTreeMap::from_iter(saved.repository_node().cloned().zip(state.repository_node().cloned()));
     requested.retain(|old, _| saved.agents.values().any(|agent| agent.name == *old));
     requested.extend(request.nodes.clone());
     let successors = placement::successors(state, &saved, &requested)?;
@@ -76,7 +67,7 @@ pub fn plan_restore(
         }
     }
     let mut warnings = adapt_definitions(&mut saved, &successors);
-    let owners = placement::owners(&target, &saved, &successors, &request.sizes)?;
+    let owners = placement::owners(&target, &saved, &successors, request)?;
     let workloads = Workloads { saved: &saved, owners, now: state.now.max(saved.now) };
     let first_workload = records.len();
     records.extend(workloads.records());

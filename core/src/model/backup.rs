@@ -115,6 +115,11 @@ impl BackupSchedule {
 }
 
 impl State {
+    /// Returns the name of the node that has the backup repository, if that is a local directory.
+    pub fn repository_node(&self) -> Option<&String> {
+        self.backups.as_ref()?.settings.repository.node.as_ref()
+    }
+
     /// Returns the names of the jobs that a full backup restores.
     pub fn lasting_jobs(&self) -> impl Iterator<Item = &JobName> {
         let jobs = self.jobs.iter().filter(|(_, record)| record.job.trigger != Trigger::Single);

@@ -19,7 +19,7 @@ use std::sync::Arc;
 const ROUNDS_MAX: u32 = 200;
 
 #[derive(Default)]
-pub struct Counter(u64);
+pub struct Counter(pub u64);
 
 impl IdSource for Counter {
     fn uuid(&mut self) -> String {

@@ -3,6 +3,7 @@
 
 mod agents;
 mod apps;
+mod backups;
 mod devices;
 mod drain;
 mod edge_cases;

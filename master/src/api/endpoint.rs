@@ -16,6 +16,33 @@ pub(crate) type HandlerFuture<'a> =
 pub(crate) type Handler =
     for<'a> fn(&'a RequestContext, &'a PathParams, Content) -> HandlerFuture<'a>;
 
+/// Syntax: `path, served_by[, behavior] { METHOD requirement[ format] => handler, ... }`
+macro_rules! resources {
+    ($($path:literal, $served_by:ident $(, $behavior:ident)? {
+        $($(#[doc = $summary:literal])? $method:ident $requirement:ident $($format:ident)? => |$call:pat_param, $at:pat_param, $content:pat_param|
+            $body:expr),+ $(,)?
+    })+) => {
+        pub(crate) static RESOURCES: &[Resource] = &[$(Resource {
+            path: $path,
+            served_by: ServedBy::$served_by,
+            behavior: resources!(@behavior $($behavior)?),
+            endpoints: &[$(Endpoint {
+                method: Method::$method,
+                format: resources!(@format $($format)?),
+                requirement: Requirement::$requirement,
+                #[cfg(test)]
+                summary: concat!($($summary)?),
+                handler: |$call, $at, $content| Box::pin(async move { $body }),
+            }),+],
+        }),+];
+    };
+    (@behavior) => { PathBehavior::Usual };
+    (@behavior $behavior:ident) => { PathBehavior::$behavior };
+    (@format) => { ResponseFormat::Json };
+    (@format $format:ident) => { ResponseFormat::$format };
+}
+pub(super) use resources;
+
 /// The node that serves requests for a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServedBy {

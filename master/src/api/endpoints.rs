@@ -2,7 +2,9 @@
 //! each method. The first matching path wins. The doc comments of `/v1/bramble` become the
 //! summaries in `docs/reference/openapi.json`.
 
-use super::endpoint::{Endpoint, PathBehavior, Requirement, Resource, ResponseFormat, ServedBy};
+use super::endpoint::{
+    Endpoint, PathBehavior, Requirement, Resource, ResponseFormat, ServedBy, resources,
+};
 use super::marathon::{
     apps, artifacts, deployments, events, groups, logging, pods, queue, system, tasks,
 };
@@ -10,32 +12,6 @@ use super::native::{backups, frameworks, kv, volumes};
 use super::transport::reply;
 use super::{jobs, mesos, metrics, native, static_pages, web_ui};
 use http::{Method, StatusCode};
-
-/// Syntax: `path, served_by[, behavior] { METHOD requirement[ format] => handler, ... }`
-macro_rules! resources {
-    ($($path:literal, $served_by:ident $(, $behavior:ident)? {
-        $($(#[doc = $summary:literal])? $method:ident $requirement:ident $($format:ident)? => |$call:pat_param, $at:pat_param, $content:pat_param|
-            $body:expr),+ $(,)?
-    })+) => {
-        pub(crate) static RESOURCES: &[Resource] = &[$(Resource {
-            path: $path,
-            served_by: ServedBy::$served_by,
-            behavior: resources!(@behavior $($behavior)?),
-            endpoints: &[$(Endpoint {
-                method: Method::$method,
-                format: resources!(@format $($format)?),
-                requirement: Requirement::$requirement,
-                #[cfg(test)]
-                summary: concat!($($summary)?),
-                handler: |$call, $at, $content| Box::pin(async move { $body }),
-            }),+],
-        }),+];
-    };
-    (@behavior) => { PathBehavior::Usual };
-    (@behavior $behavior:ident) => { PathBehavior::$behavior };
-    (@format) => { ResponseFormat::Json };
-    (@format $format:ident) => { ResponseFormat::$format };
-}
 
 resources! {
     "/", Node { GET View Any => |_, _, _| Ok(static_pages::root()) }
@@ -456,6 +432,8 @@ resources! {
     "/v1/bramble/backup", Node {
         /// Download a backup
         GET Root => |call, _, _| backups::backup(call).await,
+    }
+    "/v1/bramble/backups/state", Leader {
         /// Download an encrypted backup of the state
         POST VerifiedAdmin Any => |call, _, content| backups::sealed_backup(call, content.body).await,
     }

@@ -10,7 +10,7 @@ use bramble_core::command::{Command, VolumeChange};
 use bramble_core::model::{AgentId, OperationKind, State, VolumeId};
 use bramble_protocol::backup::{BackupItem, ItemKind};
 use bramble_protocol::message::{ImageSummary, StreamRequest};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60 * 60);
@@ -53,10 +53,11 @@ pub async fn loaded_images(leader: &Leader) -> Outcome<LoadedImages> {
 impl<D: Destination> FullBackup<'_, D> {
     /// Copies everything in a plan, and returns what the backup does not contain.
     pub async fn run(&mut self, plan: &BackupPlan) -> Outcome<Vec<String>> {
+        let connected = self.leader.streams.connected();
         let mut images = loaded_images(self.leader).await?;
         let mut omitted = self.leader.store.read(|state| {
             images.retain(|(name, digest), _| state.image_digests(name).contains(digest));
-            lost_images(state, &images)
+            lost_images(state, &connected, &images)
         })?;
         for hook in &plan.hooks {
             self.step(format!("running the backup command of {}", hook.app)).await?;
@@ -198,14 +199,16 @@ fn pause_of(state: &State, id: &VolumeId) -> Option<u64> {
     Some(state.volumes.get(id)?.operation.as_ref()?.id)
 }
 
-/// Describes the loaded images that are in use, and that no connected agent has.
-fn lost_images(state: &State, found: &LoadedImages) -> Outcome<Vec<String>> {
-    let absent: Vec<&str> =
-        state.agents.values().filter(|agent| !agent.reachable).map(|agent| &*agent.name).collect();
+/// Describes the loaded images that apps or jobs name, and that no connected agent has.
+fn lost_images(state: &State, connected: &[AgentId], found: &LoadedImages) -> Outcome<Vec<String>> {
+    let absent = state.agents.values().filter(|agent| !connected.contains(&agent.id));
+    let absent: Vec<&str> = absent.map(|agent| &*agent.name).collect();
+    let of_apps = state.apps.values().flat_map(|record| record.app.images());
+    let used: BTreeSet<String> = of_apps.chain(state.image_users().into_keys()).collect();
     let is_lost = |name: &String| {
         state.image_names.contains_key(name) && found.keys().all(|(other, _)| other != name)
     };
-    let lost = state.image_users().into_keys().filter(is_lost).map(|name| {
+    let lost = used.into_iter().filter(is_lost).map(|name| {
         if absent.is_empty() {
             return Ok(format!("the image {name}, which no node has"));
         }

@@ -3,14 +3,21 @@
 use super::{Control, RETRY_MS, sleep_or_never};
 use crate::backup::{Leader, offsite};
 use bramble_core::command::{BackupChange, Command};
-use bramble_core::model::{BackupSchedule, Time};
+use bramble_core::model::{BackupSchedule, State, Time};
 use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum interval between passes, so that clock adjustments are noticed.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// A date further back than the last backup by this many milliseconds means that the clock was wrong then.
 const CLOCK_STEP_BACK_MAX_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// How long a new leader waits for its agents to connect.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a new leader puts off a backup that is already due. After a power cut, nodes and databases
+/// are still starting.
+const CATCH_UP_DELAY: Duration = Duration::from_secs(10 * 60);
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let Control { store, propose, streams, offers, .. } = control.clone();
@@ -26,16 +33,38 @@ async fn take_backups(control: &Control, leader: &Leader) {
         tracing::warn!(error, "failed to stop the backup tasks of an earlier leader");
     }
     let (mut changes, mut activity) = (control.store.watch(), control.offers.backup.watch());
+    let (began, mut reports) = (Instant::now(), control.offers.watch());
+    let was_due = control
+        .store
+        .read(|state| state.backups.as_ref()?.due())
+        .is_some_and(|due| due <= control.store.date());
+    let mut not_before = if was_due { began + CATCH_UP_DELAY } else { began };
+    let is_connected = |state: &State| {
+        let connected = control.streams.connected();
+        state.agents.values().all(|agent| !agent.reachable || connected.contains(&agent.id))
+    };
+    while !control.store.read(is_connected)
+        && timeout_at(began + RECONNECT_TIMEOUT, reports.changed())
+            .await
+            .is_ok_and(|changed| changed.is_ok())
+    {}
     loop {
         changes.mark_unchanged();
         let (schedule, date) =
             (control.store.read(|state| state.backups.clone()), control.store.date());
-        let wait = schedule.as_ref().and_then(|schedule| time_until_due(schedule, date));
+        let wait = schedule.as_ref().and_then(|schedule| match schedule.request {
+            Some(_) => Some(Duration::ZERO),
+            None => Some(
+                time_until_due(schedule, date)?
+                    .max(not_before.saturating_duration_since(Instant::now())),
+            ),
+        });
         if let Some(schedule) = schedule.filter(|_| wait == Some(Duration::ZERO)) {
             activity.mark_unchanged();
             if !take_backup(control, leader, &schedule, date).await {
                 let _sender_outlives_the_loop = activity.changed().await;
             }
+            not_before = began;
             continue;
         }
         tokio::select! {
@@ -46,9 +75,6 @@ async fn take_backups(control: &Control, leader: &Leader) {
 }
 
 fn time_until_due(schedule: &BackupSchedule, date: Time) -> Option<Duration> {
-    if schedule.request.is_some() {
-        return Some(Duration::ZERO);
-    }
     let has_stepped_back = schedule.handled_until > date.plus_ms(CLOCK_STEP_BACK_MAX_MS);
     let due = if has_stepped_back { Some(date) } else { schedule.due() };
     due.filter(|_| !schedule.settings.paused).map(|due| Duration::from_millis(due.since_ms(date)))

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The body of `POST /v1/bramble/backup`.
+/// The body of `POST /v1/bramble/backups/state`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupPassphrase {
     pub passphrase: String,
@@ -56,6 +56,8 @@ pub struct BackupScheduleView {
     pub options: BackupOptions,
     pub keep: Retention,
     pub paused: bool,
+    /// False while the settings only serve a restore.
+    pub has_passphrase: bool,
     pub next: Option<String>,
     /// Whether a backup that a user requested has not finished yet.
     pub requested: bool,
@@ -74,6 +76,8 @@ pub struct BackupScheduleView {
 pub struct RestoreView {
     /// Whether a restore of this backup has begun before.
     pub resumed: bool,
+    /// Whether that restore has added the apps, which may have been changed since.
+    pub has_apps: bool,
     pub apps: usize,
     pub jobs: usize,
     /// The name of the node that takes the place of each old node.

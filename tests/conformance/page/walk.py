@@ -383,6 +383,24 @@ def users(page: Page, url: str) -> None:
     assert backup.value.path().stat().st_size > 1000
 
 
+def scheduled_backups(page: Page) -> None:
+    button(page, "Schedule backups").click()
+    usable(page, "the backup schedule")
+    submit(page, {"Repository": "s3:http://127.0.0.1:9/home", "S3 access key": "key", "S3 secret key": HOSTILE,
+                  "Repository password": "of the repository", "Passphrase": "long enough", "Daily backups": "3"},
+           "Save")
+    schedule = get(page, "/v1/bramble/backups/schedule")
+    assert schedule["keep"]["daily"] == 3 and schedule["options"]["plainVolumes"] == "pause", schedule
+    section = page.locator("section", has_text="Scheduled backups")
+    choose(section, "Edit…")
+    submit(page, {"Schedule": "30 4 * * *"}, "Save")
+    edited = get(page, "/v1/bramble/backups/schedule")
+    assert (edited["schedule"], edited["keep"]) == ("30 4 * * *", schedule["keep"]), edited
+    choose(section, "Delete…")
+    confirm(page, "The repository is not changed")
+    expect(page.get_by_text("No scheduled backups")).to_be_visible()
+
+
 def main() -> None:
     url, archive = sys.argv[1:3]
     with browser() as one:
@@ -403,6 +421,7 @@ def main() -> None:
         by_keyboard(page, url)
         a_node(page)
         users(page, url)
+        scheduled_backups(page)
 
 
 main()

@@ -1,9 +1,11 @@
 //! The flags that several backup commands share.
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use bramble_core::model::{BackupOptions, HostDirectory, PlainVolumeCopy};
 use bramble_protocol::native::BackupSchedulePatch;
 use clap::Args;
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
@@ -75,14 +77,26 @@ fn read_text(path: &Path) -> Result<String> {
         .into_owned())
 }
 
+/// Reads an env file. A reference to a variable is an error, because it is more likely part of a password.
+fn read_variables(path: &Path) -> Result<BTreeMap<String, String>> {
+    let has_reference = Cell::new(false);
+    let lookup = |_: &str| {
+        has_reference.set(true);
+        None
+    };
+    let variables = bramble_compose::parse_env_file(&read(path)?, &lookup);
+    ensure!(
+        !has_reference.get(),
+        "{} refers to a variable. Put each value with a $ in single quotes",
+        path.display()
+    );
+    variables.with_context(|| format!("failed to read {}", path.display()))
+}
+
 impl RepositoryArgs {
     /// Returns the change of the schedule that the flags ask for.
     pub fn patch(&self) -> Result<BackupSchedulePatch> {
-        let environment = self.env_file.as_deref().map(|path| {
-            let parsed =
-                bramble_compose::parse_env_file(&read(path)?, &|name| std::env::var(name).ok());
-            parsed.with_context(|| format!("failed to read {}", path.display()))
-        });
+        let environment = self.env_file.as_deref().map(read_variables);
         Ok(BackupSchedulePatch {
             repository: self.repository.clone(),
             node: self.repository_node.clone(),
@@ -93,5 +107,19 @@ impl RepositoryArgs {
             memory_mib: self.restic_memory,
             ..BackupSchedulePatch::default()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dollar_sign_never_shortens_a_password() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read =
+            |text: &str| std::fs::write(&file, text).map(|()| read_variables(file.path())).unwrap();
+        assert!(read("A=ab$cd9").unwrap_err().to_string().contains("single quotes"));
+        assert_eq!(read("A='ab$cd9'").unwrap()["A"], "ab$cd9");
     }
 }

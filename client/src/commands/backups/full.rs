@@ -6,9 +6,10 @@ use super::{report, state};
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
 use crate::commands::data::images::progress_bar;
+use crate::commands::terminal::unless_interrupted;
 use crate::output::{escape_line, note, print, print_json};
 use crate::table::size;
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use bramble_core::model::BackupOptions;
 use bramble_portable::SealingKey;
 use bramble_portable::backup::Backup;
@@ -32,10 +33,7 @@ pub(super) async fn back_up(
     let (partial, cluster) =
         (Partial::create(parent, &saved.cluster_id)?, saved.cluster_id.clone());
     let bar = progress_bar(None);
-    let contents = tokio::select! {
-        contents = receive(client, options, &partial.path, &bar) => contents,
-        _ = tokio::signal::ctrl_c() => Err(anyhow!("it was cancelled")),
-    };
+    let contents = unless_interrupted(receive(client, options, &partial.path, &bar)).await;
     bar.finish_and_clear();
     let contents = contents.context("no backup was saved")?;
     let saved = Backup { contents: Some(contents.clone()), ..saved };

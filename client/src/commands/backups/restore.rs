@@ -6,7 +6,7 @@ use crate::api::{Client, find_clusters};
 use crate::commands::args::GlobalArgs;
 use crate::commands::data::images::{UploadRejected, progress_bar, upload_image};
 use crate::commands::data::volumes::{follow, import_with};
-use crate::commands::terminal::prompt_line;
+use crate::commands::terminal::{Interrupted, prompt_line, unless_interrupted};
 use crate::output::{note, print, print_json};
 use crate::table::size;
 use anyhow::{Context, Result, bail, ensure};
@@ -40,6 +40,9 @@ pub struct RestoreArgs {
     /// Choose the node that takes the place of an old node (repeatable)
     #[arg(long, value_name = "OLD=NEW", requires = "all")]
     node_map: Vec<String>,
+    /// Start the apps without the host directories that no node can take
+    #[arg(long, requires = "all")]
+    skip_host_dirs: bool,
     /// Backup in the repository, from `bramble backups ls` [default: the newest]
     #[arg(long, value_name = "ID", conflicts_with = "path")]
     backup: Option<String>,
@@ -63,8 +66,15 @@ pub async fn run(global: &GlobalArgs, args: RestoreArgs) -> Result<u8> {
     let source = match &args.path {
         Some(_) if has_repository => bail!("name either a directory or a repository"),
         Some(path) => Source::from_directory(path, passphrase_file).await?,
+        None if !has_repository && !has_schedule(&client).await? => {
+            bail!(
+                "name the directory of a backup, or a restic repository with --repository and --env-file"
+            )
+        }
         None => {
-            use_repository(&client, has_repository.then_some(patch)).await?;
+            if has_repository {
+                client.open_repository(patch).await?;
+            }
             note!("opening the repository");
             Source::from_repository(&client, args.backup.as_deref(), passphrase_file).await?
         }
@@ -76,27 +86,10 @@ pub async fn run(global: &GlobalArgs, args: RestoreArgs) -> Result<u8> {
     }
 }
 
-/// Gives the cluster access to a repository, without redirecting its own backups there.
-async fn use_repository(client: &Client, patch: Option<BackupSchedulePatch>) -> Result<()> {
-    let current = match client.backup_schedule().await {
-        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => None,
-        response => Some(response?.parse()?),
-    };
-    match (current, patch) {
-        (None, None) => bail!(
-            "name the directory of a backup, or a restic repository with --repository and --env-file"
-        ),
-        (Some(_), None) => Ok(()),
-        (Some(current), Some(_)) if !current.paused => bail!(
-            "this cluster backs up to {}. Omit the repository's flags to restore from there",
-            current.repository
-        ),
-        (_, Some(patch)) => {
-            client
-                .change_backup_schedule(&BackupSchedulePatch { paused: Some(true), ..patch })
-                .await?;
-            Ok(())
-        }
+async fn has_schedule(client: &Client) -> Result<bool> {
+    match client.backup_schedule().await {
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(false),
+        response => Ok(response.map(|_| true)?),
     }
 }
 
@@ -140,29 +133,43 @@ impl Restore<'_> {
             backup::write(&Backup { ca_key: None, join_token: None, ..self.source.state.clone() })?;
         let plan = self.client.restore_state(&state, &args.node_map, true).await?.parse()?;
         self.check_old_masters().await?;
-        self.confirm(&plan, args.yes)?;
+        ensure!(
+            plan.missing.is_empty() || plan.has_apps || args.skip_host_dirs,
+            "{}. Correct that, choose another node with --node-map, or add --skip-host-dirs",
+            plan.missing.join(". ")
+        );
+        self.confirm(&plan, args.yes).await?;
         let resumable = async {
             // Apps start as soon as the state has them, so their images and host directories come first.
-            let mut missing = [self.images().await?, plan.missing.clone()].concat();
+            let mut missing = [self.images(plan.has_apps).await?, plan.missing.clone()].concat();
             for item in self.items(ItemKind::HostDirectory) {
                 let is_pending = plan
                     .pending_directories
                     .iter()
                     .any(|pending| pending.node == item.node && pending.path == item.name);
                 if let Some(agent) = plan.nodes.get(&item.node).filter(|_| is_pending) {
-                    self.step(item, async |bar| self.directory(item, agent, bar).await).await?;
+                    self.step(item, async |bar| {
+                        unless_interrupted(self.directory(item, agent, bar)).await
+                    })
+                    .await?;
                 }
             }
             let plan = self.client.restore_state(&state, &args.node_map, false).await?.parse()?;
+            let mut failures = Vec::new();
             for name in &plan.pending_volumes {
                 match self.items(ItemKind::Volume).find(|item| item.name == *name) {
-                    Some(item) => self.pending_volume(item).await?,
+                    // One volume that fails must not keep the apps of the others waiting.
+                    Some(item) => match self.pending_volume(item).await {
+                        Err(error) if !error.is::<Interrupted>() => failures.push(format!("{error:#}")),
+                        result => result?,
+                    },
                     None => missing.push(format!(
                         "the volume {name} is not in the backup, so its apps wait. Run `bramble volume import {name}`, or \
                          start with an empty volume: `bramble volume rm --force {name}`"
                     )),
                 }
             }
+            ensure!(failures.is_empty(), "{}", failures.join("; "));
             anyhow::Ok(missing)
         };
         let missing = resumable
@@ -184,7 +191,7 @@ impl Restore<'_> {
         }
     }
 
-    fn confirm(&self, plan: &RestoreView, yes: bool) -> Result<()> {
+    async fn confirm(&self, plan: &RestoreView, yes: bool) -> Result<()> {
         let bytes = size(self.source.contents.items.iter().map(|item| item.bytes).sum());
         note!(
             "{} the backup of {}: {} apps, {} jobs, {} images and {} volumes, {bytes}",
@@ -205,7 +212,10 @@ impl Restore<'_> {
             stdin().is_terminal(),
             "if the old cluster runs again, its apps and jobs run twice. Switch all its nodes off, then add --yes"
         );
-        let answer = prompt_line("Are all nodes of the old cluster switched off for good? [y/N] ")?;
+        let prompt =
+            || prompt_line("Are all nodes of the old cluster switched off for good? [y/N] ");
+        let answer =
+            unless_interrupted(async { tokio::task::spawn_blocking(prompt).await? }).await?;
         ensure!(
             matches!(answer.to_lowercase().as_str(), "y" | "yes"),
             "canceled; nothing was restored"
@@ -227,12 +237,13 @@ impl Restore<'_> {
     }
 
     /// Loads the images that the cluster lacks, and describes those that no node accepts.
-    async fn images(&self) -> Result<Vec<String>> {
+    async fn images(&self, may_be_newer: bool) -> Result<Vec<String>> {
         let (present, agents) =
             (self.client.images().await?.parse()?, self.client.agents().await?.parse()?);
         let is_present = |item: &&BackupItem| {
             present.iter().any(|image| {
-                image.reference == item.name && Some(&image.digest) == item.digest.as_ref()
+                image.reference == item.name
+                    && (may_be_newer || Some(&image.digest) == item.digest.as_ref())
             })
         };
         let mut rejected = Vec::new();
@@ -246,7 +257,14 @@ impl Restore<'_> {
                     bar.reset();
                     let archive =
                         self.source.archive(self.client, item, &ProgressBar::hidden()).await?;
-                    match upload_image(self.client, &[("agent", agent)], archive, bar).await {
+                    match unless_interrupted(upload_image(
+                        self.client,
+                        &[("agent", agent)],
+                        archive,
+                        bar,
+                    ))
+                    .await
+                    {
                         Ok(_) => return Ok(None),
                         Err(error) => reason = Some(error.downcast::<UploadRejected>()?),
                     }
@@ -283,7 +301,7 @@ impl Restore<'_> {
     }
 
     async fn volume(&self, item: &BackupItem, bar: &ProgressBar) -> Result<()> {
-        import_with(self.client, &item.name, async || {
+        let send = async {
             let begun = if item.is_archive {
                 self.client
                     .import_volume(&item.name, self.source.archive(self.client, item, bar).await?)
@@ -297,8 +315,8 @@ impl Restore<'_> {
             };
             bar.finish_and_clear();
             Ok(begun)
-        })
-        .await
+        };
+        import_with(self.client, &item.name, unless_interrupted(send)).await
     }
 
     fn report(&self, global: &GlobalArgs, plan: &RestoreView, missing: &[String]) -> Result<()> {

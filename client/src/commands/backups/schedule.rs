@@ -4,6 +4,7 @@ use super::args::{ContentArgs, RepositoryArgs};
 use super::{passphrase, report};
 use crate::api::{ApiResponse, Client, with_retries};
 use crate::commands::args::GlobalArgs;
+use crate::commands::terminal::unless_interrupted;
 use crate::output::{escape_line, note, print, print_json};
 use crate::table::Table;
 use anyhow::{Context, Result, bail};
@@ -106,7 +107,7 @@ async fn schedule(client: &Client, args: &ScheduleArgs) -> Result<ApiResponse<Ba
     let (access, options) = (args.restic.patch()?, args.content.options());
     let is_new = match client.backup_schedule().await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => true,
-        response => response.map(|_| false)?,
+        response => !response?.parse()?.has_passphrase,
     };
     let passphrase = if is_new || args.passphrase_file.is_some() {
         let entered = passphrase::read(args.passphrase_file.as_deref(), true).await?;
@@ -121,7 +122,7 @@ async fn schedule(client: &Client, args: &ScheduleArgs) -> Result<ApiResponse<Ba
         None
     };
     let (needs_test, has_passphrase) =
-        (access != BackupSchedulePatch::default(), passphrase.is_some());
+        (is_new || access != BackupSchedulePatch::default(), passphrase.is_some());
     let patch = BackupSchedulePatch {
         passphrase,
         schedule: args.cron.clone(),
@@ -133,6 +134,7 @@ async fn schedule(client: &Client, args: &ScheduleArgs) -> Result<ApiResponse<Ba
         keep_daily: args.keep_daily,
         keep_weekly: args.keep_weekly,
         keep_monthly: args.keep_monthly,
+        paused: is_new.then_some(false),
         ..access
     };
     let response = client.change_backup_schedule(&patch).await?;
@@ -144,7 +146,7 @@ async fn schedule(client: &Client, args: &ScheduleArgs) -> Result<ApiResponse<Ba
     if !needs_test {
         return Ok(response);
     }
-    back_up_now(client)
+    unless_interrupted(back_up_now(client))
         .await
         .context("the settings are saved. Correct them with `bramble backups schedule`")
 }

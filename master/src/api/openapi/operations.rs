@@ -64,10 +64,10 @@ operations! {
     "GET /token" getJoinToken => 200 Token;
     "POST /token/rotate" rotateJoinToken => 200 Token;
     "GET /backup" downloadBackup => 200 Binary;
-    "POST /backup" downloadEncryptedBackup, BackupPassphrase => 200 Binary;
+    "POST /backups/state" downloadEncryptedBackup, BackupPassphrase => 200 Binary;
     "POST /backups/data" streamBackupData, BackupOptions => 200 Binary;
     "GET /backups/schedule" getBackupSchedule => 200 BackupScheduleView;
-    "PATCH /backups/schedule" changeBackupSchedule(run: Flag), BackupSchedulePatch => 200 BackupScheduleView;
+    "PATCH /backups/schedule" changeBackupSchedule(run: Flag, forRestore: Flag), BackupSchedulePatch => 200 BackupScheduleView;
     "DELETE /backups/schedule" removeBackupSchedule => 204 Empty;
     "POST /backups/schedule/run" requestBackup => 200 BackupScheduleView;
     "POST /backups/repository" useBackupRepository, RepositoryRequest => 200 Binary;

@@ -120,7 +120,7 @@ async fn unencrypted_backups_are_only_served_on_the_local_socket() {
     assert!(response.text.contains("Log in as an administrator"), "{}", response.text);
     let short = r#"{"passphrase": "short"}"#;
     assert_eq!(
-        node.unix().await.request("POST", "/v1/bramble/backup", &[], short).await.status,
+        node.unix().await.request("POST", "/v1/bramble/backups/state", &[], short).await.status,
         422
     );
 }

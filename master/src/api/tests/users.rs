@@ -53,6 +53,42 @@ async fn node_with_users() -> Node {
 }
 
 #[tokio::test]
+async fn only_administrators_reach_the_backup_job_and_its_data() {
+    let node = node_with_users().await;
+    node.edit(|state| state.level = level::LEVEL);
+    let operator = json!({"password": "max-password", "rights": {"/": "operate"}});
+    assert_eq!(root(&node, "PUT", "/v1/bramble/users/max", &operator).await.status, 201);
+    let job = |name: &str| json!({"name": name, "command": "true", "schedule": "0 4 1 1 *"});
+    assert_eq!(
+        root(&node, "PUT", "/v1/bramble/jobs/bramble-backup", &job("bramble-backup")).await.status,
+        200
+    );
+    let reader = json!({"id": "/reader", "cmd": "env", "env": {"A": {"secret": "a"}},
+        "secrets": {"a": {"source": "bramble-backup/env/RESTIC_PASSWORD"}}});
+    let loan = json!({"containerPath": "data", "mode": "RO", "external": {"name": "/etc", "provider": "bramble-loan"}});
+    let borrower = json!({"id": "/borrower", "cmd": "true", "container": {"type": "MESOS", "volumes": [loan]}});
+    for (method, path, body, status) in [
+        ("PUT", "/v1/bramble/jobs/own", job("own"), 200),
+        ("PUT", "/v1/bramble/jobs/bramble-backup", job("bramble-backup"), 403),
+        (
+            "POST",
+            "/v1/scheduler/iso8601",
+            json!({"name": "bramble-backup", "command": "true", "schedule": "R//P1D"}),
+            403,
+        ),
+        ("POST", "/v1/bramble/jobs/bramble-backup/runs", json!({}), 403),
+        ("POST", "/v1/bramble/tasks/@jobs_bramble-backup.instance-1.1/exec?arg=sh", json!({}), 403),
+        ("PUT", "/v1/bramble/secrets/bramble-backup/passphrase", json!({"value": "mine"}), 403),
+        ("POST", "/v2/apps", reader, 403),
+        ("POST", "/v2/apps", borrower, 422),
+    ] {
+        let response =
+            with(&node, &basic("max", "max-password"), method, path, &body.to_string()).await;
+        assert_eq!(response.status, status, "{method} {path}: {response:?}");
+    }
+}
+
+#[tokio::test]
 async fn users_change_their_groups_and_see_no_others() {
     let node = node_with_users().await;
     let (joe, ann) = (basic("joe", "joe-password"), basic("ann", "ann-password"));

@@ -17,7 +17,10 @@ use bramble_protocol::backup::{BackupContents, BackupItem, ItemKind, STATE_FILE,
 use bramble_protocol::secret::Secret;
 use bramble_protocol::volume::VolumeRequest;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// restic's exit code for a snapshot that lacks files that it could not read.
 const EXIT_INCOMPLETE: i32 = 3;
@@ -27,6 +30,18 @@ const SUMMARY_BYTES_MAX: usize = 16 * 1024;
 const FORGET_BATCH: usize = 200;
 /// restic takes the end of its input for the end of the file, so a truncated state must not reach it.
 const SAVE_STATE: &str = r#"cat > /tmp/state && [ $(wc -c < /tmp/state) = $1 ] && shift && exec restic "$@" < /tmp/state"#;
+
+/// A backup that makes no progress for this long fails, so that paused apps start again.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// A progress record in the output of `restic backup --json`.
+#[derive(Default, PartialEq, Deserialize)]
+#[serde(default)]
+struct Status {
+    total_files: u64,
+    files_done: u64,
+    bytes_done: u64,
+}
 
 /// The last record in the output of `restic backup --json`.
 #[derive(Deserialize)]
@@ -171,30 +186,36 @@ async fn expire(session: &Session, host: &str, keep: Retention) -> Outcome<()> {
 
 /// Reads the output of `restic backup` to its end. In a live copy, files may vanish.
 async fn summary(mut output: Output, is_live: bool) -> Outcome<Summary> {
-    let mut tail = Vec::new();
-    let reading = async {
-        while let Some(bytes) = output.next().await? {
-            tail.extend(bytes);
-            tail.drain(..tail.len().saturating_sub(SUMMARY_BYTES_MAX));
+    let (mut tail, mut progress, mut deadline) = (Vec::new(), None, Instant::now() + STALL_TIMEOUT);
+    let finished = loop {
+        match tokio::time::timeout_at(deadline, output.next()).await {
+            Ok(Ok(Some(bytes))) => tail.extend(bytes),
+            Ok(end) => break end.map(drop),
+            Err(_) => break Err(output.describe("no progress for 30 minutes")),
         }
-        Ok(())
+        tail.drain(..tail.len().saturating_sub(SUMMARY_BYTES_MAX));
+        if let Some(status) =
+            last_record::<Status>(&tail).filter(|status| Some(status) != progress.as_ref())
+        {
+            (progress, deadline) = (Some(status), Instant::now() + STALL_TIMEOUT);
+        }
     };
-    let finished: Result<Outcome<()>, _> = tokio::time::timeout(DATA_TIMEOUT, reading).await;
     let has_only_vanished = |errors: String| {
         let mut about_files = errors.lines().filter(|line| line.contains(r#""during":"#));
         about_files.all(|line| line.contains("no such file") || line.contains(r#""Err":2}"#))
     };
-    match finished.unwrap_or_else(|_| Err("timed out".into())) {
+    match finished {
         Err(_)
             if is_live
                 && output.exit_code() == Some(EXIT_INCOMPLETE)
                 && output.all_errors().is_some_and(has_only_vanished) => {}
         finished => finished.map_err(|error| format!("restic backup failed: {error}"))?,
     }
-    let mut records = tail.split(|byte| *byte == b'\n').rev();
-    records
-        .find_map(|line| serde_json::from_slice(line).ok())
-        .ok_or_else(|| "restic backup printed no summary".into())
+    last_record(&tail).ok_or_else(|| "restic backup printed no summary".into())
+}
+
+fn last_record<T: DeserializeOwned>(lines: &[u8]) -> Option<T> {
+    lines.split(|byte| *byte == b'\n').rev().find_map(|line| serde_json::from_slice(line).ok())
 }
 
 impl ResticDestination<'_> {

@@ -7,12 +7,13 @@ use crate::normalize::job::checked;
 use bramble_core::command::Command;
 use bramble_core::event::Event;
 use bramble_core::model::{
-    AgentId, BACKUP_JOB, InstanceId, Job, JobName, PROVIDER_LOAN, Repository, RunCounts, Snapshot,
-    State, TaskId, TaskState, Trigger, Volume, VolumeMode,
+    AgentId, BACKUP_JOB, InstanceId, Job, JobName, PROVIDER_LOAN, ROLE_ANY, Repository, RunCounts,
+    Snapshot, State, TaskId, TaskState, Trigger, Volume, VolumeMode,
 };
 use bramble_net::{end_data, read_frame};
 use bramble_protocol::volume::VolumeRequest;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,6 +78,8 @@ fn job_with(
     let local = repository.node.as_ref().map(|_| &repository.location);
     volumes
         .extend(local.map(|path| json!({ "containerPath": path, "hostPath": path, "mode": "RW" })));
+    // With --json, restic otherwise reports its progress 60 times per second.
+    env.insert("RESTIC_PROGRESS_FPS".into(), "0.2".into());
     // The Go runtime otherwise lets its heap grow to twice the live data.
     env.entry("GOMEMLIMIT").or_insert(format!("{}MiB", repository.memory_mib / 4 * 3).into());
     let node = node.or(repository.node.as_deref());
@@ -97,6 +100,10 @@ fn job_with(
             error.errors.join(", ")
         ));
     }
+    // A volume can be on an agent that offers its resources only to certain roles.
+    let roles = state.agents.keys().flat_map(|agent_id| state.roles_of(agent_id));
+    let roles: BTreeSet<String> = roles.chain([ROLE_ANY.into()]).collect();
+    app.accepted_resource_roles = Some(roles.into_iter().collect());
     if let Some((container, mount)) = app.container.as_mut().zip(mount) {
         container.volumes.push(Volume::External {
             container_path: mount.path.into(),

@@ -70,7 +70,7 @@ pub(super) async fn import(client: &Client, global: &GlobalArgs, name: &str) -> 
     });
     let body =
         StreamBody::new(futures_util::stream::poll_fn(move |context| received.poll_recv(context)));
-    import_with(client, name, async || {
+    import_with(client, name, async {
         let begun = client.import_volume(name, BodyExt::boxed(body)).await;
         bar.finish_and_clear();
         begun
@@ -83,7 +83,7 @@ pub(super) async fn import(client: &Client, global: &GlobalArgs, name: &str) -> 
 pub(crate) async fn import_with(
     client: &Client,
     name: &str,
-    send: impl AsyncFnOnce() -> Result<VolumeView>,
+    send: impl Future<Output = Result<VolumeView>>,
 ) -> Result<()> {
     let is_new = match client.volume(name, false).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => true,
@@ -92,7 +92,7 @@ pub(crate) async fn import_with(
     if is_new {
         client.create_volume(&VolumeSettings { name: Some(name.into()), ..<_>::default() }).await?;
     }
-    let begun = send().await;
+    let begun = send.await;
     if begun.is_err() && is_new {
         // The import's error matters more than a failure to clean up.
         let _ = client.remove_volume(name, false).await;

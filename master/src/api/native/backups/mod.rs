@@ -24,17 +24,24 @@ use bramble_core::model::{BackupOptions, State};
 use bramble_protocol::backup::{BackupContents, BackupFrame};
 use bramble_protocol::codec;
 use http::StatusCode;
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// The number of frames that wait for the client.
 const FRAMES_MAX: usize = 4;
+
+/// A client that reads nothing for this long loses its backup, so that paused apps start again.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Sends frames to the client.
 struct FrameSender(mpsc::Sender<BackupFrame>);
 
 impl FrameSender {
     async fn send(&self, frame: BackupFrame) -> Outcome<()> {
-        self.0.send(frame).await.map_err(|_| "the client has disconnected".into())
+        self.0
+            .send_timeout(frame, STALL_TIMEOUT)
+            .await
+            .map_err(|_| "the client has stopped reading".into())
     }
 }
 

@@ -50,7 +50,9 @@ async fn serve(
         }
         RepositoryRequest::RestoreVolume(item) => {
             let (id, agent_id) =
-                volumes::prepare_import(call, &item.name).await.map_err(describe)?;
+                volumes::prepare_import(call, &item.name, repository.node.as_deref())
+                    .await
+                    .map_err(describe)?;
             let directory = Directory { agent_id, source: DirectorySource::Volume(id.clone()) };
             let snapshot =
                 offsite::restore_directory(leader, repository, &item, &directory).await?;

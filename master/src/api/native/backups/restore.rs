@@ -7,14 +7,12 @@ use crate::api::error::ApiError;
 use crate::api::native::{query_agent, volumes::wait_for_first_agent};
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
-use crate::backup::{Leader, loaded_images};
-use crate::consensus::StateSnapshot;
-use crate::vault::open_secrets;
+use crate::backup::{Leader, SavedCluster, loaded_images};
 use axum::body::Body;
 use bramble_core::backup::{RestorePlan, RestoreRequest, plan_restore};
 use bramble_core::command::{BackupChange, Command, RestoredRecord};
 use bramble_core::model::{HostDirectory, NodeRole, RestoreRecord, State};
-use bramble_portable::backup::{self, BACKUP_BYTES_MAX};
+use bramble_portable::backup::BACKUP_BYTES_MAX;
 use bramble_protocol::backup::{BackupContents, ItemKind, backup_id};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::RestoreView;
@@ -30,40 +28,14 @@ const BATCH_BYTES: usize = 1024 * 1024;
 /// The state does not record the ports of nodes. The client also looks for masters by mDNS.
 const DEFAULT_QUIC_PORT: u16 = 7443;
 
-/// A decoded full backup.
-struct Saved {
-    cluster_id: String,
-    ca_certificate: Vec<u8>,
-    state: State,
-    secrets: BTreeMap<String, Secret>,
-    contents: BackupContents,
-}
-
-fn decode(file: &[u8]) -> Result<Saved, String> {
-    let backup = backup::open(file, None).map_err(|error| error.to_string())?;
-    let contents = backup.contents.ok_or(
-        "this backup has only the state. Restore it with `bramble restore FILE` on a node",
-    )?;
-    let state =
-        StateSnapshot::decode(&backup.snapshot).map_err(|error| error.to_string())?.state().clone();
-    let secrets =
-        open_secrets(&state, backup.data_key.as_ref()).map_err(|error| error.to_string())?;
-    Ok(Saved {
-        cluster_id: backup.cluster_id,
-        ca_certificate: backup.ca_certificate,
-        state,
-        secrets,
-        contents,
-    })
-}
-
 /// `POST restore?dryRun=&node=OLD=NEW`. The body is the unencrypted state file of a full backup.
 pub(in crate::api) async fn restore(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
     let leader = leader(call)?;
     let limit = usize::try_from(BACKUP_BYTES_MAX).unwrap_or(usize::MAX);
     let file = body::read_within(&call.headers, body, limit).await?;
-    let saved =
-        tokio::task::spawn_blocking(move || decode(&file)).await.map_err(|error| error.to_string());
+    let saved = tokio::task::spawn_blocking(move || SavedCluster::decode(&file))
+        .await
+        .map_err(|error| error.to_string());
     let saved = saved.and_then(|decoded| decoded).map_err(ApiError::Argument)?;
     let request = request(call, &saved)?;
     wait_for_first_agent(call).await;
@@ -78,6 +50,7 @@ pub(in crate::api) async fn restore(call: &RequestContext, body: Body) -> Result
     let (pending_directories, missing) = vacant_directories(call, &saved.contents, &mut plan).await;
     let view = RestoreView {
         resumed: current.restore.is_some(),
+        has_apps: current.restore.as_ref().is_some_and(|restore| restore.has_all_records),
         apps: saved.state.apps.len(),
         jobs: saved.state.lasting_jobs().count(),
         nodes: plan.nodes.iter().map(|(old, new)| (old.clone(), current.agent_name(new))).collect(),
@@ -87,14 +60,13 @@ pub(in crate::api) async fn restore(call: &RequestContext, body: Body) -> Result
         has_schedule: saved.state.backups.is_some(),
         warnings: plan.warnings.clone(),
     };
-    let is_finished = current.restore.is_some_and(|restore| restore.has_all_records);
-    if !call.query.flag("dryRun", false) && !is_finished {
+    if !call.query.flag("dryRun", false) && !view.has_apps {
         commit(call, &leader, request.backup, plan, saved.secrets).await?;
     }
     Ok(reply::json(StatusCode::OK, &view))
 }
 
-fn request(call: &RequestContext, saved: &Saved) -> Result<RestoreRequest, ApiError> {
+fn request(call: &RequestContext, saved: &SavedCluster) -> Result<RestoreRequest, ApiError> {
     let nodes = call.query.all("node").map(|pair| {
         let (old, new) = pair
             .split_once('=')
@@ -105,12 +77,17 @@ fn request(call: &RequestContext, saved: &Saved) -> Result<RestoreRequest, ApiEr
     Ok(RestoreRequest {
         backup: format!("{} {}", saved.cluster_id, backup_id(saved.contents.started_at)),
         nodes: nodes.collect::<Result<_, ApiError>>()?,
+        unpacked: volumes
+            .clone()
+            .filter(|item| !item.is_archive)
+            .map(|item| item.name.clone())
+            .collect(),
         sizes: volumes.map(|item| (item.name.clone(), item.bytes)).collect(),
     })
 }
 
 /// Fails if a master of the old cluster responds at its last address.
-async fn check_old_masters(saved: &Saved) -> Result<(), ApiError> {
+async fn check_old_masters(saved: &SavedCluster) -> Result<(), ApiError> {
     let masters = saved.state.nodes.values().filter(|node| node.role != NodeRole::Agent);
     let addresses = masters.filter_map(|node| {
         let ip = saved.state.agents.get(&node.id.agent())?.reach.ip.parse().ok()?;

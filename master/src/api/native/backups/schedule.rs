@@ -51,6 +51,7 @@ fn schedule_view(call: &RequestContext) -> Option<BackupScheduleView> {
             options,
             keep,
             paused,
+            has_passphrase: state.secrets.contains_key(&BackupSecret::Passphrase.name()),
             next: backups.due().filter(|_| !paused).map(timestamp::format),
             requested: backups.request.is_some(),
             progress,
@@ -92,7 +93,7 @@ pub(in crate::api) async fn remove_schedule(call: &RequestContext) -> Result<Rep
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// `PATCH backups/schedule?run=`.
+/// `PATCH backups/schedule?run=&forRestore=`. A restore never changes a schedule that can take backups.
 pub(in crate::api) async fn change_schedule(
     call: &RequestContext,
     body: Body,
@@ -100,11 +101,23 @@ pub(in crate::api) async fn change_schedule(
     let (store, mut patch): (_, BackupSchedulePatch) =
         (leader(call)?.store, parse(call, body).await?);
     let from_environment = patch.environment.remove(REPOSITORY);
+    patch.repository = patch.repository.or(from_environment);
+    let current = schedule_view(call);
+    if let Some(current) = current
+        .as_ref()
+        .filter(|current| current.has_passphrase && call.query.flag("forRestore", false))
+    {
+        if patch.repository.is_some_and(|text| without_password(text.trim()) != current.repository)
+        {
+            return Err(ApiError::Volume(format!(
+                "this cluster backs up to {}. To restore from another repository, run `bramble backups unschedule` first",
+                current.repository
+            )));
+        }
+        return get_schedule(call);
+    }
     // A form sends back the location that it was given, which lacks the password.
-    let shown =
-        store.read(|state| Some(state.backups.as_ref()?.settings.repository.location.clone()));
-    patch.repository =
-        patch.repository.or(from_environment).filter(|text| Some(text) != shown.as_ref());
+    patch.repository.take_if(|text| current.is_some_and(|current| current.repository == *text));
     let (date, secrets) = (store.date(), secret_changes(&patch)?);
     let settings = store.read(|state| {
         let settings = patched(state, &patch, date)?;

@@ -19,7 +19,7 @@ pub(in crate::api) async fn backup(call: &RequestContext) -> Result<Reply, ApiEr
     Ok(reply::typed(StatusCode::OK, "application/octet-stream", create(call, None).await?))
 }
 
-/// `POST backup`.
+/// `POST backups/state`.
 pub(in crate::api) async fn sealed_backup(
     call: &RequestContext,
     body: Body,

@@ -72,6 +72,7 @@ pub(in crate::api) async fn begin_rollback(
 pub(in crate::api) async fn prepare_import(
     call: &RequestContext,
     name: &str,
+    node: Option<&str>,
 ) -> Result<(VolumeId, AgentId), ApiError> {
     let Target { id, volume, .. } = Target::find(call, name)?;
     volume.check_idle().map_err(rejected)?;
@@ -79,7 +80,7 @@ pub(in crate::api) async fn prepare_import(
         return Ok((id, owner));
     }
     wait_for_first_agent(call).await;
-    let to = call.api().store.read(|state| destination(state, &id, call.query.get("node")))?;
+    let to = call.api().store.read(|state| destination(state, &id, node))?;
     commit(
         call,
         VolumeChange::Begin { id: id.clone(), kind: OperationKind::Move { to: to.clone() } },
@@ -219,7 +220,7 @@ pub(in crate::api) async fn import(
     name: &str,
     body: Body,
 ) -> Result<Reply, ApiError> {
-    prepare_import(call, name).await?;
+    prepare_import(call, name, call.query.get("node")).await?;
     let target = Target::find(call, name)?;
     let snapshot =
         target.upload(body.into_data_stream().map_err(|_| ApiError::BodyTruncated)).await?;
