@@ -87,6 +87,7 @@ fn job_with(
         node.iter().map(|node| json!(["hostname", "CLUSTER", node])).collect();
     let definition = json!({
         "args": ["-c", script], "cpus": 0.1, "mem": repository.memory_mib, "env": env, "secrets": secrets,
+        "resourceLimits": { "cpus": "unlimited" },
         "constraints": constraints, "networks": [{ "mode": "host" }], "portDefinitions": [], "user": "0",
         "container": { "type": "DOCKER", "volumes": volumes, "docker": {
             "image": repository.image, "parameters": [{ "key": "entrypoint", "value": "/bin/sh" }],
