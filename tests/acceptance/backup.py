@@ -102,8 +102,10 @@ def run(work: pathlib.Path) -> None:
         count = until(f"the rows of {name}", lambda name=name, last=last: client.inside(
             f"shop/{name}", COUNTS[name].format(last)))
         assert int(count) == last, (name, count, last)
-    assert client.inside("shop/sqlite", "sqlite3 -cmd '.timeout 9000' /data/db 'pragma integrity_check'") == "ok\n"
-    assert client.inside("shop/postgres", "pg_amcheck --install-missing --heapallindexed postgres") is not None
+    integrity = client.inside("shop/sqlite", "sqlite3 -cmd '.timeout 9000' /data/db 'pragma integrity_check'")
+    assert integrity == "ok\n", integrity
+    client("exec", "shop/postgres", "--", "pg_amcheck", "--install-missing", "--heapallindexed", "postgres",
+           seconds=SECONDS_MAX)
     assert client.json("backups")["paused"]
     step("both databases are intact on a fresh node, with every row from before the backup")
 
@@ -115,8 +117,8 @@ def run(work: pathlib.Path) -> None:
 def serve_s3(work: pathlib.Path) -> None:
     (work / "s3").mkdir()
     rclone = release.RESULTS / "rclone/rclone"
-    daemon_arguments = ("serve", "s3", f"--addr={SERVERS}:{S3_PORT}", "--auth-key=key,secret", str(work / "s3"))
-    daemon(work, str(rclone), *daemon_arguments)
+    daemon(work, str(rclone), "serve", "s3", f"--addr={SERVERS}:{S3_PORT}", "--auth-key=key,secret",
+           str(work / "s3"))
 
     def listens() -> bool:
         with socket.socket() as probe:
@@ -165,9 +167,9 @@ def deploy_databases(work: pathlib.Path, client: workload.Client) -> None:
 
 
 def last_commit(client: workload.Client, name: str) -> int:
-    ids = until(f"a commit of {name}", lambda: re.findall(
-        r"^\d+$", client.attempt("logs", f"shop/{name}", "-n", "20").stdout, re.MULTILINE), seconds=SECONDS_MAX)
-    return int(ids[-1])
+    def ids() -> list[str]:
+        return re.findall(r"^\d+$", client.attempt("logs", f"shop/{name}", "-n", "20").stdout, re.MULTILINE)
+    return int(until(f"a commit of {name}", ids, seconds=SECONDS_MAX)[-1])
 
 
 def cut_power_during_operations(work: pathlib.Path, node: Node, client: workload.Client) -> None:
@@ -195,8 +197,9 @@ def cut_power_during_operations(work: pathlib.Path, node: Node, client: workload
     def has_grown() -> bool:
         return int(node.ssh("stat -c %s /var/lib/bramble/volumes/volume#files#*")) > 280 * 2**20
 
-    for arguments, is_halfway in ((("rollback", "files", snapshot), has_stopped), (("import", "files"), has_stopped),
-                                  (("update", "files", "--size", "200M"), has_grown)):
+    operations = {("rollback", "files", snapshot): has_stopped, ("import", "files"): has_stopped,
+                  ("update", "files", "--size", "200M"): has_grown}
+    for arguments, is_halfway in operations.items():
         before = fill()
         with archive.open("rb") as stdin:
             command = subprocess.Popen([*client.command, "volume", *arguments], stdin=stdin)

@@ -75,7 +75,8 @@ def timed(work: Callable[[], object]) -> float:
 def schedule(host: Host, root: str, repository: str) -> None:
     os.mkdir(repository)
     bramble(host, "backups", "schedule", "--repository", repository, "--repository-node", host.name, "--live",
-            "--env-file", f"{root}/env", "--passphrase-file", f"{root}/passphrase", "--restic-image", "restic")
+            "--env-file", f"{root}/env", "--passphrase-file", f"{root}/passphrase",
+            "--restic-image", "restic")
 
 
 def restore(host: Host, root: str, *source: str) -> float:
@@ -93,8 +94,9 @@ def back_up(host: Host, root: str, directory: str) -> float:
 
 def times(host: Host, root: str, data: pathlib.Path, amount: str, rounds: int, rows: Rows) -> None:
     def restic(*words: str) -> None:
-        subprocess.run(["restic", "--quiet", "--cache-dir", f"{root}/round/cache", "--repo", f"{root}/round/plain",
-                        *words], check=True, stdout=subprocess.DEVNULL, env={**os.environ, "RESTIC_PASSWORD": PASSWORD})
+        places = ("--cache-dir", f"{root}/round/cache", "--repo", f"{root}/round/plain")
+        subprocess.run(["restic", *places, *words], check=True, stdout=subprocess.DEVNULL,
+                       env={**os.environ, "RESTIC_PASSWORD": PASSWORD})
 
     run("cp", "-a", f"{data}/.", f"{root}/files")
     results = []
@@ -125,7 +127,8 @@ def memory(host: Host, root: str, megabytes: int, rows: Rows) -> None:
         return sum(anonymous_mb(int(pid)) for pid in children if int(pid) not in own)
 
     idle = anonymous_mb(host.process.pid)
-    with sampled(lambda: anonymous_mb(host.process.pid) - idle, 0.05) as node, sampled(client_mb, 0.05) as client:
+    with (sampled(lambda: anonymous_mb(host.process.pid) - idle, 0.05) as node,
+          sampled(client_mb, 0.05) as client):
         back_up(host, root, f"{root}/directory")
         restore(host, root, f"{root}/directory")
     shutil.rmtree(f"{root}/directory")
@@ -151,5 +154,5 @@ def slow_disks(binary: str, root: str, megabytes: int, rows: Rows) -> None:
         restore(leader, root, f"{card}/directory")
         schedule(leader, root, f"{card}/repository")
         stopped = int(running_on(leader, "leased") != task)
-        rows.append((f"two backups and a restore of {megabytes} MB on the leader's SD card: elections, stopped tasks",
+        rows.append((f"two backups and a restore of {megabytes} MB on an SD card: elections, stopped tasks",
                      f"{slow.term(lab) - term}, {stopped}", "0, 0"))

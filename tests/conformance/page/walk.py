@@ -386,9 +386,9 @@ def users(page: Page, url: str) -> None:
 def scheduled_backups(page: Page) -> None:
     button(page, "Schedule backups").click()
     usable(page, "the backup schedule")
-    submit(page, {"Repository": "s3:http://127.0.0.1:9/home", "S3 access key": "key", "S3 secret key": HOSTILE,
-                  "Repository password": "of the repository", "Passphrase": "long enough", "Daily backups": "3"},
-           "Save")
+    submit(page, {"Repository": "s3:http://127.0.0.1:9/home", "S3 access key": "key",
+                  "S3 secret key": HOSTILE, "Repository password": "of the repository",
+                  "Passphrase": "long enough", "Daily backups": "3"}, "Save")
     schedule = get(page, "/v1/bramble/backups/schedule")
     assert schedule["keep"]["daily"] == 3 and schedule["options"]["plainVolumes"] == "pause", schedule
     section = page.locator("section", has_text="Scheduled backups")
