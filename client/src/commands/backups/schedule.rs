@@ -7,7 +7,7 @@ use crate::commands::args::GlobalArgs;
 use crate::commands::terminal::unless_interrupted;
 use crate::output::{escape_line, note, print, print_json};
 use crate::table::Table;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use bramble_core::model::PlainVolumeCopy;
 use bramble_protocol::backup::{RepositoryRequest, StoredBackup};
 use bramble_protocol::native::{BackupSchedulePatch, BackupScheduleView};
@@ -146,9 +146,9 @@ async fn schedule(client: &Client, args: &ScheduleArgs) -> Result<ApiResponse<Ba
     if !needs_test {
         return Ok(response);
     }
-    unless_interrupted(back_up_now(client))
-        .await
-        .context("the settings are saved. Correct them with `bramble backups schedule`")
+    unless_interrupted(back_up_now(client)).await.map_err(|error| {
+        anyhow!("{error:#}. The settings are saved; correct them with `bramble backups schedule`")
+    })
 }
 
 async fn back_up_now(client: &Client) -> Result<ApiResponse<BackupScheduleView>> {

@@ -213,12 +213,12 @@ fn check_secrets(
         (
             BackupSecret::SshKey,
             "sshKey",
-            "an SFTP repository needs a private key without a passphrase",
+            "an SFTP repository needs a private key without a passphrase (--ssh-key)",
         ),
         (
             BackupSecret::KnownHosts,
             "knownHosts",
-            "an SFTP repository needs the server's keys. `ssh-keyscan HOST` prints them",
+            "an SFTP repository needs the server's keys (--known-hosts). `ssh-keyscan HOST` prints them",
         ),
     ] {
         if is_sftp && value(secret)?.is_none() {
