@@ -102,14 +102,14 @@ impl Streams {
                     _ = reader_closed => Ok(()),
                 }
             }
-            StreamRequest::Exec { task_id, command, tty, rows, columns } => {
+            StreamRequest::Exec { task_id, command, tty, rows, columns, bulk } => {
                 let request = crate::runtime::ExecRequest { command, tty, rows, columns };
                 match self.runtime.exec(task_id.as_str(), request).await {
                     Ok(session) => {
                         write_frame(send, &StreamReply::Ready).await?;
                         let reader_closed = send.stopped();
                         tokio::select! {
-                            outcome = exec::serve(session, receive, send) => outcome,
+                            outcome = exec::serve(session, bulk, receive, send) => outcome,
                             // A command without output would never notice the closed stream, so
                             // drop its session to kill it.
                             _ = reader_closed => Ok(()),

@@ -381,7 +381,16 @@ pub enum StreamRequest {
     },
     /// After the reply, the master sends [`ExecInput`] frames and the agent sends [`ExecOutput`]
     /// frames.
-    Exec { task_id: TaskId, command: Vec<String>, tty: bool, rows: u16, columns: u16 },
+    Exec {
+        task_id: TaskId,
+        command: Vec<String>,
+        tty: bool,
+        rows: u16,
+        columns: u16,
+        /// The master can read [`ExecOutput::Bulk`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        bulk: bool,
+    },
     /// After the reply, the master sends the raw archive and closes its side of the stream. The
     /// agent sends [`LoadProgress`] frames, ending with `Done` or `Failed`.
     LoadImage,
@@ -504,7 +513,12 @@ pub enum StreamReply {
 pub enum ExecInput {
     Stdin(Vec<u8>),
     StdinClosed,
-    Resize { rows: u16, columns: u16 },
+    Resize {
+        rows: u16,
+        columns: u16,
+    },
+    /// Like `Stdin`, but as a byte string, which is much faster than an array. Earlier versions cannot read it.
+    Bulk(#[serde(with = "crate::codec::octets")] Vec<u8>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -515,6 +529,8 @@ pub enum ExecOutput {
     Exited(i32),
     /// Last frame: the command could not be started.
     Failed(String),
+    /// Like `Stdout`, but as a byte string.
+    Bulk(#[serde(with = "crate::codec::octets")] Vec<u8>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

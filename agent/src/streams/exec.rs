@@ -24,6 +24,7 @@ type Writer = Pin<Box<dyn AsyncWrite + Send>>;
 
 pub(super) async fn serve(
     mut session: ExecSession,
+    bulk: bool,
     receive: impl AsyncRead + Unpin,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
@@ -33,7 +34,11 @@ pub(super) async fn serve(
     let command = async {
         let reading = async {
             tokio::join!(
-                read_all(stdout, &outputs, ExecOutput::Stdout),
+                read_all(
+                    stdout,
+                    &outputs,
+                    if bulk { ExecOutput::Bulk } else { ExecOutput::Stdout }
+                ),
                 read_all(stderr, &outputs, ExecOutput::Stderr),
             );
         };
@@ -134,7 +139,7 @@ async fn forward_input(
 ) -> Result<(), FrameError> {
     while let Some(input) = read_frame(&mut receive).await? {
         match input {
-            ExecInput::Stdin(bytes) => {
+            ExecInput::Stdin(bytes) | ExecInput::Bulk(bytes) => {
                 if let Some(writer) = &mut stdin
                     && (writer.write_all(&bytes).await.is_err() || writer.flush().await.is_err())
                 {

@@ -28,8 +28,14 @@ pub async fn exec(
     task_id: &TaskId,
     command: Vec<String>,
 ) -> Outcome<(Input, Output)> {
-    let request =
-        StreamRequest::Exec { task_id: task_id.clone(), command, tty: false, rows: 0, columns: 0 };
+    let request = StreamRequest::Exec {
+        task_id: task_id.clone(),
+        command,
+        tty: false,
+        rows: 0,
+        columns: 0,
+        bulk: true,
+    };
     let AgentStream { send, receive } = leader.open(agent_id, request).await?;
     Ok((Input(send), Output { receive, errors: Vec::new(), exit_code: None }))
 }
@@ -38,7 +44,7 @@ impl Input {
     /// Returns false if the command has exited. Its output then has the reason.
     pub async fn write(&mut self, bytes: &[u8]) -> bool {
         for chunk in bytes.chunks(INPUT_BYTES) {
-            if write_frame(&mut self.0, &ExecInput::Stdin(chunk.to_vec())).await.is_err() {
+            if write_frame(&mut self.0, &ExecInput::Bulk(chunk.to_vec())).await.is_err() {
                 return false;
             }
         }
@@ -55,7 +61,9 @@ impl Output {
     pub async fn next(&mut self) -> Outcome<Option<Vec<u8>>> {
         loop {
             match read_frame(&mut self.receive).await.ok().flatten() {
-                Some(ExecOutput::Stdout(bytes)) => return Ok(Some(bytes)),
+                Some(ExecOutput::Stdout(bytes) | ExecOutput::Bulk(bytes)) => {
+                    return Ok(Some(bytes));
+                }
                 Some(ExecOutput::Stderr(bytes)) => {
                     self.errors.extend(bytes);
                     self.errors.drain(..self.errors.len().saturating_sub(ERROR_BYTES_MAX));

@@ -103,6 +103,7 @@ async fn logs_and_exec(session: &LeaderSession, status: &TaskStatus) -> Outcome<
         tty: false,
         rows: 0,
         columns: 0,
+        bulk: false,
     };
     let (_send, mut receive) = session.open(request).await?;
     let mut stdout = String::new();

@@ -160,6 +160,7 @@ async fn run(session: &LeaderSession, task_id: &TaskId, command: &[&str]) -> Out
         tty: false,
         rows: 0,
         columns: 0,
+        bulk: false,
     };
     let (_send, mut receive) = session.open(request).await?;
     let mut stdout = String::new();

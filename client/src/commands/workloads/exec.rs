@@ -77,7 +77,7 @@ async fn receive(reader: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8>
             bail!(CLOSED_MESSAGE);
         }
         match output.context("connection lost")? {
-            Some(ExecOutput::Stdout(bytes)) => {
+            Some(ExecOutput::Stdout(bytes) | ExecOutput::Bulk(bytes)) => {
                 if !write(&bytes)? {
                     return Ok(EXIT_BROKEN_PIPE);
                 }

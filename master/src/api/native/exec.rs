@@ -83,6 +83,7 @@ pub(super) async fn begin(
         tty,
         rows: call.query.number("rows").unwrap_or(ROWS),
         columns: call.query.number("columns").unwrap_or(COLUMNS),
+        bulk: false,
     };
     Ok((permit, open(call.api(), &target.agent_id, request).await?))
 }

@@ -82,9 +82,9 @@ async fn forward_output(
 ) {
     loop {
         let (message, last) = match read_frame::<ExecOutput>(command).await {
-            Ok(Some(ExecOutput::Stdout(bytes) | ExecOutput::Stderr(bytes))) => {
-                (Message::binary(bytes), false)
-            }
+            Ok(Some(
+                ExecOutput::Stdout(bytes) | ExecOutput::Bulk(bytes) | ExecOutput::Stderr(bytes),
+            )) => (Message::binary(bytes), false),
             Ok(Some(ExecOutput::Exited(code))) => {
                 (Message::text(json!({ "exited": code }).to_string()), true)
             }

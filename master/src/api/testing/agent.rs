@@ -206,7 +206,7 @@ async fn exec(mut send: quinn::SendStream, mut receive: quinn::RecvStream) {
                 }
                 break;
             }
-            ExecInput::Stdin(bytes) => {
+            ExecInput::Stdin(bytes) | ExecInput::Bulk(bytes) => {
                 write_frame(&mut send, &ExecOutput::Stdout(bytes)).await.unwrap();
             }
             ExecInput::StdinClosed => break,

@@ -131,6 +131,7 @@ async fn exec_relays_frames_both_ways() {
         tty: true,
         rows: 50,
         columns: 80,
+        bulk: false,
     };
     assert_eq!(requests, vec![expected; 2]);
 }
