@@ -162,7 +162,7 @@ fn offline_data<'a>(
     record: &AppRecord,
     instance: &'a Instance,
 ) -> Option<&'a AgentId> {
-    let reserved = instance.reservation.iter().map(|reservation| &reservation.agent_id);
+    let reserved = instance.reservation.iter().filter_map(|reservation| state.node_of(reservation));
     let named = state.named_volumes_of(&record.app).into_iter();
     let owners = named.filter_map(|id| state.volumes.get(id)?.node.as_ref());
     reserved.chain(owners).find(|node| !state.is_reachable(node))

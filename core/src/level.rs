@@ -62,6 +62,8 @@ pub const PREFETCH: u32 = 11;
 /// Volumes fail over from owners that are still reachable, and a new task waits for the writer that it
 /// replaces.
 pub const VOLUME_FENCING: u32 = 11;
+/// A volume's record is the only account of where its data is and how long it lives.
+pub const VOLUME_RECORDS: u32 = 11;
 /// Routing, rollout and rebalancing labels change without restarting tasks, also in pods.
 pub const ROUTING_LABELS: u32 = 11;
 /// Full backups, their schedule, and their restore into a running cluster.

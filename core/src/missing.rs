@@ -1,8 +1,6 @@
 //! How many instances an app still lacks, and which earlier instances are reused with their data.
 
-use crate::model::{
-    App, AppId, AppRecord, Goal, Instance, InstanceId, Reservation, RetainedData, State, Time,
-};
+use crate::model::{App, AppId, AppRecord, Goal, Instance, InstanceId, Reservation, State, Time};
 use std::cmp::Reverse;
 
 /// Returns the current version and its desired instance count, which is lower during a canary.
@@ -71,10 +69,7 @@ fn count(state: &State, record: &AppRecord, (version, desired): (Time, u32)) -> 
 /// agents come first, and among them the most recently parked, because their data is newest.
 fn parked(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
     let fits = |r: &Reservation| state.fits(r, app);
-    let is_reachable = |i: &Instance| {
-        let agent = i.reservation.as_ref().and_then(|r| state.agents.get(&r.agent_id));
-        agent.is_some_and(|agent| agent.reachable)
-    };
+    let is_reachable = |i: &Instance| i.reservation.as_ref().is_some_and(|r| state.is_in_reach(r));
     let usable = |i: &&Instance| i.is_parked() && i.reservation.as_ref().is_some_and(fits);
     let mut parked: Vec<&Instance> = state.instances_of(&app.id).filter(usable).collect();
     parked.sort_by_key(|i| (!is_reachable(i), Reverse(i.since), &i.id));
@@ -105,13 +100,13 @@ fn new_instance_capacity(state: &State, app: &App, max_instances: u32) -> usize 
 /// Returns up to `count` instances whose retained data an app can reuse, newest first. The app does
 /// not wait for data on an unreachable node, which may be why the user removed it.
 fn reusable_retained(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
-    let is_reachable = |data: &RetainedData| {
-        let agent = state.agents.get(&data.reservation.agent_id);
-        agent.is_some_and(|agent| agent.reachable)
-    };
-    let fits = |data: &RetainedData| data.app_id == app.id && state.fits(&data.reservation, app);
-    let mut usable: Vec<_> =
-        state.retained_data.iter().filter(|(_, data)| fits(data) && is_reachable(data)).collect();
-    usable.sort_by_key(|(id, data)| (Reverse(data.since), *id));
-    usable.into_iter().take(count).map(|(id, _)| id.clone()).collect()
+    if count == 0 || !app.is_resident() {
+        return Vec::new();
+    }
+    let mut usable = Vec::from_iter(state.retained_where(|_, app_id| *app_id == app.id));
+    usable.retain(|(_, data)| {
+        state.fits(&data.reservation, app) && state.is_in_reach(&data.reservation)
+    });
+    usable.sort_by_key(|(id, data)| (Reverse(data.since), id.clone()));
+    usable.into_iter().take(count).map(|(id, _)| id).collect()
 }

@@ -3,7 +3,7 @@
 use super::placement::{self, RestoreRequest, Successors};
 use crate::command::{Rejection, RestoredRecord};
 use crate::model::{
-    Agent, AgentId, AppRecord, Goal, Instance, InstanceId, Reservation, RetainedData, State, Time,
+    Agent, AgentId, AppRecord, Goal, Instance, Reservation, RetainedData, State, Time,
     VolumeFormat, VolumeId, VolumeRecord,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -172,7 +172,7 @@ impl Workloads<'_> {
     fn records(&self) -> Vec<RestoredRecord> {
         let saved = self.saved;
         let instances = || saved.instances.values().filter(|instance| !instance.wiped);
-        let mut retained: BTreeMap<InstanceId, RetainedData> = saved.retained_data.clone();
+        let mut retained = saved.retained_data();
         for instance in instances().filter(|instance| !saved.apps.contains_key(&instance.app_id)) {
             let Some(reservation) = instance.reservation.clone() else { continue };
             let (app_id, incarnation) =
@@ -190,18 +190,19 @@ impl Workloads<'_> {
             .volumes
             .iter()
             .filter(|(id, volume)| volume.instance_of.is_none() || reserved.contains(id));
+        let retentions: BTreeMap<_, _> =
+            retained.iter().flat_map(|(id, data)| data.retentions(id)).collect();
         let mut records: Vec<_> = volumes
             .map(|(id, volume)| {
-                RestoredRecord::Volume(id.clone(), Box::new(self.volume(id, volume)))
+                let retention = retentions
+                    .get(id)
+                    .map(|saved| VolumeRetention { since: self.now, ..saved.clone() });
+                RestoredRecord::Volume(
+                    id.clone(),
+                    Box::new(VolumeRecord { retention, ..self.volume(id, volume) }),
+                )
             })
             .collect();
-        records.extend(retained.into_iter().filter_map(|(id, data)| {
-            let reservation = self.reservation(&data.reservation)?;
-            Some(RestoredRecord::Retained(
-                id,
-                RetainedData { reservation, since: self.now, ..data },
-            ))
-        }));
         for (id, record) in &saved.apps {
             let instances = saved.instances_of(id).filter_map(|instance| self.instance(instance));
             let record =
@@ -233,12 +234,8 @@ impl Workloads<'_> {
     }
 
     fn reservation(&self, saved: &Reservation) -> Option<Reservation> {
-        let owner = saved.volume_ids().find_map(|id| self.owners.get(id))?;
-        Some(Reservation {
-            agent_id: owner.id.clone(),
-            host: owner.name.clone(),
-            volumes: saved.volumes.clone(),
-        })
+        let has_owner = saved.volume_ids().any(|id| self.owners.contains_key(id));
+        has_owner.then(|| Reservation { volumes: saved.volumes.clone(), ..Reservation::default() })
     }
 
     /// Returns an instance that outlasts its task. One with volumes is parked, and the app starts

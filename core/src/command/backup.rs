@@ -2,8 +2,8 @@
 
 use crate::model::{
     AgentId, AgentSettings, AppRecord, BackupSettings, ClusterSettings, GroupId, GroupRecord,
-    ImageName, Instance, InstanceId, JobRecord, KeyRecord, NetworkRecord, RestoreRecord,
-    RetainedData, RoleSettings, SpaceId, Time, User, VolumeId, VolumeRecord,
+    ImageName, Instance, JobRecord, KeyRecord, NetworkRecord, RestoreRecord, RoleSettings, SpaceId,
+    Time, User, VolumeId, VolumeRecord,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -54,7 +54,6 @@ pub enum RestoredRecord {
     KeyIndex(u64),
     Group(GroupId, GroupRecord),
     Volume(VolumeId, Box<VolumeRecord>),
-    Retained(InstanceId, RetainedData),
     /// An app with its parked and completed instances.
     App(Box<AppRecord>, Vec<Instance>),
     Job(Arc<JobRecord>),

@@ -73,6 +73,7 @@ pub use time::*;
 pub use user::*;
 pub use volumes::exchange::*;
 pub use volumes::external::*;
+pub use volumes::lifetime::*;
 pub use volumes::record::*;
 pub use volumes::snapshot::*;
 pub use volumes::users::*;

@@ -314,7 +314,10 @@ impl State {
             .map(|(instance, app)| Demand {
                 instance_id: instance.id.clone(),
                 app,
-                reservation: instance.reservation.as_ref(),
+                reservation: instance
+                    .reservation
+                    .as_ref()
+                    .and_then(|held| self.reserved_node(held)),
                 missing_secrets: self.missing_secrets(app),
                 avoided: avoided.get(&instance.app_id).cloned().unwrap_or_default(),
                 ineligible: ineligible_for(app, instance.reservation.as_ref()),

@@ -70,19 +70,17 @@ pub struct State {
     /// By name.
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretRecord>,
-    /// Released volumes that their agents still have to delete, with their sizes in bytes. Agents
-    /// delete only volumes listed here. These are never needed again, so a stale copy of this map
-    /// is harmless.
+    /// Each agent's released volumes with their sizes, below [`crate::level::VOLUME_RECORDS`].
     #[serde(default)]
     #[serde(rename = "given_up")]
-    pub released_volumes: BTreeMap<AgentId, BTreeMap<VolumeId, u64>>,
+    pub legacy_released: BTreeMap<AgentId, BTreeMap<VolumeId, u64>>,
     /// Images that were loaded into the cluster, by full name.
     #[serde(default)]
     pub image_names: BTreeMap<String, ImageName>,
-    /// Retained data of removed instances. An app gets it back if it is recreated.
+    /// The retained data of removed instances, below [`crate::level::VOLUME_RECORDS`].
     #[serde(default)]
     #[serde(rename = "kept")]
-    pub retained_data: BTreeMap<InstanceId, RetainedData>,
+    pub legacy_retained: BTreeMap<InstanceId, RetainedData>,
     /// Each agent's part of the address range for bridged containers.
     #[serde(default)]
     pub subnets: BTreeMap<AgentId, u16>,
@@ -104,6 +102,10 @@ pub struct State {
     /// Named volumes, and from [`crate::level::VOLUMES`] on the persistent volumes of instances.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<VolumeId, super::VolumeRecord>,
+    /// The records of volumes that are being deleted. Their replicas are the copies that remain. Agents
+    /// delete only these, and they are never needed again, so a stale copy of this map is harmless.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub released_volumes: BTreeMap<VolumeId, super::VolumeRecord>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub frameworks: BTreeMap<super::FrameworkId, super::Framework>,
     /// The roles that have a weight or a quota.

@@ -121,7 +121,7 @@ impl State {
         filtered.groups.retain(|id, _| is_group_visible(id));
         filtered.group_history.clear();
         filtered.secrets.retain(|name, _| is_visible(name));
-        filtered.retained_data.retain(|_, retained| is_app_visible(&retained.app_id));
+        filtered.legacy_retained.retain(|_, retained| is_app_visible(&retained.app_id));
         filtered.jobs.retain(|name, _| is_app_visible(&name.path()));
         filtered.volumes.retain(|_, volume| is_visible(&volume.scope));
         filtered.frameworks.retain(|id, _| is_app_visible(&id.path()));

@@ -73,7 +73,7 @@ fn simulate(
         .map(|number| Demand {
             instance_id: InstanceId::compose(&app.id, &number.to_string()),
             app,
-            reservation: reservations.next(),
+            reservation: reservations.next().and_then(|held| state.reserved_node(held)),
             placed: placed.clone(),
             placed_across_versions: across_versions.clone(),
             missing_secrets: missing.clone(),

@@ -296,7 +296,8 @@ fn rejection_reasons(
     }
     let missing = demand.missing_secrets.iter();
     reasons.extend(missing.map(|name| Reason::SecretMissing { name: name.clone() }));
-    if let Some(reservation) = demand.reservation.filter(|r| r.agent_id != candidate.offer.agent_id)
+    if let Some(reservation) =
+        demand.reservation.as_ref().filter(|r| r.agent_id != candidate.offer.agent_id)
     {
         reasons.push(Reason::NoCorrespondingReservationFound { host: reservation.host.clone() });
     }

@@ -3,6 +3,7 @@
 //! Offers are not in the log, so each placement is revalidated against the replicated state. This
 //! prevents overcommitting even if the scheduler had stale data.
 
+use super::compat;
 use super::{networks, volumes};
 use crate::command::InstancePlacement;
 use crate::event::{Event, RefusedAssignment};
@@ -109,7 +110,9 @@ fn check(
     }
     let reservation =
         match (instance.reservation.clone(), Reservation::of(app, &instance.id, agent)) {
-            (Some(reservation), _) if reservation.agent_id != agent.id => {
+            (Some(reservation), _)
+                if state.node_of(&reservation).is_some_and(|node| *node != agent.id) =>
+            {
                 return Err(RefusedAssignment::NotReserved);
             }
             (Some(current), Some(wanted)) if state.level >= level::VOLUMES => {
@@ -117,6 +120,7 @@ fn check(
             }
             (current, wanted) => current.or(wanted),
         };
+    let reservation = reservation.map(|reservation| compat::stored_reservation(state, reservation));
     if state.volume_conflicts(app, instance.reservation.as_ref()).contains_key(&agent.id) {
         return Err(RefusedAssignment::NotReserved);
     }

@@ -114,7 +114,6 @@ fn add(state: &mut State, record: &RestoredRecord) {
         RestoredRecord::Volume(id, volume) if state.volume_named(&volume.name).is_none() => {
             add_missing(&mut state.volumes, id, volume);
         }
-        RestoredRecord::Retained(id, data) => add_missing(&mut state.retained_data, id, data),
         RestoredRecord::App(record, instances) if !state.apps.contains_key(&record.app.id) => {
             add_missing(&mut state.apps, &record.app.id, record);
             for instance in instances {

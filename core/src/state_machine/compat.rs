@@ -2,10 +2,11 @@
 //!
 //! Masters of all versions must compute the same state from the same log, so none of this may change.
 
+use super::retention;
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::level::{EXIT_REASONS, NETWORKS, REACH, SUBNETS, VOLUMES};
-use crate::model::{Agent, AgentId, ExitReason, LocalVolume, State};
+use crate::level::{EXIT_REASONS, NETWORKS, REACH, SUBNETS, VOLUME_RECORDS, VOLUMES};
+use crate::model::{Agent, AgentId, ExitReason, LocalVolume, Reservation, State, VolumeId};
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
 /// it could not read the log.
@@ -20,9 +21,76 @@ pub(super) fn raise_level(state: &mut State, level: u32) -> Result<Vec<Event>, R
         state.overlay.since = Some(state.now);
     }
     if before < VOLUMES && state.level >= VOLUMES {
-        state.record_all_reservations();
+        record_reservations(state);
+    }
+    if before < VOLUME_RECORDS && state.level >= VOLUME_RECORDS {
+        complete_volume_records(state);
     }
     Ok(Vec::new())
+}
+
+/// Adds a record for each persistent volume.
+fn record_reservations(state: &mut State) {
+    let all = state.legacy_reservations();
+    let all =
+        all.map(|(app_id, reservation, node)| (app_id.clone(), reservation.clone(), node.clone()));
+    for (app_id, reservation, node) in all.collect::<Vec<_>>() {
+        state.record_reservation(&app_id, &reservation, &node);
+    }
+}
+
+/// Moves the location, retention and release of volumes into their records.
+fn complete_volume_records(state: &mut State) {
+    for (instance_id, data) in std::mem::take(&mut state.legacy_retained) {
+        retention::retain(state, instance_id, data);
+    }
+    for (agent_id, sizes) in std::mem::take(&mut state.legacy_released) {
+        for (id, bytes) in sizes {
+            retention::release_orphan(state, agent_id.clone(), &id, bytes);
+        }
+    }
+    for reservation in
+        state.instances.values_mut().filter_map(|instance| instance.reservation.as_mut())
+    {
+        (reservation.legacy_agent, reservation.legacy_host) = (None, None);
+    }
+}
+
+/// Removes the node from a reservation, unless the level stores it there.
+pub(super) fn stored_reservation(state: &State, reservation: Reservation) -> Reservation {
+    if state.level < VOLUME_RECORDS {
+        return reservation;
+    }
+    Reservation { volumes: reservation.volumes, ..Reservation::default() }
+}
+
+/// Returns the reservations that are stored outside the volumes' records.
+pub(super) fn reservations_mut(state: &mut State) -> impl Iterator<Item = &mut Reservation> {
+    let active = state.instances.values_mut().filter_map(|instance| instance.reservation.as_mut());
+    active.chain(state.legacy_retained.values_mut().map(|data| &mut data.reservation))
+}
+
+/// Makes the reservation that names its own node follow a volume to its new owner.
+pub(super) fn follow_owner(state: &mut State, id: &VolumeId, to: &AgentId) {
+    let host = state.agent_name(to);
+    for reservation in
+        reservations_mut(state).filter(|held| held.legacy_agent.is_some() && held.holds(id))
+    {
+        (reservation.legacy_agent, reservation.legacy_host) =
+            (Some(to.clone()), Some(host.clone()));
+    }
+}
+
+pub(super) fn forget_copies(
+    state: &mut State,
+    agent_id: &AgentId,
+    is_gone: impl Fn(&VolumeId) -> bool,
+) {
+    let Some(released) = state.legacy_released.get_mut(agent_id) else { return };
+    released.retain(|id, _| !is_gone(id));
+    if released.is_empty() {
+        state.legacy_released.remove(agent_id);
+    }
 }
 
 /// Removes the fields of an agent's record that the level does not store.
@@ -46,9 +114,9 @@ pub(super) fn node_lost_message(state: &State) -> Option<&'static str> {
 }
 
 /// Marks a volume without a record for deletion by its agent.
-pub(super) fn release_unrecorded(state: &mut State, agent_id: &AgentId, volume: LocalVolume) {
-    if state.level < VOLUMES {
-        let released = state.released_volumes.entry(agent_id.clone()).or_default();
+pub(super) fn release_unrecorded(state: &mut State, node: Option<&AgentId>, volume: LocalVolume) {
+    if let Some(agent_id) = node.filter(|_| state.level < VOLUMES) {
+        let released = state.legacy_released.entry(agent_id.clone()).or_default();
         released.insert(volume.id, volume.size_bytes);
     }
 }

@@ -177,12 +177,7 @@ pub(super) fn release_volume(
         }
         None => {
             // An orphaned volume has no reservation, so its size is recorded as 0.
-            state
-                .released_volumes
-                .entry(agent_id.clone())
-                .or_default()
-                .entry(id.clone())
-                .or_insert(0);
+            retention::release_orphan(state, agent_id.clone(), id, 0);
             Ok(Vec::new())
         }
     }
@@ -190,9 +185,5 @@ pub(super) fn release_volume(
 
 /// Records that these volumes have been deleted, which frees their reserved disk space.
 pub(super) fn record_volumes_deleted(state: &mut State, agent_id: &AgentId, ids: &[VolumeId]) {
-    let Some(released) = state.released_volumes.get_mut(agent_id) else { return };
-    released.retain(|id, _| !ids.contains(id));
-    if released.is_empty() {
-        state.released_volumes.remove(agent_id);
-    }
+    retention::forget_copies(state, agent_id, |id| ids.contains(id));
 }

@@ -1,7 +1,7 @@
 //! Removes nodes, and replaces the keys that a removed node knew.
 
 use super::membership::rotate_token;
-use super::{instances, networks, volume_owners};
+use super::{instances, networks, retention, volume_owners};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{
@@ -43,7 +43,9 @@ pub(super) fn remove_node(
     events.extend(volume_owners::leave_node(state, &agent_id));
     let is_on_node = |i: &&Instance| {
         let placed = i.task.as_ref().is_some_and(|task| task.agent_id == agent_id);
-        placed || i.reservation.as_ref().is_some_and(|r| r.agent_id == agent_id)
+        // A reservation without a node has lost its last volume with this node.
+        let node = i.reservation.as_ref().map(|reservation| state.node_of(reservation));
+        placed || node.is_some_and(|node| node.map_or(i.task.is_none(), |node| *node == agent_id))
     };
     let ids: Vec<InstanceId> =
         state.instances.values().filter(is_on_node).map(|i| i.id.clone()).collect();
@@ -59,8 +61,10 @@ pub(super) fn remove_node(
     state.subnets.remove(&agent_id);
     networks::allocate_subnets(state);
     // The agent that could delete or restore the data is gone.
-    state.released_volumes.remove(&agent_id);
-    state.retained_data.retain(|_, data| data.reservation.agent_id != agent_id);
+    retention::forget_copies(state, &agent_id, |_| true);
+    state
+        .legacy_retained
+        .retain(|_, data| data.reservation.legacy_agent.as_ref() != Some(&agent_id));
     state.volumes.retain(|_, volume| volume.node.as_ref() != Some(&agent_id));
     Ok(events)
 }

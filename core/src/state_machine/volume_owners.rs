@@ -3,7 +3,7 @@
 //! Ownership changes only here, in the log, and always starts a new epoch. An operation that fails
 //! or is cancelled therefore leaves the volume with its previous owner.
 
-use super::{instances, status};
+use super::{compat, instances, status};
 use crate::command::{FoundVolume, VolumeRejection};
 use crate::event::Event;
 use crate::model::{
@@ -104,7 +104,6 @@ pub(super) fn end(state: &mut State, operation: u64, error: Option<&str>) {
 /// Starts a new epoch in which `to` is the owner, and the previous owner is a replica in the state
 /// `previous`.
 fn change_owner(state: &mut State, id: &VolumeId, to: &AgentId, previous: ReplicaState) {
-    let host = state.agent_name(to);
     let Some(volume) = state.volumes.get_mut(id) else { return };
     if let Some(owner) = volume.node.replace(to.clone()) {
         volume.replicas.insert(owner, Replica { state: previous, added: state.applied_index });
@@ -112,11 +111,7 @@ fn change_owner(state: &mut State, id: &VolumeId, to: &AgentId, previous: Replic
     volume.replicas.remove(to);
     volume.epoch += 1;
     volume.provisioned = true;
-    let active = state.instances.values_mut().filter_map(|instance| instance.reservation.as_mut());
-    let retained = state.retained_data.values_mut().map(|data| &mut data.reservation);
-    for reservation in active.chain(retained).filter(|reservation| reservation.holds(id)) {
-        (reservation.agent_id, reservation.host) = (to.clone(), host.clone());
-    }
+    compat::follow_owner(state, id, to);
 }
 
 /// Ends the tasks that mount a volume without waiting for their agent, which kills them when it

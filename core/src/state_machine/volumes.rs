@@ -1,6 +1,6 @@
 //! Creates, changes and removes volumes, and attaches them to tasks.
 
-use super::{instances, retention, volume_owners};
+use super::{compat, instances, retention, volume_owners};
 use crate::command::{NewVolume, VolumeChange, VolumeRejection};
 use crate::event::Event;
 use crate::level;
@@ -80,8 +80,7 @@ fn create(state: &mut State, new: &NewVolume) -> Result<(), VolumeRejection> {
             (id.clone(), VolumeRecord { name, scope, instance_of: None, ..existing.clone() })
         }
         Some((id, Some(found))) => {
-            let is_released =
-                state.released_volumes.values().any(|released| released.contains_key(id));
+            let is_released = state.released_copies().any(|(_, released, _)| released == id);
             if is_released || state.volumes.contains_key(id) {
                 return Err(VolumeRejection::Outdated);
             }
@@ -145,11 +144,9 @@ fn remove(state: &mut State, id: &VolumeId, force: bool) -> Outcome {
     let mut events = volume_owners::evict(state, id, "its volume was removed");
     // A converted volume is still in its instance's reservation, whose other volumes must stay.
     if volume.instance_of.is_none() {
-        let active =
-            state.instances.values_mut().filter_map(|instance| instance.reservation.as_mut());
-        let retained = state.retained_data.values_mut().map(|data| &mut data.reservation);
+        state.volumes.entry(id.clone()).and_modify(|volume| volume.retention = None);
         for reservation in
-            active.chain(retained).filter(|reservation| reservation.volumes.len() > 1)
+            compat::reservations_mut(state).filter(|reservation| reservation.volumes.len() > 1)
         {
             reservation.volumes.retain(|volume| volume.id != *id);
         }
@@ -262,7 +259,7 @@ pub(super) fn attach(
     create_missing(state, &app);
     let replication = app.policy().replication();
     for id in reservation
-        .map(|reservation| state.record_reservation(&app.id, reservation))
+        .map(|reservation| state.record_reservation(&app.id, reservation, &task.agent_id))
         .unwrap_or_default()
     {
         let Some(plain) = state.volumes.get(&id).filter(|_| replication.is_some()) else {

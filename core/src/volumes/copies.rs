@@ -83,11 +83,10 @@ pub fn orphans<'a>(
     reports: &'a VolumeReports,
 ) -> impl Iterator<Item = (&'a str, &'a VolumeId, &'a AgentId)> {
     reports.iter().flat_map(move |(agent_id, volumes)| {
-        let released = state.released_volumes.get(agent_id);
         let unrecorded = volumes.iter().filter(move |(id, report)| {
             report.data.is_some()
                 && !state.volumes.contains_key(*id)
-                && released.is_none_or(|ids| !ids.contains_key(*id))
+                && !state.is_released(agent_id, id)
         });
         unrecorded.filter_map(move |(id, _)| Some((id.original_name()?, id, agent_id)))
     })

@@ -216,8 +216,10 @@ fn commands(cluster: &mut TestCluster, step: &Step) -> Vec<Command> {
         Step::Wipe(n) => Command::Wipe { ids: vec![instance(*n)] },
         Step::Removed(n) => {
             let agent_id = AgentId::new(AGENTS[*n]);
-            let ids =
-                state.released_volumes.get(&agent_id).into_iter().flat_map(|v| v.keys().cloned());
+            let ids = state
+                .released_copies()
+                .filter(|copy| *copy.0 == agent_id)
+                .map(|copy| copy.1.clone());
             Command::ForgetVolumes { ids: ids.collect(), agent_id }
         }
         Step::Assign(placed) => {
@@ -378,10 +380,10 @@ fn check_invariants(state: &State) -> Result<(), TestCaseError> {
 
 /// Check that instances run where their volumes are, and that no volume belongs to two instances.
 fn check_reservations(state: &State) -> Result<(), TestCaseError> {
-    let mut volumes: BTreeSet<&VolumeId> =
-        state.released_volumes.values().flat_map(|v| v.keys()).collect();
-    prop_assert!(state.released_volumes.values().all(|volumes| !volumes.is_empty()));
-    for (id, retained) in &state.retained_data {
+    let mut volumes: BTreeSet<&VolumeId> = state.released_copies().map(|copy| copy.1).collect();
+    prop_assert!(state.released_volumes.values().all(|volume| !volume.replicas.is_empty()));
+    let retained_data = state.retained_data();
+    for (id, retained) in &retained_data {
         prop_assert!(!state.instances.contains_key(id), "{} is both retained and active", id);
         for volume in &retained.reservation.volumes {
             prop_assert!(volumes.insert(&volume.id), "{} is retained twice", volume.id);
@@ -395,7 +397,7 @@ fn check_reservations(state: &State) -> Result<(), TestCaseError> {
         let app = state.app_of(instance).expect("checked above");
         prop_assert_eq!(app.is_resident(), instance.reservation.is_some());
         if let Some(reservation) = &instance.reservation {
-            prop_assert_eq!(&task.agent_id, &reservation.agent_id);
+            prop_assert_eq!(Some(&task.agent_id), state.node_of(reservation));
             prop_assert!(state.fits(reservation, app));
         }
     }
@@ -406,7 +408,7 @@ fn check_reservations(state: &State) -> Result<(), TestCaseError> {
 fn reservations(state: &State) -> BTreeMap<InstanceId, Reservation> {
     let active = |i: &Instance| Some((i.id.clone(), i.reservation.clone()?));
     let retained =
-        state.retained_data.iter().map(|(id, retained)| (id.clone(), retained.reservation.clone()));
+        state.retained_data().into_iter().map(|(id, retained)| (id, retained.reservation));
     state.instances.values().filter_map(active).chain(retained).collect()
 }
 
@@ -424,16 +426,11 @@ fn check_no_volume_is_lost(
             continue;
         }
         prop_assert!(!after.instances.contains_key(&id), "{} lost its volumes", id);
-        let released = &after.released_volumes[&reservation.agent_id];
-        prop_assert!(reservation.volumes.iter().all(|v| released.contains_key(&v.id)));
+        let node = before.node_of(&reservation).expect("a reservation has a node");
+        prop_assert!(reservation.volume_ids().all(|id| after.is_released(node, id)));
     }
-    for (agent, volumes) in &before.released_volumes {
-        let remaining = after.released_volumes.get(agent);
-        let deleted = volumes
-            .keys()
-            .filter(|id| remaining.is_none_or(|remaining| !remaining.contains_key(*id)));
-        removed.extend(deleted.cloned());
-    }
+    let deleted = before.released_copies().filter(|(node, id, _)| !after.is_released(node, id));
+    removed.extend(deleted.map(|copy| copy.1.clone()));
     for volume in now.values().flat_map(|r| &r.volumes) {
         prop_assert!(!removed.contains(&volume.id), "{} is reserved after deletion", volume.id);
     }

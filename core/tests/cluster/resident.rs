@@ -4,6 +4,7 @@
 use crate::harness::{TestCluster, agent, app, node, resident};
 use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
 use bramble_core::event::{Event, RefusedAssignment};
+use bramble_core::level::LEVEL;
 use bramble_core::model::*;
 use bramble_core::scheduler::Reason;
 use std::collections::BTreeSet;
@@ -18,13 +19,14 @@ fn volumes(cluster: &TestCluster) -> BTreeSet<VolumeId> {
 }
 
 fn released(cluster: &TestCluster) -> BTreeSet<VolumeId> {
-    cluster.state.released_volumes.values().flat_map(|v| v.keys().cloned()).collect()
+    cluster.state.released_copies().map(|copy| copy.1.clone()).collect()
 }
 
 /// Returns the retained volumes of removed apps.
 fn retained(cluster: &TestCluster) -> BTreeSet<VolumeId> {
-    let volumes = cluster.state.retained_data.values().flat_map(|data| &data.reservation.volumes);
-    volumes.map(|volume| volume.id.clone()).collect()
+    let volumes =
+        cluster.state.retained_data().into_values().flat_map(|data| data.reservation.volumes);
+    volumes.map(|volume| volume.id).collect()
 }
 
 fn remove(cluster: &mut TestCluster) {
@@ -44,7 +46,8 @@ fn the_first_task_reserves_volumes_and_later_tasks_reuse_them() {
     let reservation = first.reservation.clone().expect("reserved with the first task");
     let uuid = first.id.as_str().rsplit_once("instance-").expect("an instance id").1;
     assert_eq!(reservation.volumes[0].id.as_str(), format!("db#data#{uuid}"));
-    assert_eq!((reservation.volumes[0].id.uuid(), reservation.host.as_str()), (uuid, "n1"));
+    let host = cluster.state.reserved_node(&reservation).expect("the volume has a record").host;
+    assert_eq!((reservation.volumes[0].id.uuid(), host.as_str()), (uuid, "n1"));
 
     // The task fails, is killed, restarted and changed: it is always the same instance on the same
     // agent.
@@ -108,8 +111,8 @@ fn a_wipe_releases_volumes_and_removing_the_app_retains_them() {
         cluster.state.reserved().values().map(|r| r.disk_bytes).sum::<u64>()
     };
     assert_eq!(used(&cluster), 30 * BYTES_PER_MIB);
-    for (agent_id, volumes) in cluster.state.released_volumes.clone() {
-        cluster.must(Command::ForgetVolumes { agent_id, ids: volumes.into_keys().collect() });
+    for (agent_id, id, _) in cluster.state.clone().released_copies() {
+        cluster.must(Command::ForgetVolumes { agent_id: agent_id.clone(), ids: vec![id.clone()] });
     }
     assert_eq!((used(&cluster), cluster.state.released_volumes.len()), (10 * BYTES_PER_MIB, 0));
 
@@ -166,7 +169,7 @@ fn data_of_a_removed_app_is_retained_until_reused_or_expired() {
     remove(&mut cluster);
     cluster.finish();
     let since = |cluster: &TestCluster| {
-        cluster.state.retained_data.values().map(|data| data.since.0).collect::<Vec<_>>()
+        cluster.state.retained_data().values().map(|data| data.since.0).collect::<Vec<_>>()
     };
     cluster.clock =
         since(&cluster).into_iter().min().expect("data is retained") + DATA_RETENTION_MS - 1;
@@ -348,4 +351,58 @@ fn a_canary_that_also_scales_down_a_resident_app_converges() {
     let running = cluster.state.instances.values().filter(|i| i.goal == Goal::Running);
     let (new, old): (Vec<_>, Vec<_>) = running.partition(current);
     assert_eq!((new.len(), old.len()), (1, 3));
+}
+
+/// Returns where each volume is, when it expires, and whether it is being deleted.
+fn whereabouts(state: &State) -> BTreeSet<(VolumeId, Option<AgentId>, Option<Time>, bool)> {
+    let active = state.instances.values().filter_map(|i| Some((i.reservation.clone()?, None)));
+    let retained = state
+        .retained_data()
+        .into_values()
+        .map(|data| (data.reservation.clone(), Some(data.expires_at())));
+    let mut all: BTreeSet<_> = state
+        .released_copies()
+        .map(|(node, id, _)| (id.clone(), Some(node.clone()), None, true))
+        .collect();
+    for (reservation, expiry) in active.chain(retained) {
+        let node = state.node_of(&reservation);
+        all.extend(reservation.volume_ids().map(|id| (id.clone(), node.cloned(), expiry, false)));
+    }
+    all
+}
+
+#[test]
+fn raising_the_level_moves_location_retention_and_release_into_the_records() {
+    // The levels of the data formats 2 and 3.
+    for level in [4, 10] {
+        let mut cluster = two_agents();
+        cluster.state.level = level;
+        cluster.create(resident("/running", 1, 10));
+        cluster.create(resident("/db", 3, 10));
+        cluster.finish();
+        let (instances, old) = (ids(&cluster), volumes(&cluster));
+        remove(&mut cluster);
+        cluster.finish();
+        cluster.must(Command::Wipe { ids: instances[..1].into() });
+        let before = cluster.state.clone();
+        assert_eq!((before.legacy_retained.len(), before.legacy_released.len()), (2, 1));
+        assert!(
+            before.released_volumes.is_empty()
+                && before.volumes.values().all(|v| v.retention.is_none())
+        );
+
+        cluster.must(Command::RaiseLevel { level: LEVEL });
+        let after = &cluster.state;
+        assert_eq!(
+            (whereabouts(after), after.reserved()),
+            (whereabouts(&before), before.reserved())
+        );
+        assert!(after.legacy_retained.is_empty() && after.legacy_released.is_empty());
+        let reservation = cluster.instances("/running")[0].reservation.clone();
+        assert_eq!(reservation.expect("it has a volume").legacy_agent, None);
+
+        cluster.create(resident("/db", 2, 10));
+        cluster.finish();
+        assert_eq!((volumes(&cluster), retained(&cluster).len()), (&old - &released(&cluster), 0));
+    }
 }

@@ -284,7 +284,7 @@ fn removing_the_owner_does_not_delete_the_data_on_a_former_owner() {
     set_replica(&mut cluster, ReplicaState::Former);
     cluster.remove_node("n1");
     assert_eq!(cluster.state.volumes[&id(&cluster)].node, None);
-    assert_eq!(cluster.state.released_volumes.get(&AgentId::new("n2")), None);
+    assert_eq!(cluster.state.released_copies().count(), 0);
 }
 
 #[test]
@@ -331,7 +331,9 @@ fn removing_a_converted_volume_keeps_the_other_volumes_of_its_instance() {
     cluster.must(Command::ChangeVolume(VolumeChange::Create(Box::new(new))));
     cluster.must(Command::ChangeVolume(VolumeChange::Remove { id: ids[0].clone(), force: true }));
     cluster.finish();
-    assert!(cluster.state.reservations().any(|reservation| reservation.holds(&ids[1])));
+    let mut reservations =
+        cluster.state.instances.values().flat_map(|instance| &instance.reservation);
+    assert!(reservations.any(|reservation| reservation.holds(&ids[1])));
     assert!(cluster.state.volumes.contains_key(&ids[1]));
 }
 

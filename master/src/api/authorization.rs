@@ -276,9 +276,8 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
     };
     let instance_paths = |ids: &[InstanceId]| {
         let app = |id: &InstanceId| {
-            let instance_app = state.instances.get(id).map(|instance| &instance.app_id);
-            let app = instance_app
-                .or_else(|| state.retained_data.get(id).map(|retained| &retained.app_id));
+            let instance_app = state.instances.get(id).map(|instance| instance.app_id.clone());
+            let app = instance_app.or_else(|| Some(state.retained_of(id)?.app_id));
             app.map(|app| app.to_string())
         };
         ids.iter().filter_map(app).collect()

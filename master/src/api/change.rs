@@ -130,9 +130,8 @@ pub(crate) async fn wipe(
     }
     let ids: Vec<InstanceId> = call.api().store.read(|state| {
         let stopping = state.instances.values().filter(|i| removed(&i.app_id)).map(|i| &i.id);
-        let retained =
-            state.retained_data.iter().filter(|(_, data)| removed(&data.app_id)).map(|(id, _)| id);
-        stopping.chain(retained).cloned().collect()
+        let retained = state.retained_where(|_, app_id| removed(app_id));
+        stopping.cloned().chain(retained.into_keys()).collect()
     });
     for ids in ids.chunks(INSTANCES_PER_COMMAND_MAX) {
         commit(call, Command::Wipe { ids: ids.to_vec() }).await?;

@@ -30,7 +30,7 @@ impl ClusterFacts {
 #[derive(Default)]
 struct KnownVolumes {
     volumes: BTreeMap<VolumeId, VolumeRecord>,
-    released: BTreeMap<AgentId, BTreeMap<VolumeId, u64>>,
+    released: Vec<(AgentId, VolumeId)>,
 }
 
 impl KnownVolumes {
@@ -39,20 +39,22 @@ impl KnownVolumes {
         let holders = volumes.flat_map(|volume| {
             volume.node.iter().chain(volume.replicas.keys()).chain(volume.moving_to())
         });
-        holders.chain(self.released.keys()).cloned()
+        holders.chain(self.released.iter().map(|(agent_id, _)| agent_id)).cloned()
     }
 
     /// Returns the agents whose volume assignments may have changed. These also depend on the
     /// reachability and the addresses of other nodes.
     fn update(&mut self, state: &State, have_nodes_changed: bool) -> BTreeSet<AgentId> {
-        let is_same = (&self.volumes, &self.released) == (&state.volumes, &state.released_volumes);
+        let released =
+            state.released_copies().map(|(agent_id, id, _)| (agent_id.clone(), id.clone()));
+        let released: Vec<_> = released.collect();
+        let is_same = (&self.volumes, &self.released) == (&state.volumes, &released);
         // An operation may wait for a task on any node to stop.
         let is_busy = state.volumes.values().any(|volume| volume.operation.is_some());
         if is_same && !is_busy && !have_nodes_changed {
             return BTreeSet::new();
         }
-        let current =
-            Self { volumes: state.volumes.clone(), released: state.released_volumes.clone() };
+        let current = Self { volumes: state.volumes.clone(), released };
         std::mem::replace(self, current).agents().chain(self.agents()).collect()
     }
 }

@@ -226,6 +226,6 @@ async fn at(deadline: Option<Instant>) {
 
 /// Returns the volumes that this agent has yet to remove.
 fn released_volumes(state: &State, agent_id: &AgentId) -> Vec<VolumeId> {
-    let volumes = state.released_volumes.get(agent_id);
-    volumes.into_iter().flat_map(|v| v.keys()).take(VOLUMES_PER_REQUEST_MAX).cloned().collect()
+    let copies = state.released_copies().filter(|(holder, ..)| *holder == agent_id);
+    copies.take(VOLUMES_PER_REQUEST_MAX).map(|(_, id, _)| id.clone()).collect()
 }

@@ -179,8 +179,7 @@ mod tests {
             container_path: "data".into(),
             size_bytes: 1,
         };
-        let (agent_id, host) = (record.agent_id.clone(), record.host.clone());
-        instance.reservation = Some(Reservation { agent_id, host, volumes: vec![volume] });
+        instance.reservation = Some(Reservation { volumes: vec![volume], ..<_>::default() });
         let json = task(&instance, &record, 0, vec![]);
         assert_eq!(
             serde_json::to_string(&json.local_volumes).unwrap(),

@@ -3,7 +3,7 @@
 
 use crate::model::{
     AgentId, App, HeldDevice, Ineligibility, InstanceId, OfferedDevice, Permission, PortRange,
-    Reservation, Resources, TunnelReport, Vitals,
+    ReservedNode, Resources, TunnelReport, Vitals,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,9 +76,9 @@ pub type TaskPlacement = (String, BTreeMap<String, String>);
 pub struct Demand<'a> {
     pub instance_id: InstanceId,
     pub app: &'a App,
-    /// The reservation that holds the instance's volumes; `None` before its first task and for apps
+    /// The node that holds the instance's volumes; `None` before its first task and for apps
     /// without volumes.
-    pub reservation: Option<&'a Reservation>,
+    pub reservation: Option<ReservedNode>,
     /// The agents of the app's well-placed tasks with the same configuration, in placement order.
     pub placed: Vec<TaskPlacement>,
     /// The agents of the app's tasks of all configurations. If set, `UNIQUE` and `MAX_PER` count

@@ -6,20 +6,30 @@
 
 use crate::level;
 use crate::model::{
-    Agent, AgentId, App, AppId, BYTES_PER_MIB, Goal, Instance, InstanceId, Resources, State, Time,
+    Agent, AgentId, App, AppId, BYTES_PER_MIB, Goal, Instance, InstanceId, Resources, State,
     VOLUME_NAME_BYTES_MAX, Volume, VolumeId, VolumeRecord, VolumeSource,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Space on an agent that is reserved for one instance.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The persistent volumes of one instance. Their records say where they are: see [`State::node_of`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
-    pub agent_id: AgentId,
-    /// The agent's name at the time of the reservation.
-    pub host: String,
+    /// Stored only below [`level::VOLUME_RECORDS`].
+    #[serde(default, rename = "agent_id", skip_serializing_if = "Option::is_none")]
+    pub legacy_agent: Option<AgentId>,
+    /// The name of `legacy_agent` at the time of the reservation.
+    #[serde(default, rename = "host", skip_serializing_if = "Option::is_none")]
+    pub legacy_host: Option<String>,
     /// In the order of the definition.
     pub volumes: Vec<LocalVolume>,
+}
+
+/// The node that holds an instance's persistent volumes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReservedNode {
+    pub agent_id: AgentId,
+    pub host: String,
 }
 
 /// A persistent volume of one instance.
@@ -30,30 +40,6 @@ pub struct LocalVolume {
     pub container_path: String,
     /// The reserved size; nothing prevents the task from writing more.
     pub size_bytes: u64,
-}
-
-/// The retained data of a removed instance.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RetainedData {
-    pub app_id: AppId,
-    pub reservation: Reservation,
-    /// Number of the next task if the instance is reused.
-    pub incarnation: u32,
-    /// When the data became unused.
-    pub since: Time,
-}
-
-/// How long the data of a removed instance is retained.
-pub const DATA_RETENTION_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// Retained data may use up to an agent's disk size divided by this value. Beyond that, the oldest
-/// data is deleted first.
-pub const RETAINED_DISK_DIVISOR: u64 = 4;
-
-impl RetainedData {
-    /// Returns when the data expires.
-    pub fn expires_at(&self) -> Time {
-        self.since.plus_ms(DATA_RETENTION_MS)
-    }
 }
 
 impl VolumeId {
@@ -85,8 +71,8 @@ impl Reservation {
             })
             .collect();
         (!volumes.is_empty()).then(|| Self {
-            agent_id: agent.id.clone(),
-            host: agent.name.clone(),
+            legacy_agent: Some(agent.id.clone()),
+            legacy_host: Some(agent.name.clone()),
             volumes,
         })
     }
@@ -145,6 +131,23 @@ impl Instance {
 }
 
 impl State {
+    /// Returns the node of a reservation's volumes. If only some have failed over, that is their new node.
+    pub fn node_of<'a>(&'a self, reservation: &'a Reservation) -> Option<&'a AgentId> {
+        let records = reservation.volume_ids().filter_map(|id| self.volumes.get(id));
+        let recorded = || records.max_by_key(|volume| volume.epoch)?.node.as_ref();
+        reservation.legacy_agent.as_ref().or_else(recorded)
+    }
+
+    pub fn reserved_node(&self, reservation: &Reservation) -> Option<ReservedNode> {
+        let agent_id = self.node_of(reservation)?.clone();
+        let host = reservation.legacy_host.clone().unwrap_or_else(|| self.agent_name(&agent_id));
+        Some(ReservedNode { agent_id, host })
+    }
+
+    pub(crate) fn is_in_reach(&self, reservation: &Reservation) -> bool {
+        self.node_of(reservation).is_some_and(|node| self.is_reachable(node))
+    }
+
     /// Returns whether an instance of an app can use a reservation's data.
     pub fn fits(&self, reservation: &Reservation, app: &App) -> bool {
         let mut reserved =
@@ -161,6 +164,7 @@ impl State {
         &mut self,
         app_id: &AppId,
         reservation: &Reservation,
+        node: &AgentId,
     ) -> Vec<VolumeId> {
         let mut added = Vec::new();
         for volume in reservation.volumes.iter().filter(|_| self.level >= level::VOLUMES) {
@@ -170,7 +174,7 @@ impl State {
             let name = generated_name(app_id, volume);
             let record = VolumeRecord {
                 instance_of: Some(app_id.clone()),
-                node: Some(reservation.agent_id.clone()),
+                node: Some(node.clone()),
                 size_bytes: volume.size_bytes,
                 ..VolumeRecord::new(name, app_id.to_string(), self.now)
             };
@@ -181,34 +185,34 @@ impl State {
         ids
     }
 
-    /// Adds records for the volumes that existed before [`level::VOLUMES`].
-    pub(crate) fn record_all_reservations(&mut self) {
+    /// Returns the reservations that name their own node, including those of removed instances.
+    pub(crate) fn legacy_reservations(
+        &self,
+    ) -> impl Iterator<Item = (&AppId, &Reservation, &AgentId)> {
         let active = self
             .instances
             .values()
             .map(|instance| (&instance.app_id, instance.reservation.as_ref()));
         let retained =
-            self.retained_data.values().map(|data| (&data.app_id, Some(&data.reservation)));
-        let all = active
-            .chain(retained)
-            .filter_map(|(id, reservation)| Some((id.clone(), reservation?.clone())));
-        for (app_id, reservation) in all.collect::<Vec<_>>() {
-            self.record_reservation(&app_id, &reservation);
-        }
+            self.legacy_retained.values().map(|data| (&data.app_id, Some(&data.reservation)));
+        active.chain(retained).filter_map(|(app_id, reservation)| {
+            Some((app_id, reservation?, reservation?.legacy_agent.as_ref()?))
+        })
     }
 
     /// Returns the reservations on each agent apart from tasks: all copies of volumes, and released
     /// volumes that the agent has not deleted yet.
     pub fn reserved(&self) -> BTreeMap<&AgentId, Resources> {
-        let unrecorded = (self.level < level::VOLUMES).then(|| self.reservations());
+        let unrecorded = (self.level < level::VOLUMES).then(|| self.legacy_reservations());
         let unrecorded = unrecorded.into_iter().flatten();
         let copies = self.volumes.values().flat_map(|volume| {
             let resources = disk([volume.reserved_bytes()].into_iter());
             volume.holders().map(move |agent_id| (agent_id, resources))
         });
-        let retained = unrecorded.map(|r| (&r.agent_id, r.resources())).chain(copies);
-        let released =
-            self.released_volumes.iter().map(|(id, sizes)| (id, disk(sizes.values().copied())));
+        let retained = unrecorded.map(|(_, r, agent_id)| (agent_id, r.resources())).chain(copies);
+        let released = self
+            .released_copies()
+            .map(|(agent_id, _, bytes)| (agent_id, disk([bytes].into_iter())));
         let mut reserved: BTreeMap<&AgentId, Resources> = BTreeMap::new();
         for (agent_id, resources) in retained.chain(released) {
             let sum = reserved.entry(agent_id).or_default();

@@ -3,6 +3,7 @@
 
 pub mod exchange;
 pub mod external;
+pub mod lifetime;
 pub mod record;
 pub mod snapshot;
 pub mod users;

@@ -3,7 +3,9 @@
 //! The log holds a volume's owner and epoch, and whether each replica is in sync. It does not hold
 //! the replication rounds.
 
-use crate::model::{AgentId, AppId, SnapshotId, State, StoredVolume, Time, VolumeId};
+use crate::model::{
+    AgentId, AppId, SnapshotId, State, StoredVolume, Time, VolumeId, VolumeRetention,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -64,6 +66,9 @@ pub struct VolumeRecord {
     /// When the last complete scheduled backup with this volume began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backed_up_at: Option<Time>,
+    /// Set once the volume's instance has been removed. Unless it is named, the volume then expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<VolumeRetention>,
 }
 
 /// How a node stores a volume.
@@ -217,6 +222,7 @@ impl VolumeRecord {
             last_move: None,
             awaits_restore: false,
             backed_up_at: None,
+            retention: None,
         }
     }
 
@@ -271,6 +277,7 @@ impl VolumeRecord {
     pub(crate) fn reset(&mut self) {
         (self.node, self.provisioned, self.operation, self.failure) = (None, false, None, None);
         self.replicas.clear();
+        self.retention = None;
         if self.replication.is_some() {
             self.format = VolumeFormat::Btrfs;
         }

@@ -1,6 +1,6 @@
 //! Finds the apps, jobs and tasks that use a volume, and the volumes that must share a node.
 
-use crate::model::{App, AppId, Instance, Reservation, State, Task, VolumeId};
+use crate::model::{App, AppId, Instance, InstanceId, Reservation, State, Task, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Reservation {
@@ -72,10 +72,20 @@ impl State {
         apps
     }
 
-    /// Returns every reservation, including those of parked and removed instances.
-    pub fn reservations(&self) -> impl Iterator<Item = &Reservation> {
+    /// Returns the volumes of each reservation, including those of parked and removed instances.
+    fn reserved_sets(&self) -> Vec<Vec<&VolumeId>> {
+        let mut retained: BTreeMap<&InstanceId, Vec<&VolumeId>> = BTreeMap::new();
+        for (id, volume) in &self.volumes {
+            if let Some(retention) = &volume.retention {
+                retained.entry(&retention.instance_id).or_default().push(id);
+            }
+        }
         let active = self.instances.values().filter_map(|instance| instance.reservation.as_ref());
-        active.chain(self.retained_data.values().map(|retained| &retained.reservation))
+        let stored = active.chain(self.legacy_retained.values().map(|data| &data.reservation));
+        stored
+            .map(|reservation| reservation.volume_ids().collect())
+            .chain(retained.into_values())
+            .collect()
     }
 
     /// Returns `start` and all volumes that are mounted together with them, directly or through
@@ -86,11 +96,12 @@ impl State {
     ) -> (BTreeSet<&'a VolumeId>, Vec<VolumeUser<'a>>) {
         let mut group: BTreeSet<&VolumeId> = start.into_iter().collect();
         let (mut others, mut users) = (self.volume_users(), Vec::new());
+        let reserved = self.reserved_sets();
         loop {
             let size = group.len();
-            for reservation in self.reservations() {
-                if reservation.volume_ids().any(|id| group.contains(id)) {
-                    group.extend(reservation.volume_ids());
+            for ids in &reserved {
+                if ids.iter().any(|id| group.contains(id)) {
+                    group.extend(ids);
                 }
             }
             let (joined, rest): (Vec<_>, Vec<_>) =

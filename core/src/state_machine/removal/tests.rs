@@ -103,14 +103,14 @@ fn removing_a_node_deletes_its_agent_state() {
     state.agents.insert(agent_id.clone(), agent);
     state.unreachable_since.insert(agent_id.clone(), Time(1));
     state.agent_settings.insert(agent_id.clone(), AgentSettings::default());
-    state.released_volumes.entry(agent_id.clone()).or_default();
+    state.legacy_released.entry(agent_id.clone()).or_default();
     let app_id = AppId::new("/x");
     for (id, agent_name) in [("here", "c"), ("there", "a")] {
         let id = InstanceId::new(id);
         let mut instance = Instance::waiting(id.clone(), app_id.clone(), Time(1), Time(1));
         instance.reservation = Some(crate::model::Reservation {
-            agent_id: AgentId::new(agent_name),
-            host: agent_name.into(),
+            legacy_agent: Some(AgentId::new(agent_name)),
+            legacy_host: Some(agent_name.into()),
             volumes: vec![],
         });
         state.instances.insert(id, instance);
@@ -120,7 +120,7 @@ fn removing_a_node_deletes_its_agent_state() {
     assert_eq!(events.last(), Some(&removed));
     assert_eq!(state.instances.keys().map(|id| id.as_str()).collect::<Vec<_>>(), ["there"]);
     assert!(state.agents.is_empty() && state.unreachable_since.is_empty());
-    assert!(state.agent_settings.is_empty() && state.released_volumes.is_empty());
+    assert!(state.agent_settings.is_empty() && state.legacy_released.is_empty());
 }
 
 #[test]

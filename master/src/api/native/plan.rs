@@ -85,10 +85,11 @@ fn change(state: &State, id: &AppId, new: Option<&App>) -> Option<PlannedChange>
 
 /// Returns whether a removed app has left volumes that fit this definition.
 fn has_retained_data(state: &State, app: &App) -> bool {
-    let retained = state.retained_data.values().filter(|data| data.app_id == app.id);
+    let retained = state.retained_where(|_, app_id| *app_id == app.id);
     let stopping = state.instances_of(&app.id).filter(|instance| !instance.wiped);
     let stopping = stopping.filter_map(|instance| instance.reservation.as_ref());
     retained
+        .values()
         .map(|data| &data.reservation)
         .chain(stopping)
         .any(|reservation| state.fits(reservation, app))

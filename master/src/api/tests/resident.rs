@@ -45,7 +45,7 @@ fn goals(node: &Node) -> Vec<Goal> {
 }
 
 fn released_volume_count(node: &Node) -> usize {
-    node.store.read(|state| state.released_volumes.values().map(|volumes| volumes.len()).sum())
+    node.store.read(|state| state.released_copies().count())
 }
 
 #[tokio::test]

@@ -53,9 +53,10 @@ pub(crate) async fn kill_of_app(call: &RequestContext, id: &AppId) -> Result<Rep
         if options.wipe {
             // Include instances that have no task and only hold volumes.
             let idle = state.instances_of(id).filter(|i| i.task.is_none());
-            let reserved = idle.filter_map(|i| Some((i, i.reservation.as_ref()?)));
+            let reserved =
+                idle.filter_map(|i| Some((i, state.reserved_node(i.reservation.as_ref()?)?)));
             let matches_agent =
-                |id| state.agents.get(id).is_some_and(|agent| matches_host(&agent.reach.host));
+                |id: &_| state.agents.get(id).is_some_and(|agent| matches_host(&agent.reach.host));
             let reserved = reserved.filter(|(_, reserved)| {
                 matches_host(&reserved.host) || matches_agent(&reserved.agent_id)
             });

@@ -4,8 +4,8 @@ use crate::api::call::RequestContext;
 use crate::api::native::query_agent;
 use bramble_core::alerts::{Alert, AlertKind, VolumeFacts, degradation};
 use bramble_core::model::{
-    AgentId, AppId, ReplicaState, Reservation, Snapshot, State, Time, VolumeId, VolumeRecord,
-    VolumeReports, newest_copy,
+    AgentId, AppId, ReplicaState, Reservation, ReservedNode, Snapshot, State, Time, VolumeId,
+    VolumeRecord, VolumeReports, newest_copy,
 };
 use bramble_core::volumes::{copies, failover_blocker};
 use bramble_protocol::message::{StreamRequest, VolumeSummary};
@@ -71,38 +71,32 @@ pub(in crate::api) async fn views(call: &RequestContext) -> Vec<VolumeView> {
 /// Returns the volumes of reservations, and the released volumes.
 fn reserved_volumes(state: &State) -> BTreeMap<Key, VolumeView> {
     let mut views = BTreeMap::new();
-    for instance in state.instances.values() {
-        let Some(reservation) = &instance.reservation else { continue };
-        let parked = instance.is_parked();
-        let kind = if parked { VolumeState::Kept } else { VolumeState::Used };
+    let mut add = |app_id: &AppId, reservation: &Reservation, kind, kept_until: Option<Time>| {
+        let Some(ReservedNode { agent_id, host }) = state.reserved_node(reservation) else {
+            return;
+        };
         for volume in &reservation.volumes {
             let view = VolumeView {
-                app: Some(instance.app_id.to_string()),
+                app: Some(app_id.to_string()),
                 reserved_bytes: volume.size_bytes,
-                ..view(&reservation.agent_id, reservation.host.clone(), &volume.id, kind)
-            };
-            views.insert((reservation.agent_id.clone(), volume.id.clone()), view);
-        }
-    }
-    for data in state.retained_data.values() {
-        let Reservation { agent_id, host, volumes } = &data.reservation;
-        for volume in volumes {
-            let view = VolumeView {
-                app: Some(data.app_id.to_string()),
-                reserved_bytes: volume.size_bytes,
-                kept_until: Some(timestamp::format(data.expires_at())),
-                ..view(agent_id, host.clone(), &volume.id, VolumeState::Kept)
+                kept_until: kept_until.map(timestamp::format),
+                ..view(&agent_id, host.clone(), &volume.id, kind)
             };
             views.insert((agent_id.clone(), volume.id.clone()), view);
         }
+    };
+    for instance in state.instances.values() {
+        let Some(reservation) = &instance.reservation else { continue };
+        let kind = if instance.is_parked() { VolumeState::Kept } else { VolumeState::Used };
+        add(&instance.app_id, reservation, kind, None);
     }
-    for (agent_id, volumes) in &state.released_volumes {
+    for data in state.retained_data().values() {
+        add(&data.app_id, &data.reservation, VolumeState::Kept, Some(data.expires_at()));
+    }
+    for (agent_id, id, reserved_bytes) in state.released_copies() {
         let host = state.agents.get(agent_id).map(|agent| agent.name.clone()).unwrap_or_default();
-        for (id, reserved_bytes) in volumes {
-            let view = view(agent_id, host.clone(), id, VolumeState::GivenUp);
-            let view = VolumeView { reserved_bytes: *reserved_bytes, ..view };
-            views.insert((agent_id.clone(), id.clone()), view);
-        }
+        let view = VolumeView { reserved_bytes, ..view(agent_id, host, id, VolumeState::GivenUp) };
+        views.insert((agent_id.clone(), id.clone()), view);
     }
     views
 }
