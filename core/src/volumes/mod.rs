@@ -8,12 +8,17 @@ mod copies;
 mod destination;
 mod failover;
 mod replicas;
+mod requests;
 
 pub use copies::{VolumeCopy, copies, orphans};
 pub use destination::{best_destination, leaves_with_drain};
 pub(crate) use destination::{check_move, check_storage};
 pub(crate) use failover::NO_COPY;
 pub use failover::{FAILOVER_POLL_MS, failover_blocker};
+pub use requests::{
+    manual_failover, movable_before_removal, nodes_to_grow, promotion_before_removal,
+    snapshot_holder,
+};
 
 use crate::command::{Command, FoundVolume, VolumeChange, VolumeRejection};
 use crate::model::{

@@ -3,7 +3,7 @@
 use crate::harness::*;
 use bramble_core::command::{Command, NewVolume, VolumeChange};
 use bramble_core::model::*;
-use bramble_core::volumes::{Observations, failing_copies, reconcile};
+use bramble_core::volumes::{Observations, failing_copies, movable_before_removal, reconcile};
 use std::collections::BTreeMap;
 
 const AFTER_MS: u64 = 20_000;
@@ -276,6 +276,16 @@ fn a_writer_of_a_share_is_replaced_only_after_its_lease() {
         app.unreachable = UnreachableStrategy::Disabled;
         assert!(!app.is_fenced(), "an app that never moves needs no lease");
     }
+}
+
+#[test]
+fn a_working_owner_must_move_its_volume_before_removal_even_if_the_replica_is_not_connected() {
+    let mut cluster = replicated(None);
+    let owner = AgentId::new("n1");
+    let reports = [(owner.clone(), [(id(&cluster), report(None))].into())].into();
+    assert!(movable_before_removal(&cluster.state, &reports, &owner).is_empty());
+    set_reachable(&mut cluster, true);
+    assert_eq!(movable_before_removal(&cluster.state, &reports, &owner), ["db"]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::streams::AgentStream;
 use axum::body::Body;
 use bramble_core::command::{Rejection, VolumeChange, VolumeRejection};
 use bramble_core::model::{AgentId, OperationKind, Snapshot, SnapshotId, VolumeId, VolumeRecord};
-use bramble_core::volumes::{copies, report_of};
+use bramble_core::volumes::{copies, report_of, snapshot_holder};
 use bramble_net::{end_data, write_data};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::{VolumeAction, VolumeView};
@@ -135,16 +135,9 @@ impl<'a> Target<'a> {
         Ok((Self { call, id, volume }, snapshot.map(|snapshot| snapshot.id)))
     }
 
-    /// Returns a connected node that holds a snapshot, preferably the owner or an intact copy.
     fn holder(&self, snapshot: SnapshotId) -> Result<AgentId, ApiError> {
-        let holder = self.call.api().offers.volumes.read(|reports| {
-            let holders = reports.keys().filter_map(|node| {
-                let report = report_of(reports, node, &self.id)?;
-                let rank = (self.volume.node.as_ref() != Some(node), report.fault.is_some());
-                report.snapshots.iter().any(|other| other.id == snapshot).then_some((rank, node))
-            });
-            holders.min().map(|(_, node)| node.clone())
-        });
+        let (book, volume) = (&self.call.api().offers.volumes, (&self.id, &self.volume));
+        let holder = book.read(|reports| snapshot_holder(reports, volume, snapshot).cloned());
         holder.ok_or_else(|| {
             let name = &self.volume.name;
             ApiError::Volume(format!(

@@ -8,47 +8,11 @@ use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::native::open;
 use bramble_core::command::{Command, VolumeChange};
-use bramble_core::model::{
-    AgentId, BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, State, VolumeFormat, VolumeId, VolumeRecord,
-    VolumeReports, loop_file_bytes,
-};
+use bramble_core::model::{AgentId, VolumeFormat, VolumeId, VolumeRecord, loop_file_bytes};
 use bramble_core::state_machine::check_volume_change;
+use bramble_core::volumes::nodes_to_grow;
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::volume::VolumeRequest;
-
-/// A node, and the reason why its copy cannot grow.
-type Obstacle = (AgentId, String);
-
-/// Returns the nodes that grow their copies now. The others follow their assignments later.
-///
-/// The owner comes last, so that its tasks never get more space than the replicas have.
-fn nodes_to_grow(
-    state: &State,
-    reports: &VolumeReports,
-    (id, volume): (&VolumeId, &VolumeRecord),
-    size_bytes: u64,
-) -> Result<Vec<AgentId>, Obstacle> {
-    if let Some(owner) =
-        volume.silent_owner(state, reports, id).filter(|owner| state.is_reachable(owner))
-    {
-        return Err((owner.clone(), "the node is not connected. Try again later".into()));
-    }
-    let mut nodes = Vec::new();
-    for node in volume.active_replicas().map(|(node, _)| node).chain(&volume.node) {
-        let report = volume.report_from(reports, node, id).filter(|report| report.data.is_some());
-        match report.map(|report| report.grows_on_request) {
-            Some(true) => nodes.push(node.clone()),
-            // An earlier version stops serving the volume when the kernel rejects the size.
-            Some(false) if loop_file_bytes(size_bytes) < GROWN_FILE_BYTES_MIN => {
-                let mib = GROWN_FILE_BYTES_MIN / 2 / BYTES_PER_MIB;
-                let advice = format!("update bramble there first, or choose at least {mib}M");
-                return Err((node.clone(), advice));
-            }
-            _ => {}
-        }
-    }
-    Ok(nodes)
-}
 
 /// Commits a change that gives the volume `id` a size, once its copies have grown to that size.
 pub(super) async fn commit_with_size(
@@ -67,7 +31,7 @@ pub(super) async fn commit_with_size(
     };
     permit(call, &Command::ChangeVolume(change.clone()))?;
     api.store.read(|state| check_volume_change(state, &change)).map_err(rejected)?;
-    let failed = |(node, reason): Obstacle| {
+    let failed = |(node, reason): (AgentId, String)| {
         let (name, node) = (&volume.name, api.store.read(|state| state.agent_name(&node)));
         ApiError::Volume(format!("cannot grow volume '{name}' on {node}: {reason}"))
     };

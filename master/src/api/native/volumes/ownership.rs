@@ -7,8 +7,10 @@ use crate::api::native::agents;
 use crate::api::transport::reply::Reply;
 use axum::body::Body;
 use bramble_core::command::VolumeChange;
-use bramble_core::model::{AgentId, OperationKind, State, VolumeId};
-use bramble_core::volumes::{best_destination, copies, fault_of};
+use bramble_core::model::{AgentId, OperationKind, State, VolumeId, VolumeOperation};
+use bramble_core::volumes::{
+    best_destination, manual_failover, movable_before_removal, promotion_before_removal,
+};
 use bramble_protocol::native::VolumeAction;
 use http::StatusCode;
 
@@ -42,11 +44,7 @@ pub(in crate::api) async fn move_to(
 /// `DELETE volumes/{volume}/operation`.
 pub(in crate::api) async fn cancel(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let (id, volume) = find_to_change(call, name)?;
-    // The owner may already have replaced the data.
-    let can_cancel = |kind: &OperationKind| !matches!(kind, OperationKind::Rollback { .. });
-    let operation = volume.operation.filter(|operation| {
-        !operation.kind.is_failover() && (!operation.stops_tasks || can_cancel(&operation.kind))
-    });
+    let operation = volume.operation.filter(VolumeOperation::can_be_cancelled);
     let operation = operation.ok_or_else(|| {
         ApiError::Volume(format!("volume '{}' has no operation that can be cancelled", volume.name))
     })?;
@@ -65,30 +63,9 @@ pub(in crate::api) async fn fail_over(
         (parse(call, body).await?, find_to_change(call, name)?);
     let change = call.api().store.read(|state| {
         let node = action.node.as_deref().map(|node| agents::find(state, node)).transpose()?;
-        call.api().offers.volumes.read(|reports| {
-            let mut all = copies(reports, &id, volume.node.as_ref()).into_iter();
-            let copy = all.find(|copy| node.is_none_or(|node| node.id == *copy.agent_id));
-            let copy = copy.ok_or_else(|| {
-                let place = node.map_or("any connected node", |node| &node.name);
-                format!("volume '{}' has no complete copy on {place}", volume.name)
-            })?;
-            if copy.is_corrupt && node.is_none() {
-                let host = state.agent_name(copy.agent_id);
-                return Err(format!("the only copy, on {host}, is corrupt. To use it anyway, add --node {host}"));
-            }
-            if let Some(absent) = copy.better_absent_replica(&id, &volume, reports).filter(|_| node.is_none()) {
-                let (absent, host) = (state.agent_name(absent), state.agent_name(copy.agent_id));
-                return Err(format!("{absent} has a newer copy, but is not connected. Wait for it, or add --node {host}"));
-            }
-            match volume.silent_owner(state, reports, &id).filter(|_| !action.force) {
-                Some(owner) => Err(format!(
-                    "{} is unreachable and may still be writing to the volume. Make sure that it is \
-                     off, then fail over with --force",
-                    state.agent_name(owner)
-                )),
-                None => Ok(copy.promotion(&id, &volume)),
-            }
-        }).map_err(ApiError::Volume)
+        let (book, node) = (&call.api().offers.volumes, node.map(|node| &node.id));
+        book.read(|reports| manual_failover(state, reports, (&id, &volume), node, action.force))
+            .map_err(ApiError::Volume)
     })?;
     commit(call, change).await?;
     respond(call, StatusCode::OK, &id)
@@ -104,41 +81,20 @@ pub(in crate::api) async fn take_from(call: &RequestContext, node: &str) -> Resu
     else {
         return Ok(());
     };
-    let promotion = |state: &State, id: &VolumeId| {
-        let volume = state.volumes.get(id).filter(|volume| volume.node.as_ref() == Some(&owner))?;
-        book.read(|reports| {
-            let is_working = volume.silent_owner(state, reports, id).is_none()
-                && fault_of(reports, &owner, id).is_none();
-            let copy = *copies(reports, id, Some(&owner)).first()?;
-            // The removal itself then promotes that replica.
-            if !is_working && copy.better_absent_replica(id, volume, reports).is_some() {
-                return None;
-            }
-            // The old data of a plain volume on another node is no substitute for that on this one.
-            (volume.needs_btrfs() || !is_working).then(|| (copy.promotion(id, volume), is_working))
-        })
-    };
-    let (ids, movable): (Vec<VolumeId>, Vec<String>) = store.read(|state| {
-        let owned = state
-            .volumes
-            .iter()
-            .filter_map(|(id, volume)| Some((id, volume, promotion(state, id)?.1)));
-        let movable = owned.clone().filter(|(.., is_working)| *is_working);
-        (
-            owned.map(|(id, ..)| id.clone()).collect(),
-            movable.map(|(_, volume, _)| volume.name.clone()).collect(),
-        )
+    let movable = store.read(|state| {
+        book.read(|reports| movable_before_removal(state, reports, &owner).join(", "))
     });
     if !movable.is_empty() && !call.query.flag("force", false) {
         return Err(ApiError::Volume(format!(
-            "{node} has writes that the other copies of {} may lack. Move them first with `bramble drain \
-             {node} --wait`, or give those writes up with `bramble rm-node {node} --force`",
-            movable.join(", ")
+            "{node} has writes that the other copies of {movable} may lack. Move them first with `bramble drain \
+             {node} --wait`, or give those writes up with `bramble rm-node {node} --force`"
         )));
     }
-    for id in ids {
+    for id in store.read(|state| Vec::from_iter(state.volumes.keys().cloned())) {
         // A failover includes the volumes that are mounted together.
-        if let Some((change, _)) = store.read(|state| promotion(state, &id)) {
+        if let Some(change) = store.read(|state| {
+            book.read(|reports| promotion_before_removal(state, reports, &owner, &id))
+        }) {
             commit(call, change).await?;
         }
     }

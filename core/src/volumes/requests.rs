@@ -1,0 +1,154 @@
+//! The leader's decisions about users' requests for volumes.
+
+use super::{copies, fault_of, report_of};
+use crate::command::VolumeChange;
+use crate::model::{
+    AgentId, BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, OperationKind, SnapshotId, State, VolumeId,
+    VolumeOperation, VolumeRecord, VolumeReports, loop_file_bytes,
+};
+
+/// Returns the change that makes the copy on `node`, or else the best copy, the primary.
+///
+/// # Errors
+/// There is no such copy, or the user must choose or confirm.
+pub fn manual_failover(
+    state: &State,
+    reports: &VolumeReports,
+    (id, volume): (&VolumeId, &VolumeRecord),
+    node: Option<&AgentId>,
+    force: bool,
+) -> Result<VolumeChange, String> {
+    let mut all = copies(reports, id, volume.node.as_ref()).into_iter();
+    let copy = all.find(|copy| node.is_none_or(|node| node == copy.agent_id));
+    let copy = copy.ok_or_else(|| {
+        let place = node.map_or("any connected node".into(), |node| state.agent_name(node));
+        format!("volume '{}' has no complete copy on {place}", volume.name)
+    })?;
+    let host = state.agent_name(copy.agent_id);
+    if copy.is_corrupt && node.is_none() {
+        return Err(format!(
+            "the only copy, on {host}, is corrupt. To use it anyway, add --node {host}"
+        ));
+    }
+    if let Some(absent) = copy.better_absent_replica(id, volume, reports).filter(|_| node.is_none())
+    {
+        let absent = state.agent_name(absent);
+        return Err(format!(
+            "{absent} has a newer copy, but is not connected. Wait for it, or add --node {host}"
+        ));
+    }
+    match volume.silent_owner(state, reports, id).filter(|_| !force) {
+        Some(owner) => Err(format!(
+            "{} is unreachable and may still be writing to the volume. Make sure that it is \
+             off, then fail over with --force",
+            state.agent_name(owner)
+        )),
+        None => Ok(copy.promotion(id, volume)),
+    }
+}
+
+/// Whether a volume's owner could still move it.
+fn is_working(
+    state: &State,
+    reports: &VolumeReports,
+    id: &VolumeId,
+    volume: &VolumeRecord,
+) -> bool {
+    volume.silent_owner(state, reports, id).is_none()
+        && volume.node.as_ref().is_some_and(|owner| fault_of(reports, owner, id).is_none())
+}
+
+/// Returns the names of the replicated volumes that a node should move before it is removed, because
+/// their other copies may lack its latest writes.
+pub fn movable_before_removal<'a>(
+    state: &'a State,
+    reports: &VolumeReports,
+    node: &AgentId,
+) -> Vec<&'a str> {
+    let movable = state.volumes.iter().filter(|(id, volume)| {
+        let has_copies = (volume.provisioned && volume.active_replicas().next().is_some())
+            || !copies(reports, id, Some(node)).is_empty();
+        volume.node.as_ref() == Some(node)
+            && volume.needs_btrfs()
+            && has_copies
+            && is_working(state, reports, id, volume)
+    });
+    movable.map(|(_, volume)| volume.name.as_str()).collect()
+}
+
+/// Returns the change that gives a volume to its best copy before its owner `node` is removed.
+pub fn promotion_before_removal(
+    state: &State,
+    reports: &VolumeReports,
+    node: &AgentId,
+    id: &VolumeId,
+) -> Option<VolumeChange> {
+    let volume = state.volumes.get(id).filter(|volume| volume.node.as_ref() == Some(node))?;
+    let copy = *copies(reports, id, Some(node)).first()?;
+    // The removal itself then promotes that replica.
+    if copy.better_absent_replica(id, volume, reports).is_some() {
+        return None;
+    }
+    // The old data of a plain volume on another node is no substitute for that on this one.
+    (volume.needs_btrfs() || !is_working(state, reports, id, volume))
+        .then(|| copy.promotion(id, volume))
+}
+
+/// Returns a connected node that holds a snapshot, preferably the owner or an intact copy.
+pub fn snapshot_holder<'a>(
+    reports: &'a VolumeReports,
+    (id, volume): (&VolumeId, &VolumeRecord),
+    snapshot: SnapshotId,
+) -> Option<&'a AgentId> {
+    let holders = reports.keys().filter_map(|node| {
+        let report = report_of(reports, node, id)?;
+        let rank = (volume.node.as_ref() != Some(node), report.fault.is_some());
+        report.snapshots.iter().any(|other| other.id == snapshot).then_some((rank, node))
+    });
+    holders.min().map(|(_, node)| node)
+}
+
+impl VolumeOperation {
+    /// Once the tasks of a rollback are stopping, the owner may already have replaced the data.
+    pub fn can_be_cancelled(&self) -> bool {
+        match self.kind {
+            OperationKind::Failover => false,
+            OperationKind::Rollback { .. } => !self.stops_tasks,
+            OperationKind::Move { .. } | OperationKind::Convert | OperationKind::Pause => true,
+        }
+    }
+}
+
+/// Returns the nodes that grow their copies now. The others follow their assignments later.
+///
+/// The owner comes last, so that its tasks never get more space than the replicas have.
+///
+/// # Errors
+/// Returns a node, and the reason why its copy cannot grow.
+pub fn nodes_to_grow(
+    state: &State,
+    reports: &VolumeReports,
+    (id, volume): (&VolumeId, &VolumeRecord),
+    size_bytes: u64,
+) -> Result<Vec<AgentId>, (AgentId, String)> {
+    if let Some(owner) =
+        volume.silent_owner(state, reports, id).filter(|owner| state.is_reachable(owner))
+    {
+        return Err((owner.clone(), "the node is not connected. Try again later".into()));
+    }
+    let mut nodes = Vec::new();
+    for node in volume.active_replicas().map(|(node, _)| node).chain(&volume.node) {
+        let report = volume.report_from(reports, node, id).filter(|report| report.data.is_some());
+        match report.map(|report| report.grows_on_request) {
+            Some(true) => nodes.push(node.clone()),
+            // An earlier version stops serving the volume when the kernel rejects the size.
+            Some(false) if loop_file_bytes(size_bytes) < GROWN_FILE_BYTES_MIN => {
+                let mib = GROWN_FILE_BYTES_MIN / 2 / BYTES_PER_MIB;
+                let advice = format!("update bramble there first, or choose at least {mib}M");
+                return Err((node.clone(), advice));
+            }
+            _ => {}
+        }
+    }
+    Ok(nodes)
+}
