@@ -20,7 +20,7 @@ use crate::secrets::SecretStore;
 use crate::session::{self, SessionContext};
 use crate::streams::{InitClient, Streams};
 use crate::usage::UsageMeter;
-use crate::volumes::{VolumeError, Volumes};
+use crate::volumes::{HostDisk, VolumeError, Volumes};
 use bramble_core::model::{AdvertisedAddress, Agent as AgentRecord, KvSupport, NodeId, Permission};
 use bramble_host::{DurableError, write_private};
 use bramble_net::{Endpoint, Link, Links, NodeKey};
@@ -200,7 +200,12 @@ impl Agent {
             docker_config: config.docker_config,
         };
         let images = Arc::new(Images::open(&config.data_dir.join("images"), images)?);
-        let volumes = Volumes::open(&config.data_dir, &config.run_dir, Arc::clone(&images))?;
+        let volumes = Volumes::open(
+            &config.data_dir,
+            &config.run_dir,
+            Arc::new(HostDisk),
+            Some(Arc::clone(&images)),
+        )?;
         let network = NetworkConfig {
             bridge: config.bridge,
             subnet: config.subnet,
@@ -338,7 +343,7 @@ impl Agent {
             tokio::spawn(garbage_collect_images(&streams, &reconciling, hardware.clone()));
         let directory = Arc::clone(links.directory());
         let volumes = streams.volumes.clone();
-        volumes.connect(Arc::clone(&links));
+        volumes.connect(links.clone());
         streams.images.enable_peer_fetch(links, NodeId::new(agent.id.as_str()));
         // Cannot already be set, because `serve` consumes the agent.
         let _ = streams.endpoint.set(endpoint.clone());

@@ -31,7 +31,7 @@ pub mod secrets;
 pub mod session;
 pub mod streams;
 pub mod usage;
-mod volumes;
+pub mod volumes;
 
 pub use agent::{Agent, AgentError, AgentHandle, check_run_dir};
 pub use config::{AgentConfig, DnsAccess};

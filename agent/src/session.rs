@@ -245,7 +245,7 @@ async fn session(
         address::advertised_address(advertised, &peer_addresses(), &session_context.reach.borrow());
     session_context.reach.send_replace(agent.reach.clone());
     agent.tunnel = Some(session_context.gateway.tunnel_endpoint().await);
-    agent.storage = Some(crate::volumes::Volumes::support());
+    agent.storage = Some(session_context.streams.volumes.support());
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(classify_error)?;
     let handshake_result = messages::handshake(

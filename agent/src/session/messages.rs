@@ -255,7 +255,7 @@ async fn send_loop(
     let mut next_renewal = Instant::now();
     let host_has_changed = || {
         context.reach.is_some_and(|detect| detect(&agent.reach) != agent.reach)
-            || context.volumes.is_some_and(|_| agent.storage != Some(Volumes::support()))
+            || context.volumes.is_some_and(|volumes| agent.storage != Some(volumes.support()))
     };
     let mut nodes = context.directory.changes();
     // A new node may have been discovered since the address was chosen.

@@ -5,6 +5,7 @@ use crate::hardware::Hardware;
 use crate::images::Exchange;
 use crate::offers::Withheld;
 use crate::reconciler::ReconcilerHandle;
+use crate::volumes::Volumes;
 use bramble_core::model::Agent;
 use bramble_net::Directory;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use tokio::sync::watch;
 pub async fn run_session(
     agent: &Agent,
     reconciling: &ReconcilerHandle,
-    directory: &Directory,
+    (directory, volumes): (&Directory, Option<&Volumes>),
     mut send: impl AsyncWrite + Unpin,
     mut receive: impl AsyncRead + Unpin,
     welcomed: impl FnOnce(),
@@ -40,7 +41,7 @@ pub async fn run_session(
         base_agent: agent,
         gateway: None,
         reach: None,
-        volumes: None,
+        volumes,
     };
     messages::exchange_messages(agent, context, send, receive).await
 }

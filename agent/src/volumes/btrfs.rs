@@ -1,8 +1,8 @@
 //! The btrfs operations on a loop file and its subvolumes.
 
+use super::disk::Space;
 use super::programs::{self, Program, blocking};
 use super::{VolumeError, loop_device};
-use bramble_core::model::{BYTES_PER_MIB, GROWN_FILE_BYTES_MIN};
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
@@ -148,32 +148,7 @@ pub(super) async fn unmount(directory: &Path) {
     let _ = tokio::task::spawn_blocking(move || loop_device::unmount(&directory)).await;
 }
 
-/// Returns the size that the loop file needs for a mounted file system of at least `bytes`, or
-/// `None` if the file system is large enough. Fails if the host's disk lacks the space, because an
-/// allocation that fails fills the disk for a moment.
-pub(super) fn plan_growth(
-    file: &Path,
-    directory: &Path,
-    bytes: u64,
-) -> Result<Option<u64>, VolumeError> {
-    /// The file system's size is a multiple of its sector size.
-    const ROUNDING_BYTES: u64 = 4096;
-    if space(directory)?.total_bytes + ROUNDING_BYTES > bytes {
-        return Ok(None);
-    }
-    let bytes = bytes.max(GROWN_FILE_BYTES_MIN);
-    let length = fs::metadata(file).map_err(VolumeError::io("inspect", file))?.len();
-    let (needed_bytes, free_bytes) = (bytes.saturating_sub(length), space(file)?.free_bytes);
-    if needed_bytes > free_bytes {
-        let needed_mib = needed_bytes.div_ceil(BYTES_PER_MIB);
-        return Err(VolumeError::DiskFull { needed_mib, free_mib: free_bytes / BYTES_PER_MIB });
-    }
-    Ok(Some(bytes))
-}
-
-/// Grows a mounted file system to at least `bytes`. After a failure, it works at its previous size.
-pub(super) async fn grow(file: &Path, directory: &Path, bytes: u64) -> Result<(), VolumeError> {
-    let Some(bytes) = plan_growth(file, directory, bytes)? else { return Ok(()) };
+pub(super) async fn resize(file: &Path, directory: &Path, bytes: u64) -> Result<(), VolumeError> {
     allocate(file, bytes).await?;
     loop_device::update_capacity(file)?;
     Program::new("btrfs", &["filesystem", "resize", "max"])?.path(directory).run().await
@@ -215,19 +190,6 @@ pub(super) fn send(snapshot: &Path, parent: Option<&Path>) -> Result<Program, Vo
 /// Returns the program that applies a stream. It cannot reach files outside `directory`.
 pub(super) fn receive(directory: &Path) -> Result<Program, VolumeError> {
     Ok(Program::new("btrfs", &["-q", "receive", "--chroot"])?.path(directory))
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Space {
-    pub total_bytes: u64,
-    pub free_bytes: u64,
-    pub is_read_only: bool,
-}
-
-impl Space {
-    pub fn free_percent(self) -> u64 {
-        self.free_bytes.saturating_mul(100) / self.total_bytes.max(1)
-    }
 }
 
 pub(super) fn space(directory: &Path) -> Result<Space, VolumeError> {

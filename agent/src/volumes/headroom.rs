@@ -3,9 +3,9 @@
 //! Twice the size is not always enough. btrfs keeps a whole extent until all of it is overwritten, and
 //! an import or a full transfer needs room beside the previous data.
 
-use super::programs::{blocking, sync};
+use super::VolumeError;
+use super::programs::blocking;
 use super::volume::Volume;
-use super::{VolumeError, btrfs};
 use bramble_core::model::{BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, loop_file_bytes};
 use std::time::Duration;
 
@@ -19,26 +19,29 @@ const HOST_RESERVE_BYTES: u64 = 512 * BYTES_PER_MIB;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Makes room for data that the agent itself writes.
-pub(super) struct Headroom<'a> {
+pub struct Headroom<'a> {
     volume: &'a Volume,
     /// The bytes that certainly fit before the free space is checked again.
     budget: u64,
 }
 
 impl<'a> Headroom<'a> {
-    pub fn new(volume: &'a Volume) -> Self {
+    pub(super) fn new(volume: &'a Volume) -> Self {
         Self { volume, budget: 0 }
     }
 
     /// Call this before writing. If the file system cannot grow, the write itself reports the failure.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
     pub async fn reserve(&mut self, bytes: usize) -> Result<(), VolumeError> {
         let store = &self.volume.store;
         self.budget = self.budget.saturating_sub(bytes as u64);
         if self.budget == 0 && store.is_btrfs() {
             // The free space does not reflect cached writes.
-            sync(&store.mount_point).await?;
+            store.disk.sync(&store.mount_point).await?;
             extend(self.volume).await;
-            self.budget = btrfs::space(&store.mount_point)?.free_bytes / 4;
+            self.budget = store.space()?.free_bytes / 4;
         }
         Ok(())
     }
@@ -68,13 +71,11 @@ fn size_of(volume: &Volume) -> u64 {
 /// Returns the size to which the loop file should grow, if it is low on space and can grow.
 fn larger_size(volume: &Volume) -> Option<u64> {
     let (store, usual) = (&volume.store, loop_file_bytes(size_of(volume)));
-    let space = btrfs::space(&store.mount_point)
-        .ok()
-        .filter(|space| space.free_percent() < LOW_FREE_PERCENT)?;
+    let space = store.space().ok().filter(|space| space.free_percent() < LOW_FREE_PERCENT)?;
     let current = store.file_bytes().max(space.total_bytes);
     let bytes =
         (current / 2 * 3).min(usual.saturating_mul(FILE_FACTOR_MAX)).max(GROWN_FILE_BYTES_MIN);
-    let spare = btrfs::space(&store.data).ok()?.free_bytes.saturating_sub(HOST_RESERVE_BYTES);
+    let spare = store.disk.space(&store.data).ok()?.free_bytes.saturating_sub(HOST_RESERVE_BYTES);
     (bytes > current && bytes - current <= spare).then_some(bytes)
 }
 

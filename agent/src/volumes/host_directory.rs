@@ -1,14 +1,14 @@
 //! Backs up and restores a directory of the host, with the same requests as for a volume.
 
+use super::VolumeError;
 use super::layout::{self, remove_path};
 use super::loans::Loans;
 use super::programs::{Program, blocking, sync, unless_stalled};
 use super::requests::finish;
-use super::{VolumeError, transfer::FAILED};
+use super::streams::{Incoming, Outgoing};
 use bramble_net::write_frame;
 use bramble_protocol::message::StreamReply;
 use bramble_protocol::volume::VolumeRequest;
-use quinn::{RecvStream, SendStream};
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
@@ -22,8 +22,8 @@ pub(super) async fn serve(
     loans: &Loans,
     path: PathBuf,
     request: Option<VolumeRequest>,
-    send: &mut SendStream,
-    receive: &mut RecvStream,
+    send: &mut impl Outgoing,
+    receive: &mut impl Incoming,
 ) -> Result<(), VolumeError> {
     unless_stalled(write_frame(send, &StreamReply::Ready)).await?;
     let Some(request) = request else {
@@ -52,8 +52,7 @@ pub(super) async fn serve(
         }
     };
     let result = work.await;
-    // Fails if the stream has already ended.
-    let _ = receive.stop(FAILED.into());
+    receive.refuse_rest();
     finish(send, result.map(|()| None), matches!(request, VolumeRequest::Export { .. })).await
 }
 

@@ -2,9 +2,9 @@
 
 use super::VolumeError;
 use super::programs::unless_stalled;
+use super::streams::{Incoming, Outgoing};
 use bramble_net::{read_data, write_frame};
 use parking_lot::Mutex;
-use quinn::{RecvStream, SendStream};
 use std::path::{Path, PathBuf};
 
 #[derive(Default)]
@@ -17,8 +17,8 @@ impl Loans {
     pub async fn lend(
         &self,
         directory: &Path,
-        send: &mut SendStream,
-        receive: &mut RecvStream,
+        send: &mut impl Outgoing,
+        receive: &mut impl Incoming,
     ) -> Result<(), VolumeError> {
         self.0.lock().push(directory.into());
         let _loan = Loan(self, directory);

@@ -4,9 +4,11 @@
 //! an assignment, such as after a boot without masters, tasks use the data that was last primary.
 
 mod btrfs;
+mod disk;
 mod error;
 mod headroom;
 mod host_directory;
+mod host_disk;
 mod layout;
 mod loans;
 mod loop_device;
@@ -14,7 +16,9 @@ mod owner;
 mod programs;
 mod requests;
 mod roles;
+mod scrub;
 mod store;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -22,7 +26,12 @@ mod users;
 mod verify;
 mod volume;
 
+pub use disk::{Disk, NewestSnapshot, OnProgress, Pending, Source, Space};
 pub use error::VolumeError;
+pub use headroom::Headroom;
+pub(crate) use host_disk::HostDisk;
+pub use streams::{Incoming, Outgoing, Peers, Stream};
+pub use users::Users;
 
 use crate::disk_bound;
 use crate::images::Images;
@@ -30,12 +39,11 @@ use bramble_core::model::{
     NodeId, StorageSupport, TaskSpec, VolumeAssignment, VolumeFault, VolumeId, VolumeReport,
     VolumeRole, newest_copy,
 };
-use bramble_net::{Links, write_frame};
+use bramble_net::write_frame;
 use bramble_protocol::message::{StreamReply, VolumeSummary};
 use bramble_protocol::volume::{TransferOffer, TransferRequest, VolumeRequest};
 use layout::Layout;
 use programs::{blocking, unless_stalled};
-use quinn::{RecvStream, SendStream};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -44,7 +52,6 @@ use std::time::Duration;
 use store::Store;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use users::Users;
 use volume::Volume;
 
 /// How often a task checks whether an unusable volume has become usable.
@@ -59,8 +66,10 @@ struct Node {
     layout: Layout,
     /// The directory of the mount points.
     mounts: PathBuf,
-    images: Arc<Images>,
-    links: OnceLock<Arc<Links>>,
+    disk: Arc<dyn Disk>,
+    /// The source of the files with which new volumes are populated.
+    images: Option<Arc<Images>>,
+    peers: OnceLock<Arc<dyn Peers>>,
     users: Users,
     loans: loans::Loans,
     reports: watch::Sender<Reports>,
@@ -84,12 +93,18 @@ impl Volumes {
     ///
     /// # Errors
     /// An I/O error occurs.
-    pub fn open(data_dir: &Path, run_dir: &Path, images: Arc<Images>) -> Result<Self, VolumeError> {
+    pub fn open(
+        data_dir: &Path,
+        run_dir: &Path,
+        disk: Arc<dyn Disk>,
+        images: Option<Arc<Images>>,
+    ) -> Result<Self, VolumeError> {
         let node = Node {
             layout: Layout::open(data_dir)?,
             mounts: run_dir.join("volumes"),
+            disk,
             images,
-            links: OnceLock::new(),
+            peers: OnceLock::new(),
             users: Users::default(),
             loans: loans::Loans::default(),
             reports: watch::Sender::default(),
@@ -100,14 +115,14 @@ impl Volumes {
         Ok(volumes)
     }
 
-    pub fn support() -> StorageSupport {
-        StorageSupport { btrfs_missing: btrfs::missing_support() }
+    pub fn support(&self) -> StorageSupport {
+        StorageSupport { btrfs_missing: self.node.disk.missing_support() }
     }
 
     /// Enables transfers to other nodes.
-    pub fn connect(&self, links: Arc<Links>) {
+    pub fn connect(&self, peers: Arc<dyn Peers>) {
         // Only the first call has an effect.
-        let _ = self.node.links.set(links);
+        let _ = self.node.peers.set(peers);
     }
 
     /// Whether a backup task may mount a directory.
@@ -123,8 +138,8 @@ impl Volumes {
         &self,
         path: PathBuf,
         request: Option<VolumeRequest>,
-        send: &mut SendStream,
-        receive: &mut RecvStream,
+        send: &mut impl Outgoing,
+        receive: &mut impl Incoming,
     ) -> Result<(), VolumeError> {
         disk_bound::run(host_directory::serve(&self.node.loans, path, request, send, receive)).await
     }
@@ -146,7 +161,12 @@ impl Volumes {
         let (data, state) = self.node.layout.paths(id)?;
         // An ID may be too long or contain characters that btrfs-progs cannot find in mountinfo.
         let name = hex::encode(&Sha256::digest(id.as_str())[..12]);
-        Ok(Store { data, state, mount_point: self.node.mounts.join(name) })
+        Ok(Store {
+            disk: self.node.disk.clone(),
+            data,
+            state,
+            mount_point: self.node.mounts.join(name),
+        })
     }
 
     fn assigned(&self, id: &VolumeId) -> Option<Arc<Volume>> {
@@ -206,7 +226,7 @@ impl Volumes {
             let closed = self.closed.lock().await;
             let store = self.store(&id).ok().filter(|_| !*closed && self.assigned(&id).is_none());
             if let Some(store) = store.filter(|store| store.is_btrfs() && !store.is_mounted()) {
-                has_mounted |= btrfs::mount(&store.data, &store.mount_point).await.is_ok();
+                has_mounted |= store.mount().await.is_ok();
             }
         }
         if has_mounted {
@@ -236,7 +256,11 @@ impl Volumes {
         }
         if has_stopped {
             let volumes = self.clone();
-            let _shutting_down = tokio::task::spawn_blocking(move || volumes.scan()).await;
+            let scan = move || {
+                volumes.scan();
+                Ok(())
+            };
+            let _shutting_down = blocking(scan).await;
         }
     }
 
@@ -255,7 +279,7 @@ impl Volumes {
         let rounds = volumes.iter().map(|volume| owner::last_round(volume, LAST_ROUND_TIMEOUT));
         futures_util::future::join_all(rounds).await;
         for entry in std::fs::read_dir(&self.node.mounts).into_iter().flatten().flatten() {
-            btrfs::unmount(&entry.path()).await;
+            self.node.disk.unmount(&entry.path()).await;
         }
         let _absent = std::fs::remove_dir(&self.node.mounts);
     }
@@ -312,9 +336,7 @@ impl Volumes {
         let is_assigned = self.assigned(id).is_some();
         match (is_assigned, store.is_btrfs()) {
             (true, _) => Err(None),
-            (_, true) => {
-                btrfs::mount(&store.data, &store.mount_point).await.map_err(|e| Some(e.describe()))
-            }
+            (_, true) => store.mount().await.map_err(|e| Some(e.describe())),
             (_, false) => Ok(()),
         }
     }
@@ -386,8 +408,8 @@ impl Volumes {
         &self,
         id: &VolumeId,
         request: VolumeRequest,
-        send: &mut SendStream,
-        receive: &mut RecvStream,
+        send: &mut impl Outgoing,
+        receive: &mut impl Incoming,
     ) -> Result<(), VolumeError> {
         if let (None, VolumeRequest::Export { snapshot }) = (self.assigned(id), &request)
             && let Some(store) = self.store(id).ok().filter(|store| store.stored().is_some())
@@ -416,8 +438,8 @@ impl Volumes {
         &self,
         TransferRequest { id, epoch }: TransferRequest,
         peer: &NodeId,
-        send: &mut SendStream,
-        receive: &mut RecvStream,
+        send: &mut impl Outgoing,
+        receive: &mut impl Incoming,
     ) -> Result<(), VolumeError> {
         let Some(volume) = self.wait_for_assignment(&id).await else {
             let offer: TransferOffer = Err(VolumeError::UnexpectedSender.describe());
@@ -431,8 +453,8 @@ impl Volumes {
 ///
 /// # Errors
 /// An I/O error occurs.
-pub async fn copy_files(from: &Path, to: &Path) -> Result<(), VolumeError> {
+pub(crate) async fn copy_files(from: &Path, to: &Path) -> Result<(), VolumeError> {
     layout::remove_path(to)?;
     layout::create(to, layout::MODE_PRIVATE)?;
-    programs::copy_tree(from, to, |_| {}).await
+    disk::copy_tree(&HostDisk, (from, to), &|_| {}).await
 }

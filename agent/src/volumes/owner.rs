@@ -1,11 +1,12 @@
 //! The duties of a volume's owner: replication rounds, watching free space, and operations.
 
+use super::disk::copy_tree;
 use super::layout::{self, MODE_PRIVATE};
-use super::programs::{blocking, copy_tree, sync};
-use super::store::{Store, rename};
+use super::programs::blocking;
+use super::store::Store;
 use super::transfer::Sender;
 use super::volume::{LastRound, Volume};
-use super::{VolumeError, btrfs, headroom};
+use super::{VolumeError, headroom};
 use bramble_core::model::{
     AgentId, AssignedOperation, OperationKind, OperationReport, OperationStage, Primary,
     ReplicaReport, STALE_AFTER_INTERVALS, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment,
@@ -142,7 +143,7 @@ async fn watch_space(volume: &Volume, early: &Notify) {
         }
         let check = async {
             volume.prune().await?;
-            let space = btrfs::space(&store.mount_point)?;
+            let space = store.space()?;
             let is_shrinking = space.free_bytes < previous_bytes;
             previous_bytes = space.free_bytes;
             // Measuring the data reads all directories, so a refusal stands for a while.
@@ -152,7 +153,7 @@ async fn watch_space(volume: &Volume, early: &Notify) {
             {
                 if headroom::extend_for_tasks(volume).await? {
                     previous_bytes = u64::MAX;
-                    return Ok((btrfs::space(&store.mount_point)?.free_percent(), Ok(())));
+                    return Ok((store.space()?.free_percent(), Ok(())));
                 }
                 next_extension = Instant::now() + EXTENSION_PAUSE;
             }
@@ -371,15 +372,15 @@ async fn convert(
     progress: &Progress<'_>,
 ) -> Result<(), VolumeError> {
     let new = store.converted();
-    btrfs::unmount(&new.mount_point).await;
+    store.disk.unmount(&new.mount_point).await;
     layout::create(&store.state, MODE_PRIVATE)?;
-    btrfs::create_file(&new.data, loop_file_bytes(size_bytes)).await?;
-    btrfs::mount(&new.data, &new.mount_point).await?;
+    store.disk.create_file(&new.data, loop_file_bytes(size_bytes)).await?;
+    new.mount().await?;
     progress.measure(store.live()).await?;
-    btrfs::create_subvolume(&new.live()).await?;
-    copy_tree(&store.live(), &new.live(), |bytes| progress.add(bytes)).await?;
-    sync(&new.mount_point).await?;
-    btrfs::unmount(&new.mount_point).await;
+    store.disk.create_subvolume(&new.live()).await?;
+    copy_tree(&*store.disk, (&store.live(), &new.live()), &|bytes| progress.add(bytes)).await?;
+    store.disk.sync(&new.mount_point).await?;
+    store.disk.unmount(&new.mount_point).await;
     Ok(())
 }
 
@@ -409,9 +410,9 @@ async fn roll_back(
     let (path, consumed) = (store.path_of(&target), consumed_by_rollback(volume, target)?);
     *volume.last_round.lock() = None;
     if store.is_btrfs() {
-        btrfs::writable_snapshot(&path, &store.next()).await?
+        store.disk.writable_snapshot(&path, &store.next()).await?
     } else {
-        rename(&path, &store.next()).await?
+        store.rename(&path, &store.next()).await?
     }
     for snapshot in consumed.iter().filter(|other| **other != target) {
         store.delete(&store.path_of(snapshot)).await?;
@@ -438,7 +439,7 @@ pub(super) async fn activate_next(volume: &Volume, epoch: u64) -> Result<(), Vol
         Ok(false) => store.delete(&live).await?,
         Err(_) => {}
     }
-    rename(&next, &live).await
+    store.rename(&next, &live).await
 }
 
 /// Sends the last changes before the node shuts down. A replica that does not get them is reported

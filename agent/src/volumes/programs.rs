@@ -10,6 +10,7 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::process::{Child, ChildStdin, Command};
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
 /// Searched after PATH, which may lack them.
@@ -199,21 +200,14 @@ pub(super) async fn unless_stalled<T, E: Into<Box<dyn std::error::Error + Send +
     finished.map_err(VolumeError::transfer)?.map_err(VolumeError::transfer)
 }
 
-/// Copies a directory's content and metadata into an empty directory.
-pub(super) async fn copy_tree(
-    from: &Path,
-    to: &Path,
-    progress: impl Fn(u64),
-) -> Result<(), VolumeError> {
-    let (mut send, mut receive) = tokio::io::duplex(CHUNK_BYTES_MAX);
-    let sending = Program::archive(from)?.send_output(&mut send, progress);
-    tokio::try_join!(sending, Program::extract(to)?.receive_input(&mut receive, to, None)).map(drop)
-}
-
-/// Runs file system calls that may take long on a blocking thread.
+/// Runs file system calls that may take long on a blocking thread. The simulation has only one thread,
+/// which keeps it deterministic.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, VolumeError> + Send + 'static,
 ) -> Result<T, VolumeError> {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return work();
+    }
     tokio::task::spawn_blocking(work).await.map_err(VolumeError::transfer)?
 }
 

@@ -1,23 +1,23 @@
 //! Serves users' requests for a volume: exports, imports, snapshots and growth.
 
+use super::disk::Source;
 use super::headroom::{self, Headroom};
-use super::programs::{Program, sync, unless_stalled};
-use super::store::{Store, rename};
-use super::transfer::FAILED;
+use super::programs::unless_stalled;
+use super::store::Store;
+use super::streams::{Incoming, Outgoing};
 use super::volume::Volume;
-use super::{VolumeError, btrfs, roles};
-use bramble_core::model::{Snapshot, SnapshotId, SnapshotKind, VolumeRole};
+use super::{VolumeError, roles};
+use bramble_core::model::{Snapshot, SnapshotId, SnapshotKind, VolumeFormat, VolumeRole};
 use bramble_net::{end_data, write_frame};
 use bramble_protocol::message::StreamReply;
 use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
-use quinn::{RecvStream, SendStream};
 use std::path::{Path, PathBuf};
 
 pub(super) async fn serve(
     volume: &Volume,
     request: VolumeRequest,
-    send: &mut SendStream,
-    receive: &mut RecvStream,
+    send: &mut impl Outgoing,
+    receive: &mut impl Incoming,
 ) -> Result<(), VolumeError> {
     let _shared = volume.role_lock.read().await;
     let epoch = volume.assignment.borrow().as_ref().map_or(0, |assignment| assignment.epoch);
@@ -30,9 +30,8 @@ pub(super) async fn serve(
             }
             VolumeRequest::Import => {
                 let directory = new_directory(volume, &mut temporary).await?;
-                Program::extract(&directory)?
-                    .receive_input(receive, &directory, Some(Headroom::new(volume)))
-                    .await?;
+                let (disk, headroom) = (&volume.store.disk, Some(Headroom::new(volume)));
+                disk.receive(VolumeFormat::Directory, &directory, receive, headroom).await?;
                 store_import(volume, &directory).await.map(Some)
             }
             VolumeRequest::Lend { writable: true } => {
@@ -67,13 +66,12 @@ pub(super) async fn serve(
         None => Ok(()),
     };
     volume.report_data();
-    // Fails if the stream has already ended.
-    let _ = receive.stop(FAILED.into());
+    receive.refuse_rest();
     finish(send, result, matches!(request, VolumeRequest::Export { .. })).await.and(deleted)
 }
 
 pub(super) async fn finish(
-    send: &mut SendStream,
+    send: &mut impl Outgoing,
     result: Result<Option<Snapshot>, VolumeError>,
     is_export: bool,
 ) -> Result<(), VolumeError> {
@@ -88,13 +86,13 @@ pub(super) async fn finish(
 pub(super) async fn export_unassigned(
     store: &Store,
     snapshot: Option<SnapshotId>,
-    send: &mut SendStream,
+    send: &mut impl Outgoing,
 ) -> Result<(), VolumeError> {
     unless_stalled(write_frame(send, &StreamReply::Ready)).await?;
     let sending = async {
         let snapshot = snapshot.map(|id| store.snapshot(id)).transpose()?;
         let directory = snapshot.map_or(store.live(), |snapshot| store.path_of(&snapshot));
-        Program::archive(&directory)?.send_output(send, |_| {}).await
+        store.disk.send(Source::Directory(&directory), send, &|_| {}).await
     };
     let result = sending.await.map(|()| None);
     finish(send, result, true).await
@@ -104,7 +102,7 @@ pub(super) async fn export_unassigned(
 async fn export(
     volume: &Volume,
     snapshot: Option<SnapshotId>,
-    send: &mut SendStream,
+    send: &mut impl Outgoing,
     temporary: &mut Option<PathBuf>,
 ) -> Result<(), VolumeError> {
     let pin = match snapshot {
@@ -115,7 +113,7 @@ async fn export(
         Some(pin) => volume.store.path_of(&pin.1),
         None => current_data(volume, temporary).await?,
     };
-    Program::archive(&directory)?.send_output(send, |_| {}).await
+    volume.store.disk.send(Source::Directory(&directory), send, &|_| {}).await
 }
 
 /// Returns the live data, or a temporary snapshot of it on btrfs.
@@ -128,7 +126,7 @@ async fn current_data(
         return Ok(store.live());
     }
     let path = temporary.insert(store.temporary_path());
-    btrfs::snapshot(&store.live(), path).await?;
+    store.disk.snapshot(&store.live(), path).await?;
     Ok(path.clone())
 }
 
@@ -143,13 +141,13 @@ async fn new_directory(
 /// Stores a directory as a snapshot. The live data changes only with the rollback that follows.
 async fn store_import(volume: &Volume, directory: &Path) -> Result<Snapshot, VolumeError> {
     let (store, epoch) = (&volume.store, volume.owned_epoch()?);
-    sync(directory).await?;
+    store.disk.sync(directory).await?;
     let _exclusive = volume.snapshot_lock.lock().await;
     let snapshot = store.new_snapshot(epoch, SnapshotKind::Imported);
     if store.is_btrfs() {
-        btrfs::snapshot(directory, &store.path_of(&snapshot)).await?
+        store.disk.snapshot(directory, &store.path_of(&snapshot)).await?
     } else {
-        rename(directory, &store.path_of(&snapshot)).await?
+        store.rename(directory, &store.path_of(&snapshot)).await?
     }
     Ok(snapshot)
 }

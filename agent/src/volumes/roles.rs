@@ -1,11 +1,11 @@
 //! The worker of a volume: brings the data on disk into the assigned role, then performs that
 //! role's duties until the assignment changes.
 
+use super::disk::copy_tree;
 use super::layout::{self, MODE_PRIVATE, remove_path};
-use super::programs::{blocking, copy_tree, sync};
-use super::store::rename;
+use super::programs::blocking;
 use super::volume::Volume;
-use super::{VolumeError, btrfs, loop_device, owner, verify};
+use super::{VolumeError, owner, verify};
 use bramble_core::model::{
     FILES_IMAGE_ENTRY, OperationKind, Primary, Snapshot, SnapshotKind, VolumeAssignment,
     VolumeFault, VolumeFormat, VolumeReport, VolumeRole, loop_file_bytes, newest_copy,
@@ -153,7 +153,7 @@ async fn apply(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vol
         store.unmount().await;
     }
     if store.is_btrfs() {
-        btrfs::mount(&store.data, &store.mount_point).await?;
+        store.mount().await?;
     }
     if !is_same_role {
         store.delete_incomplete().await?;
@@ -177,7 +177,7 @@ pub(super) fn delete_unmountable(volume: &Volume) -> Result<(), VolumeError> {
     let store = &volume.store;
     if volume.failed_mounts.load(Ordering::Relaxed) >= FAILED_MOUNTS_MAX
         && store.meta().only_replicated
-        && !loop_device::is_attached(&store.data)
+        && !store.disk.is_attached(&store.data)
     {
         tracing::warn!(volume_id = %volume.id, "deleting a copy that cannot be mounted");
         remove_path(&store.data)?;
@@ -200,12 +200,12 @@ async fn finish_conversion(
     {
         return Ok(());
     }
-    btrfs::unmount(&mount_point).await;
+    store.disk.unmount(&mount_point).await;
     if assignment.format == VolumeFormat::Btrfs && store.format() == Some(VolumeFormat::Directory) {
         let (cwd, exchange) = (rustix::fs::CWD, rustix::fs::RenameFlags::EXCHANGE);
         let swapped = rustix::fs::renameat_with(cwd, &converted, cwd, &store.data, exchange);
         swapped.map_err(VolumeError::io("replace", &store.data))?;
-        sync(&store.data).await?;
+        store.disk.sync(&store.data).await?;
     }
     blocking(move || remove_path(&converted)).await
 }
@@ -221,10 +221,10 @@ async fn create_file_system(
     }
     layout::create(&store.state, MODE_PRIVATE)?;
     let file = store.temporary_path();
-    let created = btrfs::create_file(&file, loop_file_bytes(assignment.size_bytes)).await;
+    let created = store.disk.create_file(&file, loop_file_bytes(assignment.size_bytes)).await;
     created.inspect_err(|_| drop(remove_path(&file)))?;
-    rename(&file, &store.data).await?;
-    btrfs::mount(&store.data, &store.mount_point).await
+    store.rename(&file, &store.data).await?;
+    store.mount().await
 }
 
 /// Makes sure that there is live data: the existing data, the newest copy, or a new volume.
@@ -236,7 +236,7 @@ async fn promote(
     let store = &volume.store;
     if !store.live().exists() && !store.next().exists() {
         if let Some(newest) = newest_copy(&store.snapshots()).filter(|_| store.is_btrfs()) {
-            btrfs::writable_snapshot(&store.path_of(&newest), &store.next()).await?;
+            store.disk.writable_snapshot(&store.path_of(&newest), &store.next()).await?;
         } else if primary.provisioned || (volume.node.layout.is_missing(&volume.id)) {
             return Err(VolumeError::Missing(volume.id.clone()));
         } else if primary.seed.is_none() && assignment.format == VolumeFormat::Directory {
@@ -247,7 +247,7 @@ async fn promote(
             if let Some(seed) = &primary.seed {
                 populate(volume, seed, &new).await?;
             }
-            rename(&new, &store.next()).await?;
+            store.rename(&new, &store.next()).await?;
         }
     }
     // The rollback of a directory renames its target, so an interrupted one cannot start again.
@@ -268,14 +268,19 @@ async fn promote(
 }
 
 async fn populate(volume: &Volume, seed: &str, directory: &Path) -> Result<(), VolumeError> {
-    let fetching = volume.node.images.ensure(seed, &[], false, None, &|_| {});
+    let images = volume
+        .node
+        .images
+        .as_ref()
+        .ok_or_else(|| VolumeError::Seed("there are no images".into()))?;
+    let fetching = images.ensure(seed, &[], false, None, &|_| {});
     let image = fetching.await.map_err(|error| VolumeError::Seed(error.reason()))?;
     let content = image.layers.first().map(|layer| layer.join(FILES_IMAGE_ENTRY));
     let content =
         content.filter(|path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()));
     let content = content.ok_or_else(|| VolumeError::Seed(format!("{seed} holds no directory")))?;
-    copy_tree(&content, directory, |_| {}).await?;
-    sync(directory).await
+    copy_tree(&*volume.store.disk, (&content, directory), &|_| {}).await?;
+    volume.store.disk.sync(directory).await
 }
 
 /// Gives up the live data. It is deleted only if a move has sent all of it and has succeeded.

@@ -3,18 +3,19 @@
 //! The data that tasks mount is called live. Every change to it is a rename of complete, synced
 //! data, so that a power cut leaves either the old or the new state.
 
-use super::btrfs::{self, Subvolume};
+use super::VolumeError;
+use super::disk::{Disk, Space};
 use super::layout::{self, MODE_PRIVATE, MODE_VOLUME, remove_path};
-use super::programs::{blocking, sync};
-use super::{VolumeError, loop_device};
+use super::programs::blocking;
 use bramble_core::model::{
-    Snapshot, SnapshotId, SnapshotKind, StoredVolume, Time, VolumeFormat, newest_scheduled,
+    BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, Snapshot, SnapshotId, SnapshotKind, StoredVolume, Time,
+    VolumeFormat, newest_scheduled,
 };
 use bramble_protocol::codec;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 
 /// The subvolume that tasks mount.
 const LIVE: &str = "live";
@@ -64,8 +65,9 @@ impl Default for Meta {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Store {
+    pub disk: Arc<dyn Disk>,
     /// The directory or the loop file.
     pub data: PathBuf,
     pub state: PathBuf,
@@ -77,12 +79,40 @@ pub(super) fn wall_clock() -> Time {
     Time(u64::try_from(since_epoch.as_millis()).unwrap_or_default())
 }
 
-pub(super) async fn rename(from: &Path, to: &Path) -> Result<(), VolumeError> {
-    fs::rename(from, to).map_err(VolumeError::io("rename", from))?;
-    sync(to).await
-}
-
 impl Store {
+    pub async fn rename(&self, from: &Path, to: &Path) -> Result<(), VolumeError> {
+        fs::rename(from, to).map_err(VolumeError::io("rename", from))?;
+        self.disk.sync(to).await
+    }
+
+    pub async fn mount(&self) -> Result<(), VolumeError> {
+        self.disk.mount(&self.data, &self.mount_point).await
+    }
+
+    /// Describes the mounted file system.
+    pub fn space(&self) -> Result<Space, VolumeError> {
+        self.disk.space(&self.mount_point)
+    }
+
+    /// Returns the size that the loop file needs for a file system of at least `bytes`, or `None` if
+    /// the file system is large enough. Fails if the host's disk lacks the space, because an
+    /// allocation that fails fills the disk for a moment.
+    pub fn plan_growth(&self, bytes: u64) -> Result<Option<u64>, VolumeError> {
+        /// The file system's size is a multiple of its sector size.
+        const ROUNDING_BYTES: u64 = 4096;
+        if self.space()?.total_bytes + ROUNDING_BYTES > bytes {
+            return Ok(None);
+        }
+        let bytes = bytes.max(GROWN_FILE_BYTES_MIN);
+        let needed_bytes = bytes.saturating_sub(self.file_bytes());
+        let free_bytes = self.disk.space(&self.data)?.free_bytes;
+        if needed_bytes > free_bytes {
+            let needed_mib = needed_bytes.div_ceil(BYTES_PER_MIB);
+            return Err(VolumeError::DiskFull { needed_mib, free_mib: free_bytes / BYTES_PER_MIB });
+        }
+        Ok(Some(bytes))
+    }
+
     /// Returns `None` if the node has no data of the volume.
     pub fn format(&self) -> Option<VolumeFormat> {
         let is_file = fs::metadata(&self.data).ok()?.is_file();
@@ -94,12 +124,12 @@ impl Store {
     }
 
     pub fn is_mounted(&self) -> bool {
-        loop_device::is_mounted(&self.mount_point)
+        self.disk.is_mounted(&self.mount_point)
     }
 
     /// Whether the kernel has made the file system read-only, as it does after a failed write.
     pub fn is_read_only(&self) -> bool {
-        self.is_mounted() && btrfs::space(&self.mount_point).is_ok_and(|space| space.is_read_only)
+        self.is_mounted() && self.space().is_ok_and(|space| space.is_read_only)
     }
 
     pub fn live(&self) -> PathBuf {
@@ -190,8 +220,8 @@ impl Store {
     pub fn new_snapshot(&self, epoch: u64, kind: SnapshotKind) -> Snapshot {
         let same_epoch = self.snapshots().into_iter().filter(|snapshot| snapshot.id.epoch == epoch);
         let last = same_epoch.map(|snapshot| snapshot.id.sequence).max().unwrap_or(0);
-        let root = self.is_btrfs().then(|| Subvolume::at(&self.mount_point).ok()).flatten();
-        let sequence = root.map_or(0, |root| root.generation).max(last) + 1;
+        let generation = self.is_btrfs().then(|| self.disk.generation(&self.mount_point)).flatten();
+        let sequence = generation.unwrap_or(0).max(last) + 1;
         Snapshot { id: SnapshotId { epoch, sequence }, taken_at: wall_clock(), kind }
     }
 
@@ -202,23 +232,21 @@ impl Store {
         kind: SnapshotKind,
     ) -> Result<Snapshot, VolumeError> {
         let snapshot = self.new_snapshot(epoch, kind);
-        btrfs::snapshot(&self.live(), &self.path_of(&snapshot)).await?;
+        self.disk.snapshot(&self.live(), &self.path_of(&snapshot)).await?;
         Ok(snapshot)
     }
 
     /// Returns the newest scheduled snapshot if the live data has not changed since. In that case
     /// nothing is written.
     pub async fn current_snapshot(&self) -> Result<Option<Snapshot>, VolumeError> {
-        sync(&self.mount_point).await?;
+        self.disk.sync(&self.mount_point).await?;
         let Some(newest) = self.newest() else { return Ok(None) };
-        let (live, snapshot) =
-            (Subvolume::at(&self.live())?, Subvolume::at(&self.path_of(&newest))?);
-        Ok(live.has_content_of(&snapshot).then_some(newest))
+        Ok(self.disk.has_same_content(&self.live(), &self.path_of(&newest))?.then_some(newest))
     }
 
     /// Fails if a snapshot would lack some of the live data.
     pub fn check_snapshots_complete(&self) -> Result<(), VolumeError> {
-        if btrfs::has_nested_subvolumes(&self.live()) {
+        if self.disk.has_nested_subvolumes(&self.live()) {
             Err(VolumeError::NestedSubvolumes)
         } else {
             Ok(())
@@ -228,7 +256,7 @@ impl Store {
     /// Deletes a snapshot or temporary data, if it exists.
     pub async fn delete(&self, path: &Path) -> Result<(), VolumeError> {
         if path.starts_with(&self.mount_point) {
-            return btrfs::delete_subvolume(path).await;
+            return self.disk.delete_subvolume(path).await;
         }
         // A partly deleted directory must not keep its name.
         let doomed = self.temporary_path();
@@ -240,16 +268,14 @@ impl Store {
     }
 
     pub fn temporary_path(&self) -> PathBuf {
-        static COUNT: AtomicU64 = AtomicU64::new(0);
-        let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        self.root().join(format!("{TEMPORARY}{}-{number}", std::process::id()))
+        self.root().join(format!("{TEMPORARY}{:016x}", rand::random::<u64>()))
     }
 
     /// Creates an empty directory or subvolume that can later become a snapshot or live.
     pub async fn create_temporary(&self) -> Result<PathBuf, VolumeError> {
         let path = self.temporary_path();
         if self.is_btrfs() {
-            btrfs::create_subvolume(&path).await?;
+            self.disk.create_subvolume(&path).await?;
         } else {
             layout::create(&self.state, MODE_PRIVATE)?;
             layout::create(&path, MODE_VOLUME)?;
@@ -271,17 +297,17 @@ impl Store {
         let marker = self.root().join(RECEIVING);
         let linked = std::os::unix::fs::symlink(snapshot.file_name(), &marker);
         linked.map_err(VolumeError::io("create", &marker))?;
-        sync(self.root()).await
+        self.disk.sync(self.root()).await
     }
 
     /// Makes a received snapshot durable, and then marks it as complete.
     pub async fn finish_receive(&self, snapshot: &Snapshot) -> Result<(), VolumeError> {
-        sync(self.root()).await?;
-        if !Subvolume::at(&self.path_of(snapshot))?.is_received() {
+        self.disk.sync(self.root()).await?;
+        if !self.disk.is_received(&self.path_of(snapshot))? {
             return Err(VolumeError::transfer("the stream did not complete the snapshot"));
         }
         remove_path(&self.root().join(RECEIVING))?;
-        sync(self.root()).await
+        self.disk.sync(self.root()).await
     }
 
     pub async fn abandon_receive(&self) -> Result<(), VolumeError> {
@@ -293,15 +319,15 @@ impl Store {
 
     /// Turns the live data into a snapshot, which leaves the volume without live data.
     pub async fn set_live_aside(&self, epoch: u64, kind: SnapshotKind) -> Result<(), VolumeError> {
-        if self.is_btrfs() && btrfs::has_nested_subvolumes(&self.live()) {
-            return rename(&self.live(), &self.path_of(&self.new_snapshot(epoch, kind))).await;
+        if self.is_btrfs() && self.disk.has_nested_subvolumes(&self.live()) {
+            return self.rename(&self.live(), &self.path_of(&self.new_snapshot(epoch, kind))).await;
         }
         if self.is_btrfs() {
             self.take_snapshot(epoch, kind).await?;
             return self.delete(&self.live()).await;
         }
         layout::create(&self.state, MODE_PRIVATE)?;
-        rename(&self.data, &self.path_of(&self.new_snapshot(epoch, kind))).await
+        self.rename(&self.data, &self.path_of(&self.new_snapshot(epoch, kind))).await
     }
 
     /// The loop file into which a directory is converted, and its mount point.
@@ -312,11 +338,11 @@ impl Store {
     /// Returns the store of a conversion's result.
     pub fn converted(&self) -> Store {
         let (data, mount_point) = self.conversion();
-        Store { data, state: self.state.clone(), mount_point }
+        Store { data, mount_point, ..self.clone() }
     }
 
     pub async fn unmount(&self) {
-        btrfs::unmount(&self.conversion().1).await;
-        btrfs::unmount(&self.mount_point).await;
+        self.disk.unmount(&self.conversion().1).await;
+        self.disk.unmount(&self.mount_point).await;
     }
 }

@@ -1,11 +1,12 @@
 //! Receives damaged streams with the real btrfs-progs.
 
 use super::store::Store;
-use super::{VolumeError, btrfs, loop_device};
+use super::{HostDisk, VolumeError, btrfs, loop_device};
 use bramble_core::model::{BYTES_PER_MIB, Snapshot, SnapshotKind};
 use bramble_net::{end_data, read_data, write_data};
 use rand::RngCore;
 use std::path::Path;
+use std::sync::Arc;
 
 struct Mounted(Store);
 
@@ -17,7 +18,12 @@ impl Drop for Mounted {
 
 async fn mounted(directory: &Path, name: &str, mib: u64) -> Mounted {
     let path = |extension| directory.join(name).with_extension(extension);
-    let store = Store { data: path("img"), state: path("state"), mount_point: path("mnt") };
+    let store = Store {
+        disk: Arc::new(HostDisk),
+        data: path("img"),
+        state: path("state"),
+        mount_point: path("mnt"),
+    };
     btrfs::create_file(&store.data, mib * BYTES_PER_MIB).await.unwrap();
     btrfs::mount(&store.data, &store.mount_point).await.unwrap();
     Mounted(store)

@@ -1,17 +1,19 @@
 //! Sends a volume's data to another node, and receives it there.
 
+use super::VolumeError;
+use super::disk::Source;
 use super::headroom::Headroom;
 use super::owner::set_replica;
-use super::programs::{Program, sync, unless_stalled};
+use super::programs::unless_stalled;
 use super::roles::delete_unmountable;
-use super::store::rename;
+use super::streams::{Incoming, Outgoing, Stream};
 use super::volume::{Pin, Volume};
-use super::{VolumeError, btrfs};
-use bramble_core::model::{AgentId, NodeId, Snapshot, Time, VolumeAssignment, VolumeRole};
-use bramble_net::{Alpn, read_frame, write_frame};
+use bramble_core::model::{
+    AgentId, NodeId, Snapshot, Time, VolumeAssignment, VolumeFormat, VolumeRole,
+};
+use bramble_net::{read_frame, write_frame};
 use bramble_protocol::peer::PeerRequest;
 use bramble_protocol::volume::{Transfer, TransferOffer, TransferRequest, VolumeOutcome};
-use quinn::{RecvStream, SendStream};
 use serde::de::DeserializeOwned;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -21,8 +23,6 @@ use std::time::Duration;
 pub(super) const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this many consecutive failures at the receiver, a snapshot is sent in full.
 const INCREMENTAL_FAILURES_MAX: u32 = 3;
-/// The QUIC error code with which a receiver stops a transfer that has failed.
-pub(super) const FAILED: u32 = 1;
 
 pub(super) struct Sender<'a> {
     pub volume: &'a Volume,
@@ -33,7 +33,7 @@ pub(super) struct Sender<'a> {
     failures: u32,
 }
 
-async fn expect_frame<T: DeserializeOwned>(receive: &mut RecvStream) -> Result<T, VolumeError> {
+async fn expect_frame<T: DeserializeOwned>(receive: &mut dyn Incoming) -> Result<T, VolumeError> {
     let frame = unless_stalled(read_frame(receive)).await?;
     frame.ok_or_else(|| VolumeError::transfer("the other node closed the stream"))
 }
@@ -43,55 +43,57 @@ impl<'a> Sender<'a> {
         Self { volume, to, epoch, common: None, failures: 0 }
     }
 
-    async fn open(&self) -> Result<(SendStream, RecvStream, Vec<Snapshot>), VolumeError> {
-        let links = self.volume.node.links.get();
-        let links = links.ok_or_else(|| VolumeError::transfer("the agent is not running"))?;
-        let opening = links.open(&NodeId::new(self.to.as_str()), Alpn::Peer).await;
-        let (mut send, mut receive) = opening.map_err(VolumeError::transfer)?;
+    async fn open(&self) -> Result<(Stream, Vec<Snapshot>), VolumeError> {
+        let peers = self.volume.node.peers.get();
+        let peers = peers.ok_or_else(|| VolumeError::transfer("the agent is not running"))?;
+        let (mut send, mut receive) = peers.dial(self.to).await?;
         let request = TransferRequest { id: self.volume.id.clone(), epoch: self.epoch };
         unless_stalled(write_frame(&mut send, &PeerRequest::Volume(request))).await?;
-        let offer: TransferOffer = expect_frame(&mut receive).await?;
-        Ok((send, receive, offer.map_err(VolumeError::Remote)?))
+        let offer: TransferOffer = expect_frame(&mut *receive).await?;
+        Ok(((send, receive), offer.map_err(VolumeError::Remote)?))
     }
 
     /// Checks that the receiver accepts data, and returns its snapshots.
     pub async fn probe(&self) -> Result<Vec<Snapshot>, VolumeError> {
-        Ok(self.open().await?.2)
+        Ok(self.open().await?.1)
     }
 
     /// Returns once the receiver has the snapshot on disk.
     pub async fn send_snapshot(
         &mut self,
         snapshot: Snapshot,
-        progress: impl Fn(u64),
+        progress: impl Fn(u64) + Sync,
     ) -> Result<(), VolumeError> {
         let (store, pin) = (&self.volume.store, self.volume.pin(snapshot));
-        let (send, receive, theirs) = self.open().await?;
+        let (stream, theirs) = self.open().await?;
         if !theirs.contains(&snapshot) {
             let mut own = store.snapshots().into_iter().rev().filter(Snapshot::is_scheduled);
             self.common = own.find(|id| theirs.contains(id)).map(|id| self.volume.pin(id));
             let parent = self.common.as_ref().filter(|_| self.failures < INCREMENTAL_FAILURES_MAX);
             let parent = parent.map(|parent| store.path_of(&parent.1));
-            let program = btrfs::send(&store.path_of(&snapshot), parent.as_deref())?;
-            self.send(Transfer::Snapshot(snapshot), program, (send, receive), progress).await?;
+            let source =
+                Source::Snapshot { path: &store.path_of(&snapshot), parent: parent.as_deref() };
+            self.send(Transfer::Snapshot(snapshot), source, stream, progress).await?;
         }
         self.common = Some(pin);
         Ok(())
     }
 
     /// Returns once the receiver has a copy of a plain volume on disk.
-    pub async fn send_directory(&mut self, progress: impl Fn(u64)) -> Result<(), VolumeError> {
-        let (send, receive, _) = self.open().await?;
-        let program = Program::archive(&self.volume.store.live())?;
-        self.send(Transfer::Directory, program, (send, receive), progress).await
+    pub async fn send_directory(
+        &mut self,
+        progress: impl Fn(u64) + Sync,
+    ) -> Result<(), VolumeError> {
+        let (stream, live) = (self.open().await?.0, self.volume.store.live());
+        self.send(Transfer::Directory, Source::Directory(&live), stream, progress).await
     }
 
     async fn send(
         &mut self,
         transfer: Transfer,
-        program: Program,
-        (mut send, mut receive): (SendStream, RecvStream),
-        progress: impl Fn(u64),
+        source: Source<'_>,
+        (mut send, mut receive): Stream,
+        progress: impl Fn(u64) + Sync,
     ) -> Result<(), VolumeError> {
         unless_stalled(write_frame(&mut send, &transfer)).await?;
         let sent_bytes = AtomicU64::new(0);
@@ -99,14 +101,14 @@ impl<'a> Sender<'a> {
             sent_bytes.fetch_add(bytes, Ordering::Relaxed);
             progress(bytes);
         };
-        let sent = program.send_output(&mut send, count).await;
+        let sent = self.volume.store.disk.send(source, &mut send, &count).await;
         set_replica(self.volume, self.to, |report| report.sent_bytes += sent_bytes.into_inner());
         // A receiver that fails stops the stream, and its outcome has the reason.
         if let Err(error @ (VolumeError::Program { .. } | VolumeError::Io { .. })) = sent {
             return Err(error);
         }
         drop(send);
-        let outcome: VolumeOutcome = expect_frame(&mut receive).await?;
+        let outcome: VolumeOutcome = expect_frame(&mut *receive).await?;
         self.failures = match outcome {
             Ok(_) => 0,
             Err(_) => (self.failures + 1) % (INCREMENTAL_FAILURES_MAX + 1),
@@ -120,8 +122,8 @@ pub(super) async fn receive(
     volume: &Volume,
     epoch: u64,
     peer: &NodeId,
-    send: &mut SendStream,
-    receive: &mut RecvStream,
+    send: &mut impl Outgoing,
+    receive: &mut impl Incoming,
 ) -> Result<(), VolumeError> {
     let expects_peer = |assignment: &Option<VolumeAssignment>| {
         let expected = VolumeRole::Replica { owner: peer.agent() };
@@ -164,8 +166,7 @@ pub(super) async fn receive(
         volume.reapply.notify_one();
     }
     let outcome: VolumeOutcome = stored.as_ref().map(|()| None).map_err(VolumeError::describe);
-    // Fails if the stream has already ended.
-    let _ = receive.stop(FAILED.into());
+    receive.refuse_rest();
     let replied = unless_stalled(write_frame(send, &outcome)).await;
     if stored.is_err() {
         // If the incomplete snapshot has filled the file system, this makes room for the retry.
@@ -182,14 +183,14 @@ pub(super) async fn receive(
 async fn repair(
     volume: &Volume,
     snapshot: Snapshot,
-    receive: &mut RecvStream,
+    receive: &mut impl Incoming,
 ) -> Result<(), VolumeError> {
     let disk = &volume.store;
     if disk.snapshots().contains(&snapshot) {
         // Free the name, and keep the order of the snapshots.
         let earlier =
             Snapshot { taken_at: Time(snapshot.taken_at.0.saturating_sub(1)), ..snapshot };
-        rename(&disk.path_of(&snapshot), &disk.path_of(&earlier)).await?;
+        disk.rename(&disk.path_of(&snapshot), &disk.path_of(&earlier)).await?;
     }
     store(volume, Transfer::Snapshot(snapshot), receive).await?;
     for old in disk.snapshots().into_iter().filter(|old| old.is_scheduled() && *old != snapshot) {
@@ -201,15 +202,14 @@ async fn repair(
 async fn store(
     volume: &Volume,
     transfer: Transfer,
-    receive: &mut RecvStream,
+    receive: &mut impl Incoming,
 ) -> Result<(), VolumeError> {
     let store = &volume.store;
     match transfer {
         Transfer::Snapshot(snapshot) if store.is_btrfs() && snapshot.is_scheduled() => {
             store.begin_receive(&snapshot).await?;
-            btrfs::receive(&store.mount_point)?
-                .receive_input(receive, &store.mount_point, Some(Headroom::new(volume)))
-                .await?;
+            let headroom = Some(Headroom::new(volume));
+            store.disk.receive(VolumeFormat::Btrfs, &store.mount_point, receive, headroom).await?;
             store.finish_receive(&snapshot).await?;
             // Snapshots are deleted only between transfers, which need them as parents.
             volume.prune().await
@@ -217,9 +217,9 @@ async fn store(
         Transfer::Directory if store.format().is_none() => {
             store.delete(&store.next()).await?;
             let directory = store.create_temporary().await?;
-            Program::extract(&directory)?.receive_input(receive, &directory, None).await?;
-            sync(&directory).await?;
-            rename(&directory, &store.next()).await
+            store.disk.receive(VolumeFormat::Directory, &directory, receive, None).await?;
+            store.disk.sync(&directory).await?;
+            store.rename(&directory, &store.next()).await
         }
         _ => Err(VolumeError::UnexpectedSender),
     }

@@ -188,16 +188,15 @@ impl Volume {
         let (store, bytes) = (&self.store, loop_file_bytes(size_bytes));
         match (store.is_btrfs(), dry_run) {
             (false, _) => Ok(()),
-            (_, true) => {
-                super::btrfs::plan_growth(&store.data, &store.mount_point, bytes).map(drop)
-            }
+            (_, true) => store.plan_growth(bytes).map(drop),
             (_, false) => self.grow_file(bytes).await,
         }
     }
 
     pub async fn grow_file(&self, bytes: u64) -> Result<(), VolumeError> {
         let _exclusive = self.growth_lock.lock().await;
-        super::btrfs::grow(&self.store.data, &self.store.mount_point, bytes).await
+        let Some(bytes) = self.store.plan_growth(bytes)? else { return Ok(()) };
+        self.store.disk.resize(&self.store.data, &self.store.mount_point, bytes).await
     }
 
     /// Returns the current epoch if this node is the owner.
@@ -236,7 +235,7 @@ impl Volume {
     pub async fn prune(&self) -> Result<(), VolumeError> {
         let mut snapshots = self.store.snapshots();
         snapshots.retain(Snapshot::is_scheduled);
-        let free_percent = super::btrfs::space(&self.store.mount_point)?.free_percent();
+        let free_percent = self.store.space()?.free_percent();
         let doomed = match snapshots.split_last() {
             Some((_, older)) if free_percent < HISTORY_FREE_PERCENT => older.to_vec(),
             _ => expired_snapshots(&snapshots),

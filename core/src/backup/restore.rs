@@ -4,7 +4,7 @@ use super::placement::{self, RestoreRequest, Successors};
 use crate::command::{Rejection, RestoredRecord};
 use crate::model::{
     Agent, AgentId, AppRecord, Goal, Instance, Reservation, RetainedData, State, Time,
-    VolumeFormat, VolumeId, VolumeRecord,
+    VolumeFormat, VolumeId, VolumeRecord, VolumeRetention,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
