@@ -41,7 +41,10 @@ fn main() -> ExitCode {
     }
 }
 
+#[allow(unsafe_code)]
 fn child(seed: u64, planted: Option<Planted>, traced: bool) -> ExitCode {
+    // SAFETY: the process has only this thread.
+    unsafe { std::env::set_var("BRAMBLE_TEST_TIMERS", "volume-verification=8000") };
     if let Ok(filter) = std::env::var("SIMULATION_LOG") {
         tracing_subscriber::fmt()
             .with_max_level(filter.parse::<tracing::Level>().unwrap_or(tracing::Level::DEBUG))
@@ -60,11 +63,12 @@ fn child(seed: u64, planted: Option<Planted>, traced: bool) -> ExitCode {
     match run(seed, planted, traced) {
         Ok(outcome) => {
             println!(
-                "ok trace {:016x} events {} acknowledged {} framework-tasks {} seconds {:.1}",
+                "ok trace {:016x} events {} acknowledged {} framework-tasks {} volume-writes-and-owners {:?} seconds {:.1}",
                 outcome.digest,
                 outcome.events,
                 outcome.acknowledged,
                 outcome.framework_tasks,
+                outcome.volumes,
                 outcome.took.as_secs_f64()
             );
             ExitCode::SUCCESS

@@ -6,10 +6,13 @@ use crate::host::SimulatedHost;
 use crate::net::{Net, NodeIndex, Packet};
 use crate::planted::{self, Planted};
 use crate::port::Port;
+use crate::volumes::{SimulatedPeers, Storage, serve};
+use crate::world::{MASTERS, node_id};
 use bramble_agent::ledger::simulated::MemoryStorage;
 use bramble_agent::reconciler::{Reconciler, ReconcilerHandle};
 use bramble_agent::session::SessionError;
 use bramble_agent::session::simulated::run_session;
+use bramble_agent::volumes::Volumes;
 use bramble_core::model::{Agent, NodeId};
 use bramble_net::Directory;
 use parking_lot::Mutex;
@@ -51,9 +54,21 @@ impl AgentNode {
         net: Net,
         node_index: NodeIndex,
         masters: Arc<Vec<NodeId>>,
+        storage: Option<Storage>,
         planted: Option<Planted>,
     ) {
         let port = Port::new(net, node_index);
+        let volumes = storage.map(|storage| {
+            let disk = storage.disks[node_index - MASTERS].1.clone();
+            let volumes = Volumes::open(&disk.data_dir(), &disk.run_dir(), disk.clone(), None);
+            let volumes = volumes.expect("the directories can be created");
+            volumes.connect(Arc::new(SimulatedPeers(port.clone(), storage)));
+            if planted == Some(Planted::UnpinnedTarget) {
+                tokio::spawn(planted::expire_pinned_snapshots(volumes.clone(), disk));
+            }
+            volumes
+        });
+        self.host.set_volumes(volumes.clone());
         let (sender, mut inbox) = mpsc::unbounded_channel();
         port.net.connect(node_index, sender);
         let (ledger, contents) = self.ledger_disk.open().expect("its own ledger is readable");
@@ -62,10 +77,22 @@ impl AgentNode {
             Reconciler::recover(driver, ledger, contents, boot_id).await;
         *self.handles.lock() = Some(reconciling.clone());
         tokio::spawn(reconciler.run(CancellationToken::new()));
-        tokio::spawn(maintain_session(self.record, reconciling, port.clone(), masters, planted));
+        tokio::spawn(maintain_session(
+            self.record,
+            reconciling,
+            volumes.clone(),
+            port.clone(),
+            masters,
+            planted,
+        ));
         while let Some(packet) = inbox.recv().await {
-            if let Some(Packet::Open { line, .. }) = port.take(packet) {
-                port.net.finish(line, node_index);
+            let Some(Packet::Open { line, from }) = port.take(packet) else { continue };
+            match volumes.clone() {
+                Some(volumes) => {
+                    let peer = (from >= MASTERS).then(|| node_id(from));
+                    tokio::spawn(serve(volumes, port.attach(line).0, peer));
+                }
+                None => port.net.finish(line, node_index),
             }
         }
     }
@@ -75,6 +102,7 @@ impl AgentNode {
 async fn maintain_session(
     record: Agent,
     reconciling: ReconcilerHandle,
+    volumes: Option<Volumes>,
     port: Arc<Port>,
     masters: Arc<Vec<NodeId>>,
     planted: Option<Planted>,
@@ -90,8 +118,15 @@ async fn maintain_session(
         }
         let (receive, send) = split(stream);
         let mut welcomed = false;
-        let result =
-            run_session(&record, &reconciling, &directory, send, receive, || welcomed = true).await;
+        let result = run_session(
+            &record,
+            &reconciling,
+            (&directory, volumes.as_ref()),
+            send,
+            receive,
+            || welcomed = true,
+        )
+        .await;
         tracing::debug!(me = port.me, master = master_index, welcomed, ?result, "session ended");
         if welcomed {
             reconciling.set_connected(false).await;

@@ -70,6 +70,7 @@ pub struct Client {
     pub apps: BTreeMap<AppId, ExpectedApp>,
     /// Whether the client may still change apps. Cleared when fault injection ends.
     pub changes_apps: bool,
+    pub is_paused: bool,
     /// The log index of the latest write that was acknowledged.
     pub last_index: u64,
     /// When the last acknowledgement came.
@@ -104,6 +105,7 @@ impl Client {
             acknowledged: Vec::new(),
             apps: BTreeMap::new(),
             changes_apps: true,
+            is_paused: false,
             last_index: 0,
             acknowledged_at: Duration::ZERO,
             timeout: REQUEST_TIMEOUT,
@@ -125,7 +127,7 @@ impl Client {
         if self.pending.as_ref().is_some_and(|request| now - request.since >= self.timeout) {
             self.retry(now, true);
         }
-        if self.pending.is_none() && now >= self.next_at {
+        if self.pending.is_none() && now >= self.next_at && !self.is_paused {
             self.send_next(now);
         }
     }

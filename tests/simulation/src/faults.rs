@@ -3,6 +3,7 @@
 
 use crate::disk::FAST_SYNC_MS;
 use crate::net::{LinkQuality, Uplink};
+use crate::volumes::DiskFault;
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::time::Duration;
@@ -49,6 +50,10 @@ pub enum Fault {
     LoseLedger(usize),
     /// An operator removes a master while it is down. It returns with its old log.
     RemoveMaster(usize),
+    /// An agent's disk for volumes has a fault until the given time.
+    Volumes(usize, DiskFault, Duration),
+    /// An agent reboots without any data.
+    WipeDisk(usize),
 }
 
 pub struct Faults {
@@ -66,6 +71,24 @@ impl Faults {
         let pause_ms = if rng.random_bool(0.6) { FREQUENT_MS } else { RARE_MS };
         let planned = Vec::new();
         Self { rng, nodes, masters, pause_ms, planned, next_at: Duration::ZERO }
+    }
+
+    pub fn with_pause(self, pause_ms: std::ops::Range<u64>) -> Self {
+        Self { pause_ms, ..self }
+    }
+
+    /// Whether all faults have ended.
+    pub fn is_idle(&self) -> bool {
+        self.planned.is_empty()
+    }
+
+    /// Plans the absence of a node for longer than an automatic failover takes.
+    pub fn plan_outage(&mut self, now: Duration, node: usize) {
+        if self.rng.random_bool(0.5) {
+            self.isolate(now, now + LONG_OUTAGE, node);
+        } else {
+            self.down(now, now + LONG_OUTAGE, node);
+        }
     }
 
     /// Plans storage faults within `period`. At most one master loses its log or its membership,

@@ -6,6 +6,7 @@ use bramble_agent::checks::CommandRunner;
 use bramble_agent::reconciler::{
     Container, ContainerExit, Driver, Progress, RecoveredTask, TerminalStatus,
 };
+use bramble_agent::volumes::Volumes;
 use bramble_core::model::{Assignment, Resources, TaskCommand, TaskId, TaskSpec, VolumeId};
 use bramble_portable::SealError;
 use bramble_protocol::executor::ExitRecord;
@@ -13,6 +14,7 @@ use bramble_protocol::message::AssignmentSet;
 use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -33,6 +35,8 @@ pub struct Process {
     pub resources: Resources,
     /// The agent has restarted the task under the same id, without a master.
     pub restarted: bool,
+    /// The open directories of its volumes.
+    pub mounts: Vec<(VolumeId, Arc<File>)>,
     started: bool,
     /// The scheduled exit time and exit record.
     exit: Option<(Duration, ExitRecord)>,
@@ -45,6 +49,10 @@ pub struct Process {
 impl Process {
     pub fn is_alive(&self) -> bool {
         self.ended.is_none()
+    }
+
+    pub fn has_started(&self) -> bool {
+        self.started
     }
 
     pub fn holds_lease(&self) -> bool {
@@ -65,13 +73,43 @@ struct Inner {
     expired_leases: AtomicUsize,
     /// How long containers outlive their lease. Zero, unless that bug is planted.
     extra_lease: Duration,
+    /// The volumes of the running agent, in a run that has any.
+    volumes: Mutex<Option<Volumes>>,
 }
 
 impl SimulatedHost {
     pub fn new(extra_lease: Duration) -> Self {
-        let (processes, created, changed, expired_leases) = Default::default();
+        let (processes, created, changed, expired_leases, volumes) = Default::default();
         let boots = Mutex::new(1);
-        Self(Arc::new(Inner { processes, created, boots, changed, expired_leases, extra_lease }))
+        Self(Arc::new(Inner {
+            processes,
+            created,
+            boots,
+            changed,
+            expired_leases,
+            extra_lease,
+            volumes,
+        }))
+    }
+
+    pub fn volumes(&self) -> Option<Volumes> {
+        self.0.volumes.lock().clone()
+    }
+
+    pub fn set_volumes(&self, volumes: Option<Volumes>) {
+        *self.0.volumes.lock() = volumes;
+    }
+
+    /// Opens a task's volumes, like the real driver.
+    fn mount(&self, task: &Assignment) -> Result<Vec<(VolumeId, Arc<File>)>, TerminalStatus> {
+        let Some(volumes) = self.volumes() else { return Ok(Vec::new()) };
+        let open = |id: &VolumeId| {
+            Some((id.clone(), Arc::new(File::open(volumes.ensure(id).ok()?).ok()?)))
+        };
+        let mounts: Option<Vec<_>> = task.spec.mounted_volumes().map(open).collect();
+        let mounts = mounts.ok_or_else(|| TerminalStatus::failed("a volume is missing"))?;
+        volumes.users().add(&task.task_id, &task.spec);
+        Ok(mounts)
     }
 
     /// The number of containers that were killed because their lease expired.
@@ -223,6 +261,12 @@ impl Driver for SimulatedHost {
         Ok(())
     }
 
+    async fn wait_for_volumes(&self, task: &Assignment, progress: Progress<'_>) {
+        if let Some(volumes) = self.volumes() {
+            volumes.wait_for(&task.spec, progress).await;
+        }
+    }
+
     async fn fetch(&self, _: &Assignment, _: Progress<'_>) -> Result<(), TerminalStatus> {
         let delay_ms = rand::rng().random_range(0..=FETCH_MS_MAX);
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
@@ -245,6 +289,7 @@ impl Driver for SimulatedHost {
             app_id: task.app_id.as_str().to_string(),
             resources: task.spec.resources,
             restarted,
+            mounts: self.mount(task)?,
             started: false,
             exit: None,
             ended: None,
@@ -259,12 +304,18 @@ impl Driver for SimulatedHost {
 
     async fn clean(&self, id: &TaskId) {
         self.processes().remove(id);
+        self.volumes().iter().for_each(|volumes| volumes.users().remove(id));
     }
 
     async fn recover(
         &self,
-        _: &BTreeMap<TaskId, Arc<Assignment>>,
+        assignments: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> BTreeMap<TaskId, RecoveredTask<SimulatedContainer>> {
+        if let Some(volumes) = self.volumes() {
+            let running = self.running_containers();
+            let tasks = running.keys().filter_map(|id| assignments.get(id));
+            tasks.for_each(|task| volumes.users().add(&task.task_id, &task.spec));
+        }
         let recovered = |(id, process): (&TaskId, &Process)| {
             let container = SimulatedContainer { host: self.clone(), id: id.clone() };
             let recovered = match &process.ended {
@@ -280,6 +331,9 @@ impl Driver for SimulatedHost {
     async fn sweep(&self, _: BTreeSet<TaskId>) {}
 
     async fn remove_volumes(&self, ids: BTreeSet<VolumeId>) -> BTreeSet<VolumeId> {
-        ids
+        match self.volumes() {
+            Some(volumes) => volumes.remove_all(ids).await,
+            None => ids,
+        }
     }
 }

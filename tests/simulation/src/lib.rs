@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!     main (one process per seed) -> run -> world -> master, agent (one runtime each)
-//!                                             |-> net, disk, faults, client, reader, framework
+//!                                             |-> net, disk, faults, client, reader, framework, volumes
 //!                                             `-> invariants (read the nodes' state)
 //! ```
 //!
@@ -12,9 +12,9 @@
 //! The world runs each node in turn for the same few milliseconds, then delivers what they sent.
 //!
 //! Real: openraft, log store, snapshots (files), proposer, supervisor, control loops, dispatcher,
-//! core, reconciler, ledger records, the session protocol and all codecs. Simulated or omitted:
-//! sled (a map that loses unsynced writes), QUIC and its connections, the HTTP API, containers, and
-//! the setup in `master::server`.
+//! core, reconciler, ledger records, the agent's volumes, the session protocol and all codecs.
+//! Simulated or omitted: sled (a map that loses unsynced writes), QUIC and its connections, the HTTP
+//! API, containers, btrfs, tar, and the setup in `master::server`.
 
 mod agent;
 mod client;
@@ -31,6 +31,7 @@ mod port;
 mod reader;
 mod run;
 mod trace;
+mod volumes;
 mod world;
 
 pub use planted::Planted;

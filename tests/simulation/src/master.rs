@@ -6,6 +6,7 @@ use crate::net::{ClientResponse, Net, NodeIndex, Packet};
 use crate::planted::{self, Planted};
 use crate::port::Port;
 use crate::reader::Reads;
+use crate::volumes::{Operator, Storage};
 use bramble_core::command::Command;
 use bramble_core::level::LEVEL;
 use bramble_core::model::NodeId;
@@ -16,6 +17,7 @@ use bramble_master::consensus::{
 use bramble_master::control::{self, Control};
 use bramble_master::dispatcher::Dispatcher;
 use bramble_master::frameworks::Calls;
+use bramble_master::offers::OfferBook;
 use bramble_master::peer_contacts::PeerContacts;
 use bramble_master::propose::{Propose, ProposeError};
 use bramble_master::store::Store;
@@ -51,6 +53,8 @@ pub struct MasterNode {
     /// `None` in a run without frameworks.
     pub schedulers: Option<Schedulers>,
     pub reads: Reads,
+    /// `None` in a run without volumes.
+    pub storage: Option<Storage>,
     /// Handles to the running master, for the invariants to read.
     pub handles: Arc<Mutex<Option<MasterHandles>>>,
 }
@@ -60,6 +64,7 @@ pub struct MasterNode {
 pub struct MasterHandles {
     pub consensus: Arc<Consensus>,
     pub store: Arc<Store>,
+    pub offers: Arc<OfferBook>,
 }
 
 /// The time of the last heartbeat from each other master.
@@ -170,7 +175,7 @@ impl MasterNode {
             backup: Arc::new(|| Err(bramble_master::backup::BackupError::NoMaster)),
             store: store.clone(),
             propose,
-            offers,
+            offers: offers.clone(),
             diagnostics: Arc::default(),
             frameworks: calls.frameworks,
             streams: dispatcher.clone(),
@@ -185,7 +190,10 @@ impl MasterNode {
         tokio::spawn(send_heartbeats(port.clone(), masters.len()));
         tokio::spawn(run_leader_loops(consensus.clone(), control, dispatcher.clone()));
         tokio::spawn(self.reads.run(consensus.clone(), store.clone(), planted));
-        let handles = MasterHandles { consensus: consensus.clone(), store };
+        let handles = MasterHandles { consensus: consensus.clone(), store, offers };
+        if let Some(storage) = self.storage {
+            Operator { master: handles.clone(), port: port.clone(), storage, planted }.spawn();
+        }
         *self.handles.lock() = Some(handles);
         port.net.connect(node_index, sender);
         while let Some(packet) = inbox.recv().await {

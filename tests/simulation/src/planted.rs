@@ -1,16 +1,21 @@
 //! Bugs that can be enabled to prove that the invariants catch them. Each also exists as a patch of
 //! the real code (`planted/*.patch`).
 
+use crate::volumes::VolumeDisk;
 use bramble_agent::reconciler::ReconcilerHandle;
-use bramble_core::command::{Command, Entry, FrameworkChange, Rejection, Requester};
+use bramble_agent::volumes::Volumes;
+use bramble_core::command::{Command, Entry, FrameworkChange, Rejection, Requester, VolumeChange};
 use bramble_core::event::Event;
-use bramble_core::model::State;
-use bramble_core::state_machine;
+use bramble_core::model::{
+    AgentId, ReplicaState, State, VolumeId, VolumeRecord, VolumeReports, expired_snapshots,
+};
+use bramble_core::{state_machine, volumes};
 use bramble_master::consensus::simulated::ApplyEntry;
 use bramble_master::offers::OfferBook;
 use bramble_master::propose::{Committed, Propose, ProposeFuture};
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::message::ToAgent;
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{DuplexStream, copy, duplex, split};
@@ -35,10 +40,16 @@ pub enum Planted {
     UnconfirmedRead,
     /// A task keeps running after the cluster considers its lease expired.
     LongLease,
+    /// The target of a rollback expires like any other snapshot.
+    UnpinnedTarget,
+    /// A failover accepts only the copies that the state records as complete replicas.
+    RecordedCopiesOnly,
+    /// A working owner of a replicated volume is removed without a move.
+    UncheckedRemoval,
 }
 
 impl Planted {
-    pub const ALL: [Planted; 7] = [
+    pub const ALL: [Planted; 10] = [
         Planted::UnsyncedVote,
         Planted::StaleOffer,
         Planted::RunTwice,
@@ -46,6 +57,9 @@ impl Planted {
         Planted::DroppedUpdates,
         Planted::UnconfirmedRead,
         Planted::LongLease,
+        Planted::UnpinnedTarget,
+        Planted::RecordedCopiesOnly,
+        Planted::UncheckedRemoval,
     ];
 
     /// Its name, which is also the name of its patch.
@@ -58,6 +72,9 @@ impl Planted {
             Planted::DroppedUpdates => "dropped-updates",
             Planted::UnconfirmedRead => "unconfirmed-read",
             Planted::LongLease => "long-lease",
+            Planted::UnpinnedTarget => "unpinned-target",
+            Planted::RecordedCopiesOnly => "recorded-copies-only",
+            Planted::UncheckedRemoval => "unchecked-removal",
         }
     }
 
@@ -76,6 +93,9 @@ impl Planted {
             Planted::DroppedUpdates => &["no terminal update is lost"],
             Planted::UnconfirmedRead => &["reads are linearizable"],
             Planted::LongLease => &["one holder of a lease"],
+            Planted::UnpinnedTarget => &["an operation keeps its input"],
+            Planted::RecordedCopiesOnly => &["a complete copy can be used"],
+            Planted::UncheckedRemoval => &["no write is lost silently"],
         }
     }
 
@@ -89,7 +109,17 @@ impl Planted {
             Planted::DroppedUpdates => 2,
             Planted::UnconfirmedRead => 1,
             Planted::LongLease => 3,
+            Planted::UnpinnedTarget => 1,
+            Planted::RecordedCopiesOnly => 1,
+            Planted::UncheckedRemoval => 1,
         }
+    }
+
+    pub fn concerns_volumes(self) -> bool {
+        matches!(
+            self,
+            Planted::UnpinnedTarget | Planted::RecordedCopiesOnly | Planted::UncheckedRemoval
+        )
     }
 
     pub fn named(name: &str) -> Option<Planted> {
@@ -192,4 +222,35 @@ pub fn ignore_removals(master: DuplexStream, reconciling: ReconcilerHandle) -> D
         }
     });
     local
+}
+
+/// Deletes the expired snapshots of volumes that have an operation, although they are pinned.
+pub async fn expire_pinned_snapshots(volumes: Volumes, disk: Arc<VolumeDisk>) {
+    let mut reports = volumes.reports();
+    while reports.changed().await.is_ok() {
+        for (id, report) in reports.borrow().iter().filter(|(_, report)| report.operation.is_some())
+        {
+            expired_snapshots(&report.snapshots)
+                .into_iter()
+                .for_each(|snapshot| disk.delete_snapshot(id, snapshot));
+        }
+    }
+}
+
+/// Decides on a failover, with the bug if it is enabled.
+pub fn manual_failover(
+    planted: Option<Planted>,
+    state: &State,
+    reports: &VolumeReports,
+    (id, volume): (&VolumeId, &VolumeRecord),
+    node: Option<&AgentId>,
+    force: bool,
+) -> Result<VolumeChange, String> {
+    let mut reports = Cow::Borrowed(reports);
+    if planted == Some(Planted::RecordedCopiesOnly) {
+        let is_complete =
+            |node: &AgentId| volume.replica_state(node).is_some_and(ReplicaState::is_complete);
+        reports.to_mut().retain(|node, _| volume.node.as_ref() == Some(node) || is_complete(node));
+    }
+    volumes::manual_failover(state, &reports, (id, volume), node, force)
 }

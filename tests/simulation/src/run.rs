@@ -1,6 +1,7 @@
 //! A single run: injects faults, then heals them and waits for the cluster to converge.
 
 mod slow_hardware;
+mod volumes;
 
 use crate::agent::AgentNode;
 use crate::client::ExpectedApp;
@@ -11,7 +12,7 @@ use crate::invariants::{self, WorldView};
 use crate::net::Net;
 use crate::planted::Planted;
 use crate::trace::Trace;
-use crate::world::{MASTERS, NODES, TICK, World};
+use crate::world::{MASTERS, NODES, TICK, Workload, World};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::time::Duration;
@@ -36,6 +37,7 @@ enum Scenario {
     /// Faults, and outages that outlast a lease.
     LongOutage,
     SlowHardware,
+    Volumes,
 }
 
 impl Scenario {
@@ -43,6 +45,8 @@ impl Scenario {
         match (planted, seed % 10) {
             (Some(Planted::LongLease), _) | (None, 9) => Self::LongOutage,
             (None, 3 | 8) => Self::SlowHardware,
+            (None, 1 | 6) => Self::Volumes,
+            (Some(planted), _) if planted.concerns_volumes() => Self::Volumes,
             _ => Self::Faults,
         }
     }
@@ -54,6 +58,8 @@ pub struct Outcome {
     pub events: u64,
     pub acknowledged: usize,
     pub framework_tasks: usize,
+    /// The writes to volumes, and their changes of owners.
+    pub volumes: (u64, u64),
     /// Simulated time of the run.
     pub took: Duration,
 }
@@ -71,6 +77,8 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
         tempfile::tempdir()
     };
     let scratch = scratch.map_err(|e| format!("failed to create the snapshot directory: {e}"))?;
+    std::env::set_current_dir(&scratch)
+        .map_err(|e| format!("failed to enter the snapshot directory: {e}"))?;
     determinism::begin(seed);
     determinism::set_now(Duration::ZERO);
     let mut rng = StdRng::seed_from_u64(seed);
@@ -79,12 +87,19 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
     // Frameworks compete with apps, so half of the seeds run without them.
     let has_frameworks =
         planted.map_or(seed.is_multiple_of(2), |planted| planted == Planted::DroppedUpdates);
-    let world = World::new(net, scratch.path(), fork_rng(), fork_rng(), planted, has_frameworks);
+    let scenario = Scenario::of(seed, planted);
+    let workload = match scenario {
+        Scenario::Volumes => Workload::Volumes,
+        _ if has_frameworks => Workload::Frameworks,
+        _ => Workload::Apps,
+    };
+    let world = World::new(net, scratch.path(), fork_rng(), fork_rng(), planted, workload);
     let mut run = Run { world, invariants: invariants::all(), ticks: 0 };
     run.until(BOOTSTRAP_TIMEOUT, "the cluster forms", World::is_formed)?;
-    match Scenario::of(seed, planted) {
-        Scenario::SlowHardware => run.slow_down(fork_rng())?,
-        scenario => {
+    match (scenario, run.world.storage.clone()) {
+        (_, Some(storage)) => run.operate_volumes(&storage, fork_rng())?,
+        (Scenario::SlowHardware, _) => run.slow_down(fork_rng())?,
+        _ => {
             let faults = Faults::new(fork_rng(), MASTERS, NODES);
             let duration = Duration::from_millis(fork_rng().random_range(FAULTS_MS));
             run.inject_faults(faults, scenario, duration, planted.is_none().then(fork_rng))?;
@@ -158,7 +173,9 @@ impl Run {
         let took = self.world.now;
         let framework_tasks = self.world.schedulers.record().ended.len();
         let acknowledged = acknowledged + confirmed_apps;
-        Ok(Outcome { digest, events, acknowledged, framework_tasks, took })
+        let volumes =
+            self.world.storage.as_ref().map_or((0, 0), |storage| storage.ledger().totals());
+        Ok(Outcome { digest, events, acknowledged, framework_tasks, volumes, took })
     }
 
     /// Waits until the cluster has converged and is stable.

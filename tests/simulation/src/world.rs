@@ -11,11 +11,14 @@ use crate::master::{MasterHandles, MasterNode};
 use crate::net::{LinkQuality, Net, NodeIndex, Uplink};
 use crate::planted::Planted;
 use crate::reader::Reads;
+use crate::volumes::{Storage, VolumeDisk};
 use bramble_agent::ledger::simulated::MemoryStorage;
 use bramble_core::autopilot::RaftRole;
 use bramble_core::command::Command;
 use bramble_core::level::LEVEL;
-use bramble_core::model::{self, Agent, Cluster, NodeId, NodeRole, Resources, TaskId, Time};
+use bramble_core::model::{
+    self, Agent, Cluster, NodeId, NodeRole, Resources, StorageSupport, TaskId, Time,
+};
 use bramble_master::consensus::Members;
 use bramble_master::consensus::simulated::FakeDisk;
 use bramble_master::propose::Propose;
@@ -43,6 +46,16 @@ const CPUS_MILLI: u64 = 900;
 /// Only the tasks of frameworks use memory.
 const MEMORY_BYTES: u64 = 256 << 20;
 
+/// What the cluster runs.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Workload {
+    Apps,
+    /// Apps and frameworks.
+    Frameworks,
+    /// Apps with volumes, a job and keys.
+    Volumes,
+}
+
 /// A node of the simulation, up or down.
 pub struct Node {
     runtime: Option<Runtime>,
@@ -63,25 +76,28 @@ pub struct World {
     pub client: Client,
     pub schedulers: Schedulers,
     pub reads: Reads,
+    /// `None` in a run without volumes.
+    pub storage: Option<Storage>,
     disks: Vec<DiskSpeed>,
     ids: Arc<Vec<NodeId>>,
     rng: StdRng,
-    planted: Option<Planted>,
+    pub planted: Option<Planted>,
     votes: [Option<(u64, u64)>; MASTERS],
 }
 
 /// The id of the node at `node_index`; its first 16 digits are its Raft id.
-fn node_id(node_index: NodeIndex) -> NodeId {
+pub fn node_id(node_index: NodeIndex) -> NodeId {
     NodeId::new(format!("{:016x}{}", node_index + 1, "0".repeat(48)))
 }
 
-fn record(node_index: NodeIndex) -> Agent {
+fn record(node_index: NodeIndex, has_volumes: bool) -> Agent {
     Agent {
         id: node_id(node_index).agent(),
         name: format!("agent-{node_index}"),
         total: Resources {
             cpus_milli: CPUS_MILLI,
             mem_bytes: MEMORY_BYTES,
+            disk_bytes: if has_volumes { VolumeDisk::BYTES } else { 0 },
             ..Resources::default()
         },
         ports: Vec::new(),
@@ -89,7 +105,7 @@ fn record(node_index: NodeIndex) -> Agent {
         reachable: true,
         reach: <_>::default(),
         tunnel: None,
-        storage: None,
+        storage: has_volumes.then(StorageSupport::default),
     }
 }
 
@@ -128,16 +144,20 @@ impl World {
         mut rng: StdRng,
         client: StdRng,
         planted: Option<Planted>,
-        has_frameworks: bool,
+        workload: Workload,
     ) -> Self {
+        let (has_frameworks, has_volumes) =
+            (workload == Workload::Frameworks, workload == Workload::Volumes);
+        let storage =
+            has_volumes.then(|| Storage::new((MASTERS..NODES).map(|index| node_id(index).agent())));
         let schedulers = Schedulers::default();
         let ids: Vec<NodeId> = (0..NODES).map(node_id).collect();
         let key = NodeKey::generate().expect("a key");
         let reads = Reads::default();
         let disks: Vec<DiskSpeed> = (0..NODES).map(|_| DiskSpeed::fast()).collect();
         let votes_unsynced = planted == Some(Planted::UnsyncedVote);
-        let agents =
-            (MASTERS..NODES).map(|index| AgentNode::new(record(index), &disks[index], planted));
+        let agents = (MASTERS..NODES)
+            .map(|index| AgentNode::new(record(index, has_volumes), &disks[index], planted));
         let masters = (0..MASTERS).map(|node_index| MasterNode {
             id: ids[node_index].clone(),
             dir: dir.join(format!("master-{node_index}")),
@@ -145,6 +165,7 @@ impl World {
             key: key.clone(),
             schedulers: has_frameworks.then(|| schedulers.clone()),
             reads: reads.clone(),
+            storage: storage.clone(),
             handles: Arc::new(Mutex::new(None)),
         });
         let nodes = (0..NODES).map(|_| Node {
@@ -163,12 +184,14 @@ impl World {
             schedulers,
             agents: agents.collect(),
             reads,
+            storage,
             disks,
             ids: Arc::new(ids),
             rng,
             planted,
             votes: [None; MASTERS],
         };
+        world.client.changes_apps = !has_volumes;
         for node_index in 0..NODES {
             world.start(node_index);
         }
@@ -199,6 +222,31 @@ impl World {
             let applied = handles.store.read(|state| state.applied_index);
             reads.visible_index = reads.visible_index.max(applied);
         }
+        if let Some(storage) = self.storage.clone() {
+            storage.advance(self);
+            self.replace_removed_agents(&storage);
+        }
+    }
+
+    /// Sets removed agents up again, with or without the data on their disks.
+    fn replace_removed_agents(&mut self, storage: &Storage) {
+        let removed = std::mem::take(&mut storage.ledger().removed);
+        for node_index in removed.iter().map(|id| storage.index_of(&id.agent())) {
+            let wipes = self.rng.random_bool(0.5);
+            self.inject(if wipes {
+                Fault::WipeDisk(node_index)
+            } else {
+                Fault::LoseLedger(node_index)
+            });
+            storage.disturb(self.now + Duration::from_secs(5));
+        }
+        self.readmit_removed();
+    }
+
+    /// Returns the only master that considers itself the leader.
+    pub fn leader(&self) -> Option<MasterHandles> {
+        let [index] = self.leaders().collect::<Vec<_>>()[..] else { return None };
+        self.masters[index].running()
     }
 
     /// The masters that consider themselves the leader.
@@ -244,6 +292,7 @@ impl World {
                 self.stop(node_index);
                 if let Some(agent) = node_index.checked_sub(MASTERS) {
                     self.agents[agent].host.reboot();
+                    self.storage.iter().for_each(|storage| storage.disks[agent].1.reboot());
                 }
             }
             Fault::Restart(node_index) => self.start(node_index),
@@ -266,6 +315,20 @@ impl World {
                     MemoryStorage::new(self.disks[node_index].sync_time());
                 self.start(node_index);
             }
+            Fault::Volumes(node_index, fault, until) => {
+                self.storage.iter().for_each(|storage| {
+                    storage.disks[node_index - MASTERS].1.set_fault(fault, until)
+                });
+            }
+            Fault::WipeDisk(node_index) => {
+                self.stop(node_index);
+                if let Some(storage) = &self.storage {
+                    let disk = &storage.disks[node_index - MASTERS].1;
+                    storage.ledger().lose_disk(disk);
+                    disk.wipe();
+                }
+                self.inject(Fault::LoseLedger(node_index));
+            }
             Fault::RemoveMaster(node_index) => {
                 self.stop(node_index);
                 let (node_id, join_secret_sha256) = (node_id(node_index), String::new());
@@ -275,7 +338,7 @@ impl World {
         self.net.note(&[7], || format!("{fault:?}"));
     }
 
-    /// Admits removed masters again, as an operator would. Runs only every 500 ms of simulated
+    /// Admits removed nodes again, as an operator would. Runs only every 500 ms of simulated
     /// time.
     pub fn readmit_removed(&self) {
         let removed = |id: &NodeId| {
@@ -284,7 +347,7 @@ impl World {
                 .any(|handles| handles.store.read(|state| state.removed.contains_key(id)))
         };
         if self.now.as_millis().is_multiple_of(500) {
-            let node_indexes = (0..MASTERS).filter(|node_index| removed(&node_id(*node_index)));
+            let node_indexes = (0..NODES).filter(|node_index| removed(&node_id(*node_index)));
             node_indexes
                 .for_each(|node_index| self.propose(Command::AdmitNode { node: node(node_index) }));
         }
@@ -337,7 +400,7 @@ impl World {
             }
             Some(agent) => {
                 let agent = self.agents[agent].clone();
-                runtime.spawn(agent.run(net, node_index, masters, planted));
+                runtime.spawn(agent.run(net, node_index, masters, self.storage.clone(), planted));
             }
         }
         let node = &mut self.nodes[node_index];
@@ -356,8 +419,8 @@ impl World {
                 handles.lock().take();
             }
             Some(agent) => {
-                let handles = &self.agents[agent].handles;
-                handles.lock().take();
+                self.agents[agent].handles.lock().take();
+                self.agents[agent].host.set_volumes(None);
             }
         }
         drop(runtime);

@@ -31,7 +31,9 @@ pub fn not_converged(view: &WorldView) -> Option<String> {
                 return Some(format!("masters 0 and {node_index} have different states"));
             }
         }
-        apps(state).or_else(|| agents(view, state))
+        apps(state)
+            .or_else(|| agents(view, state))
+            .or_else(|| view.world.storage.as_ref()?.unsettled(state))
     })
 }
 
@@ -44,6 +46,12 @@ fn apps(state: &State) -> Option<String> {
     }
     if let Some(id) = state.unreachable_since.keys().next() {
         return Some(format!("agent {id} is unreachable"));
+    }
+    if let Some(run) = state.instances.values().find(|instance| instance.owner.run().is_some()) {
+        return Some(format!("job run {} has not ended", run.id));
+    }
+    if state.kv.spaces.values().any(|space| !space.deadlines.is_empty()) {
+        return Some("a key has not expired".into());
     }
     let is_busy =
         |framework: &Framework| !framework.tasks.is_empty() || !framework.unacknowledged.is_empty();

@@ -10,6 +10,7 @@ mod no_overcommit;
 mod one_agent;
 mod one_leader;
 mod reads;
+mod volumes;
 
 pub use converges::not_converged;
 
@@ -71,7 +72,7 @@ pub trait Invariant {
 }
 
 pub fn all() -> Vec<Box<dyn Invariant>> {
-    vec![
+    let mut all: Vec<Box<dyn Invariant>> = vec![
         Box::new(one_leader::OneLeader::default()),
         Box::new(log_matching::LogMatching::default()),
         Box::new(acknowledged::Acknowledged::default()),
@@ -82,5 +83,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(constraints::Constraints::default()),
         Box::new(frameworks::OffersUsedOnce::default()),
         Box::new(frameworks::TerminalUpdates::default()),
-    ]
+    ];
+    all.extend(volumes::all());
+    all
 }
