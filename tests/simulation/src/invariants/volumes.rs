@@ -277,7 +277,11 @@ fn unusable_copies(&Known { world, storage, facts, id, volume }: &Known) -> Vec<
 fn unreported_losses(&Known { storage, facts, id, volume, .. }: &Known) -> Vec<String> {
     let alerts = facts.alerts_of(id, volume);
     let is_diverged = |alert: &bramble_core::alerts::Alert| alert.kind == AlertKind::VolumeDiverged;
-    let mut snapshots = volume.holders().flat_map(|node| storage.disk(node).snapshots(id));
+    // A node cannot list the snapshots of a copy that it cannot mount.
+    let readable = volume
+        .holders()
+        .filter(|node| fault_of(facts.reports, node, id) != Some(VolumeFault::Unusable));
+    let mut snapshots = readable.flat_map(|node| storage.disk(node).snapshots(id));
     let has_diverged = snapshots.any(|(snapshot, _)| snapshot.kind == SnapshotKind::Diverged);
     let mut others = storage.disks.iter().filter(|(node, _)| volume.node.as_ref() != Some(node));
     let lacks_copy = volume.provisioned

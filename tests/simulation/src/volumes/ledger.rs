@@ -94,6 +94,10 @@ impl Ledger {
         self.lineage(id).restored.insert(version);
     }
 
+    pub fn accept_deletion(&mut self, id: &VolumeId, version: u64) {
+        self.lineage(id).tips.remove(&version);
+    }
+
     pub fn accept_failover(&mut self, id: &VolumeId, volume: &VolumeRecord) {
         let lineage = self.lineage(id);
         lineage.seized.insert(volume.epoch);

@@ -81,7 +81,7 @@ impl Operator {
         }
         let (id, volume) = self.read(|state, _| pick(state.volumes.clone().into_iter()))?;
         let (target, node) = ((&id, &volume), pick(self.storage.disks.iter())?.0.clone());
-        let choice = rand::rng().random_range(0..40);
+        let choice = rand::rng().random_range(0..42);
         match choice {
             0..=7 => {
                 self.change(VolumeChange::Begin {
@@ -118,6 +118,7 @@ impl Operator {
                 .await
             }
             34..=36 => self.propose(Command::RunJob { name: JobName::new(JOB), app: None }).await,
+            37..=38 => self.remove_snapshot(&id, self.pick_snapshot(target)?).await,
             _ => self.write_keys().await,
         }
     }
@@ -228,10 +229,22 @@ impl Operator {
         Some(index)
     }
 
-    /// Ends drains, and does what the alerts advise for a volume whose owner has lost its disk.
+    /// Ends drains, and does what the errors and alerts advise.
     async fn repair(&self) -> Option<u64> {
         if let Some(agent_id) = self.read(|state, _| state.draining.keys().next().cloned()) {
             self.propose(Command::Undrain { agent_id }).await?;
+        }
+        let obstacle = self.read(|_, reports| {
+            let mut all = reports
+                .iter()
+                .flat_map(|(node, volumes)| volumes.iter().map(move |report| (node, report)));
+            let (node, (id, report)) = all.find(|(_, (_, report))| {
+                report.error.as_ref().is_some_and(|error| error.contains("remove snapshot"))
+            })?;
+            Some((id.clone(), (report.snapshots.first()?.id, node.clone())))
+        });
+        if let Some((id, snapshot)) = obstacle {
+            self.remove_snapshot(&id, snapshot).await;
         }
         let (id, volume) = self.read(|state, reports| {
             let is_lost = |(id, volume): &Target<'_>| {

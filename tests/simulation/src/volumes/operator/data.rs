@@ -31,7 +31,7 @@ impl Operator {
     }
 
     /// Returns a reported snapshot, and the node from which it is read.
-    fn pick_snapshot(&self, (id, volume): Target<'_>) -> Option<(SnapshotId, AgentId)> {
+    pub(super) fn pick_snapshot(&self, (id, volume): Target<'_>) -> Option<(SnapshotId, AgentId)> {
         self.read(|_, reports| {
             let all = reports
                 .values()
@@ -128,6 +128,18 @@ impl Operator {
     pub(super) async fn take_snapshot(&self, (id, volume): Target<'_>) -> Option<u64> {
         let mut stream = self.open(volume.node.as_ref()?, id, VolumeRequest::TakeSnapshot).await?;
         Some(outcome(&mut stream).await?.ok()??.id.sequence)
+    }
+
+    pub(super) async fn remove_snapshot(
+        &self,
+        id: &VolumeId,
+        (snapshot, holder): (SnapshotId, AgentId),
+    ) -> Option<u64> {
+        self.read(|state, _| state.volumes.get(id)?.check_idle().ok())?;
+        let version = self.storage.disk(&holder).content_of(id, snapshot)?.version;
+        self.storage.ledger().accept_deletion(id, version);
+        let mut stream = self.open(&holder, id, VolumeRequest::RemoveSnapshot(snapshot)).await?;
+        outcome(&mut stream).await?.ok().map(|_| version)
     }
 
     pub(super) async fn resize(
