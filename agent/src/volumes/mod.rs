@@ -332,6 +332,10 @@ impl Volumes {
         if !meta.primary || meta.handed_over.is_some() || *closed {
             return Err(Some(VolumeError::NotOwner.describe()));
         }
+        // Only the leader knows whether a named volume is new, or has lost its data.
+        if id.original_name().is_some() && store.format().is_none() {
+            return Err(Some(VolumeError::Missing(id.clone()).describe()));
+        }
         // A worker that has started in the meantime mounts the volume itself.
         let is_assigned = self.assigned(id).is_some();
         match (is_assigned, store.is_btrfs()) {

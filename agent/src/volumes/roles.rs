@@ -238,6 +238,8 @@ async fn promote(
         if let Some(newest) = newest_copy(&store.snapshots()).filter(|_| store.is_btrfs()) {
             store.disk.writable_snapshot(&store.path_of(&newest), &store.next()).await?;
         } else if primary.provisioned || (volume.node.layout.is_missing(&volume.id)) {
+            // After a restart without a leader, a task must not create the volume either.
+            volume.node.layout.mark(&volume.id)?;
             return Err(VolumeError::Missing(volume.id.clone()));
         } else if primary.seed.is_none() && assignment.format == VolumeFormat::Directory {
             volume.node.layout.ensure(&volume.id)?;
@@ -298,6 +300,7 @@ async fn demote(volume: &Volume, assignment: &VolumeAssignment) -> Result<(), Vo
             }
         }
     }
+    volume.node.layout.unmark(&volume.id);
     // The data of an interrupted rollback or import must not become live at the next promotion.
     if store.is_btrfs() {
         store.delete(&store.next()).await?;
