@@ -425,7 +425,14 @@ impl Volumes {
             return unless_stalled(write_frame(send, &reply)).await;
         };
         let mut applied = volume.applied.subscribe();
-        let is_set_up = async { applied.wait_for(Option::is_some).await.is_ok() };
+        // A snapshot may be the reason why the role cannot be applied.
+        let has_snapshot = match request {
+            VolumeRequest::Export { snapshot: Some(id) } | VolumeRequest::RemoveSnapshot(id) => {
+                disk_bound::call(|| volume.store.snapshot(id).is_ok())
+            }
+            _ => false,
+        };
+        let is_set_up = async { has_snapshot || applied.wait_for(Option::is_some).await.is_ok() };
         if tokio::time::timeout(transfer::ASSIGNMENT_TIMEOUT, is_set_up).await != Ok(true) {
             let error = self.node.reports.borrow().get(id).and_then(|report| report.error.clone());
             let reply = StreamReply::Failed(error.unwrap_or("the volume is being set up".into()));

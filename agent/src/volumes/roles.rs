@@ -219,6 +219,10 @@ async fn create_file_system(
     if assignment.format != VolumeFormat::Btrfs || store.is_btrfs() {
         return Ok(());
     }
+    // The snapshots from the volume's time as a directory would be hidden, and deleted with the copy.
+    if let Some(snapshot) = store.snapshots().first() {
+        return Err(VolumeError::HasSnapshot(snapshot.id));
+    }
     layout::create(&store.state, MODE_PRIVATE)?;
     let file = store.temporary_path();
     let created = store.disk.create_file(&file, loop_file_bytes(assignment.size_bytes)).await;

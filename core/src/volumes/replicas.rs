@@ -1,6 +1,6 @@
 //! Keeps each volume's set of replicas at the desired size, and records their states.
 
-use super::{Observations, fault_of};
+use super::{Observations, fault_of, report_of};
 use crate::command::VolumeChange;
 use crate::model::{
     AgentId, ReplicaState, State, VolumeFault, VolumeFormat, VolumeId, VolumeRecord, VolumeReports,
@@ -118,7 +118,10 @@ fn new_replica<'a>(
         let suits = users.iter().all(|user| fit.first_violation(user.app, &agent.name).is_none());
         let records = group.iter().filter_map(|id| state.volumes.get(id));
         let copies = records.filter(|volume| volume.replicas.contains_key(&agent.id)).count();
-        (suits, copies, free_bytes(&agent.id))
+        // A node with snapshots of the volume as a directory cannot hold a copy until they are removed.
+        let data = report_of(reports, &agent.id, id).and_then(|report| report.data);
+        let is_ready = data.is_none_or(|data| data.format == VolumeFormat::Btrfs);
+        (is_ready, suits, copies, free_bytes(&agent.id))
     });
     best.map(|agent| &agent.id)
 }
