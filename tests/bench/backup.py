@@ -10,6 +10,7 @@ import subprocess
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
+from unittest import mock
 
 import sd_card
 import slow
@@ -137,14 +138,17 @@ def memory(host: Host, root: str, megabytes: int, rows: Rows) -> None:
 
 
 def slow_disks(binary: str, root: str, megabytes: int, rows: Rows) -> None:
+    """Both copies of the volume are scrubbed without a pause."""
     with ExitStack() as stack:
+        stack.enter_context(mock.patch.dict(os.environ, BRAMBLE_TEST_TIMERS="volume-verification=1000"))
         lab = Lab(binary, f"{root}/slow", masters=3, agents=0)
         for host in lab.hosts:
             stack.enter_context(sd_card.mounted(f"{host.root}/data"))
         stack.callback(lab.close)
         form(lab, root)
         leader = lab.wait("a leader", lab.leader)
-        bramble(leader, "volume", "create", "big", "--node", leader.name)
+        bramble(leader, "volume", "create", "big", "--node", leader.name,
+                "--size", f"{2 * megabytes}M", "--copies", "2", "--interval", "10s")
         fill(mount(lab, "big"), megabytes)
         pinned = {**slow.LEASED, "constraints": [["hostname", "CLUSTER", leader.name]]}
         leader.call("POST", "/v2/apps", pinned)
@@ -153,6 +157,17 @@ def slow_disks(binary: str, root: str, megabytes: int, rows: Rows) -> None:
         back_up(leader, root, f"{card}/directory")
         restore(leader, root, f"{card}/directory")
         schedule(leader, root, f"{card}/repository")
+        wait_for_scrubs(lab)
         stopped = int(running_on(leader, "leased") != task)
-        rows.append((f"two backups and a restore of {megabytes} MB on an SD card: elections, stopped tasks",
+        rows.append((f"backups, a restore and scrubs of {megabytes} MB on SD cards: elections, stopped tasks",
                      f"{slow.term(lab) - term}, {stopped}", "0, 0"))
+
+
+def wait_for_scrubs(lab: Lab) -> None:
+    """Waits until each copy has recorded the result of another scrub."""
+    states = (pathlib.Path(host.root, "data/volumes/.state") for host in lab.hosts)
+    files = [file for state in states for file in state.glob("*/meta")]
+    assert len(files) == 2, files
+    before = {file: file.read_bytes() for file in files}
+    lab.wait("the scrubs", lambda: all(file.read_bytes() != old for file, old in before.items()),
+             pause=0.5, timeout=600)
