@@ -36,8 +36,8 @@ pub use users::Users;
 use crate::disk_bound;
 use crate::images::Images;
 use bramble_core::model::{
-    NodeId, StorageSupport, TaskSpec, VolumeAssignment, VolumeFault, VolumeId, VolumeReport,
-    VolumeRole, newest_copy,
+    NodeId, StorageSupport, TaskSpec, VolumeAssignment, VolumeFault, VolumeFormat, VolumeId,
+    VolumeReport, VolumeRole, newest_copy,
 };
 use bramble_net::write_frame;
 use bramble_protocol::message::{StreamReply, VolumeSummary};
@@ -315,15 +315,7 @@ impl Volumes {
         }
         if let Some(volume) = self.assigned(id) {
             let (assigned, applied) = (volume.assignment.borrow(), volume.applied.borrow());
-            let is_usable = |assignment: &Option<VolumeAssignment>| match assignment.as_ref()? {
-                VolumeAssignment { role: VolumeRole::Primary(primary), epoch, format, .. } => {
-                    let is_stopped =
-                        primary.operation.as_ref().is_some_and(|operation| operation.exclusive);
-                    (!is_stopped).then_some((*epoch, *format))
-                }
-                _ => None,
-            };
-            if is_usable(&assigned).is_some() && is_usable(&assigned) == is_usable(&applied) {
+            if usable_as(&assigned).is_some() && usable_as(&assigned) == usable_as(&applied) {
                 return Ok(());
             }
             return Err(self.node.reports.borrow().get(id).and_then(|report| report.error.clone()));
@@ -345,11 +337,17 @@ impl Volumes {
         }
     }
 
-    /// Returns the directory that tasks mount. A plain volume is created if it has never existed.
+    /// Returns the directory that a task mounts. A plain volume is created if it has never existed.
+    ///
+    /// The task must already be among the [`Users`], so that any later change of the role waits for it.
     ///
     /// # Errors
-    /// The ID is not a valid file name, the volume's data is missing, or an I/O error occurs.
+    /// The ID is not a valid file name, the role has changed, the data is missing, or an I/O error occurs.
     pub fn ensure(&self, id: &VolumeId) -> Result<PathBuf, VolumeError> {
+        if self.assigned(id).is_some_and(|volume| usable_as(&volume.assignment.borrow()).is_none())
+        {
+            return Err(VolumeError::NotOwner);
+        }
         let store = self.store(id)?;
         match store.is_btrfs() {
             true if store.is_mounted() => Ok(store.live()),
@@ -458,6 +456,17 @@ impl Volumes {
         };
         disk_bound::run(transfer::receive(&volume, epoch, peer, send, receive)).await
     }
+}
+
+/// Returns the epoch and the format in which an assignment lets tasks use the volume.
+fn usable_as(assignment: &Option<VolumeAssignment>) -> Option<(u64, VolumeFormat)> {
+    let VolumeAssignment { role: VolumeRole::Primary(primary), epoch, format, .. } =
+        assignment.as_ref()?
+    else {
+        return None;
+    };
+    let is_stopped = primary.operation.as_ref().is_some_and(|operation| operation.exclusive);
+    (!is_stopped).then_some((*epoch, *format))
 }
 
 /// Copies the content of a files image for one task, which may then change it.
