@@ -61,25 +61,39 @@ pub(super) async fn serve(volume: &Volume, assignment: &VolumeAssignment, primar
             }
         }
     });
-    let (rounds, early) = (watch::Sender::new(None), Notify::new());
+    let (rounds, early, prepared) = (watch::Sender::new(None), Notify::new(), Notify::new());
     let operation = async {
         let Some(operation) = &primary.operation else { return };
         if let Err(error) = Box::pin(operate(volume, assignment, operation)).await {
             report_failure(volume, operation.id, &error);
         }
+        prepared.notify_one();
     };
     let replication = async {
         // Once the tasks have stopped, nothing may delay or disturb the operation.
         let is_exclusive = primary.operation.as_ref().is_some_and(|operation| operation.exclusive);
         let interval_ms = primary.interval_ms.filter(|_| volume.store.is_btrfs() && !is_exclusive);
-        let Some(interval) = interval_ms.map(Duration::from_millis) else { return };
+        let interval = interval_ms.map(Duration::from_millis);
+        volume.current_at.lock().retain(|(epoch, added, replica), _| {
+            interval.is_some()
+                && *epoch == assignment.epoch
+                && primary.replicas.get(replica) == Some(added)
+        });
+        let Some(interval) = interval else { return };
         let destination = match primary.operation.as_ref().map(|operation| &operation.kind) {
             Some(OperationKind::Move { to }) => Some(to),
             _ => None,
         };
-        let replicas = primary.replicas.keys().filter(|replica| Some(*replica) != destination);
-        let followers = replicas.map(|replica| {
-            follow(Sender::new(volume, assignment.epoch, replica), interval, rounds.subscribe())
+        let followers = primary.replicas.iter().map(|(replica, added)| {
+            // The preparation sends its own rounds. The move may then wait long for the verification.
+            let start = (Some(replica) == destination).then_some(&prepared);
+            follow(
+                Sender::new(volume, assignment.epoch, replica),
+                *added,
+                interval,
+                rounds.subscribe(),
+                start,
+            )
         });
         tokio::join!(
             take_snapshots(volume, assignment.epoch, primary, interval, &rounds, &early),
@@ -186,11 +200,26 @@ async fn watch_space(volume: &Volume, early: &Notify) {
     }
 }
 
-/// Keeps one replica up to date, and reports whether it is.
-async fn follow(mut sender: Sender<'_>, interval: Duration, mut rounds: watch::Receiver<Round>) {
+/// Keeps one replica up to date once `start` is notified, and reports whether it is.
+async fn follow(
+    mut sender: Sender<'_>,
+    added: u64,
+    interval: Duration,
+    mut rounds: watch::Receiver<Round>,
+    start: Option<&Notify>,
+) {
     let (volume, replica) = (sender.volume, sender.to);
-    let current_at = watch::Sender::new(Instant::now());
+    let key = (sender.epoch, added, replica.clone());
+    let current_at = volume
+        .current_at
+        .lock()
+        .entry(key)
+        .or_insert_with(|| watch::Sender::new(Instant::now()))
+        .clone();
     let deliver = async {
+        if let Some(start) = start {
+            start.notified().await;
+        }
         let (mut delivered, mut delay) = (None, RETRY_MIN);
         loop {
             let round = *rounds.borrow_and_update();

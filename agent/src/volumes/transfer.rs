@@ -27,7 +27,7 @@ const INCREMENTAL_FAILURES_MAX: u32 = 3;
 pub(super) struct Sender<'a> {
     pub volume: &'a Volume,
     pub to: &'a AgentId,
-    epoch: u64,
+    pub epoch: u64,
     /// The newest snapshot that both nodes have, which is the parent of the next transfer.
     common: Option<Pin<'a>>,
     failures: u32,

@@ -3,10 +3,11 @@
 use super::store::Store;
 use super::{Node, VolumeError};
 use bramble_core::model::{
-    OperationKind, Primary, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment, VolumeFault,
-    VolumeId, VolumeReport, VolumeRole, expired_snapshots, loop_file_bytes,
+    AgentId, OperationKind, Primary, Snapshot, SnapshotId, SnapshotKind, VolumeAssignment,
+    VolumeFault, VolumeId, VolumeReport, VolumeRole, expired_snapshots, loop_file_bytes,
 };
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use tokio::sync::{Notify, RwLock, watch};
@@ -40,6 +41,9 @@ pub(super) struct Volume {
     /// Makes the worker apply the role again.
     pub reapply: Notify,
     pub last_round: Mutex<Option<LastRound>>,
+    /// When each replica last had the live data, by epoch and [`Primary::replicas`] entry. This outlasts
+    /// a change of the assignment, which must not postpone the moment at which a replica is stale.
+    pub current_at: Mutex<BTreeMap<(u64, u64, AgentId), watch::Sender<Instant>>>,
     pins: Mutex<Vec<(Snapshot, Purpose)>>,
 }
 
@@ -88,6 +92,7 @@ impl Volume {
             failed_mounts: AtomicU32::default(),
             reapply: Notify::new(),
             last_round: Mutex::default(),
+            current_at: Mutex::default(),
             pins: Mutex::default(),
         }
     }
