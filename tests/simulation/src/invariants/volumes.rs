@@ -248,9 +248,10 @@ fn unfounded_in_sync(&Known { storage, facts, id, volume, .. }: &Known) -> Vec<S
     let copies = in_sync
         .map(|(node, _)| (node, storage.disk(node).newest_copy(id).map(|copy| copy.version)));
     let behind = copies.filter(|(_, version)| *version != Some(live.version));
+    let epoch = volume.epoch;
     behind
         .map(|(node, version)| {
-            format!("{id} is in sync on {node}, which stays at write {version:?}")
+            format!("{id} is in sync on {node} in epoch {epoch}, but stays at write {version:?}")
         })
         .collect()
 }

@@ -1,11 +1,11 @@
 //! What the agent can do with a simulated disk.
 
-use super::{Content, DiskFault, NAME_BYTES, VolumeDisk};
+use super::{Content, DiskFault, NAME_BYTES, VolumeDisk, entries};
 use crate::determinism;
 use bramble_agent::volumes::{
     Disk, Headroom, NewestSnapshot, OnProgress, Pending, Source, Space, VolumeError,
 };
-use bramble_core::model::VolumeFormat;
+use bramble_core::model::{Snapshot, VolumeFormat};
 use bramble_net::{end_data, read_data, write_data};
 use rand::Rng;
 use std::fs::{self, File};
@@ -240,12 +240,19 @@ impl Disk for VolumeDisk {
                 let Some((name, expected)) = parent else {
                     return Content::intact(version).write(path);
                 };
-                // The new snapshot shares the blocks of its parent, and so any damage.
                 let shared = Content::read(&directory.join(name))?;
                 if shared.version != expected {
                     return Err(io::Error::other("cannot find the parent subvolume"));
                 }
-                Content { version, ..shared }.write(path)
+                // The new snapshot shares the parent's damaged block, unless that has been overwritten since.
+                let others =
+                    entries(directory).filter(|(_, content)| *content != Content::INCOMPLETE);
+                let newest = others.max_by_key(|(name, _)| {
+                    Snapshot::from_file_name(name).filter(Snapshot::is_scheduled)
+                });
+                let is_corrupt =
+                    shared.is_corrupt && newest.is_some_and(|(_, content)| content.is_corrupt);
+                Content { version, is_corrupt }.write(path)
             };
             self.change(("receive", directory, false), finish).await
         })
