@@ -329,12 +329,17 @@ impl Volumes {
             return Err(Some(VolumeError::Missing(id.clone()).describe()));
         }
         // A worker that has started in the meantime mounts the volume itself.
-        let is_assigned = self.assigned(id).is_some();
-        match (is_assigned, store.is_btrfs()) {
-            (true, _) => Err(None),
-            (_, true) => store.mount().await.map_err(|e| Some(e.describe())),
-            (_, false) => Ok(()),
+        if self.assigned(id).is_some() {
+            return Err(None);
         }
+        if store.is_btrfs() {
+            store.mount().await.map_err(|error| Some(error.describe()))?;
+        }
+        // The worker replaces the live data as soon as there is an assignment.
+        if store.next().exists() {
+            return Err(Some("an interrupted rollback or import needs a leader to finish".into()));
+        }
+        Ok(())
     }
 
     /// Returns the directory that a task mounts. A plain volume is created if it has never existed.
