@@ -239,8 +239,13 @@ async fn promote(
 ) -> Result<(), VolumeError> {
     let store = &volume.store;
     if !store.live().exists() && !store.next().exists() {
-        if let Some(newest) = newest_copy(&store.snapshots()).filter(|_| store.is_btrfs()) {
-            store.disk.writable_snapshot(&store.path_of(&newest), &store.next()).await?;
+        let newest = newest_copy(&store.snapshots()).map(|newest| store.path_of(&newest));
+        if let Some(newest) = newest.as_ref().filter(|_| store.is_btrfs()) {
+            store.disk.writable_snapshot(newest, &store.next()).await?;
+        } else if let Some(diverged) =
+            newest.filter(|_| !store.meta().primary && assignment.format == VolumeFormat::Directory)
+        {
+            store.rename(&diverged, &store.next()).await?;
         } else if primary.provisioned || (volume.node.layout.is_missing(&volume.id)) {
             // After a restart without a leader, a task must not create the volume either.
             volume.node.layout.mark(&volume.id)?;

@@ -3,8 +3,8 @@
 use super::report_of;
 use crate::command::{FoundVolume, VolumeChange};
 use crate::model::{
-    AgentId, ReplicaState, Snapshot, State, StoredVolume, VolumeFault, VolumeFormat, VolumeId,
-    VolumeRecord, VolumeReports, newest_copy,
+    AgentId, ReplicaState, Snapshot, State, StoredVolume, VolumeFault, VolumeId, VolumeRecord,
+    VolumeReports, newest_copy,
 };
 
 /// A copy that can become the primary.
@@ -59,11 +59,7 @@ pub fn copies<'a>(
     let found = others.filter_map(|agent_id| {
         let report = report_of(reports, agent_id, id)?;
         let data = report.data.filter(|_| report.fault != Some(VolumeFault::Unusable))?;
-        let snapshot = if data.primary {
-            None
-        } else {
-            Some(newest_copy(&report.snapshots).filter(|_| data.format == VolumeFormat::Btrfs)?)
-        };
+        let snapshot = if data.primary { None } else { Some(newest_copy(&report.snapshots)?) };
         Some(VolumeCopy { agent_id, data, snapshot, is_corrupt: report.fault.is_some() })
     });
     let mut all: Vec<_> = found.collect();
