@@ -109,9 +109,9 @@ impl Planted {
             Planted::DroppedUpdates => 2,
             Planted::UnconfirmedRead => 1,
             Planted::LongLease => 3,
-            Planted::UnpinnedTarget => 1,
-            Planted::RecordedCopiesOnly => 1,
-            Planted::UncheckedRemoval => 1,
+            Planted::UnpinnedTarget => 61,
+            Planted::RecordedCopiesOnly => 31,
+            Planted::UncheckedRemoval => 41,
         }
     }
 
