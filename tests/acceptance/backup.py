@@ -190,22 +190,18 @@ def cut_power_during_operations(work: pathlib.Path, node: Node, client: workload
     with archive.open("wb") as output:
         subprocess.run([*client.command, "volume", "export", "files"], stdout=output, check=True)
 
-    def has_stopped() -> bool:
-        volume = client.json("volume", "inspect", "files") or {}
-        return bool((volume.get("operation") or {}).get("tasksStopped"))
-
-    def has_grown() -> bool:
-        return int(node.ssh("stat -c %s /var/lib/bramble/volumes/volume#files#*")) > 280 * 2**20
-
-    operations = {("rollback", "files", snapshot): has_stopped, ("import", "files"): has_stopped,
-                  ("update", "files", "--size", "200M"): has_grown}
+    # The data that is about to become live exists, or the loop file has grown but the size is not recorded.
+    live = node.ssh("dirname /run/bramble/volumes/*/live/a").strip()
+    replacing = f"[ -e {live.removesuffix('live')}next ]"
+    growing = f"[ $(stat -c %s /var/lib/bramble/volumes/volume#files#*) -gt {280 * 2**20} ]"
+    operations = {("rollback", "files", snapshot): replacing, ("import", "files"): replacing,
+                  ("update", "files", "--size", "200M"): growing}
     for arguments, is_halfway in operations.items():
         before = fill()
+        watcher = freeze_when(node, is_halfway)
         with archive.open("rb") as stdin:
             command = subprocess.Popen([*client.command, "volume", *arguments], stdin=stdin)
-        until("the middle of the operation",
-              lambda test=is_halfway, command=command: test() or command.poll() is not None)
-        was_running = command.poll() is None
+        assert watcher.wait(SECONDS_MAX) == 0 and command.poll() is None, arguments
         node.cut_power()
         command.kill()
         command.wait()
@@ -214,5 +210,13 @@ def cut_power_during_operations(work: pathlib.Path, node: Node, client: workload
               lambda volume: volume and not volume.get("operation") and not volume["problems"])
         after = checksum()
         assert after == before or (after == saved and arguments[0] != "update"), arguments
-        step(f"a power cut {'during' if was_running else 'right after'} `volume {arguments[0]}` left the "
-             f"{'old' if after == before else 'new'} data")
+        outcome = "old" if after == before else "new"
+        step(f"a power cut during `volume {arguments[0]}` left the {outcome} data")
+
+
+def freeze_when(node: Node, condition: str) -> subprocess.Popen[str]:
+    """Returns a process that exits once it has stopped bramble. Polling from outside would be too slow."""
+    script = f"pids=$(pidof bramble); echo watching; until {condition}; do :; done; kill -STOP $pids"
+    watcher = subprocess.Popen(node.ssh_command(script), stdout=subprocess.PIPE, text=True)
+    assert watcher.stdout and watcher.stdout.readline() == "watching\n"
+    return watcher

@@ -57,8 +57,11 @@ class Node:
         """Returns the seconds from power-on until the API lists a connected agent."""
         return self.vm.wait(STATUS, connected)[1]
 
+    def ssh_command(self, command: str) -> list[str]:
+        return ["ssh", *SSH_ARGUMENTS, "-i", str(self.lan.key), f"root@{self.address}", command]
+
     def try_ssh(self, command, **options):
-        return attempt("ssh", *SSH_ARGUMENTS, "-i", self.lan.key, f"root@{self.address}", command, **options)
+        return attempt(*self.ssh_command(command), **options)
 
     def upload(self, source, target):
         run("scp", *SSH_ARGUMENTS, "-i", self.lan.key, source, f"root@{self.address}:{target}")

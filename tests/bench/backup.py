@@ -16,7 +16,7 @@ import sd_card
 import slow
 from image import busybox_image
 from lab import Host, Lab, run
-from volumes import anonymous_mb, bramble, mount, running_on, sampled
+from volumes import anonymous_mb, bramble, data_of, mount, running_on, sampled
 
 Rows = list[tuple[str, str, str]]
 FILE_BYTES, PASSWORD = 4_000_000, "thorny"
@@ -36,7 +36,8 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
         fill(data, megabytes)
         times(host, root, data, f"{megabytes} MB", rounds, rows)
         memory(host, root, megabytes, rows)
-        fill(data, 9 * megabytes)
+        # Each restore has replaced the task.
+        fill(data_of(lab, "big"), 9 * megabytes)
         memory(host, root, 10 * megabytes, rows)
     shutil.rmtree(f"{root}/fast")
     slow_disks(binary, root, megabytes // 5, rows)
