@@ -85,7 +85,8 @@ def restore(host: Host, root: str, *source: str) -> float:
     seconds = timed(lambda: bramble(host, "restore", "--volume", "big", *source,
                                     "--passphrase-file", f"{root}/passphrase"))
     for snapshot in host.call("GET", "/v1/bramble/volumes/big?usage=false")[1]["snapshots"]:
-        bramble(host, "volume", "rm", "big", "--snapshot", snapshot["id"])
+        if snapshot["kind"] == "replaced":
+            bramble(host, "volume", "rm", "big", "--snapshot", snapshot["id"])
     return seconds
 
 
