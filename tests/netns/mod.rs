@@ -3,6 +3,7 @@
 //! Each test has its own hosts in network namespaces.
 //! Durations are measured and printed; the asserted limits are generous.
 
+mod backups;
 mod blackout;
 mod bootstrap;
 mod clocks;

@@ -23,7 +23,7 @@ mod drain;
 mod events;
 mod fetch;
 mod frameworks;
-mod full_backup;
+pub mod full_backup;
 mod full_disk;
 mod getting_started;
 mod golden;
