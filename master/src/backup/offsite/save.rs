@@ -135,12 +135,8 @@ async fn open_repository(session: &Session, may_create: bool) -> Outcome<()> {
     match check_access(session).await {
         // The first error explains more, such as a wrong password for a repository that exists.
         Err(error) if may_create && !error.contains("no result after") => {
-            match session.run(&["init"], OPEN_TIMEOUT).await {
-                Ok(_) => Ok(()),
-                Err(other) if other.contains("already") => Err(error),
-                // Some SFTP servers make restic fail when it disconnects, after it has succeeded.
-                Err(other) => check_access(session).await.map_err(|_| other),
-            }
+            let created = session.run(&["init"], OPEN_TIMEOUT).await;
+            created.map(drop).map_err(|other| if other.contains("already") { error } else { other })
         }
         Err(error) => Err(error),
         // Removes only the locks of processes that have been gone for half an hour.
