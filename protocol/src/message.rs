@@ -529,7 +529,7 @@ pub enum ExecOutput {
     Exited(i32),
     /// Last frame: the command could not be started.
     Failed(String),
-    /// Like `Stdout`, but as a byte string.
+    /// Like `Stdout`, but as a byte string. An empty one comes first, and permits [`ExecInput::Bulk`].
     Bulk(#[serde(with = "crate::codec::octets")] Vec<u8>),
 }
 

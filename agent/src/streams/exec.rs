@@ -28,6 +28,9 @@ pub(super) async fn serve(
     receive: impl AsyncRead + Unpin,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
+    if bulk {
+        write_frame(send, &ExecOutput::Bulk(Vec::new())).await?;
+    }
     let (stdin, stdout, stderr) = split(session.take_streams());
     let (outputs, frames) = mpsc::channel(OUTPUTS_MAX);
     let (resizes, mut sizes) = mpsc::channel(RESIZES_MAX);

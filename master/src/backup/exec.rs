@@ -5,6 +5,8 @@ use crate::streams::AgentStream;
 use bramble_core::model::{AgentId, TaskId};
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::message::{ExecInput, ExecOutput, StreamRequest};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// How much of the end of a command's error output is retained, in bytes.
 const ERROR_BYTES_MAX: usize = 16 * 1024;
@@ -14,10 +16,15 @@ const QUOTED_CHARS: usize = 300;
 const INPUT_BYTES: usize = 64 * 1024;
 
 /// The standard input of a command. The command is killed when both halves are dropped.
-pub struct Input(quinn::SendStream);
+pub struct Input {
+    send: quinn::SendStream,
+    /// Set once the agent has sent a bulk frame, which shows that it can read them.
+    reads_bulk: Arc<AtomicBool>,
+}
 
 pub struct Output {
     receive: quinn::RecvStream,
+    reads_bulk: Arc<AtomicBool>,
     errors: Vec<u8>,
     exit_code: Option<i32>,
 }
@@ -37,14 +44,18 @@ pub async fn exec(
         bulk: true,
     };
     let AgentStream { send, receive } = leader.open(agent_id, request).await?;
-    Ok((Input(send), Output { receive, errors: Vec::new(), exit_code: None }))
+    let reads_bulk = Arc::<AtomicBool>::default();
+    let input = Input { send, reads_bulk: reads_bulk.clone() };
+    Ok((input, Output { receive, reads_bulk, errors: Vec::new(), exit_code: None }))
 }
 
 impl Input {
     /// Returns false if the command has exited. Its output then has the reason.
     pub async fn write(&mut self, bytes: &[u8]) -> bool {
         for chunk in bytes.chunks(INPUT_BYTES) {
-            if write_frame(&mut self.0, &ExecInput::Bulk(chunk.to_vec())).await.is_err() {
+            let is_bulk = self.reads_bulk.load(Ordering::Relaxed);
+            let frame = if is_bulk { ExecInput::Bulk } else { ExecInput::Stdin };
+            if write_frame(&mut self.send, &frame(chunk.to_vec())).await.is_err() {
                 return false;
             }
         }
@@ -52,7 +63,7 @@ impl Input {
     }
 
     pub async fn close(&mut self) {
-        let _exited = write_frame(&mut self.0, &ExecInput::StdinClosed).await;
+        let _exited = write_frame(&mut self.send, &ExecInput::StdinClosed).await;
     }
 }
 
@@ -61,6 +72,9 @@ impl Output {
     pub async fn next(&mut self) -> Outcome<Option<Vec<u8>>> {
         loop {
             match read_frame(&mut self.receive).await.ok().flatten() {
+                Some(ExecOutput::Bulk(bytes)) if bytes.is_empty() => {
+                    self.reads_bulk.store(true, Ordering::Relaxed);
+                }
                 Some(ExecOutput::Stdout(bytes) | ExecOutput::Bulk(bytes)) => {
                     return Ok(Some(bytes));
                 }
