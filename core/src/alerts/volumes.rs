@@ -5,7 +5,7 @@ use crate::model::{
     AgentId, ReplicaState, SnapshotKind, State, Time, VolumeFault, VolumeId, VolumeRecord,
     VolumeReports,
 };
-use crate::volumes::{NO_COPY, copies, failover_blocker, fault_of, orphans, report_of};
+use crate::volumes::{NO_COPY, failover_blocker, fault_of, orphans, report_of, substitutes};
 
 /// The leader's view of the volumes.
 #[derive(Clone, Copy)]
@@ -118,7 +118,7 @@ impl VolumeFacts<'_> {
             fault_of(reports, owner, id).filter(|fault| *fault == VolumeFault::Unusable)?;
             (format!("its owner {host} cannot write to it, and may have a failed disk"), "")
         };
-        let copy = copies(reports, id, Some(owner)).into_iter().find_map(|copy| {
+        let copy = substitutes(reports, id, volume).into_iter().find_map(|copy| {
             let minutes = now.since_ms(copy.snapshot?.taken_at) / 60_000;
             Some(format!(
                 "{} has a copy that is {minutes} min old",

@@ -3,8 +3,8 @@
 use super::report_of;
 use crate::command::{FoundVolume, VolumeChange};
 use crate::model::{
-    AgentId, ReplicaState, Snapshot, State, StoredVolume, VolumeFault, VolumeId, VolumeRecord,
-    VolumeReports, newest_copy,
+    AgentId, ReplicaState, Snapshot, State, StoredVolume, VolumeFault, VolumeFormat, VolumeId,
+    VolumeRecord, VolumeReports, newest_copy,
 };
 
 /// A copy that can become the primary.
@@ -59,6 +59,10 @@ pub fn copies<'a>(
     let found = others.filter_map(|agent_id| {
         let report = report_of(reports, agent_id, id)?;
         let data = report.data.filter(|_| report.fault != Some(VolumeFault::Unusable))?;
+        // An earlier version cannot promote the snapshot of a directory.
+        if !data.primary && data.format == VolumeFormat::Directory && !report.verifies {
+            return None;
+        }
         let snapshot = if data.primary { None } else { Some(newest_copy(&report.snapshots)?) };
         Some(VolumeCopy { agent_id, data, snapshot, is_corrupt: report.fault.is_some() })
     });
@@ -70,6 +74,20 @@ pub fn copies<'a>(
         })
     };
     all.sort_by_key(|copy| (copy.is_corrupt, std::cmp::Reverse(age(copy))));
+    all
+}
+
+/// Returns the [`copies`] that can replace the owner's data without being chosen by name. A directory
+/// cannot replace a converted volume, because it predates the conversion.
+pub(crate) fn substitutes<'a>(
+    reports: &'a VolumeReports,
+    id: &VolumeId,
+    volume: &VolumeRecord,
+) -> Vec<VolumeCopy<'a>> {
+    let mut all = copies(reports, id, volume.node.as_ref());
+    all.retain(|copy| {
+        volume.format != VolumeFormat::Btrfs || copy.data.format == VolumeFormat::Btrfs
+    });
     all
 }
 

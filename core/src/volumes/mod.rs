@@ -10,6 +10,7 @@ mod failover;
 mod replicas;
 mod requests;
 
+pub(crate) use copies::substitutes;
 pub use copies::{VolumeCopy, copies, orphans};
 pub use destination::{best_destination, leaves_with_drain};
 pub(crate) use destination::{check_move, check_storage};

@@ -1,6 +1,6 @@
 //! The leader's decisions about users' requests for volumes.
 
-use super::{copies, fault_of, report_of};
+use super::{copies, fault_of, report_of, substitutes};
 use crate::command::VolumeChange;
 use crate::model::{
     AgentId, BYTES_PER_MIB, GROWN_FILE_BYTES_MIN, OperationKind, SnapshotId, State, VolumeId,
@@ -18,7 +18,11 @@ pub fn manual_failover(
     node: Option<&AgentId>,
     force: bool,
 ) -> Result<VolumeChange, String> {
-    let mut all = copies(reports, id, volume.node.as_ref()).into_iter();
+    let all = match node {
+        Some(_) => copies(reports, id, volume.node.as_ref()),
+        None => substitutes(reports, id, volume),
+    };
+    let mut all = all.into_iter();
     let copy = all.find(|copy| node.is_none_or(|node| node == copy.agent_id));
     let copy = copy.ok_or_else(|| {
         let place = node.map_or("any connected node".into(), |node| state.agent_name(node));
@@ -67,7 +71,7 @@ pub fn movable_before_removal<'a>(
 ) -> Vec<&'a str> {
     let movable = state.volumes.iter().filter(|(id, volume)| {
         let has_copies = (volume.provisioned && volume.active_replicas().next().is_some())
-            || !copies(reports, id, Some(node)).is_empty();
+            || !substitutes(reports, id, volume).is_empty();
         volume.node.as_ref() == Some(node)
             && volume.needs_btrfs()
             && has_copies
@@ -84,7 +88,7 @@ pub fn promotion_before_removal(
     id: &VolumeId,
 ) -> Option<VolumeChange> {
     let volume = state.volumes.get(id).filter(|volume| volume.node.as_ref() == Some(node))?;
-    let copy = *copies(reports, id, Some(node)).first()?;
+    let copy = *substitutes(reports, id, volume).first()?;
     // The removal itself then promotes that replica.
     if copy.better_absent_replica(id, volume, reports).is_some() {
         return None;

@@ -3,7 +3,9 @@
 use crate::harness::*;
 use bramble_core::command::{Command, NewVolume, VolumeChange};
 use bramble_core::model::*;
-use bramble_core::volumes::{Observations, failing_copies, movable_before_removal, reconcile};
+use bramble_core::volumes::{
+    Observations, failing_copies, manual_failover, movable_before_removal, reconcile,
+};
 use std::collections::BTreeMap;
 
 const AFTER_MS: u64 = 20_000;
@@ -193,6 +195,21 @@ fn an_old_copy_does_not_outrank_a_replica_that_is_rebooting() {
     let reports = [(AgentId::new("n3"), [(id.clone(), report(None))].into())].into();
     let [copy] = bramble_core::volumes::copies(&reports, &id, None)[..] else { panic!("one copy") };
     assert_eq!(copy.better_absent_replica(&id, volume, &reports), Some(&AgentId::new("n2")));
+}
+
+#[test]
+fn a_directory_from_before_the_conversion_is_promoted_only_by_name() {
+    let cluster = replicated(None);
+    let (id, volume, node) = (id(&cluster), record(&cluster), AgentId::new("n3"));
+    let fail_over = |verifies, node_name| {
+        let mut old = VolumeReport { verifies, ..report(None) };
+        old.data.as_mut().expect("the report has data").format = VolumeFormat::Directory;
+        let reports = [(node.clone(), [(id.clone(), old)].into())].into();
+        manual_failover(&cluster.state, &reports, (&id, volume), node_name, true)
+    };
+    assert!(fail_over(true, None).is_err_and(|error| error.contains("no complete copy")));
+    assert!(matches!(fail_over(true, Some(&node)), Ok(VolumeChange::Adopt { .. })));
+    assert!(fail_over(false, Some(&node)).is_err(), "an earlier version cannot promote it");
 }
 
 #[test]
