@@ -6,7 +6,7 @@ use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{
     Instance, InstanceId, NewKeys, NodeId, NodeRole, NodeTombstone, PREVIOUS_CAS_MAX, REMOVED_MAX,
-    SealedToken, State,
+    Reservation, SealedToken, State,
 };
 
 /// Removes a node's membership, its copy of the data key, and its agent with all tasks.
@@ -43,9 +43,16 @@ pub(super) fn remove_node(
     events.extend(volume_owners::leave_node(state, &agent_id));
     let is_on_node = |i: &&Instance| {
         let placed = i.task.as_ref().is_some_and(|task| task.agent_id == agent_id);
-        // A reservation without a node has lost its last volume with this node.
-        let node = i.reservation.as_ref().map(|reservation| state.node_of(reservation));
-        placed || node.is_some_and(|node| node.map_or(i.task.is_none(), |node| *node == agent_id))
+        let is_reserved = |reservation: &Reservation| match &reservation.legacy_agent {
+            Some(node) => *node == agent_id,
+            // Its volumes with a copy have just failed over, and keep the instance alive.
+            None => {
+                let records = reservation.volume_ids().filter_map(|id| state.volumes.get(id));
+                let mut nodes = records.filter_map(|volume| volume.node.as_ref());
+                i.task.is_none() && nodes.all(|node| *node == agent_id)
+            }
+        };
+        placed || i.reservation.as_ref().is_some_and(is_reserved)
     };
     let ids: Vec<InstanceId> =
         state.instances.values().filter(is_on_node).map(|i| i.id.clone()).collect();
