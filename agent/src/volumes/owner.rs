@@ -366,6 +366,12 @@ async fn prepare(
                 let started = Instant::now();
                 let input = volume.pin_current(assignment.epoch).await?;
                 sender.send_snapshot(input.1, |bytes| progress.add(bytes)).await?;
+                // These rounds replace the regular ones, so the destination is not falling behind.
+                for ((epoch, _, replica), current_at) in &*volume.current_at.lock() {
+                    if *epoch == assignment.epoch && replica == to {
+                        current_at.send_replace(started);
+                    }
+                }
                 if started.elapsed() < SHORT_ROUND {
                     break;
                 }
