@@ -216,7 +216,9 @@ def cut_power_during_operations(work: pathlib.Path, node: Node, client: workload
 
 def freeze_when(node: Node, condition: str) -> subprocess.Popen[str]:
     """Returns a process that exits once it has stopped bramble. Polling from outside would be too slow."""
-    script = f"pids=$(pidof bramble); echo watching; until {condition}; do :; done; kill -STOP $pids"
+    # Short-lived helper processes may have exited by then.
+    stop = "kill -STOP $pids 2>/dev/null; true"
+    script = f"pids=$(pidof bramble); echo watching; until {condition}; do :; done; {stop}"
     watcher = subprocess.Popen(node.ssh_command(script), stdout=subprocess.PIPE, text=True)
     assert watcher.stdout and watcher.stdout.readline() == "watching\n"
     return watcher
