@@ -227,6 +227,29 @@ volumes: {{data: {{}}}}"
     assert_eq!(log("shop/third", 5), "start\nstop\nstart\nstop\nstart\n");
 }
 
+#[e2e(seconds = 30)]
+fn an_automatic_failover_that_cannot_happen_is_reported() {
+    require_btrfs();
+    let node = Node::start();
+    let _second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let file = "services: {app: {image: app, volumes: ['data:/d']}}
+volumes: {data: {x-bramble: {size: 16M, copies: 2, failover: auto}}}";
+    let directory = project(&node, &[("compose.yaml", file)]);
+    let mut command = node.command(&["deploy", "--wait"]);
+    command.current_dir(directory);
+    let warning = "it cannot fail over automatically: it needs 3 voters";
+    // Until the first copy is complete, that is the volume's problem.
+    eventually("the warning", || {
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains(warning).then_some(())
+    });
+    let doctor = node.bramble(&["doctor"]);
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains(warning), "{doctor:?}");
+    assert_eq!(doctor.status.code(), Some(1));
+}
+
 #[e2e(seconds = 40)]
 fn data_within_the_size_survives_partial_overwrites_full_transfers_and_imports() {
     const BLOCK: u64 = 4096;

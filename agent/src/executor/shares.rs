@@ -69,17 +69,23 @@ pub fn mount_all(
     Ok(())
 }
 
-/// Mounts a share in a child process, which is killed if the server does not respond in time.
-#[allow(unsafe_code)]
-fn mount_in_child(share: &ShareMount, password: Option<&[u8]>, path: &Path) -> Result<(), Errno> {
+/// Separates the flags of `mount(2)` from the options of the file system.
+fn split_options(all: &[String]) -> (MsFlags, Vec<String>) {
     let mut flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     let mut options = Vec::new();
-    for option in &share.options {
+    for option in all {
         match FLAGS.iter().find(|(name, _)| name == option) {
             Some((_, flag)) => flags |= *flag,
             None => options.push(option.clone()),
         }
     }
+    (flags, options)
+}
+
+/// Mounts a share in a child process, which is killed if the server does not respond in time.
+#[allow(unsafe_code)]
+fn mount_in_child(share: &ShareMount, password: Option<&[u8]>, path: &Path) -> Result<(), Errno> {
+    let (flags, mut options) = split_options(&share.options);
     if let Some(password) = password.map(String::from_utf8_lossy) {
         // The kernel reads two commas in a password as one.
         options.push(format!("password={}", password.trim_end_matches('\n').replace(',', ",,")));
@@ -102,4 +108,18 @@ fn mount_in_child(share: &ShareMount, password: Option<&[u8]>, path: &Path) -> R
     }
     kill(child, Signal::SIGKILL)?;
     Err(Errno::ETIMEDOUT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generic_options_do_not_reach_the_file_system() {
+        let all = "vers=4,suid,dev,atime,diratime,norelatime,strictatime,ro,soft";
+        let (flags, options) = split_options(&all.split(',').map(String::from).collect::<Vec<_>>());
+        assert_eq!(options, ["vers=4", "soft"]);
+        let enforced = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
+        assert_eq!(flags, enforced | MsFlags::MS_STRICTATIME | MsFlags::MS_RDONLY);
+    }
 }

@@ -97,6 +97,9 @@ fn smb_shares_are_read_as_docker_reads_them() {
         let share = bramble_core::model::NetworkShare::parse("cifs", "s", &stored).unwrap();
         assert_eq!((share.device().as_str(), share.password()), (expected, None));
         assert_eq!(done.resources.secrets[0].source, crate::Source::Text("a,b".into()));
+        if options.contains("suid") {
+            noted(&done, &["suid is ignored"]);
+        }
     }
     let text = file("//nas/share", "credentials=/root/.smb");
     let project = Project::load(Sources::of(&[("", &text)])).unwrap();
