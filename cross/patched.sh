@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Vendor every crate of Cargo.lock into a directory and apply cross/patches, which fix crates that do not
-# build for 32-bit targets. Cargo.lock is not changed.
+# build or work on 32-bit ARM. Cargo.lock is not changed.
 #
 #   cross/patched.sh DIRECTORY
 set -euo pipefail
