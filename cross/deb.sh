@@ -44,6 +44,7 @@ dpkg-deb -R "$package" "$content"
 for file in usr/bin/bramble etc/bramble/bramble.toml usr/share/man/man1/bramble.1.gz \
     usr/share/man/man1/bramble-deploy.1.gz usr/share/bash-completion/completions/bramble \
     usr/lib/systemd/system/bramble-shutdown.service etc/needrestart/conf.d/bramble.conf \
+    usr/lib/NetworkManager/conf.d/90-bramble.conf usr/lib/systemd/network/05-bramble.network \
     usr/share/doc/bramble/copyright DEBIAN/postinst DEBIAN/prerm DEBIAN/postrm; do
     [[ -s $content/$file ]] || fail "the package has no $file"
 done

@@ -127,7 +127,7 @@ if [[ -e $out/bramble-$version-pi.img.xz ]]; then
     "$tool" manifest "$out"/bramble-"$version"-pi{,5}.img.xz --url "${BASE_URL:-file://$target/dist}" \
         > "$out/rpi-imager.json"
 fi
-cp cross/bramble{.service,-shutdown.service,.toml} "$out/"
+cp cross/bramble{.service,-shutdown.service,.toml,.network,-networkmanager.conf} "$out/"
 sed -e "s|@VERSION@|$version|" -e "s|@BASE_URL@|${BASE_URL:-}|" cross/install.sh > "$out/install.sh"
 chmod +x "$out/install.sh"
 (cd "$out" && sha256sum -- * > "$work/SHA256SUMS" && mv "$work/SHA256SUMS" .)

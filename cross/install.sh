@@ -126,7 +126,10 @@ install_package() {
 install_binary() {
     [ ! -e /usr/bin/bramble ] || fail "bramble is installed as a package; omit --binary"
     binary=bramble-$version-$cpu
-    for file in "$binary" bramble.service bramble-shutdown.service bramble.toml; do fetch_verified "$file"; done
+    for file in "$binary" bramble.service bramble-shutdown.service bramble.toml bramble.network \
+        bramble-networkmanager.conf; do
+        fetch_verified "$file"
+    done
     chmod +x "$work/$binary"
     check_options "$work/$binary"
     bramble=/usr/local/bin/bramble
@@ -137,6 +140,12 @@ install_binary() {
     for unit in bramble.service bramble-shutdown.service; do
         sed "s|/usr/bin/bramble|$bramble|" "$work/$unit" > "/etc/systemd/system/$unit"
     done
+    install -D -m 644 "$work/bramble-networkmanager.conf" /etc/NetworkManager/conf.d/90-bramble.conf
+    install -D -m 644 "$work/bramble.network" /etc/systemd/network/05-bramble.network
+    if [ -d /run/systemd/system ]; then
+        ! systemctl is-active --quiet NetworkManager || systemctl reload NetworkManager || true
+        ! systemctl is-active --quiet systemd-networkd || networkctl reload || true
+    fi
     have nft || echo "warning: install nftables; without it, containers cannot reach other hosts" >&2
 }
 

@@ -91,7 +91,7 @@ impl HostMonitor {
             sleep(INTERVAL).await;
             if let Err(error) = self.network.repair().await {
                 let error: &dyn std::error::Error = &error;
-                tracing::warn!(error, "failed to restore published ports");
+                tracing::warn!(error, "failed to restore routes and published ports");
             }
             let mut alerts = self.network.alerts().await;
             alerts.extend(self.gateway.alerts().into_iter().chain(wifi.iter().cloned()));

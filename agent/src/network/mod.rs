@@ -107,6 +107,7 @@ pub struct Network {
     tasks: Mutex<BTreeMap<TaskId, Attachment>>,
     published: watch::Sender<PortMaps>,
     namespaces: Semaphore,
+    route_losses: Mutex<routed::RouteLosses>,
 }
 
 /// The address and ports of a task.
@@ -115,6 +116,8 @@ struct Attachment {
     /// `None` until an address is allocated.
     address: Option<Ipv4Addr>,
     ports: Vec<(Transport, u16)>,
+    /// Whether the task is in the overlay, and its route has been added.
+    is_routed: bool,
 }
 
 impl Network {
@@ -147,6 +150,7 @@ impl Network {
             tasks: Mutex::new(BTreeMap::new()),
             published: watch::Sender::default(),
             namespaces: Semaphore::new(NAMESPACES_MAX),
+            route_losses: Mutex::default(),
         })
     }
 
@@ -259,6 +263,8 @@ impl Network {
         self.reserve(task_id, ports, false)?;
         if bridge.subnet.contains(ip) {
             bridge.mark_address(ip);
+        } else {
+            self.mark_routed(task_id);
         }
         self.record_attachment(&bridge, task_id, ip, ports);
         Ok(Attached { ip })
@@ -306,25 +312,30 @@ impl Network {
         self.subnet().await.map(|subnet| subnet.gateway())
     }
 
-    /// Adapts the published ports to changes in the host's firewall.
+    /// Restores the routes of tasks, and adapts the published ports to changes in the host's firewall.
     ///
     /// # Errors
     /// The kernel rejects the request.
     pub async fn repair(&self) -> Result<(), NetworkError> {
-        let bridge = self.bridge.lock().await.clone();
-        match bridge {
-            Some(bridge) => bridge.publishing.repair().await.map_err(NetworkError::Publish),
-            None => Ok(()),
+        let Some(bridge) = self.bridge.lock().await.clone() else { return Ok(()) };
+        let addresses = {
+            let tasks = self.tasks.lock();
+            tasks.values().filter(|task| task.is_routed).filter_map(|task| task.address).collect()
+        };
+        let restored = routed::restore_routes(&bridge.links, addresses).await;
+        bridge.publishing.repair().await.map_err(NetworkError::Publish)?;
+        if restored.map_err(NetworkError::Link)? {
+            self.route_losses.lock().record();
         }
+        Ok(())
     }
 
     /// Returns alerts for problems that break container networking. Empty until the bridge exists.
     pub async fn alerts(&self) -> Vec<HostAlert> {
-        let bridge = self.bridge.lock().await.clone();
-        match bridge {
-            Some(bridge) => bridge.publishing.alerts().await,
-            None => Vec::new(),
-        }
+        let Some(bridge) = self.bridge.lock().await.clone() else { return Vec::new() };
+        let mut alerts = bridge.publishing.alerts().await;
+        alerts.extend(self.route_losses.lock().alert());
+        alerts
     }
 
     /// Returns the host ports that are forwarded to containers.
@@ -392,7 +403,7 @@ impl Network {
         if check_host_ports {
             check_ports_free(&keys)?;
         }
-        tasks.insert(task_id.clone(), Attachment { address: None, ports: keys });
+        tasks.insert(task_id.clone(), Attachment { address: None, ports: keys, is_routed: false });
         Ok(())
     }
 
@@ -446,11 +457,18 @@ impl Network {
             let _permit = self.namespace_permit().await;
             routed::connect(&bridge.links, namespace, link, has_host_ports).await?;
         }
+        self.mark_routed(task_id);
         if has_host_ports {
             self.record_attachment(bridge, task_id, ip, ports);
             bridge.publishing.apply().await.map_err(NetworkError::Publish)?;
         }
         Ok(Attached { ip })
+    }
+
+    fn mark_routed(&self, task_id: &TaskId) {
+        if let Some(attachment) = self.tasks.lock().get_mut(task_id) {
+            attachment.is_routed = true;
+        }
     }
 
     fn record_attachment(

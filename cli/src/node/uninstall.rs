@@ -19,6 +19,9 @@ const UNIT: &str = "bramble.service";
 const SHUTDOWN_UNIT: &str = "bramble-shutdown.service";
 /// Directory of the units installed by an administrator. Units elsewhere belong to a package.
 const ADMIN_UNIT_DIR: &str = "/etc/systemd/system";
+/// The files with which `install.sh --binary` keeps network managers away from bramble's interfaces.
+const NETWORK_DROP_INS: [&str; 2] =
+    ["/etc/NetworkManager/conf.d/90-bramble.conf", "/etc/systemd/network/05-bramble.network"];
 /// Exists only if systemd is running.
 const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 /// A node's data directory contains at least one of these.
@@ -254,8 +257,8 @@ fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
     let drop_in_dir = Some(unit.with_extension("service.d")).filter(|_| !keep_data);
     // The exit status is ignored, because this fails only if the unit is not installed.
     systemctl(&["stop", SHUTDOWN_UNIT])?;
-    for path in [unit, Path::new(ADMIN_UNIT_DIR).join(SHUTDOWN_UNIT)].into_iter().chain(drop_in_dir)
-    {
+    let units = [unit, Path::new(ADMIN_UNIT_DIR).join(SHUTDOWN_UNIT)];
+    for path in units.into_iter().chain(drop_in_dir).chain(NETWORK_DROP_INS.map(Into::into)) {
         let removed = if path.is_dir() {
             std::fs::remove_dir_all(&path)
         } else {

@@ -89,8 +89,8 @@ alert_kinds! {
     /// A node's processes waited for memory for 10% of the last minute, or the kernel does not
     /// [limit](configuration.md#resources-and-containers) the memory of its tasks.
     Memory: "memory", Cluster, Short;
-    /// A firewall, a missing `nft` or a rejected ruleset breaks container networking, tasks on
-    /// another node are unreachable, or a [tunnel](../guides/networks.md#troubleshooting) is down.
+    /// A firewall, a missing `nft` or a rejected ruleset breaks container networking, a network
+    /// manager deletes the routes of tasks, tasks on another node are unreachable, or a [tunnel](../guides/networks.md#troubleshooting) is down.
     HostNetwork: "host-network", Cluster, Short;
     /// Wi-Fi power saving is enabled. Detecting this requires `iw`. Problems that a node with a
     /// newer version reports have this kind too.

@@ -6,9 +6,12 @@ use super::address::Subnet;
 use super::link::veth_name;
 use super::publish::{PortMaps, ProxyPublisher};
 use super::{
-    BridgeError, NamespaceError, Network, NetworkConfig, NetworkError, PublishMode, Transport,
+    BridgeError, NamespaceError, Network, NetworkConfig, NetworkError, OverlayLink, PublishMode,
+    Transport,
 };
-use bramble_core::model::{HostAlertKind, PublishedPort, SubnetAssignment, TaskId};
+use bramble_core::model::{
+    HostAlert, HostAlertKind, Ipv4Cidr, OverlayAddress, PublishedPort, SubnetAssignment, TaskId,
+};
 use bramble_net::Netlink;
 use bramble_skip::require_programs;
 use futures_util::future::join_all;
@@ -465,4 +468,36 @@ fn network_futures_are_send() {
     sendable(network.detach(&task));
     sendable(network.prune(&[]));
     sendable(network.close());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn deleted_routes_of_tasks_are_restored_and_reported() {
+    on_a_host(|| async {
+        let (directory, container, id) = (directory(), NetnsProcess::start(), task("web"));
+        let address = Ipv4Addr::new(10, 99, 0, 7);
+        let at = OverlayAddress { address, subnet: Ipv4Cidr::new(Ipv4Addr::new(10, 99, 0, 0), 24) };
+        let link = Some(OverlayLink { at, mtu: 1400 });
+        let first = network(&directory, PublishMode::Proxy);
+        first.attach_to(&id, container.pid(), &[], None, link).await.expect("attaches");
+        let restarted = network(&directory, PublishMode::Proxy);
+        restarted.adopt(&id, container.pid(), &[]).await.expect("adopts");
+        let links = Netlink::open().expect("opens");
+        let route = async || {
+            let routes = links.routes().await.expect("lists");
+            routes.into_iter().find(|route| route.to == address.into())
+        };
+        for network in [first, restarted] {
+            for is_reported in [false, true] {
+                links.remove_route(&route().await.expect("a route")).await.expect("removes");
+                for _ in 0..2 {
+                    network.repair().await.expect("repairs");
+                }
+                assert!(route().await.is_some());
+                let alerts = network.alerts().await;
+                let is_ours = |alert: &HostAlert| alert.kind == HostAlertKind::RoutesDeleted;
+                assert_eq!(alerts.iter().any(is_ours), is_reported, "{alerts:?}");
+            }
+        }
+    });
 }

@@ -56,6 +56,8 @@ pub enum HostAlertKind {
     MemoryPressure,
     /// A recent sync was slow. The detail names the disk and the duration.
     SlowDisk,
+    /// Another program has repeatedly deleted the routes of tasks.
+    RoutesDeleted,
     /// A kind introduced by a newer version.
     #[serde(other)]
     Unknown,
@@ -126,6 +128,9 @@ impl HostAlert {
             HostAlertKind::SlowDisk => {
                 format!("its disk is slow, which delays changes and task starts: {detail}")
             }
+            HostAlertKind::RoutesDeleted => {
+                "another program keeps deleting the routes of its tasks, which interrupts their traffic".into()
+            }
             HostAlertKind::VolumeFailed | HostAlertKind::Unknown => detail.clone(),
         }
     }
@@ -189,6 +194,10 @@ impl HostAlert {
             HostAlertKind::ClusterAddressInUse | HostAlertKind::ClusterAddressFailed => {
                 "choose a free address of the nodes' LAN, outside its DHCP range, with `bramble \
                  settings cluster-address=ADDRESS`"
+            }
+            HostAlertKind::RoutesDeleted => {
+                "make its network manager ignore the interfaces bramble* and bv*; `nmcli device` and \
+                 `networkctl` must list them as unmanaged"
             }
             HostAlertKind::Unknown => "upgrade the masters for details",
         };
