@@ -82,11 +82,12 @@ impl HostMonitor {
     }
 
     async fn check_host(&self) {
-        let mut wifi = Vec::new();
+        let mut configuration = Vec::new();
         let disk = pressure::describe_disk(&self.sysfs, &self.data_dir);
         for pass in 0_u64.. {
             if pass % WIFI_PASSES == 0 {
-                wifi = wifi_alerts(&self.sysfs).await;
+                configuration = wifi_alerts(&self.sysfs).await;
+                configuration.extend(frequency_alert(&self.sysfs));
             }
             sleep(INTERVAL).await;
             if let Err(error) = self.network.repair().await {
@@ -94,7 +95,7 @@ impl HostMonitor {
                 tracing::warn!(error, "failed to restore routes and published ports");
             }
             let mut alerts = self.network.alerts().await;
-            alerts.extend(self.gateway.alerts().into_iter().chain(wifi.iter().cloned()));
+            alerts.extend(self.gateway.alerts().into_iter().chain(configuration.iter().cloned()));
             alerts.extend(self.storage_alerts().await);
             alerts.extend(self.memory_alert().await);
             let reading = pressure::read();
@@ -138,4 +139,34 @@ async fn saves_power(interface: &str) -> bool {
         }
     }
     false
+}
+
+/// A Pi's firmware leaves the CPU at its idle clock until the kernel asks for more.
+fn frequency_alert(sysfs: &Path) -> Option<HostAlert> {
+    let model = std::fs::read(sysfs.join("firmware/devicetree/base/model")).ok()?;
+    let is_scaled = sysfs.join("devices/system/cpu/cpufreq/policy0").exists();
+    let (detail, command) = Default::default();
+    (model.starts_with(b"Raspberry Pi") && !is_scaled).then_some(HostAlert {
+        kind: HostAlertKind::NoFrequencyScaling,
+        detail,
+        command,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pi_needs_frequency_scaling() {
+        let sysfs = tempfile::tempdir().unwrap();
+        let (sysfs, tree) = (sysfs.path(), sysfs.path().join("firmware/devicetree/base"));
+        std::fs::create_dir_all(&tree).unwrap();
+        for (model, is_reported) in [("linux,dummy-virt\0", false), ("Raspberry Pi 4\0", true)] {
+            std::fs::write(tree.join("model"), model).unwrap();
+            assert_eq!(frequency_alert(sysfs).is_some(), is_reported);
+        }
+        std::fs::create_dir_all(sysfs.join("devices/system/cpu/cpufreq/policy0")).unwrap();
+        assert_eq!(frequency_alert(sysfs), None);
+    }
 }

@@ -92,7 +92,8 @@ alert_kinds! {
     /// A firewall, a missing `nft` or a rejected ruleset breaks container networking, a network
     /// manager deletes the routes of tasks, tasks on another node are unreachable, or a [tunnel](../guides/networks.md#troubleshooting) is down.
     HostNetwork: "host-network", Cluster, Short;
-    /// Wi-Fi power saving is enabled. Detecting this requires `iw`. Problems that a node with a
+    /// A Raspberry Pi has no CPU frequency scaling, or Wi-Fi power saving is enabled, which is detected
+    /// with `iw`. Problems that a node with a
     /// newer version reports have this kind too.
     HostConfiguration: "host-configuration", Cluster, Short;
     /// Another process uses a service port on a node.

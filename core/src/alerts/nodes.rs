@@ -110,7 +110,7 @@ pub fn host_alert(node: &AlertSubject, problem: &HostAlert) -> Alert {
         Host::VolumeMissing | Host::VolumeFailed | Host::LedgerLost => Kind::Storage,
         Host::MemoryUnprotected | Host::MemoryPressure => Kind::Memory,
         Host::SlowDisk => Kind::SlowDisk,
-        Host::WifiPowerSave | Host::Unknown => Kind::HostConfiguration,
+        Host::WifiPowerSave | Host::NoFrequencyScaling | Host::Unknown => Kind::HostConfiguration,
         _ => Kind::HostNetwork,
     };
     node.alert(kind, problem.describe(), problem.remedy())

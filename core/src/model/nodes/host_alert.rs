@@ -58,6 +58,8 @@ pub enum HostAlertKind {
     SlowDisk,
     /// Another program has repeatedly deleted the routes of tasks.
     RoutesDeleted,
+    /// A Raspberry Pi has no frequency scaling, so its CPU stays at the idle clock.
+    NoFrequencyScaling,
     /// A kind introduced by a newer version.
     #[serde(other)]
     Unknown,
@@ -131,6 +133,9 @@ impl HostAlert {
             HostAlertKind::RoutesDeleted => {
                 "another program keeps deleting the routes of its tasks, which interrupts their traffic".into()
             }
+            HostAlertKind::NoFrequencyScaling => {
+                "its kernel does not scale the CPU's frequency, so the CPU may stay at its idle clock".into()
+            }
             HostAlertKind::VolumeFailed | HostAlertKind::Unknown => detail.clone(),
         }
     }
@@ -198,6 +203,9 @@ impl HostAlert {
             HostAlertKind::RoutesDeleted => {
                 "make its network manager ignore the interfaces bramble* and bv*; `nmcli device` and \
                  `networkctl` must list them as unmanaged"
+            }
+            HostAlertKind::NoFrequencyScaling => {
+                "update its OS, or load the modules raspberrypi-cpufreq and cpufreq-dt"
             }
             HostAlertKind::Unknown => "upgrade the masters for details",
         };
