@@ -15,7 +15,7 @@ mod timer;
 mod watermark;
 
 pub use durable::{DurableError, write_private};
-pub use memory::{total_memory, trim_memory};
+pub use memory::{page_bytes, total_memory, trim_memory};
 pub use pacer::{Pacer, write_and_sync};
 pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, set_aside};
 pub use reserve::Reserve;

@@ -22,3 +22,9 @@ pub fn trim_memory() {
         libc::malloc_trim(0);
     }
 }
+
+/// Returns the size of a memory page, or 0 if it is unknown.
+pub fn page_bytes() -> u64 {
+    let size = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE);
+    size.ok().flatten().and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0)
+}

@@ -46,7 +46,7 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
         throttled: pi_flag(PI_THROTTLING_MASK).or_else(|| cpu_throttled(sysfs)),
         wear_percent: wear(sysfs),
         written_gib: written(sysfs).map(|bytes| bytes / GIB),
-        page_bytes: page_bytes(),
+        page_bytes: bramble_host::page_bytes(),
         memory_limits,
         disk_left_mib: disk_left(data),
         alerts: Vec::new(),
@@ -120,11 +120,6 @@ pub(super) fn written(sysfs: &Sysfs) -> Option<u64> {
     let counts: Vec<u64> = disks.filter_map(|disk| sectors(&disk)).collect();
     let sum = counts.iter().fold(0u64, |sum, count| sum.saturating_add(*count));
     (!counts.is_empty()).then(|| sum.saturating_mul(SECTOR_BYTES))
-}
-
-fn page_bytes() -> u64 {
-    let size = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE);
-    size.ok().flatten().and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -73,6 +73,7 @@ impl<P: Driver> TaskRunner<P> {
                     terminal.last_output = self.driver.last_output(part).await;
                 }
             }
+            terminal.explain_page_size(bramble_host::page_bytes());
         }
         // Release ports and addresses first, because the cluster may reassign them as soon as it
         // learns of the exit.

@@ -48,6 +48,21 @@ impl TerminalStatus {
         Self { message: format!("container {name}: {}", self.message), ..self }
     }
 
+    /// Names the page size if it is a likely cause of the failure. Programs that were linked for 4 KB
+    /// pages, as most 32-bit ARM programs are, crash or are refused by their loader or allocator.
+    pub(super) fn explain_page_size(&mut self, page_bytes: u64) {
+        const SYMPTOMS: [&str; 3] = ["page-aligned", "page size", "Segmentation fault"];
+        let has_symptom = self.exit_code == Some(SIGNAL_BASE + libc::SIGSEGV)
+            || SYMPTOMS.iter().any(|symptom| self.last_output.contains(symptom));
+        if page_bytes > 4096 && has_symptom {
+            self.message += &format!(
+                ". This node's kernel has {} KB pages, with which most 32-bit images and some others \
+                 fail. On a Raspberry Pi 5, add kernel=kernel8.img to config.txt and reboot",
+                page_bytes >> 10
+            );
+        }
+    }
+
     /// The task was stopped before its command started.
     pub(super) fn never_ran(stop_reason: Option<&StopReason>) -> Self {
         Self::killed(ExitReason::Stopped, "stopped before it ran").or_stopped_for(stop_reason)
@@ -288,5 +303,21 @@ mod tests {
         let status =
             terminal_status(&ContainerExit::ExecutorDied, &spec, Some(&StopReason::NodeShutdown));
         assert_eq!((status.state, status.message.as_str()), (TaskState::Killed, "node went down"));
+    }
+
+    #[test]
+    fn a_crash_on_large_pages_names_the_page_size() {
+        for (page_bytes, exit_code, output, is_named) in [
+            (16384, 139, "", true),
+            (16384, 127, "libc.so.6: ELF load command address/offset not page-aligned", true),
+            (16384, 134, "<jemalloc>: Unsupported system page size", true),
+            (16384, 1, "no such file", false),
+            (4096, 139, "", false),
+        ] {
+            let mut status = TerminalStatus::failed("exited");
+            (status.exit_code, status.last_output) = (Some(exit_code), output.into());
+            status.explain_page_size(page_bytes);
+            assert_eq!(status.message.contains("16 KB pages"), is_named, "{output}");
+        }
     }
 }
