@@ -17,6 +17,7 @@ mod peer_finder;
 mod reset_identity;
 mod uninstall;
 mod waiting;
+mod watchdog;
 
 pub use check_kernel::run as check_kernel;
 pub use down::{run as down, stop_for_shutdown};
@@ -66,6 +67,7 @@ where
         .enable_all()
         .build()
         .context("failed to start the runtime")?;
+    watchdog::start(runtime.handle())?;
     let result = runtime.block_on(start(levels));
     // Blocking work (unpacking an image) must not delay shutdown; interrupting it is safe.
     runtime.shutdown_background();
