@@ -13,6 +13,7 @@ use bramble_core::services::PortExposure;
 use bramble_core::text;
 use bramble_master::acme::AcmeServer;
 use bramble_net::{JoinToken, certificate_of};
+use bramble_protocol::secret::Secret;
 use clap::Arg;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -23,11 +24,12 @@ use std::time::Duration;
 
 /// The WireGuard port if none follows from the QUIC port.
 const WIREGUARD_PORT: u16 = 7444;
+const SETUP_CODE_CHARS_MIN: usize = 8;
 const CONFIG_FILE: &str = "/etc/bramble/bramble.toml";
 
 /// Default for `--data-dir`.
 pub const DATA_DIR: &str = "/var/lib/bramble";
-const KEYS: [(&str, &str); 36] = [
+const KEYS: [(&str, &str); 37] = [
     ("data-dir", DATA_DIR),
     ("run-dir", RUN_DIR),
     ("http", "[::]:8080"),
@@ -44,6 +46,7 @@ const KEYS: [(&str, &str); 36] = [
     ("attributes", ""),
     ("resources", ""),
     ("open-api", "false"),
+    ("setup-code", ""),
     ("allow-host-volumes", "false"),
     ("allow-privileged", "false"),
     ("host-kv", "false"),
@@ -74,7 +77,7 @@ const LOCATION_KEYS: [&str; 3] = ["data-dir", "run-dir", "cgroup-parent"];
 /// Origin of a setting that was not set explicitly.
 const DEFAULT_ORIGIN: &str = "default";
 /// Settings whose values are never shown.
-const REDACTED_KEYS: [&str; 2] = ["token", "webhook"];
+const REDACTED_KEYS: [&str; 3] = ["token", "webhook", "setup-code"];
 
 /// Unparsed setting values, each with its origin.
 pub struct Settings {
@@ -104,6 +107,7 @@ pub struct NodeConfig {
     pub attributes: BTreeMap<String, String>,
     pub resources: ResourceOverrides,
     pub open_api: bool,
+    pub setup_code: Option<Secret>,
     pub allow_host_volumes: bool,
     pub allow_privileged: bool,
     pub host_kv: bool,
@@ -250,6 +254,7 @@ impl Settings {
             attributes: self.read("attributes", parse_attributes)?,
             resources: self.read("resources", parse_resources)?,
             open_api: self.parsed("open-api", "true or false")?,
+            setup_code: self.setup_code()?,
             allow_host_volumes: self.parsed("allow-host-volumes", "true or false")?,
             allow_privileged: self.parsed("allow-privileged", "true or false")?,
             host_kv: self.parsed("host-kv", "true or false")?,
@@ -349,6 +354,14 @@ impl Settings {
     /// Parses the join token. Errors never include the token. An empty token is rejected because it
     /// usually comes from an unset variable in a script: the user meant to join, so the node must
     /// not bootstrap a new cluster.
+    fn setup_code(&self) -> Result<Option<Secret>> {
+        let code = self.get("setup-code");
+        if (1..SETUP_CODE_CHARS_MIN).contains(&code.chars().count()) {
+            bail!("setup-code is too short; use at least {SETUP_CODE_CHARS_MIN} characters");
+        }
+        Ok((!code.is_empty()).then(|| Secret::new(code.into())))
+    }
+
     fn token(&self) -> Result<Option<JoinToken>> {
         match self.values.get("token") {
             Some((value, origin)) if value.trim().is_empty() && origin != DEFAULT_ORIGIN => bail!(

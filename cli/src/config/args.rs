@@ -53,6 +53,9 @@ pub struct NodeArgs {
     /// Allow unauthenticated API requests from other hosts (for testing only)
     #[arg(long)]
     pub(super) open_api: bool,
+    /// Secret with which the first user can be created in the web UI, or its yescrypt hash
+    #[arg(long, value_name = "SECRET")]
+    pub(super) setup_code: Option<String>,
     /// Allow apps to mount host directories and use host devices
     #[arg(long)]
     pub(super) allow_host_volumes: bool,
@@ -143,6 +146,7 @@ impl NodeArgs {
             "attributes" => self.attributes.clone(),
             "resources" => self.resources.clone(),
             "open-api" => switch(self.open_api),
+            "setup-code" => self.setup_code.clone(),
             "allow-host-volumes" => switch(self.allow_host_volumes),
             "allow-privileged" => switch(self.allow_privileged),
             "host-kv" => switch(self.host_kv),

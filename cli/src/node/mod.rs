@@ -339,6 +339,7 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
         additional_http: config.additional_http.clone(),
         socket: config.run_dir.join("bramble.sock"),
         open_api: config.open_api,
+        setup_code: config.setup_code.clone(),
         open_to_external: !config.default_http,
         local_access: LocalAccess {
             // Only sudo sets this variable, and a user who started the node with sudo can become

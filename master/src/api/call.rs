@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Shared {
     pub(crate) api: Api,
     pub(crate) open_api: bool,
+    pub(crate) setup_code: Option<bramble_protocol::secret::Secret>,
     pub(crate) local_access: super::LocalAccess,
     /// Origins allowed to read responses (CORS).
     pub(crate) allow_origins: Vec<String>,

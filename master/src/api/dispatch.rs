@@ -43,6 +43,7 @@ pub(crate) fn router(
     let shared = Shared {
         api,
         open_api: config.open_api,
+        setup_code: config.setup_code.clone(),
         local_access: config.local_access.clone(),
         allow_origins: config.allow_origins.clone(),
         artifacts: config.artifacts.clone(),

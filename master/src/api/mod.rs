@@ -83,6 +83,8 @@ pub struct ApiConfig {
     pub socket: PathBuf,
     /// Accept requests from other hosts (`--open-api`).
     pub open_api: bool,
+    /// A setup code that the user has chosen, or its yescrypt hash (`--setup-code`).
+    pub setup_code: Option<bramble_protocol::secret::Secret>,
     /// Also accept IPv6 clients from other networks. Behind a NAT router, such clients are on the
     /// internet, and a user who set no address did not intend to expose the API to them.
     pub open_to_external: bool,

@@ -131,6 +131,7 @@ pub(crate) struct Setup {
     /// The node has a certificate for HTTPS.
     pub(crate) https: bool,
     pub(crate) open_api: bool,
+    pub(crate) setup_code: Option<&'static str>,
     /// Overrides the default node name.
     pub(crate) name: Option<&'static str>,
     /// The tasks as the node's agent reports them.
@@ -179,6 +180,9 @@ impl Node {
             http: "127.0.0.1:0".parse().unwrap(),
             socket: directory.path().join("bramble.sock"),
             open_api: setup.open_api,
+            setup_code: setup
+                .setup_code
+                .map(|code| bramble_protocol::secret::Secret::new(code.into())),
             open_to_external: false,
             local_access: super::LocalAccess { owner: None, tasks: "/none".into() },
             hostname: setup.name.unwrap_or("node1").into(),

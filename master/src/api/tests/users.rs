@@ -317,6 +317,25 @@ async fn the_setup_code_creates_exactly_one_user() {
     assert!(login_page.text.contains("action=\"/ui/login\""), "{login_page:?}");
 }
 
+#[tokio::test]
+async fn a_chosen_setup_code_or_its_hash_creates_the_first_user() {
+    // From crypt(3).
+    let hash = "$y$j75$abcdefghijklmnop1234A.$xySnsZx6A2sNJZd.QB94YhFcEe55n99D9D5AU7IE3GC";
+    for chosen in ["thorny berries", hash] {
+        let node = Node::set_up(Setup { setup_code: Some(chosen), ..Setup::default() }).await;
+        node.edit(|state| state.level = level::USERS);
+        let mut client = node.tcp().await;
+        assert!(client.request("GET", "/ui/login", &[], "").await.text.contains("/ui/first-user"));
+        for (code, status) in
+            [("", 403), (hash, 403), ("thorny+berries", 303), ("thorny+berries", 403)]
+        {
+            let form = format!("code={code}&user=ann&password=ann-password");
+            let response = client.request("POST", "/ui/first-user", &[], form).await;
+            assert_eq!(response.status, status, "{code}: {response:?}");
+        }
+    }
+}
+
 /// The headers of a browser that reaches the node over HTTP by its name.
 const BROWSER: [(&str, &str); 2] = [("Host", "pi-1.local:8080"), ("Accept", "text/html")];
 

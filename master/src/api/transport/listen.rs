@@ -419,6 +419,7 @@ mod tests {
             http,
             socket: directory.join("bramble.sock"),
             open_api: false,
+            setup_code: None,
             open_to_external: false,
             local_access: LocalAccess { owner: None, tasks: "/none".into() },
             hostname: "node".into(),

@@ -99,6 +99,7 @@ fn render_form(
     let stage = match has_users(&call.shared) {
         true if call.query.flag(CREATED, false) => LoginStage::UserCreated,
         true => LoginStage::HasUsers,
+        false if call.shared.setup_code.is_some() => LoginStage::FirstUser,
         false if setup_code::stored_code(&call.shared)?.is_some() => LoginStage::FirstUser,
         false => LoginStage::NoUsers,
     };
@@ -171,7 +172,7 @@ pub(crate) async fn first_user(call: &RequestContext, body: Body) -> Result<Repl
     if has_users(&call.shared) {
         return reject(call, "/ui/", field("user"), ApiError::HasUsers);
     }
-    let created = match setup_code::check(&call.shared, call.peer, field("code")) {
+    let created = match setup_code::check(&call.shared, call.peer, field("code")).await {
         Ok(()) => native::put_administrator(call, field("user"), field("password")).await,
         Err(error) => Err(error),
     };
