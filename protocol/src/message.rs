@@ -5,6 +5,10 @@
 //! bidirectional streams on the same connection: one [`StreamRequest`] frame, one [`StreamReply`]
 //! frame back, then the data of each kind.
 
+mod os;
+
+pub use os::{DiskChange, DiskUse, OsDisk, OsDisks, OsReply, OsRequest, OsSlots};
+
 use crate::heartbeat::Heartbeat;
 pub use crate::observation::NodeObservation;
 use crate::secret::Secret;
@@ -14,7 +18,6 @@ use bramble_core::model::{Agent, AppId, Assignment, NodeId, Offer, TaskId, TaskS
 use bramble_core::services::{
     AcmeChallenge, ClusterNetwork, Members, NodeAddress, Service, ServiceTable,
 };
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -454,51 +457,6 @@ impl StreamRequest {
                 | Self::HostDirectory { .. }
         )
     }
-}
-
-/// Requests to a node that runs from a system image.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OsRequest {
-    Slots,
-    /// Boots the spare slot once. With `self_confirm`, no client will confirm the new slot, so the
-    /// node confirms it after reconnecting to the cluster. The node then accepts tasks again,
-    /// unless an operator had `drained` it.
-    Try {
-        #[serde(rename = "alone")]
-        self_confirm: bool,
-        #[serde(default)]
-        drained: bool,
-    },
-    /// Makes the running slot the default.
-    Confirm,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OsReply {
-    Done,
-    Slots(OsSlots),
-    /// The request was rejected for this reason.
-    Refused(String),
-}
-
-/// A node's A/B system slots, named `a` and `b`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct OsSlots {
-    pub board: String,
-    /// The version in the running slot.
-    pub version: String,
-    /// The running slot.
-    pub slot: String,
-    /// The slot that is booted by default.
-    #[serde(rename = "lasting")]
-    pub default: String,
-    pub spare_version: Option<String>,
-    /// Seconds until the node rolls back to the default slot, if the running slot is unconfirmed.
-    pub trial_seconds_left: Option<u64>,
-    /// Whether an update is being written to the other slot.
-    #[serde(default)]
-    pub writing: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

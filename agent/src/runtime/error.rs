@@ -92,6 +92,11 @@ pub enum ConfigError {
     VolumeTarget { path: String },
     #[error("volume path {path} does not exist on this node")]
     VolumeAbsent { path: String },
+    #[error(
+        "volume path {path} is not on a disk of this node. Use a path below {}, or mount a disk in /mnt",
+        bramble_image_format::layout::PERSISTENT_DIRS.join(", ")
+    )]
+    VolumeNotPersistent { path: String },
     #[error("{0} volumes are not supported")]
     VolumeKind(&'static str),
     #[error(

@@ -417,7 +417,7 @@ impl Shared {
         launch.allow_privileged &= self.config.allow_privileged;
         let configured = config::oci_config(&launch, &self.host, dir, &cgroup)?;
         if launch.image.is_some() {
-            mounts::make_volumes(&launch, &configured.parameters);
+            mounts::make_volumes(&launch, &configured.parameters)?;
         }
         limits::check_files(&configured.parameters.ulimits)?;
         if let Some(path) = mounts::find_missing_volume(&launch, &configured.parameters) {

@@ -6,7 +6,10 @@ use super::error::ConfigError;
 use super::launch::{ExternalMount, Host, Launch};
 use bramble_core::docker::Parameters;
 use bramble_core::model::{FILES_IMAGE_ENTRY, TaskNetwork, Volume, VolumeMode};
+use bramble_image_format::layout;
 use bramble_protocol::executor::{ExecutorSecrets, ShareMount, share_mount_point};
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use nix::sys::statvfs::FsFlags;
 use serde_json::{Value, json};
 use std::path::{Component, Path, PathBuf};
 
@@ -315,14 +318,33 @@ fn persistent_volume<'a>(launch: &'a Launch, host_path: &str) -> Option<&'a Path
 }
 
 /// Creates missing host directories that an image task mounts, as Docker does.
-pub fn make_volumes(launch: &Launch, parameters: &Parameters) {
+///
+/// # Errors
+/// On a node image, a directory would not survive a reboot.
+pub fn make_volumes(launch: &Launch, parameters: &Parameters) -> Result<(), ConfigError> {
     while let Some(path) = find_missing_volume(launch, parameters) {
+        if Path::new(layout::SOCKET).exists() && !may_create_on_image(Path::new(&path)) {
+            return Err(ConfigError::VolumeNotPersistent { path });
+        }
         if let Err(error) = std::fs::create_dir_all(&path) {
             // `find_missing_volume` reports the missing directory by name later.
             tracing::warn!(path, %error, "failed to create volume directory");
-            return;
+            break;
         }
     }
+    Ok(())
+}
+
+/// A node image has a read-only root with some directories in memory. Of those, users expect only the
+/// usual temporary ones to be emptied.
+fn may_create_on_image(path: &Path) -> bool {
+    let Some(parent) = path.ancestors().find_map(|parent| parent.canonicalize().ok()) else {
+        return false;
+    };
+    let is_on_disk = statfs(&parent).is_ok_and(|found| {
+        found.filesystem_type() != TMPFS_MAGIC && !found.flags().contains(FsFlags::ST_RDONLY)
+    });
+    is_on_disk || ["/dev", "/run", "/tmp"].iter().any(|temporary| parent.starts_with(temporary))
 }
 
 /// Finds a volume whose host path is missing. Without this, creating the container would fail

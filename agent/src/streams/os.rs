@@ -3,11 +3,12 @@
 
 use super::StreamError;
 use super::images::{CountingReader, PROGRESS_INTERVAL};
-use bramble_image_format::control::{LINE_BYTES_MAX, Reply, Request, Slots};
+use bramble_image_format::control::{Disk, Disks, Purpose, REPLY_BYTES_MAX, Reply, Request, Slots};
 use bramble_image_format::layout::{SOCKET, UPDATE_DIR};
 use bramble_net::{Link, read_frame_within, write_frame};
 use bramble_protocol::message::{
-    LoadProgress, OsReply, OsRequest, OsSlots, StreamReply, StreamRequest,
+    DiskChange, DiskUse, LoadProgress, OsDisk, OsDisks, OsReply, OsRequest, OsSlots, StreamReply,
+    StreamRequest,
 };
 use bramble_protocol::peer::{PEER_REQUEST_BYTES_MAX, PeerReply, PeerRequest};
 use quinn::{RecvStream, SendStream};
@@ -22,9 +23,9 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 /// Largest update file that is accepted, in bytes.
 const UPDATE_BYTES_MAX: u64 = 1 << 30;
-/// Timeout for requests that write nothing.
+/// Timeout for requests about the slots.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for writing and verifying the spare slot. A slow SD card writes 4 MB per second.
+/// Timeout for writing and verifying the spare slot, or formatting a disk. A slow SD card writes 4 MB per second.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(900);
 /// Number of bytes between syncs of an update file. It is small because other writes, such as to a
 /// master's log, wait for each sync.
@@ -56,7 +57,6 @@ impl InitClient {
         Self { socket: socket.into(), dir: data_dir.join(UPDATE_DIR), staging: <_>::default() }
     }
 
-    /// Sends a request that init responds to immediately.
     pub(super) async fn request(&self, request: OsRequest) -> OsReply {
         let request = match request {
             OsRequest::Slots => Request::Slots,
@@ -64,8 +64,27 @@ impl InitClient {
                 Request::Try { alone: self_confirm, drained }
             }
             OsRequest::Confirm => Request::Confirm,
+            OsRequest::Reboot => Request::Reboot,
+            OsRequest::ShutDown => Request::Poweroff,
+            OsRequest::Log { saved } => Request::Log { saved },
+            OsRequest::Disks => Request::Disks,
+            OsRequest::UseDisk { disk, change: DiskChange { id, purpose, name, erase } } => {
+                let purpose = match purpose {
+                    DiskUse::Data => Purpose::Data,
+                    DiskUse::Mount => Purpose::Mount(name),
+                    DiskUse::System => Purpose::System,
+                };
+                Request::UseDisk { disk, id, purpose, erase }
+            }
+            OsRequest::Unmount { name } => Request::Unmount { name },
         };
-        match self.call(&request, REQUEST_TIMEOUT).await {
+        let is_quick = matches!(request, Request::Slots | Request::Try { .. } | Request::Confirm);
+        match self.call(&request, if is_quick { REQUEST_TIMEOUT } else { WRITE_TIMEOUT }).await {
+            Ok(Reply::Log(text)) => OsReply::Log(text),
+            Ok(Reply::Disks(Disks { disks, warnings })) => OsReply::Disks(OsDisks {
+                disks: disks.into_iter().map(to_os_disk).collect(),
+                warnings,
+            }),
             Ok(Reply::Done) => OsReply::Done,
             Ok(Reply::Slots(slots)) => OsReply::Slots(to_os_slots(slots)),
             Ok(Reply::Refused(reason)) => OsReply::Refused(reason),
@@ -80,7 +99,7 @@ impl InitClient {
             line.push(b'\n');
             stream.write_all(&line).await?;
             let mut response = String::new();
-            let limited = stream.take(LINE_BYTES_MAX as u64);
+            let limited = stream.take(REPLY_BYTES_MAX as u64);
             BufReader::new(limited).read_line(&mut response).await?;
             Ok(serde_json::from_str(&response)?)
         };
@@ -132,6 +151,20 @@ fn to_os_slots(slots: Slots) -> OsSlots {
     }
 }
 
+fn to_os_disk(disk: Disk) -> OsDisk {
+    OsDisk {
+        name: disk.name,
+        id: disk.id,
+        model: disk.model,
+        size_bytes: disk.bytes,
+        content: disk.content,
+        mountable: disk.is_mountable,
+        system: disk.is_system,
+        data: disk.is_data,
+        mounts: disk.mounts,
+    }
+}
+
 async fn receive(file: impl AsyncRead, path: &Path) -> io::Result<()> {
     let mut file = std::pin::pin!(file);
     let mut disk = tokio::fs::File::create(path).await?;
@@ -178,15 +211,14 @@ async fn handle_stream(
     }
 }
 
-/// Serves a request that completes immediately.
+/// Serves a request with a single response.
 pub(super) async fn handle_request(
     system: &InitClient,
     request: OsRequest,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
-    let response = system.request(request).await;
     write_frame(send, &StreamReply::Ready).await?;
-    Ok(write_frame(send, &response).await?)
+    Ok(write_frame(send, &system.request(request).await).await?)
 }
 
 /// Receives an update file and installs it, reporting progress.

@@ -80,6 +80,15 @@ fn log_unused_token(identity: &Identity, token: &JoinToken, config: &NodeConfig)
         tracing::info!("node is already a cluster member, ignoring token");
         return Ok(());
     }
+    if bramble_agent::streams::runs_from_image() {
+        // bramble-init keeps a warning with this prefix in status.txt.
+        tracing::warn!(
+            "bramble.toml: the token is ignored, because this node already belongs to a cluster. If \
+             the token is for another cluster, create an empty file named reset next to bramble.toml, \
+             and restart the node"
+        );
+        return Ok(());
+    }
     tracing::warn!(
         cluster = %cluster_id_of(&identity.ca)?,
         ca = short_ca(&identity.ca),

@@ -200,6 +200,12 @@ struct BuildArgs {
     /// Cache downloaded packages in this directory
     #[arg(long, value_name = "DIR", default_value = "target/images")]
     cache: PathBuf,
+    /// Write the licenses and the list of source packages to this file; the image also has them
+    #[arg(long, value_name = "FILE")]
+    notices: Option<PathBuf>,
+    /// Write the supported devices and their drivers to this file, as Markdown
+    #[arg(long, value_name = "FILE")]
+    hardware: Option<PathBuf>,
     /// Update the package lists first
     #[arg(long)]
     refresh: bool,
@@ -287,6 +293,12 @@ fn build(args: BuildArgs) -> Result<()> {
         refresh: args.refresh,
     };
     let built = build::build(&options, &Progress::steps(build::STEPS))?;
+    for (path, text) in [(args.notices, &built.notices), (args.hardware, &built.hardware)] {
+        if let Some(path) = path {
+            std::fs::write(&path, text)
+                .with_context(|| format!("failed to write {}", path.display()))?;
+        }
+    }
     let bytes = |path: &Path| {
         path.metadata()
             .map(|metadata| metadata.len())

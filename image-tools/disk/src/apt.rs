@@ -255,10 +255,31 @@ impl Apt {
 }
 
 /// An unpacked package.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Package {
     pub name: String,
     pub version: String,
     pub tree: PathBuf,
+}
+
+impl Package {
+    /// Returns the source packages that it was built from, each with its version.
+    ///
+    /// # Errors
+    /// The package file is unreadable.
+    pub fn sources(&self) -> Result<Vec<String>, DiskError> {
+        let format = "${source:Package} (= ${source:Version}), ${Built-Using}";
+        let mut file = self.tree.clone().into_os_string();
+        file.push(".deb");
+        let output = run(tool("dpkg-deb").args(["--show", "--showformat", format]).arg(file))?;
+        let text = String::from_utf8_lossy(&output).replace("(= ", "").replace(')', "");
+        Ok(text
+            .split(',')
+            .map(str::trim)
+            .filter(|name| !name.is_empty())
+            .map(String::from)
+            .collect())
+    }
 }
 
 /// Returns the host's distribution sources in one-line format. They are recognized by the `main`

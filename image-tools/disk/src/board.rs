@@ -1,17 +1,18 @@
-//! Supported boards, and the packages and kernel modules that each one needs.
+//! Supported boards, and the packages and kernel features that each one needs. [`super::hardware`]
+//! derives the drivers.
 
 use clap::ValueEnum;
 
 /// A hardware platform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Board {
-    /// Raspberry Pi 3, 4, 400, Zero 2 W
+    /// Raspberry Pi 3, 4, 400 and Compute Module 4
     Pi,
     /// ARM machines and virtual machines with UEFI
     Arm64Uefi,
     /// PCs and virtual machines with BIOS or UEFI
     X86,
-    /// Raspberry Pi 5, with a newer kernel that uses 16 KB pages
+    /// Raspberry Pi 5, with a newer kernel
     Pi5,
 }
 
@@ -22,65 +23,19 @@ const PI_5_SUITE: &str = "trixie-backports";
 /// File system modules, loaded before the root is mounted.
 const FILE_SYSTEMS: &[&str] =
     &["nls_cp437", "nls_ascii", "nls_utf8", "vfat", "ext4", "loop", "squashfs"];
-/// The Pi's reset driver. Without it, a crashed kernel never reboots.
-const RESET_PI: &[&str] = &["bcm2835_wdt"];
-/// Disk and controller modules, loaded after the file systems until the boot disk appears.
-const STORAGE: &[&str] = &[
-    "virtio_pci",
-    "virtio_mmio",
-    "virtio_blk",
-    "virtio_scsi",
-    "ahci",
-    "ata_piix",
-    "nvme",
-    "mptspi",
-    "xhci_pci",
-    "ehci_pci",
-    "ohci_pci",
-    "usb_storage",
-    "uas",
-    "sd_mod",
-    "sr_mod",
-    "mmc_block",
-    "sdhci_pci",
-    "sdhci_acpi",
-];
-const STORAGE_X86: &[&str] = &["uhci_hcd"];
-/// The Pi's card reader, USB, and the modules that these depend on.
-const STORAGE_PI: &[&str] = &[
-    "sdhci_iproc",
-    "bcm2835",
-    "reset_raspberrypi",
-    "fixed",
-    "gpio_regulator",
-    "phy_generic",
-    "dwc2",
-    "xhci_pci",
-    "usb_storage",
-    "uas",
-    "sd_mod",
-];
-
-/// The Pi 5's SD, NVMe and USB controllers with their dependencies. virtio lets QEMU boot the
-/// image.
-const STORAGE_PI_5: &[&str] = &[
+/// The Pi's reset driver, without which a crashed kernel never reboots, and what its disk controllers
+/// depend on: interrupts, clocks, pins and regulators.
+const BOOT_PI: &[&str] =
+    &["bcm2835_wdt", "reset_raspberrypi", "fixed", "gpio_regulator", "phy_generic"];
+const BOOT_PI_5: &[&str] = &[
+    "bcm2835_wdt",
     "pinctrl_brcmstb_bcm2712",
     "gpio_brcmstb",
     "fixed",
     "gpio_regulator",
-    "sdhci_brcmstb",
-    "mmc_block",
     "irq_bcm2712_mip",
-    "nvme",
-    "rp1_pci",
     "clk_rp1",
     "pinctrl_rp1",
-    "dwc3",
-    "xhci_plat_hcd",
-    "usb_storage",
-    "uas",
-    "sd_mod",
-    "virtio_blk",
 ];
 /// Every module with this prefix is in the image, so that any nftables rule can be loaded.
 pub const NFTABLES_PREFIX: &str = "nft_";
@@ -136,126 +91,11 @@ const ON_DEMAND: &[&str] = &[
     "sha512_generic",
     "hmac",
     "md5",
-    // USB network adapters
-    "usbnet",
-    "cdc_ether",
-    "cdc_ncm",
-    "rndis_host",
-    "smsc95xx",
-    "smsc",
-    "lan78xx",
-    "microchip",
-    "r8152",
-    "asix",
-    "ax88179_178a",
-    // Devices for apps
-    "usbserial",
-    "cp210x",
-    "ftdi_sio",
-    "ch341",
-    "pl2303",
-    "cdc_acm",
-    "option",
-    "spidev",
-    "usbhid",
-    "hid_generic",
-    "evdev",
-    "button",
-    // Watchdog, RNG and memory balloon for VMs
-    "softdog",
-    "virtio_rng",
-    "virtio_balloon",
+    // Further disks
+    "exfat",
 ];
-const ON_DEMAND_PC: &[&str] = &[
-    "virtio_net",
-    "e1000",
-    "e1000e",
-    "igb",
-    "igc",
-    "r8169",
-    "realtek",
-    "vmxnet3",
-    "pcnet32",
-    "i6300esb",
-    "drivetemp",
-];
-const ON_DEMAND_ARM: &[&str] = &["xhci_plat_hcd"];
-const ON_DEMAND_X86: &[&str] = &[
-    // NICs in older and low-end PCs: Broadcom, Atheros, Marvell, Realtek, VIA, Nvidia, Intel
-    "tg3",
-    "b44",
-    "alx",
-    "atl1",
-    "atl1c",
-    "atl1e",
-    "sky2",
-    "skge",
-    "8139too",
-    "8139cp",
-    "via_rhine",
-    "forcedeth",
-    "e100",
-    // Hyper-V
-    "hv_netvsc",
-    "i2c_i801",
-    "i2c_piix4",
-    "iTCO_wdt",
-    "sp5100_tco",
-    "coretemp",
-    "k10temp",
-    "acpi_power_meter",
-    "rtc_cmos",
-];
-const ON_DEMAND_PI: &[&str] = &[
-    // Ethernet on the Pi 4 and 400
-    "genet",
-    "broadcom",
-    "bcm_phy_lib",
-    "brcmfmac",
-    "brcmfmac_wcc",
-    "brcmfmac_cyw",
-    "i2c_bcm2835",
-    "i2c_brcmstb",
-    "spi_bcm2835",
-    "pwm_bcm2835",
-    "bcm2835_thermal",
-    "bcm2711_thermal",
-    "bcm2835_rng",
-    "iproc_rng200",
-    "raspberrypi_hwmon",
-    "raspberrypi_cpufreq",
-    "leds_gpio",
-    "mdio_bcm_unimac",
-    "drivetemp",
-    "virtio_net",
-    "rtc_ds1307",
-    "macb",
-    "rp1",
-];
-const ON_DEMAND_PI_5: &[&str] = &[
-    "macb",
-    "broadcom",
-    "brcmfmac",
-    "brcmfmac_wcc",
-    "brcmfmac_cyw",
-    "bcm2711_thermal",
-    "iproc_rng200",
-    "raspberrypi_hwmon",
-    "leds_gpio",
-    "gpio_keys",
-    "drivetemp",
-    "virtio_net",
-];
-/// Modules that some kernels lack: parts of brcmfmac that are new in Linux 6.2, modules that only
-/// the Raspberry Pi vendor kernel has, and hashes that newer kernels build in.
-const OPTIONAL_MODULES: &[&str] = &[
-    "brcmfmac_wcc",
-    "brcmfmac_cyw",
-    "raspberrypi_hwmon",
-    "rp1",
-    "ghash_generic",
-    "sha512_generic",
-];
+/// Hashes that newer kernels build in.
+const OPTIONAL_MODULES: &[&str] = &["ghash_generic", "sha512_generic"];
 /// The modules required of a Raspberry Pi vendor kernel, whose configuration changes between
 /// releases: SD card, network and containers.
 const VENDOR_REQUIRED_MODULES: &[&str] = &[
@@ -274,6 +114,21 @@ const VENDOR_REQUIRED_MODULES: &[&str] = &[
     "wireguard",
 ];
 
+/// USB adapters for SSDs that stall under UAS on a Pi, as Home Assistant OS lists them. They use the
+/// older protocol. The kernel's parameter has room for ten.
+const BROKEN_UAS: [&str; 10] = [
+    "14b0:0206",
+    "152d:0562",
+    "152d:0578",
+    "152d:0579",
+    "152d:1561",
+    "174c:0829",
+    "174c:225c",
+    "174c:55aa",
+    "2109:0715",
+    "7825:a2a4",
+];
+
 /// An executable that is copied from a package into the image. Its shared libraries are resolved
 /// automatically.
 pub struct Program {
@@ -286,6 +141,8 @@ pub struct Program {
 const PROGRAMS: &[Program] = &[
     Program { package: "nftables", path: "usr/sbin/nft" },
     Program { package: "e2fsprogs", path: "usr/sbin/e2fsck" },
+    Program { package: "e2fsprogs", path: "usr/sbin/mke2fs" },
+    Program { package: "util-linux", path: "usr/sbin/blkid" },
     Program { package: "btrfs-progs", path: "usr/bin/btrfs" },
     Program { package: "btrfs-progs", path: "usr/sbin/mkfs.btrfs" },
     Program { package: "tar", path: "usr/bin/tar" },
@@ -347,8 +204,8 @@ impl Board {
     pub fn kernel(self) -> &'static str {
         match self {
             Board::X86 => "linux-image-amd64",
-            Board::Pi | Board::Arm64Uefi => "linux-image-arm64",
-            Board::Pi5 => "linux-image-arm64-16k",
+            // With the Pi 5's 16 KB pages, programs that were built for 4 KB pages would fail.
+            Board::Pi | Board::Pi5 | Board::Arm64Uefi => "linux-image-arm64",
         }
     }
 
@@ -362,10 +219,10 @@ impl Board {
         matches!(self, Board::Pi | Board::Pi5)
     }
 
-    /// Returns the Wi-Fi firmware packages to take from the kernel's suite. They replace the older
+    /// Returns the firmware packages to take from the kernel's suite. They replace the older
     /// files in the build host's suite.
     pub fn suite_firmware(self) -> &'static [&'static str] {
-        if self == Board::Pi5 { &["firmware-brcm80211"] } else { &[] }
+        if self == Board::Pi5 { &["firmware-brcm80211", "firmware-realtek"] } else { &[] }
     }
 
     pub fn programs(self) -> impl Iterator<Item = &'static Program> {
@@ -376,28 +233,25 @@ impl Board {
     /// Returns the firmware and boot loader packages. Their dependencies are not needed.
     pub fn firmware(self) -> &'static [&'static str] {
         match self {
-            Board::Pi => &["raspi-firmware", "firmware-brcm80211", "wireless-regdb"],
-            Board::Pi5 => &["firmware-brcm80211", "wireless-regdb"],
-            Board::Arm64Uefi => &["grub-efi-arm64-bin"],
-            Board::X86 => &["grub-pc-bin", "grub-efi-amd64-bin"],
+            Board::Pi => {
+                &["raspi-firmware", "firmware-brcm80211", "firmware-realtek", "wireless-regdb"]
+            }
+            Board::Pi5 => &["wireless-regdb"],
+            Board::Arm64Uefi => &["grub-efi-arm64-bin", "firmware-realtek"],
+            Board::X86 => {
+                &["grub-pc-bin", "grub-efi-amd64-bin", "firmware-realtek", "firmware-misc-nonfree"]
+            }
         }
     }
 
     /// Returns the modules to load on every boot, before searching for the boot disk.
     pub fn first_modules(self) -> impl Iterator<Item = &'static str> {
-        let board_modules = if self.is_pi() { RESET_PI } else { &[] };
-        FILE_SYSTEMS.iter().chain(board_modules).copied()
-    }
-
-    /// Returns the modules to load after `first_modules`, until the boot disk appears.
-    pub fn storage_modules(self) -> impl Iterator<Item = &'static str> {
-        let lists = match self {
-            Board::Pi => [STORAGE_PI, &[]],
-            Board::Pi5 => [STORAGE_PI_5, &[]],
-            Board::Arm64Uefi => [STORAGE, &[]],
-            Board::X86 => [STORAGE, STORAGE_X86],
+        let board_modules = match self {
+            Board::Pi => BOOT_PI,
+            Board::Pi5 => BOOT_PI_5,
+            Board::Arm64Uefi | Board::X86 => &[],
         };
-        lists.into_iter().flatten().copied()
+        FILE_SYSTEMS.iter().chain(board_modules).copied()
     }
 
     /// Returns the modules that init loads explicitly after boot.
@@ -405,16 +259,9 @@ impl Board {
         CONTAINERS
     }
 
-    /// Returns all modules in the image.
+    /// Returns the modules in the image, other than drivers.
     pub fn modules(self) -> impl Iterator<Item = &'static str> {
-        let board_modules = match self {
-            Board::Pi => [ON_DEMAND_PI, &[]],
-            Board::Pi5 => [ON_DEMAND_PI_5, &[]],
-            Board::Arm64Uefi => [ON_DEMAND_PC, ON_DEMAND_ARM],
-            Board::X86 => [ON_DEMAND_PC, ON_DEMAND_X86],
-        };
-        let late = [CONTAINERS, ON_DEMAND].into_iter().chain(board_modules).flatten().copied();
-        self.first_modules().chain(self.storage_modules()).chain(late)
+        self.first_modules().chain(CONTAINERS.iter().chain(ON_DEMAND).copied())
     }
 
     /// Returns the modules that the distribution's kernel must provide or, if `vendor_kernel` is
@@ -438,6 +285,11 @@ impl Board {
         };
         // `cryptomgr.notests` skips the cipher self-tests that the distribution's kernel would run
         // on every boot.
-        format!("{board_args} panic=10 cryptomgr.notests ro quiet loglevel=4")
+        let arguments = format!("{board_args} panic=10 cryptomgr.notests ro quiet loglevel=4");
+        if self.is_pi() {
+            format!("{arguments} usb-storage.quirks={}:u", BROKEN_UAS.join(":u,"))
+        } else {
+            arguments
+        }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Builds are reproducible: the same packages, binaries and settings produce the same bytes.
 
+use super::apt::Package;
 use super::board::Board;
 use super::data;
 use super::elf::Elf;
@@ -11,6 +12,7 @@ use super::format::{Format, QEMU_IMG, check_output, move_into_place};
 use super::grub;
 use super::initramfs;
 use super::mbr::{self, Partition, SECTOR_BYTES};
+use super::notices;
 use super::parts::{Parts, fetch_parts};
 use super::progress::Progress;
 use super::root;
@@ -69,6 +71,10 @@ pub struct BuildOutput {
     /// Bytes of an update slot that the system occupies.
     pub slot_bytes: u64,
     pub packages: Vec<(String, String)>,
+    /// The licenses and sources of those packages.
+    pub notices: String,
+    /// The supported devices, as Markdown tables.
+    pub hardware: String,
     /// Warnings about features that do not work on some models of this board.
     pub notes: Vec<String>,
 }
@@ -112,7 +118,8 @@ pub fn build(options: &BuildOptions, progress: &Progress) -> Result<BuildOutput,
         progress,
     )?;
     progress.step("building the root file system");
-    let (slot, version, notes) = build_slot(options, &parts, &work)?;
+    let notices = notices::text(&parts.packages)?;
+    let (slot, version, notes) = build_slot(options, &parts, &notices, &work)?;
     let raw = work.path("disk");
     progress.step("writing the partitions");
     let (written, bytes) = write_disk(options, &parts, &slot, &work, &raw)?;
@@ -128,7 +135,7 @@ pub fn build(options: &BuildOptions, progress: &Progress) -> Result<BuildOutput,
         let _ = fs::remove_file(&update);
     }
     converted?;
-    let packages = parts.packages;
+    let packages = parts.packages.into_iter().map(|it| (it.name, it.version)).collect();
     Ok(BuildOutput {
         version,
         image: options.output.clone(),
@@ -136,6 +143,8 @@ pub fn build(options: &BuildOptions, progress: &Progress) -> Result<BuildOutput,
         bytes,
         slot_bytes: written.used,
         packages,
+        notices,
+        hardware: parts.hardware.tables(),
         notes,
     })
 }
@@ -221,11 +230,11 @@ fn check_size(options: &BuildOptions) -> Result<(), DiskError> {
 fn build_slot(
     options: &BuildOptions,
     parts: &Parts,
+    notices: &str,
     work: &WorkDir,
 ) -> Result<(Volume, String, Vec<String>), DiskError> {
     let board = options.board;
-    let initramfs =
-        initramfs::make(board, &options.init, &parts.modules, &parts.modules_directory)?;
+    let initramfs = initramfs::make(board, &options.init, parts)?;
     let kernel = fs::read(&parts.kernel).with_context(failed_to("read", &parts.kernel))?;
     // An ARM kernel is not self-extracting, but boot loaders can decompress it. Compression reduces
     // the data read from a slow SD card.
@@ -237,7 +246,7 @@ fn build_slot(
     }
     let bramble = fs::read(&options.bramble).with_context(failed_to("read", &options.bramble))?;
     digest.update(Sha256::digest(&bramble));
-    for (name, version) in &parts.packages {
+    for Package { name, version, .. } in &parts.packages {
         digest.update(format!("{name} {version}\n"));
     }
     let digits = hex::encode(digest.finalize());
@@ -254,6 +263,7 @@ fn build_slot(
         busybox: &parts.busybox,
         ca_certificates: &parts.ca_certificates,
         modules: &parts.modules,
+        hardware: &parts.hardware,
         modules_directory: &parts.modules_directory,
     })?;
     let squashed = work.path(layout::ROOT_FILE);
@@ -263,6 +273,7 @@ fn build_slot(
     slot.add(layout::KERNEL_FILE, Content::Bytes(kernel));
     slot.add(layout::INITRAMFS_FILE, Content::Bytes(initramfs));
     slot.add(layout::ROOT_FILE, Content::File(squashed.clone()));
+    slot.add(layout::NOTICES_FILE, Content::Bytes(notices.into()));
     if let Some(pi) = &parts.pi {
         pi.add_to_slot(&mut slot)?;
     }

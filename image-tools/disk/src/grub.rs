@@ -21,6 +21,7 @@ const MODULES: &[&str] = &[
     "sleep",
     "reboot",
     "configfile",
+    "datehook",
 ];
 /// Offset in the boot sector of the jump that skips the drive number fixup. Some BIOSes pass the
 /// wrong drive number, so the jump is replaced with two NOPs, as grub-install does.
@@ -70,7 +71,9 @@ pub fn uefi(
         _ => ("arm64-efi", "EFI/BOOT/BOOTAA64.EFI"),
     };
     // GRUB prepends the partition that it was loaded from to the prefix.
-    let binary = image(&directory(packages, format)?, format, "/boot/grub", &["gzio"], work_dir)?;
+    // Without a video driver, it passes no frame buffer to the kernel, and the screen stays blank.
+    let modules = ["gzio", "efi_gop"];
+    let binary = image(&directory(packages, format)?, format, "/boot/grub", &modules, work_dir)?;
     Ok((path, binary))
 }
 
@@ -105,6 +108,7 @@ pub fn configuration(board: Board) -> String {
         partition(layout::SLOT_A_PARTITION),
         partition(layout::SLOT_B_PARTITION),
     ];
+    let (variable, mark) = (layout::BOOT_MARK_VARIABLE, layout::BOOT_MARK_ARGUMENT);
     let (kernel, initramfs) = (layout::KERNEL_FILE, layout::INITRAMFS_FILE);
     format!(
         r#"# Boots slot a or b. The node stores its choice in grubenv.
@@ -118,10 +122,13 @@ if [ "$try" = a -o "$try" = b ]; then
     set try=
     if save_env try; then set run=$once; fi
 fi
+# Tells this disk from another with the same image.
+set {variable}=$YEAR-$MONTH-$DAY-$HOUR-$MINUTE-$SECOND
+if save_env {variable}; then set mark={mark}=${variable}; fi
 function boot_slot {{
     set part={a}
     if [ "$1" = b ]; then set part={b}; fi
-    if linux ($disk,$part)/{kernel} {arguments} {slot}=$1 $2; then
+    if linux ($disk,$part)/{kernel} {arguments} {slot}=$1 $mark $2; then
         if initrd ($disk,$part)/{initramfs}; then boot; fi
     fi
 }}

@@ -1,11 +1,13 @@
-//! Builds a node's initramfs, which contains `bramble-init` and the storage modules.
+//! Builds a node's initramfs, which contains `bramble-init` and the drivers of disks.
 
 use super::board::Board;
 use super::cpio::Archive;
 use super::error::{DiskError, ErrorContext, failed_to};
-use super::modules::{Modules, module_bytes};
+use super::modules;
+use super::parts::Parts;
 use bramble_image_format::layout;
 use flate2::{Compression, GzBuilder};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -15,32 +17,28 @@ use std::path::Path;
 ///
 /// # Errors
 /// An input file cannot be read.
-pub fn make(
-    board: Board,
-    init: &Path,
-    modules: &Modules,
-    modules_directory: &Path,
-) -> Result<Vec<u8>, DiskError> {
+pub fn make(board: Board, init: &Path, parts: &Parts) -> Result<Vec<u8>, DiskError> {
     let mut archive = Archive::default();
-    for directory in ["dev", "etc", "modules", "proc", "run", "sys"] {
+    for directory in ["dev", "etc", "proc", "run", "sys"] {
         archive.directory(directory);
     }
     archive.device("dev/console", 0o600, (5, 1));
     archive.device("dev/null", 0o666, (1, 3));
     let init = fs::read(init).with_context(failed_to("read", init))?;
     archive.file(layout::INIT_FILE, 0o755, &init);
-    let mut list = String::new();
-    let count = modules.closure(board.first_modules()).len();
-    let all = board.first_modules().chain(board.storage_modules());
-    for (at, module) in modules.closure(all).into_iter().enumerate() {
-        if at == count {
-            list += &format!("{}\n", layout::DISK_PROBE_MODULES_MARKER);
+    let names = board.first_modules().map(|name| -> &str { name });
+    let names = names.chain(parts.hardware.disk_drivers.iter().map(String::as_str));
+    let mut directories = BTreeSet::new();
+    for (path, bytes) in modules::files(&parts.modules, &parts.modules_directory, names)? {
+        for (at, _) in path.match_indices('/') {
+            if directories.insert(path[..at].to_string()) {
+                archive.directory(&path[..at]);
+            }
         }
-        let path = format!("modules/{}.ko", module.name());
-        archive.file(&path, 0o644, &module_bytes(&modules_directory.join(&module.path))?);
-        list += &format!("/{path}\n");
+        archive.file(&path, 0o644, &bytes);
     }
-    archive.file(layout::MODULES_FILE, 0o644, list.as_bytes());
+    let list: String = board.first_modules().map(|name| format!("{name}\n")).collect();
+    archive.file(layout::MODULES_FILE.trim_start_matches('/'), 0o644, list.as_bytes());
     Ok(archive.finish())
 }
 

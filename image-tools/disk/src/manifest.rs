@@ -12,12 +12,12 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The models that users can select, each with its Imager tag. Imager 2 requires this list.
-const DEVICES: [(&str, &str); 4] = [
+/// The models that users can select, each with its Imager tag. Imager 2 requires this list. A Zero 2 W
+/// has no network with Debian's firmware.
+const DEVICES: [(&str, &str); 3] = [
     ("Raspberry Pi 5", "pi5-64bit"),
     ("Raspberry Pi 4", "pi4-64bit"),
     ("Raspberry Pi 3", "pi3-64bit"),
-    ("Raspberry Pi Zero 2 W", "pi3-64bit"),
 ];
 
 /// Release metadata shared by all images in the manifest.
@@ -86,7 +86,7 @@ fn entry(path: &Path, release: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
     let version = release.version;
     Ok(json!({
         "name": format!("bramble {version}{}", if board == Board::Pi5 { " for Pi 5" } else { "" }),
-        "description": "Container orchestrator node. Configure it in bramble.toml on the SD card.",
+        "description": "Container orchestrator node. The password that you set creates the first user at http://HOSTNAME.local:8080.",
         "icon": "",
         "url": format!("{}/{}", release.url.trim_end_matches('/'), encoded(&name)),
         "extract_size": raw.0,
@@ -95,8 +95,7 @@ fn entry(path: &Path, release: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
         "image_download_sha256": compressed.1,
         "release_date": release.date,
         "devices": models(board, release),
-        // Disable Imager's OS customization, which would have no effect.
-        "init_format": "none",
+        "init_format": "rpi-preseed",
     }))
 }
 
@@ -140,7 +139,7 @@ mod tests {
         assert_eq!(entry["devices"], json!(["pi4-64bit", "pi3-64bit"]));
         let devices = list["imager"]["devices"].as_array().unwrap();
         let names: Vec<_> = devices.iter().filter_map(|device| device["name"].as_str()).collect();
-        assert_eq!(names, ["Raspberry Pi 4", "Raspberry Pi 3", "Raspberry Pi Zero 2 W"]);
+        assert_eq!(names, ["Raspberry Pi 4", "Raspberry Pi 3"]);
         assert!(make(&[dir.path().join("absent")], &release).is_err());
         let truncated = dir.path().join("cut.img");
         std::fs::write(&truncated, &raw[..end as usize - 1]).unwrap();

@@ -4,6 +4,7 @@
 
 use super::elf::Elf;
 use super::error::{DiskError, ErrorContext, failed_to};
+use bramble_image_format::modalias::matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
@@ -17,6 +18,8 @@ pub struct Module {
     softdep_pre: Vec<String>,
     softdep_post: Vec<String>,
     aliases: Vec<String>,
+    /// The files in `/lib/firmware` that it may load.
+    pub firmware: Vec<String>,
 }
 
 /// All modules of a kernel, by name.
@@ -129,6 +132,26 @@ impl Modules {
         }
     }
 
+    /// Returns the names of the modules that a device with this alias loads.
+    pub fn matching(&self, alias: &str) -> Vec<String> {
+        let drives = |module: &Module| module.aliases.iter().any(|pattern| matches(pattern, alias));
+        self.by_name
+            .iter()
+            .filter(|(_, module)| drives(module))
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// Creates modules from their paths and `.modinfo` entries.
+    #[cfg(test)]
+    pub fn of(list: &[(&str, &[&str])]) -> Modules {
+        let mut modules = Modules::default();
+        for (path, modinfo) in list {
+            modules.insert(name_of(path).unwrap(), Module::from_modinfo(path.to_string(), modinfo));
+        }
+        modules
+    }
+
     /// Returns the names of all modules that begin with `prefix`.
     pub fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         self.by_name.keys().map(String::as_str).filter(move |name| name.starts_with(prefix))
@@ -152,6 +175,7 @@ impl Module {
                         .extend(value.split(',').filter(|n| !n.is_empty()).map(normalize_name));
                 }
                 "alias" => module.aliases.push(value.into()),
+                "firmware" => module.firmware.push(value.into()),
                 "softdep" => module.soft(value),
                 _ => {}
             }
@@ -172,6 +196,13 @@ impl Module {
         }
     }
 
+    /// Returns the line for a character device with a fixed number, such as `tun net/tun c10:200`.
+    fn device_name(&self) -> Option<String> {
+        let find = |prefix| self.aliases.iter().find_map(|alias| alias.strip_prefix(prefix));
+        let (name, (major, minor)) = (find("devname:")?, find("char-major-")?.split_once('-')?);
+        Some(format!("{} {name} c{major}:{minor}\n", self.name()))
+    }
+
     pub fn name(&self) -> String {
         name_of(&self.path).expect("modules are found by their name")
     }
@@ -189,7 +220,7 @@ fn uncompressed_path(path: &str) -> String {
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn module_bytes(path: &Path) -> Result<Vec<u8>, DiskError> {
+fn module_bytes(path: &Path) -> Result<Vec<u8>, DiskError> {
     let mut bytes = unpacked(path)?;
     bytes.truncate(unsigned_len(&bytes));
     Ok(bytes)
@@ -227,8 +258,30 @@ fn unpacked(path: &Path) -> Result<Vec<u8>, DiskError> {
     Ok(unpacked)
 }
 
+/// Returns the path and content of each file in `lib/modules` for the named modules. `directory` is the
+/// kernel's `lib/modules/VERSION`.
+///
+/// # Errors
+/// A module cannot be read.
+pub fn files<'a>(
+    all: &Modules,
+    directory: &Path,
+    names: impl IntoIterator<Item = &'a str>,
+) -> Result<Vec<(String, Vec<u8>)>, DiskError> {
+    let version = directory.file_name().unwrap_or_default().to_string_lossy();
+    let selected = all.closure(names);
+    let modules = selected
+        .iter()
+        .map(|module| Ok((&*module.path, module_bytes(&directory.join(&module.path))?)));
+    let indexes =
+        depmod_files(all, &selected).into_iter().map(|(name, text)| Ok((name, text.into_bytes())));
+    let in_directory =
+        |(name, bytes): (&str, Vec<u8>)| (format!("lib/modules/{version}/{name}"), bytes);
+    modules.chain(indexes).map(|file| file.map(in_directory)).collect()
+}
+
 /// Returns the name and content of each depmod index file for the chosen modules.
-pub fn depmod_files(all: &Modules, selected: &[&Module]) -> Vec<(&'static str, String)> {
+fn depmod_files(all: &Modules, selected: &[&Module]) -> Vec<(&'static str, String)> {
     let (mut dep, mut alias, mut soft) = (String::new(), String::new(), String::new());
     for module in selected {
         let name = module.name();
@@ -257,6 +310,7 @@ pub fn depmod_files(all: &Modules, selected: &[&Module]) -> Vec<(&'static str, S
         ("modules.alias", alias),
         ("modules.softdep", soft),
         ("modules.builtin", built_in),
+        ("modules.devname", selected.iter().filter_map(|module| module.device_name()).collect()),
     ]
 }
 

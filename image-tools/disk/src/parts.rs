@@ -2,10 +2,12 @@
 
 use super::apt::{Apt, Package};
 use super::board::Board;
-use super::error::DiskError;
+use super::error::{DiskError, ErrorContext, failed_to};
+use super::hardware::{Hardware, Sources};
 use super::modules::Modules;
 use super::pi::PiFiles;
 use super::progress::Progress;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The cached components of a board's image.
@@ -13,13 +15,13 @@ pub struct Parts {
     pub kernel: PathBuf,
     pub modules_directory: PathBuf,
     pub modules: Modules,
+    pub hardware: Hardware,
     pub pi: Option<PiFiles>,
     pub firmware: Vec<PathBuf>,
     pub programs: Vec<PathBuf>,
     pub busybox: PathBuf,
     pub ca_certificates: PathBuf,
-    /// The name and version of each package.
-    pub packages: Vec<(String, String)>,
+    pub packages: Vec<Package>,
 }
 
 /// Downloads the packages that are missing from `cache`. With `pi_files`, the kernel comes from
@@ -43,7 +45,7 @@ pub fn fetch_parts(
     };
     let mut packages = Vec::new();
     let mut trees = |fetched: Vec<Package>| -> Vec<PathBuf> {
-        packages.extend(fetched.iter().map(|item| (item.name.clone(), item.version.clone())));
+        packages.extend(fetched.iter().cloned());
         fetched.into_iter().map(|package| package.tree).collect()
     };
     progress.step("reading package lists");
@@ -53,6 +55,8 @@ pub fn fetch_parts(
     let programs = trees(apt.unpack(&programs, true)?);
     let busybox = find(&trees(apt.unpack(&["busybox-static"], false)?), "bin/busybox")?;
     let ca_certificates = find(&trees(apt.unpack(&["ca-certificates"], false)?), "")?;
+    // It has the texts of the common licenses.
+    trees(apt.unpack(&["base-files"], false)?);
     let mut firmware = trees(apt.unpack(board.firmware(), false)?);
     progress.step("downloading the kernel");
     if let Some(suite) = board.kernel_suite() {
@@ -81,12 +85,22 @@ pub fn fetch_parts(
     progress.step("selecting kernel modules");
     let modules = Modules::read(&modules_directory, &built_in)?;
     modules.check(&board.needed_modules(pi_files.is_some()))?;
+    let trees = pi.as_ref().map(PiFiles::device_trees).transpose()?.unwrap_or_default();
+    let image = if trees.is_empty() { Ok(Vec::new()) } else { fs::read(&kernel) };
+    let image = image.with_context(failed_to("read", &kernel))?;
+    let sources = Sources { modules: &modules, kernel: &image, trees: &trees, firmware: &firmware };
+    let hardware = Hardware::resolve(board, &sources);
+    // The vendor's trees describe much more, and its kernel has the drivers that it means to have.
+    if pi_files.is_none() {
+        hardware.check()?;
+    }
     packages.sort();
     packages.dedup();
     Ok(Parts {
         kernel,
         modules_directory,
         modules,
+        hardware,
         pi,
         firmware,
         programs,

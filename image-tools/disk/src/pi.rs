@@ -1,8 +1,10 @@
 //! Raspberry Pi boot files, from the distribution's packages or from a directory of vendor files.
 
 use super::board::Board;
+use super::device_tree::Nodes;
 use super::error::{DiskError, ErrorContext, failed_to};
 use super::fat::{Content, Volume};
+use bramble_image_format::pi_settings::{CMDLINE_FILE, CONFIG_FILE, DEFAULTS_DIR};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -13,17 +15,20 @@ const FIRST_STAGE: &str = "bootcode.bin";
 const STAGES: [&str; 4] = ["start.elf", "fixup.dat", "start4.elf", "fixup4.dat"];
 /// Models before the Pi 5, each with its device tree (as Debian names it), second-stage firmware
 /// and fixup file.
-const MODELS: [(&str, [&str; 3]); 6] = [
+const MODELS: [(&str, [&str; 3]); 7] = [
     ("3 B", ["bcm2837-rpi-3-b.dtb", "start.elf", "fixup.dat"]),
     ("3 B+", ["bcm2837-rpi-3-b-plus.dtb", "start.elf", "fixup.dat"]),
     ("3 A+", ["bcm2837-rpi-3-a-plus.dtb", "start.elf", "fixup.dat"]),
     ("Zero 2 W", ["bcm2837-rpi-zero-2-w.dtb", "start.elf", "fixup.dat"]),
     ("4 B", ["bcm2711-rpi-4-b.dtb", "start4.elf", "fixup4.dat"]),
     ("400", ["bcm2711-rpi-400.dtb", "start4.elf", "fixup4.dat"]),
+    ("CM4", ["bcm2711-rpi-cm4-io.dtb", "start4.elf", "fixup4.dat"]),
 ];
 /// Device trees for the C1 and D0 steppings of the Pi 5's SoC. The Pi 5's firmware is in onboard
 /// flash.
 const PI_5_TREES: [&str; 2] = ["bcm2712-rpi-5-b.dtb", "bcm2712-d-rpi-5-b.dtb"];
+/// The firmware loads the C1 tree on every Pi 5, and applies this overlay on a D0 board.
+const D0_OVERLAY: &str = "overlays/bcm2712d0.dtbo";
 /// The vendor kernel for all 64-bit models.
 const KERNEL: &str = "kernel8.img";
 
@@ -129,6 +134,30 @@ impl PiFiles {
         })
     }
 
+    /// Returns the device tree of each model that the image is for.
+    ///
+    /// # Errors
+    /// A tree is unreadable.
+    pub fn device_trees(&self) -> Result<Vec<(String, Nodes)>, DiskError> {
+        let named = |model: &str, file: &str| (model.to_string(), self.trees.join(file));
+        let models: Vec<(String, PathBuf)> = match self.board {
+            _ if self.vendor_kernel => self.tree_files()?,
+            Board::Pi5 => vec![named("5 (C1)", PI_5_TREES[0]), named("5 (D0)", PI_5_TREES[1])],
+            _ => MODELS.iter().map(|(model, [tree, ..])| named(model, tree)).collect(),
+        };
+        models.into_iter().map(|(model, path)| Ok((model, Nodes::read(&path)?))).collect()
+    }
+
+    fn tree_files(&self) -> Result<Vec<(String, PathBuf)>, DiskError> {
+        let mut trees = files(&self.trees)?;
+        trees.retain(|(name, _)| name.starts_with("bcm2") && name.ends_with(".dtb"));
+        if trees.is_empty() {
+            let text = format!("{} has no device trees (bcm2*.dtb)", self.trees.display());
+            return Err(DiskError::Refused(text));
+        }
+        Ok(trees)
+    }
+
     /// Adds the Pi's boot files to a slot. A Pi 5 has its boot firmware in onboard flash.
     ///
     /// # Errors
@@ -139,29 +168,32 @@ impl PiFiles {
                 slot.add(name, Content::File(path));
             }
         }
-        let mut trees = 0;
-        for (name, path) in files(&self.trees)? {
-            if name.starts_with("bcm2") && name.ends_with(".dtb") {
-                slot.add(&name, Content::File(path));
-                trees += 1;
-            }
+        for (name, path) in self.tree_files()? {
+            slot.add(&name, Content::File(path));
         }
-        if trees == 0 {
-            let text = format!("{} has no device trees (bcm2*.dtb)", self.trees.display());
-            return Err(DiskError::Refused(text));
+        if self.board == Board::Pi5 {
+            let [c1, d0] = PI_5_TREES.map(|name| Nodes::read(&self.trees.join(name)));
+            let overlay = c1?.overlay_to(&d0?).map_err(|problem| {
+                DiskError::Refused(format!(
+                    "no overlay turns the Pi 5's C1 tree into its D0 tree: {problem}"
+                ))
+            })?;
+            slot.add(D0_OVERLAY, Content::Bytes(overlay));
         }
         if let Some(overlays) = &self.overlays {
             for (name, path) in files(overlays)? {
                 slot.add(&format!("overlays/{name}"), Content::File(path));
             }
         }
-        slot.add("config.txt", Content::Bytes(self.configuration().into_bytes()));
         let mut arguments = format!("{}\n", self.board.kernel_cmdline());
         if self.vendor_kernel {
             // The vendor firmware maps `serial0` to the model's UART, which differs on a Pi 5.
             arguments = arguments.replace("ttyS1", "serial0");
         }
-        slot.add("cmdline.txt", Content::Bytes(arguments.into_bytes()));
+        for (name, text) in [(CONFIG_FILE, self.configuration()), (CMDLINE_FILE, arguments)] {
+            slot.add(&format!("{DEFAULTS_DIR}/{name}"), Content::Bytes(text.clone().into_bytes()));
+            slot.add(name, Content::Bytes(text.into_bytes()));
+        }
         Ok(())
     }
 
@@ -171,7 +203,9 @@ impl PiFiles {
             volume.add(FIRST_STAGE, Content::File(path));
         }
         // Without this file, a Pi 3 ignores `autoboot.txt`.
-        volume.add("config.txt", Content::Bytes(Vec::new()));
+        let note = "# This file is not used. Edit config.txt and cmdline.txt on the second partition, or on\n\
+                    # the third if status.txt names slot b.\n";
+        volume.add(CONFIG_FILE, Content::Bytes(note.into()));
     }
 
     fn stage(&self, name: &str) -> Option<PathBuf> {
@@ -185,16 +219,13 @@ impl PiFiles {
         // The distribution's device trees do not support `dtparam`.
         let (board_options, parameters) = match self.vendor_kernel {
             true => ("", "dtparam=i2c_arm=on\ndtparam=spi=on\ndtparam=watchdog=on\n"),
-            false if self.board == Board::Pi5 => (
-                "os_check=0\n",
-                "# A board with the D0 stepping may need:\n#device_tree=bcm2712-d-rpi-5-b.dtb\n",
-            ),
+            false if self.board == Board::Pi5 => ("os_check=0\n", ""),
             false => {
                 ("upstream_kernel=1\n", "# SPI and I2C require an image built with --pi-files.\n")
             }
         };
         format!(
-            "# Read by the Pi's firmware. It is replaced by the next update.\n\
+            "# Read by the Pi's firmware. Updates keep the lines that you add.\n\
              arm_64bit=1\nenable_uart=1\n{board_options}kernel={kernel}\n\
              initramfs {initramfs} followkernel\n{parameters}"
         )

@@ -4,7 +4,8 @@ use super::board::{Board, NFTABLES_PREFIX};
 use super::elf::Elf;
 use super::error::{DiskError, ErrorContext, failed_to};
 use super::fat::Content;
-use super::modules::{Modules, depmod_files, module_bytes};
+use super::hardware::Hardware;
+use super::modules::{self, Modules};
 use super::tool::{run, tool};
 use super::wireless;
 use bramble_image_format::layout;
@@ -130,6 +131,7 @@ pub struct Parts<'a> {
     /// The unpacked `ca-certificates` package.
     pub ca_certificates: &'a Path,
     pub modules: &'a Modules,
+    pub hardware: &'a Hardware,
     /// `lib/modules/VERSION`.
     pub modules_directory: &'a Path,
 }
@@ -143,6 +145,9 @@ pub fn tree(parts: &Parts<'_>) -> Result<(Tree, Vec<String>), DiskError> {
     let mut notes = Vec::new();
     for directory in MOUNT_POINTS {
         tree.directory(directory, if directory == "root" { 0o700 } else { 0o755 });
+    }
+    for directory in layout::PERSISTENT_DIRS {
+        tree.directory(directory.trim_start_matches('/'), 0o755);
     }
     tree.directory("tmp", 0o1777);
     for name in MERGED {
@@ -184,7 +189,7 @@ fn settings(tree: &mut Tree, parts: &Parts<'_>) {
     );
     let names = parts.board.loaded_modules().iter().filter(|name| parts.modules.has(name));
     let names: String = names.map(|name| format!("{name}\n")).collect();
-    tree.text(layout::ROOT_MODULES_FILE.trim_start_matches('/'), names);
+    tree.text(layout::MODULES_FILE.trim_start_matches('/'), names);
 }
 
 /// Adds Mozilla's CA roots as one bundle. `/etc` holds only a link, because it is copied to memory.
@@ -274,9 +279,9 @@ fn busybox(tree: &mut Tree, path: &Path) -> Result<(), DiskError> {
             tree.link(&path, "busybox");
         }
     }
-    // The kernel runs modprobe at this path when a driver needs another module.
-    if tree.has("usr/bin/modprobe") {
-        tree.link("usr/sbin/modprobe", "../bin/busybox");
+    // The kernel runs these when it needs a module, or when Hyper-V or Xen ask for a shutdown.
+    for name in ["modprobe", "poweroff", "reboot"] {
+        tree.link(&format!("usr/sbin/{name}"), "../bin/busybox");
     }
     Ok(())
 }
@@ -297,17 +302,14 @@ fn applets(bytes: &[u8]) -> Vec<String> {
 }
 
 fn modules(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
-    let version = parts.modules_directory.file_name().unwrap_or_default().to_string_lossy();
-    let modules_dir = format!("usr/lib/modules/{version}");
     let mut names: Vec<&str> = parts.board.modules().collect();
     names.extend(parts.modules.with_prefix(NFTABLES_PREFIX));
-    let selected = parts.modules.closure(names);
-    for module in &selected {
-        let bytes = module_bytes(&parts.modules_directory.join(&module.path))?;
-        tree.file(&format!("{modules_dir}/{}", module.path), 0o644, Content::Bytes(bytes));
+    names.extend(parts.hardware.drivers.iter().map(String::as_str));
+    for (path, bytes) in modules::files(parts.modules, parts.modules_directory, names)? {
+        tree.file(&format!("usr/{path}"), 0o644, Content::Bytes(bytes));
     }
-    for (name, text) in depmod_files(parts.modules, &selected) {
-        tree.text(&format!("{modules_dir}/{name}"), text);
+    for (name, source) in &parts.hardware.firmware {
+        tree.file(&format!("usr/lib/firmware/{name}"), 0o644, Content::File(source.clone()));
     }
     Ok(())
 }

@@ -129,6 +129,11 @@ pub fn write_grub(old: Option<&[u8]>, choice: BootChoice) -> Result<Vec<u8>, Boo
     Ok(block)
 }
 
+/// Returns the value of [`layout::BOOT_MARK_VARIABLE`] in an environment block.
+pub fn read_boot_mark(block: &[u8]) -> Option<String> {
+    grub_values(block).ok()?.remove(layout::BOOT_MARK_VARIABLE)
+}
+
 fn grub_values(block: &[u8]) -> Result<BTreeMap<String, String>, BootError> {
     let text = block.strip_prefix(GRUB_HEADER.as_bytes());
     let text = text.filter(|_| block.len() == GRUB_ENVIRONMENT_BYTES);

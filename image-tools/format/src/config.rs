@@ -4,10 +4,11 @@
 //! with its line number and the expected format.
 
 mod check;
+mod imager;
 mod read;
 mod template;
 
-pub use check::ca_certificates;
+pub use check::{ca_certificates, mount_name};
 pub use template::TEMPLATE;
 
 use crate::text;
@@ -17,7 +18,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// The top-level keys of the file.
-pub const KEYS: [&str; 10] = [
+pub const KEYS: [&str; 11] = [
     "hostname",
     "cluster",
     "token",
@@ -27,6 +28,7 @@ pub const KEYS: [&str; 10] = [
     "network",
     "ssh",
     "tls",
+    "disks",
     "bramble",
 ];
 
@@ -45,7 +47,7 @@ pub fn section_keys(key: &str) -> Option<&'static [&'static str]> {
         "network" => Some(&NETWORK),
         "ssh" => Some(&SSH),
         "tls" => Some(&TLS),
-        "attributes" | "bramble" => None,
+        "attributes" | "disks" | "bramble" => None,
         _ => Some(&[]),
     }
 }
@@ -64,6 +66,10 @@ pub struct NodeConfig {
     pub ssh_keys: Vec<String>,
     /// CAs to trust besides the public roots, as PEM.
     pub ca_certificates: Vec<String>,
+    /// The file system for the data directory, as `LABEL=..` or `UUID=..`.
+    pub data_disk: Option<String>,
+    /// Further file systems, by their name in `/mnt`.
+    pub mounts: BTreeMap<String, String>,
     /// For `/etc/bramble/bramble.toml`; bramble defines these keys.
     pub bramble: BTreeMap<String, Setting>,
 }
@@ -262,6 +268,18 @@ impl NodeConfig {
                     match key.as_str() {
                         "ca" => self.ca_certificates = reader.list(&value, ca_certificates),
                         _ => reader.unknown(&value, &TLS),
+                    }
+                }
+            }
+            "disks" => {
+                for (name, value) in reader.table(value) {
+                    let Some(file_system) = reader.text(&value, check::file_system) else {
+                        continue;
+                    };
+                    match mount_name(&name) {
+                        _ if name == "data" => self.data_disk = Some(file_system),
+                        Ok(name) => drop(self.mounts.insert(name, file_system)),
+                        Err(hint) => reader.warn(&value, format!("invalid name {name:?}; {hint}")),
                     }
                 }
             }

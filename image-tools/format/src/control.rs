@@ -3,8 +3,9 @@
 use super::Slot;
 use serde::{Deserialize, Serialize};
 
-/// Maximum line length in either direction, in bytes.
-pub const LINE_BYTES_MAX: usize = 16 << 10;
+/// Maximum length of a request and of a response, in bytes.
+pub const REQUEST_BYTES_MAX: usize = 16 << 10;
+pub const REPLY_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "verb", rename_all = "kebab-case")]
@@ -27,6 +28,58 @@ pub enum Request {
     Confirm,
     Reboot,
     Poweroff,
+    /// Read the end of the logs, or with `saved` those of the last failure and the last shutdown.
+    Log {
+        saved: bool,
+    },
+    Disks,
+    /// Put a disk to use. `id` is that of its [`Disk`].
+    UseDisk {
+        disk: String,
+        id: String,
+        purpose: Purpose,
+        erase: bool,
+    },
+    /// Unmount a further disk, and do not mount it again.
+    Unmount {
+        name: String,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Purpose {
+    /// Move the data directory to the disk, and reboot.
+    Data,
+    /// Mount the disk under this name in `/mnt`.
+    Mount(String),
+    /// Move the whole node to the disk, and power off.
+    System,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disk {
+    /// The kernel's name, which may change at a reboot.
+    pub name: String,
+    /// A digest of the disk's identity and file systems. It ensures that a request affects the disk
+    /// that the user has seen.
+    pub id: String,
+    pub model: String,
+    pub bytes: u64,
+    /// The type and label of each file system.
+    pub content: Vec<String>,
+    pub is_mountable: bool,
+    pub is_system: bool,
+    pub is_data: bool,
+    /// The names under which it is mounted in `/mnt`.
+    pub mounts: Vec<String>,
+}
+
+/// The disks of a node, and what is wrong with those that it should use.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disks {
+    pub disks: Vec<Disk>,
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +87,8 @@ pub enum Request {
 pub enum Reply {
     Done,
     Slots(Slots),
+    Log(String),
+    Disks(Disks),
     /// The request was rejected for this reason. Nothing was changed unless the message says so.
     Refused(String),
 }

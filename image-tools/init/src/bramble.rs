@@ -1,13 +1,13 @@
 //! Prepares bramble's config file and command line, and loads preloaded container images.
 
 use super::console::log;
-use super::fat;
 use super::service::ServiceSpec;
 use super::settings::Settings;
 use super::tree::{BRAMBLE_CONFIG, write_file};
+use super::{fat, liveness, process};
 use bramble_image_format::NodeConfig;
 use bramble_image_format::config::{Role, Token};
-use bramble_image_format::layout::{BOOTSTRAP_FILE, BRAMBLE, DATA_DIR, PRELOAD_DIR};
+use bramble_image_format::layout::{BOOTSTRAP_FILE, BRAMBLE, DATA_DIR, PRELOAD_DIR, RESET_FILES};
 use nix::sys::signal::SigSet;
 use std::fs::{self, File};
 use std::io;
@@ -18,7 +18,7 @@ use std::thread;
 /// Name prefix of the services that load images.
 pub const LOAD: &str = "load ";
 /// Subdirectory of the data directory that exists once the node belongs to a cluster.
-const IDENTITY: &str = "identity";
+pub const IDENTITY: &str = "identity";
 /// bramble's service name.
 pub const NAME: &str = "bramble";
 /// The copy of the bootstrap file that bramble reads and then deletes. Using a copy ensures that
@@ -91,6 +91,21 @@ fn validation_error(text: &str) -> Option<String> {
     }
 }
 
+/// Makes the node leave its cluster if the user has asked for that on the card. Images and volumes stay.
+///
+/// # Errors
+/// The node was not reset.
+pub fn reset_if_requested() -> Result<(), String> {
+    for name in RESET_FILES.into_iter().filter(|name| fat::path(name).exists()) {
+        // If the file stayed, every boot would reset the node.
+        fat::remove(name).map_err(|error| format!("failed to remove {name}: {error}"))?;
+        process::run(r#""$1" reset-identity --yes --data-dir "$2""#, &[&BRAMBLE, &DATA_DIR])
+            .check()?;
+        log("the node has left its cluster");
+    }
+    Ok(())
+}
+
 /// Writes bramble's settings file and returns its command.
 pub fn prepare(settings: &Settings, log_to_console: bool) -> ServiceSpec {
     let config = &settings.config;
@@ -101,7 +116,13 @@ pub fn prepare(settings: &Settings, log_to_console: bool) -> ServiceSpec {
     if config.role != Role::Agent && provide_bootstrap_file(settings) {
         command.extend(["--founding".to_string(), BOOTSTRAP_FILE_COPY.to_string()]);
     }
-    ServiceSpec { name: NAME.into(), command, logged: true, log_to_console, once: false }
+    let environment = liveness::environment();
+    ServiceSpec {
+        environment,
+        logged: true,
+        log_to_console,
+        ..ServiceSpec::background(NAME, command)
+    }
 }
 
 /// Copies the bootstrap file for bramble. A file on the card is offered until bramble has used it.
@@ -135,12 +156,7 @@ pub fn preload(agent: Option<&str>) -> Option<(PathBuf, ServiceSpec)> {
     let name = path.file_name()?.to_string_lossy().into_owned();
     let mut command = vec![BRAMBLE.into(), "load".into(), path.to_string_lossy().into_owned()];
     command.extend(agent.map(|agent| format!("--agent={agent}")));
-    let spec = ServiceSpec {
-        name: format!("{LOAD}{name}"),
-        command,
-        logged: true,
-        log_to_console: false,
-        once: true,
-    };
+    let spec = ServiceSpec::background(&format!("{LOAD}{name}"), command);
+    let spec = ServiceSpec { logged: true, once: true, ..spec };
     Some((path, spec))
 }

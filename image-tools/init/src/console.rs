@@ -1,17 +1,32 @@
 //! Prints status messages to the node's screen and serial port. The console has no prompt.
 
+use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::os::fd::AsFd;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// The consoles other than `/dev/console`, which refers only to the last console on the kernel
 /// command line. On a PC that is the serial port, but users watch the screen.
 static OTHER_CONSOLES: OnceLock<Vec<File>> = OnceLock::new();
 
+/// The most recent messages, each with the seconds since the boot.
+static HISTORY: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+const HISTORY_LINES_MAX: usize = 200;
+
 /// Prints one line to all consoles. Never fails, even without a console.
 pub fn log(text: &str) {
     log_raw(&format!("bramble: {text}"));
+    let uptime = fs::read_to_string("/proc/uptime").unwrap_or_default();
+    let mut history = HISTORY.lock().unwrap_or_else(PoisonError::into_inner);
+    if history.len() == HISTORY_LINES_MAX {
+        history.pop_front();
+    }
+    history.push_back(format!("[{:>8}] {text}\n", uptime.split(' ').next().unwrap_or_default()));
+}
+
+pub fn history() -> String {
+    HISTORY.lock().unwrap_or_else(PoisonError::into_inner).iter().map(String::as_str).collect()
 }
 
 /// Like [`log`], but without the prefix, for the output of other processes.

@@ -1,7 +1,8 @@
 //! PID 1's root-only control socket. Each connection carries one request line and one response.
 
 use super::console::log;
-use bramble_image_format::control::{LINE_BYTES_MAX, Reply, Request};
+use super::process::spawn_thread;
+use bramble_image_format::control::{REQUEST_BYTES_MAX, Reply, Request};
 use bramble_image_format::layout::SOCKET;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -49,17 +50,13 @@ pub fn listen(wake: io::PipeWriter) -> io::Result<Receiver<PendingRequest>> {
                 serve(&stream, &sender, &wake);
                 connections.fetch_sub(1, Ordering::SeqCst);
             };
-            if spawn(serve).is_err() {
+            if spawn_thread(serve).is_err() {
                 counter.fetch_sub(1, Ordering::SeqCst);
             }
         }
     };
-    spawn(accept)?;
+    spawn_thread(accept)?;
     Ok(receiver)
-}
-
-fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    std::thread::Builder::new().stack_size(128 << 10).spawn(run).map(|_| ())
 }
 
 fn serve(stream: &UnixStream, sender: &SyncSender<PendingRequest>, wake: &io::PipeWriter) {
@@ -87,6 +84,6 @@ fn serve(stream: &UnixStream, sender: &SyncSender<PendingRequest>, wake: &io::Pi
 fn read(stream: &UnixStream) -> io::Result<Request> {
     stream.set_read_timeout(Some(READ_TIMEOUT))?;
     let mut line = String::new();
-    BufReader::new(stream.take(LINE_BYTES_MAX as u64)).read_line(&mut line)?;
+    BufReader::new(stream.take(REQUEST_BYTES_MAX as u64)).read_line(&mut line)?;
     serde_json::from_str(&line).map_err(io::Error::other)
 }

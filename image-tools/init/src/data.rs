@@ -1,17 +1,16 @@
-//! Checks and mounts the data partition, and grows it to the end of the disk.
+//! Checks and mounts the file systems for data, and grows the data partition to the end of the disk.
 //!
 //! Growing updates the partition table entry, then the kernel's copy of that entry, then the file
 //! system. Each step is skipped if already done, so the next boot resumes after a power failure.
 
 use super::console::log;
 use super::disk::{Disk, Mbr};
-use super::sys;
-use bramble_image_format::layout::{DATA_DIR, DATA_PARTITION, SECTOR_BYTES};
+use super::{process, sys};
+use bramble_image_format::layout::{DATA_PARTITION, SECTOR_BYTES, SYSTEM_DATA_DIR};
 use nix::mount::{MsFlags, mount};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
-use std::process::Command;
 use thiserror::Error;
 
 const E2FSCK: &str = "/sbin/e2fsck";
@@ -25,49 +24,53 @@ const MBR_SECTORS_MAX: u64 = u32::MAX as u64;
 #[derive(Debug, Error)]
 pub enum DataError {
     #[error(
-        "the data partition {device} is corrupt ({reason}) and was not modified further. \
-         Reflash the card, or repair it with e2fsck on another computer"
+        "the data on {device} is corrupt ({reason}) and was not modified further. \
+         Reflash the node, or repair it with e2fsck on another computer"
     )]
     Damaged { device: String, reason: String },
 }
 
-/// Mounts the data partition, repairing it first if necessary.
+/// Mounts the data partition of the system disk, and grows it.
 ///
 /// # Errors
-/// The partition cannot be mounted or repaired. It is never reformatted, because it may hold the
-/// only copy of a user's data.
+/// See [`mount_ext4`].
 pub fn attach(disk: &Disk) -> Result<(), DataError> {
-    let device = disk.partition(DATA_PARTITION);
-    if has_errors(&device) {
-        log("data partition has errors, running e2fsck");
-        check(&device);
-    }
-    if let Err(first) = try_mount(&device) {
-        log(&format!("failed to mount the data partition ({first}), running e2fsck"));
-        check(&device);
-        try_mount(&device).map_err(|error| DataError::Damaged {
-            device: device.display().to_string(),
-            reason: error.to_string(),
-        })?;
-    }
+    mount_ext4(&disk.partition(DATA_PARTITION), Path::new(SYSTEM_DATA_DIR))?;
     if let Err(error) = grow(disk) {
         log(&format!("failed to grow the data partition: {error}"));
     }
     Ok(())
 }
 
-fn try_mount(device: &Path) -> nix::Result<()> {
+/// Mounts a file system, repairing it first if necessary.
+///
+/// # Errors
+/// It cannot be mounted or repaired. It is never reformatted, because it may hold the only copy of a
+/// user's data.
+pub fn mount_ext4(device: &Path, directory: &Path) -> Result<(), DataError> {
+    let _ = std::fs::create_dir_all(directory);
     let flags = MsFlags::MS_NOATIME | MsFlags::MS_NODEV;
-    mount(Some(device), DATA_DIR, Some("ext4"), flags, Some("errors=remount-ro"))
+    let try_mount =
+        || mount(Some(device), directory, Some("ext4"), flags, Some("errors=remount-ro"));
+    let name = device.display().to_string();
+    if has_errors(device) {
+        log(&format!("{name} has errors, running e2fsck"));
+        check(device);
+    }
+    try_mount().or_else(|first| {
+        log(&format!("failed to mount {name} ({first}), running e2fsck"));
+        check(device);
+        try_mount().map_err(|error| DataError::Damaged { device: name, reason: error.to_string() })
+    })
 }
 
 /// Runs e2fsck, first with safe repairs only and then, if errors remain, with all repairs.
 fn check(device: &Path) {
     for flag in ["-p", "-y"] {
-        match Command::new(E2FSCK).arg(flag).arg(device).status() {
-            Ok(status) if status.code().is_some_and(|code| code < UNCORRECTED) => return,
-            Ok(_) => {}
-            Err(error) => return log(&format!("{E2FSCK}: {error}")),
+        let finished = process::run(r#""$@" >/dev/console"#, &[&E2FSCK, &flag, &device]);
+        finished.output.lines().for_each(log);
+        if finished.code.is_some_and(|code| code < UNCORRECTED) {
+            return;
         }
     }
 }
@@ -116,7 +119,7 @@ fn has_errors(device: &Path) -> bool {
 }
 
 /// Returns the sector count to grow the data partition to, or `None` if it cannot grow.
-fn target(mbr: &Mbr, disk_sectors: u64) -> Option<u64> {
+pub fn target(mbr: &Mbr, disk_sectors: u64) -> Option<u64> {
     let entry = mbr.entry(DATA_PARTITION);
     let end = disk_sectors.min(MBR_SECTORS_MAX) / END_ALIGN * END_ALIGN;
     let count = end.checked_sub(entry.start)?;
@@ -141,7 +144,7 @@ fn grow(disk: &Disk) -> io::Result<()> {
     // A remainder that is too small for a block group stays unused.
     if blocks.saturating_sub(superblock.blocks) * superblock.block_bytes > 32 << 20 {
         log(&format!("growing the data partition to {} MiB", entry.count >> 11));
-        sys::resize_ext4(&File::open(DATA_DIR)?, blocks)?;
+        sys::resize_ext4(&File::open(SYSTEM_DATA_DIR)?, blocks)?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Finds the node's disk by its content, because its name differs between boards.
 
 use bramble_image_format::layout::{
-    CONFIG_LABEL, DATA_LABEL, DATA_PARTITION, SECTOR_BYTES, TYPE_FAT32, TYPE_LINUX,
+    CONFIG_LABEL, DATA_LABEL, DATA_PARTITION, SECTOR_BYTES, TYPE_EFI, TYPE_FAT32, TYPE_LINUX,
 };
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -44,7 +44,8 @@ impl Mbr {
     /// Returns whether the four partition types match a node's layout.
     fn is_ours(&self) -> bool {
         let kinds = [1, 2, 3, 4].map(|number| self.entry(number).kind);
-        kinds == [TYPE_FAT32, TYPE_FAT32, TYPE_FAT32, TYPE_LINUX]
+        // Users change the first type for a PC that boots only from an EFI system partition.
+        matches!(kinds, [TYPE_FAT32 | TYPE_EFI, TYPE_FAT32, TYPE_FAT32, TYPE_LINUX])
     }
 
     /// Changes the length of a partition, in sectors.
@@ -53,13 +54,22 @@ impl Mbr {
         self.0[at..at + 4].copy_from_slice(&count.to_le_bytes());
     }
 
+    /// Returns a table with only the data partition and with `mark` in place of the boot code. Nothing
+    /// boots from a disk that has it.
+    pub fn unbootable(&self, mark: &str) -> Mbr {
+        let mut sector = self.0;
+        sector[..MBR_ENTRIES + 16 * (DATA_PARTITION as usize - 1)].fill(0);
+        sector[..mark.len()].copy_from_slice(mark.as_bytes());
+        Mbr(sector)
+    }
+
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 }
 
 /// A node's disk, by its kernel name: `vda`, `mmcblk0`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disk(String);
 
 impl Disk {
@@ -137,10 +147,10 @@ pub fn disks() -> Vec<String> {
     candidates.into_iter().map(|(_, name)| name).collect()
 }
 
-/// Returns the node's disk, or `None` if it has not appeared yet.
-pub fn find() -> Option<Disk> {
-    let is_node_disk = |disk: &Disk| disk.is_ours() && disk.partition(DATA_PARTITION).exists();
-    disks().into_iter().map(Disk).find(is_node_disk)
+/// Returns the disks that hold a node image and have appeared so far.
+pub fn with_image() -> Vec<Disk> {
+    let has_image = |disk: &Disk| disk.is_ours() && disk.partition(DATA_PARTITION).exists();
+    disks().into_iter().map(Disk).filter(has_image).collect()
 }
 
 #[cfg(test)]

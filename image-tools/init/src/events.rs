@@ -16,6 +16,8 @@ const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 pub struct Event {
     pub added: bool,
     pub subsystem: String,
+    /// The name in `/dev`, if the device has one.
+    pub name: String,
     /// The alias that identifies the device's driver.
     pub modalias: Option<String>,
     /// Whether events were lost. If so, the other fields are unset and all devices must be
@@ -67,6 +69,7 @@ fn parse(message: &[u8]) -> Option<Event> {
         match name {
             "ACTION" => event.added = value == "add",
             "SUBSYSTEM" => event.subsystem = value.into(),
+            "DEVNAME" => event.name = value.into(),
             "MODALIAS" => event.modalias = Some(value.into()),
             _ => {}
         }
@@ -82,7 +85,7 @@ mod tests {
     fn uevents_are_parsed() {
         let text = "add@/devices/x\0ACTION=add\0SUBSYSTEM=usb\0MODALIAS=usb:v1\0SEQNUM=3\0";
         let (subsystem, modalias) = ("usb".into(), Some("usb:v1".into()));
-        let event = Event { added: true, subsystem, modalias, missed: false };
+        let event = Event { added: true, subsystem, modalias, ..Event::default() };
         assert_eq!(parse(text.as_bytes()), Some(event));
         let removed = parse(b"remove@/x\0ACTION=remove\0SUBSYSTEM=net\0").unwrap();
         assert!(!removed.added && removed.subsystem == "net");

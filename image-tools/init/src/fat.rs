@@ -13,16 +13,20 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Serializes writers. Otherwise the first to finish would remount the partition read-only under
 /// the others.
-static WRITER: Mutex<()> = Mutex::new(());
+/// The value is true while the partition is being copied and must not change.
+static WRITER: Mutex<bool> = Mutex::new(false);
 
 /// A guard that keeps the configuration partition writable until it is dropped.
 struct Writable<'a> {
-    _writer: MutexGuard<'a, ()>,
+    _writer: MutexGuard<'a, bool>,
 }
 
 impl Writable<'_> {
     fn open() -> io::Result<Self> {
         let writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
+        if *writer {
+            return Err(io::ErrorKind::ResourceBusy.into());
+        }
         remount(MsFlags::empty())?;
         Ok(Self { _writer: writer })
     }
@@ -33,6 +37,15 @@ impl Drop for Writable<'_> {
         // A failure is tolerable, because the partition just stays writable.
         let _ = remount(MsFlags::MS_RDONLY);
     }
+}
+
+/// Runs `copy`, and rejects writes in the meantime.
+pub fn while_frozen<T>(copy: impl FnOnce() -> T) -> T {
+    let freeze = |is_frozen| *WRITER.lock().unwrap_or_else(PoisonError::into_inner) = is_frozen;
+    freeze(true);
+    let result = copy();
+    freeze(false);
+    result
 }
 
 fn remount(flags: MsFlags) -> io::Result<()> {
@@ -73,7 +86,8 @@ pub fn remove(name: &str) -> io::Result<()> {
     removed
 }
 
-fn put(path: &Path, bytes: &[u8]) -> io::Result<()> {
+/// Atomically writes a file on any FAT file system that is mounted for writing.
+pub fn put(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let existing = fs::read(path).unwrap_or_default();
     if let Some(length) = one_sector(&existing, bytes) {
         let mut file = OpenOptions::new().write(true).open(path)?;

@@ -4,7 +4,7 @@
 //! one. The ID is therefore stored with a hardware digest, and replaced when the digest changes.
 
 use super::console::log;
-use bramble_image_format::layout::{DATA_DIR, NODE_DIR};
+use bramble_image_format::layout::{NODE_DIR, SYSTEM_DATA_DIR};
 use bramble_image_format::name::{default_hostname, parse_mac};
 use sha2::{Digest, Sha256};
 use std::fs;
@@ -22,7 +22,7 @@ const SERIALS: [&str; 3] = [
 
 /// Returns PID 1's state directory on the data partition.
 pub fn state_dir() -> PathBuf {
-    Path::new(DATA_DIR).join(NODE_DIR)
+    Path::new(SYSTEM_DATA_DIR).join(NODE_DIR)
 }
 
 /// The node's machine ID: 32 random hex digits, stored on the data partition. `moved` is set if the
@@ -120,7 +120,7 @@ fn name(id: &str) -> String {
     default_hostname(universal_macs, id)
 }
 
-fn random_id() -> String {
+pub fn random_id() -> String {
     let mut bytes = [0; 16];
     // /dev/urandom does not block. The kernel may lack entropy at boot, but the ID is not a secret.
     let random = fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes));

@@ -10,15 +10,20 @@ mod clock;
 mod console;
 mod control;
 mod data;
+mod devices;
 mod disk;
 mod entropy;
 mod events;
 mod fat;
 mod identity;
+mod journal;
+mod liveness;
 mod modules;
 mod net;
 mod node;
 mod power;
+mod power_button;
+mod process;
 mod self_update;
 mod service;
 mod settings;
@@ -26,6 +31,7 @@ mod slots;
 mod ssh;
 mod stage1;
 mod status;
+mod storage;
 mod sys;
 mod tree;
 mod update;
@@ -35,8 +41,6 @@ mod writeback;
 use console::log;
 use std::time::Duration;
 
-/// The search path for executables.
-const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 /// Delay before rebooting, so that the user can read the error on the console.
 const REBOOT_DELAY: Duration = Duration::from_secs(5);
 

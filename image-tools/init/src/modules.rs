@@ -1,11 +1,11 @@
-//! Loads kernel modules. In the initramfs they are loaded by path from a list. In the root file
-//! system they are loaded by name or device alias, using `modules.dep`, `modules.alias` and
+//! Loads kernel modules by name or device alias, using `modules.dep`, `modules.alias` and
 //! `modules.softdep`.
 
 use super::console::log;
 use super::sys;
-use bramble_image_format::layout::DISK_PROBE_MODULES_MARKER;
+use bramble_image_format::modalias::matches;
 use std::collections::{HashMap, HashSet};
+use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,28 +14,25 @@ use std::path::{Path, PathBuf};
 /// they appear.
 const DEPTH_MAX: usize = 4;
 
-/// Loads the listed modules in order. Those after the marker line are loaded only until
-/// `disk_present` reports the disk, because every driver takes time. Errors are not fatal: a module
-/// may find no device or not match this kernel.
-pub fn load_list(list: &Path, disk_present: impl Fn() -> bool) {
-    let Ok(text) = fs::read_to_string(list) else { return };
-    let mut needed = true;
-    for path in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        if path == DISK_PROBE_MODULES_MARKER {
-            needed = false;
-            continue;
+/// Loads a module with its parameters from the kernel command line, which the kernel itself applies
+/// only to built-in drivers. A mistake in them must not cost the driver.
+fn load_file(path: &Path, arguments: &str) -> io::Result<()> {
+    let parameters = CString::new(parameters(&name_of(&path.to_string_lossy()), arguments))?;
+    match sys::load_module(&File::open(path)?, &parameters) {
+        Err(error) if !parameters.is_empty() => {
+            log(&format!("failed to load {} with {parameters:?}: {error}", path.display()));
+            sys::load_module(&File::open(path)?, c"")
         }
-        if !needed && disk_present() {
-            return;
-        }
-        if let Err(error) = load_file(Path::new(path)) {
-            log_load_error(path, &error);
-        }
+        result => result,
     }
 }
 
-fn load_file(path: &Path) -> io::Result<()> {
-    sys::load_module(&File::open(path)?, c"")
+/// Returns the `name=value` of each argument of the form `module.name=value`.
+fn parameters(module: &str, arguments: &str) -> String {
+    let prefixed =
+        arguments.split_ascii_whitespace().filter_map(|argument| argument.split_once('.'));
+    let own = prefixed.filter(|(prefix, _)| normalize_name(prefix) == module);
+    own.map(|(_, parameter)| parameter).collect::<Vec<_>>().join(" ")
 }
 
 /// Logs an error other than `ENODEV`, which a driver returns when its hardware is absent.
@@ -49,6 +46,7 @@ fn log_load_error(path: &str, error: &io::Error) {
 #[derive(Default)]
 pub struct Modules {
     dir: PathBuf,
+    kernel_arguments: String,
     /// Each module's file and dependencies, keyed by name.
     files: HashMap<String, (String, Vec<String>)>,
     aliases: Vec<(String, String)>,
@@ -65,7 +63,22 @@ impl Modules {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let dir = Path::new("/lib/modules").join(release.trim());
         let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
-        Self::parse(&dir, &read("modules.dep"), &read("modules.alias"), &read("modules.softdep"))
+        let mut modules = Self::parse(
+            &dir,
+            &read("modules.dep"),
+            &read("modules.alias"),
+            &read("modules.softdep"),
+        );
+        modules.kernel_arguments = fs::read_to_string("/proc/cmdline").unwrap_or_default();
+        let loaded = fs::read_to_string("/proc/modules").unwrap_or_default();
+        modules.loaded =
+            loaded.lines().filter_map(|line| line.split(' ').next()).map(String::from).collect();
+        modules
+    }
+
+    /// Returns the content of `modules.devname`.
+    pub fn device_names(&self) -> String {
+        fs::read_to_string(self.dir.join("modules.devname")).unwrap_or_default()
     }
 
     fn parse(dir: &Path, dependencies: &str, aliases: &str, soft: &str) -> Self {
@@ -104,7 +117,7 @@ impl Modules {
             self.order(&name, &mut files);
         }
         for file in files {
-            if let Err(error) = load_file(&self.dir.join(&file)) {
+            if let Err(error) = load_file(&self.dir.join(&file), &self.kernel_arguments) {
                 log_load_error(&file, &error);
             }
         }
@@ -171,7 +184,9 @@ fn device_aliases() -> HashSet<String> {
     let devices = buses.chain(classes).flat_map(|dir| entries(&dir).collect::<Vec<_>>());
     let names =
         devices.filter_map(|device| fs::read_to_string(device.path().join("modalias")).ok());
-    names.map(|name| name.trim().to_string()).collect()
+    // Cards have their alias only in their uevent.
+    let cards = entries(Path::new("/sys/bus/mmc/devices")).take(1).map(|_| "mmc:block".into());
+    names.map(|name| name.trim().to_string()).chain(cards).collect()
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -188,61 +203,15 @@ fn normalize_name(name: &str) -> String {
     name.replace('-', "_")
 }
 
-/// Matches a shell glob (`*`, `?`, `[...]`), which is the syntax of module aliases.
-fn matches(pattern: &str, text: &str) -> bool {
-    let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
-    let (mut p, mut t) = (0, 0);
-    let mut star: Option<(usize, usize)> = None;
-    while t < text.len() {
-        if pattern.get(p) == Some(&b'*') {
-            star = Some((p + 1, t));
-            p += 1;
-        } else if let Some(next) = match_byte(pattern, p, text[t]) {
-            (p, t) = (next, t + 1);
-        } else if let Some((after, from)) = star {
-            (p, t) = (after, from + 1);
-            star = Some((after, from + 1));
-        } else {
-            return false;
-        }
-    }
-    pattern[p..].iter().all(|byte| *byte == b'*')
-}
-
-/// Matches one byte and returns the next position in the pattern.
-fn match_byte(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
-    match pattern.get(at)? {
-        b'?' => Some(at + 1),
-        b'[' => {
-            let end = at + pattern[at..].iter().position(|byte| *byte == b']')?;
-            let set = &pattern[at + 1..end];
-            let range =
-                |window: &[u8]| window[1] == b'-' && (window[0]..=window[2]).contains(&byte);
-            let matched = set.contains(&byte) || set.windows(3).any(range);
-            matched.then_some(end + 1)
-        }
-        literal => (*literal == byte).then_some(at + 1),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn patterns_match_as_in_a_shell() {
-        for (pattern, text, expected) in [
-            ("virtio:d00000001v*", "virtio:d00000001v00001AF4", true),
-            ("virtio:d00000001v*", "virtio:d00000002v00001AF4", false),
-            ("pci:v*d*sv*sd*bc01sc06i01*", "pci:v00008086d2922sv1sd1bc01sc06i01", true),
-            ("usb:v0BDAp81[5-7]?d*", "usb:v0BDAp8153d3000", true),
-            ("usb:v0BDAp81[!x]?d*", "usb:v0BDAp8193d3000", false),
-            ("a*", "a", true),
-            ("a", "ab", false),
-            ("", "", true),
-        ] {
-            assert_eq!(matches(pattern, text), expected, "{pattern} {text}");
-        }
+    fn parameters_come_from_the_kernel_command_line() {
+        let arguments = "quiet usb-storage.quirks=1:2:u uas.x=1 usb_storage.delay_use=0.5\n";
+        assert_eq!(parameters("usb_storage", arguments), "quirks=1:2:u delay_use=0.5");
+        assert_eq!(parameters("ahci", arguments), "");
     }
 
     #[test]

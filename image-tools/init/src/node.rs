@@ -7,32 +7,36 @@ use super::console::{error_chain, log};
 use super::control::PendingRequest;
 use super::disk::Disk;
 use super::events::Events;
+use super::liveness::{self, Liveness};
 use super::modules::Modules;
 use super::net::{self, Network};
+use super::power_button::PowerButtons;
 use super::service::Services;
+use super::settings::Settings;
 use super::slots::Slots;
 use super::status::{self, ClusterStatus, Status, StatusReporter};
+use super::storage::{Storage, StorageStatus};
 use super::sys::ShutdownMode;
 use super::watchdog::Watchdog;
-use super::{bramble, identity, power, self_update};
-use bramble_image_format::NodeConfig;
+use super::{bramble, devices, journal, power, self_update};
 use bramble_image_format::Slot;
-use bramble_image_format::config::{ConfigWarning, Role, Token};
-use bramble_image_format::layout::ROOT_MODULES_FILE;
+use bramble_image_format::config::{Role, Token};
+use bramble_image_format::layout::{DATA_DIR, MODULES_FILE};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
 use nix::sys::signalfd::SignalFd;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-/// Maximum time between loop iterations. Each one feeds the watchdog and checks the trial deadline.
+/// Maximum time between loop iterations. Each one reports to the watchdog and checks deadlines.
 const LOOP_INTERVAL: Duration = Duration::from_secs(5);
 /// Intervals for polling bramble: until it responds, until this node has joined, and afterwards.
 const POLL_INTERVAL_STARTING: Duration = Duration::from_millis(500);
@@ -43,6 +47,9 @@ const CRASH_LOOP_EXITS: u32 = 2;
 /// Maximum attempts to load an image. Uploads can fail while a cluster is forming.
 const LOAD_ATTEMPTS_MAX: u32 = 4;
 const LOAD_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The delay of a shutdown that was requested through the API. The response must reach its client, and
+/// a leader that shuts down the whole cluster must reach the other nodes.
+const RESPONSE_DELAY: Duration = Duration::from_secs(3);
 const NO_LEADER: &str = "running, but cannot reach a cluster leader";
 
 /// Runs the node. Returns only if the main loop cannot continue.
@@ -79,9 +86,19 @@ impl Default for ClusterPoll {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BrambleStage {
+    NoData,
+    InvalidToken,
+    Supervised,
+}
+
 struct Node {
-    config: NodeConfig,
-    ignored_settings: Vec<ConfigWarning>,
+    settings: Settings,
+    /// `None` if the data partition is unusable.
+    storage: Option<Storage>,
+    power_buttons: PowerButtons,
+    liveness: Liveness,
     warnings: Vec<String>,
     hostname: String,
     slots: Slots,
@@ -91,8 +108,7 @@ struct Node {
     watchdog: Watchdog,
     reporter: StatusReporter,
     cluster_poll: ClusterPoll,
-    /// Whether bramble may run, which requires a data partition and no invalid token.
-    bramble_enabled: bool,
+    bramble_stage: BrambleStage,
     /// The slot that this node must confirm without help from an update client.
     self_confirm_slot: Option<Slot>,
     /// The archive that is being loaded.
@@ -104,32 +120,66 @@ struct Node {
     events: Option<Events>,
     requests: Receiver<PendingRequest>,
     wake: io::PipeReader,
-    pending_shutdown: Option<ShutdownMode>,
+    /// How and when the node shuts down.
+    pending_shutdown: Option<(ShutdownMode, Instant)>,
 }
 
 impl Node {
     /// Runs the main loop. Returns only on a fatal error.
     fn main_loop(&mut self) -> io::Error {
         loop {
+            self.network.renew(&self.services);
+            let storage = self.storage.as_ref().map(Storage::status).unwrap_or_default();
+            if storage.is_ready && self.bramble_stage == BrambleStage::NoData {
+                // The network comes up while bramble checks its settings.
+                self.services.start_due();
+                self.start_bramble();
+            }
             let next_start = self.services.start_due();
             self.watchdog.feed();
             self.poll_bramble();
-            self.network.renew(&self.services);
-            self.reporter.report(&self.status());
-            if self.slots.trial_expired() && self.pending_shutdown.is_none() {
-                log("trial slot was not confirmed in time, rolling back");
-                self.pending_shutdown = Some(ShutdownMode::Reboot);
+            self.kill_hung_bramble();
+            self.reporter.report(&self.status(&storage));
+            if let Some(mode) = storage.shutdown {
+                self.shut_down_in(RESPONSE_DELAY, mode);
             }
-            if let Some(mode) = self.pending_shutdown {
-                power::shut_down(mode, self.services.pid(bramble::NAME), &mut self.watchdog);
-            }
+            self.shut_down_if_due();
             let now = Instant::now();
-            let next_poll = self.bramble_enabled.then_some(self.cluster_poll.next_poll);
-            let next = next_start.into_iter().chain(next_poll).chain([now + LOOP_INTERVAL]).min();
+            let next_poll = self.is_supervising().then_some(self.cluster_poll.next_poll);
+            let deadlines = [next_start, next_poll, self.pending_shutdown.map(|(_, at)| at)];
+            let next = deadlines.into_iter().flatten().chain([now + LOOP_INTERVAL]).min();
             let timeout = next.unwrap_or(now).saturating_duration_since(now);
             if let Err(error) = self.wait(timeout) {
                 return error;
             }
+        }
+    }
+
+    fn is_supervising(&self) -> bool {
+        self.bramble_stage == BrambleStage::Supervised
+    }
+
+    /// The first request determines the mode.
+    fn shut_down_in(&mut self, delay: Duration, mode: ShutdownMode) {
+        self.pending_shutdown.get_or_insert((mode, Instant::now() + delay));
+    }
+
+    fn shut_down_if_due(&self) {
+        const ROLLBACK: &str = "trial slot was not confirmed in time, rolling back";
+        let (mode, failure) = match self.pending_shutdown {
+            Some((mode, at)) if at <= Instant::now() => (mode, None),
+            None if self.slots.trial_expired() => (ShutdownMode::Reboot, Some(ROLLBACK)),
+            _ => return,
+        };
+        failure.into_iter().for_each(log);
+        power::shut_down(mode, failure, self.services.pid(bramble::NAME), &self.watchdog);
+    }
+
+    /// The service is then restarted like one that has crashed. Its tasks keep running.
+    fn kill_hung_bramble(&mut self) {
+        if let Some(pid) = self.liveness.hung(self.services.pid(bramble::NAME), Instant::now()) {
+            log(&format!("bramble has hung for {} s, killing it", liveness::TIMEOUT.as_secs()));
+            let _ = kill(pid, Signal::SIGKILL);
         }
     }
 
@@ -141,6 +191,7 @@ impl Node {
         if let Some(events) = &self.events {
             fds.push(PollFd::new(events.as_fd(), PollFlags::POLLIN));
         }
+        fds.extend(self.power_buttons.descriptors().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
         // Round up, so that the deadline has passed when poll returns.
         let timeout = u16::try_from(timeout.as_millis() + 1).unwrap_or(u16::MAX);
         match poll(&mut fds, PollTimeout::from(timeout)) {
@@ -159,7 +210,11 @@ impl Node {
                 self.handle_request(pending);
             }
         }
-        if ready.get(2) == Some(&true) {
+        if ready[2..].contains(&true) {
+            if self.power_buttons.was_pressed() {
+                log("the power button was pressed");
+                self.shut_down_in(Duration::ZERO, ShutdownMode::Poweroff);
+            }
             self.handle_uevents();
         }
         Ok(())
@@ -167,8 +222,10 @@ impl Node {
 
     fn take_signals(&mut self) {
         while let Ok(Some(signal)) = self.signals.read_signal() {
-            if let Ok(signal) = Signal::try_from(signal.ssi_signo as i32) {
-                self.pending_shutdown = shutdown_for_signal(signal).or(self.pending_shutdown);
+            if let Some(mode) =
+                Signal::try_from(signal.ssi_signo as i32).ok().and_then(shutdown_for_signal)
+            {
+                self.shut_down_in(Duration::ZERO, mode);
             }
         }
         loop {
@@ -178,9 +235,13 @@ impl Node {
                 Ok(WaitStatus::StillAlive) | Err(_) => return,
                 Ok(_) => continue,
             };
+            let is_bramble = self.services.pid(bramble::NAME) == Some(pid);
             if let Some(name) = self.services.on_exit(pid, &exit_reason) {
                 self.on_one_shot_exit(&name, success);
-            } else if self.services.pid(bramble::NAME).is_none() && self.bramble_enabled {
+            } else if is_bramble {
+                if !success {
+                    journal::save_failure(format!("bramble exited ({exit_reason})"));
+                }
                 self.cluster_poll.cluster = None;
                 self.cluster_poll.next_poll = Instant::now() + POLL_INTERVAL_STARTING;
             }
@@ -188,7 +249,7 @@ impl Node {
     }
 
     fn handle_uevents(&mut self) {
-        let mut network_changed = false;
+        let (mut subsystems, mut has_missed) = (BTreeSet::new(), false);
         while let Some(event) = self.events.as_ref().and_then(Events::next) {
             if let (true, Some(modalias)) = (event.added, &event.modalias) {
                 self.modules.load(modalias);
@@ -196,25 +257,39 @@ impl Node {
             if event.missed {
                 self.modules.coldplug();
             }
-            network_changed |= event.missed || event.subsystem == "net";
+            has_missed |= event.missed;
+            // Volumes come and go as loop devices.
+            if !event.name.starts_with("loop") {
+                subsystems.insert(event.subsystem);
+            }
         }
-        if network_changed {
-            self.network.reconcile(&self.config, &self.hostname, &mut self.services);
+        let has_changed = |subsystem: &str| has_missed || subsystems.contains(subsystem);
+        if has_changed("net") {
+            self.network.reconcile(&self.settings.config, &self.hostname, &mut self.services);
+        }
+        if has_changed("input") {
+            self.power_buttons.scan();
+        }
+        if has_changed("tty") {
+            devices::link_serial_ports();
+        }
+        if let Some(storage) = self.storage.as_ref().filter(|_| has_changed("block")) {
+            storage.rescan();
         }
     }
 
     fn poll_bramble(&mut self) {
-        if !self.bramble_enabled || Instant::now() < self.cluster_poll.next_poll {
+        if !self.is_supervising() || Instant::now() < self.cluster_poll.next_poll {
             return;
         }
-        self.cluster_poll.cluster = status::query(self.config.has_open_api()).ok();
+        self.cluster_poll.cluster = status::query(self.settings.config.has_open_api()).ok();
         let Some(cluster) = &self.cluster_poll.cluster else {
             self.cluster_poll.next_poll = Instant::now() + POLL_INTERVAL_STARTING;
             return;
         };
         let agent = cluster.connected_agent_id().map(String::from);
         // A dedicated master has no agent, so it loads its images for all nodes.
-        let joined = match self.config.role {
+        let joined = match self.settings.config.role {
             Role::Master => cluster.leader.is_some(),
             _ => agent.is_some(),
         };
@@ -223,7 +298,7 @@ impl Node {
         bramble::remove_used_bootstrap_file();
         // Load the modules that no device triggers. Loading them earlier would delay bramble's
         // startup.
-        self.modules.load_names(ROOT_MODULES_FILE);
+        self.modules.load_names(MODULES_FILE);
         if joined {
             self.complete_self_update(agent.as_deref());
             self.load_next(agent.as_deref());
@@ -292,25 +367,29 @@ impl Node {
         let cleanup = if success {
             fs::remove_file(&path)
         } else {
-            fs::rename(&path, identity::state_dir().join(path.file_name().unwrap_or_default()))
+            fs::rename(&path, Path::new(DATA_DIR).join(path.file_name().unwrap_or_default()))
         };
         if let Err(error) = cleanup {
             log(&format!("{}: {error}", path.display()));
         }
     }
 
-    fn status(&self) -> Status {
+    fn status(&self, storage: &StorageStatus) -> Status {
         let mut warnings = self.warnings.clone();
+        warnings.extend(storage.warnings.iter().cloned());
+        warnings.extend(self.services.ignored_settings(bramble::NAME));
+        warnings.extend(self.network.unused_settings(&self.settings.config));
         warnings.extend(self.network.warnings.iter().cloned());
-        warnings.extend(self.network.unconnected(&self.config));
+        warnings.extend(self.network.unconnected(&self.settings.config));
         let failure = self
             .services
             .recent_failures(bramble::NAME)
             .filter(|(exits, _)| *exits >= CRASH_LOOP_EXITS);
         let starting =
-            self.bramble_enabled && self.cluster_poll.cluster.is_none() && failure.is_none();
+            self.is_supervising() && self.cluster_poll.cluster.is_none() && failure.is_none();
         let state = match (&self.cluster_poll.cluster, failure) {
-            _ if !self.bramble_enabled => "bramble is not running".to_string(),
+            _ if !storage.activity.is_empty() => storage.activity.clone(),
+            _ if !self.is_supervising() => "bramble is not running".to_string(),
             (Some(cluster), _) if cluster.leader.is_none() => NO_LEADER.into(),
             (Some(_), _) => "running".into(),
             (None, Some((_, lines))) => {
@@ -318,7 +397,7 @@ impl Node {
                 warnings.extend(lines.into_iter().map(|line| format!("  {line}")));
                 "bramble keeps exiting".into()
             }
-            (None, None) if matches!(self.config.token, Token::Given(_)) => {
+            (None, None) if matches!(self.settings.config.token, Token::Given(_)) => {
                 warnings.extend(self.services.warning(bramble::NAME));
                 "starting, or searching for its cluster".into()
             }
@@ -326,18 +405,19 @@ impl Node {
         };
         Status {
             hostname: self.hostname.clone(),
-            cluster_name: self.config.cluster.clone(),
+            cluster_name: self.settings.config.cluster.clone(),
             image: self.slots.version().into(),
             board: self.slots.board().into(),
             slot: self.slots.running().to_string(),
             trial_boot: self.slots.trial_seconds_left().is_some(),
             addresses: net::addresses(),
-            api_port: self.config.api_port(),
+            api_port: self.settings.config.api_port(),
             state,
             starting,
             cluster: self.cluster_poll.cluster.clone(),
             warnings,
-            ignored_settings: self.ignored_settings.clone(),
+            ignored_settings: self.settings.ignored_settings.clone(),
+            ignored_imager_settings: self.settings.ignored_imager_settings.clone(),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Orderly shutdown: bramble, containers, all other processes, file systems, then the host.
 
 use super::console::log;
-use super::entropy;
 use super::sys::{self, ShutdownMode};
 use super::watchdog::Watchdog;
-use bramble_image_format::layout::{BOOT_DIR, DATA_DIR};
+use super::{entropy, journal};
+use bramble_image_format::layout::SLOT_DIR;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -23,7 +23,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const UNMOUNT_ATTEMPTS_MAX: usize = 40;
 
 /// Stops all processes, then reboots or powers off. `bramble` is bramble's PID, if it is running.
-pub fn shut_down(mode: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchdog) -> ! {
+/// `failure` is the reason, unless a user has asked for the shutdown.
+pub fn shut_down(
+    mode: ShutdownMode,
+    failure: Option<&str>,
+    bramble: Option<Pid>,
+    watchdog: &Watchdog,
+) -> ! {
     log(match mode {
         ShutdownMode::Poweroff => "powering off",
         ShutdownMode::Reboot | ShutdownMode::TryBoot => "rebooting",
@@ -45,6 +51,7 @@ pub fn shut_down(mode: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchd
     let _ = kill(all_processes, Signal::SIGKILL);
     wait(PROCESS_STOP_TIMEOUT, watchdog, || !processes(is_user_process).is_empty());
     entropy::save_seed(false);
+    journal::save_shutdown(failure);
     nix::unistd::sync();
     unmount_file_systems(watchdog);
     if mode == ShutdownMode::Poweroff {
@@ -59,14 +66,15 @@ pub fn shut_down(mode: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchd
 }
 
 fn unmount_file_systems(watchdog: &Watchdog) {
-    for mount_point in [DATA_DIR, BOOT_DIR] {
+    let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
+    for mount_point in disk_mounts(&mounts) {
         let unmounted = (0..UNMOUNT_ATTEMPTS_MAX).any(|_| {
             watchdog.feed();
             let result = umount2(mount_point, MntFlags::empty());
             if result == Err(nix::Error::EBUSY) {
                 sleep(POLL_INTERVAL);
             }
-            result.is_ok() || result == Err(nix::Error::EINVAL)
+            matches!(result, Ok(()) | Err(nix::Error::EINVAL | nix::Error::ENOENT))
         });
         if !unmounted {
             let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
@@ -77,6 +85,15 @@ fn unmount_file_systems(watchdog: &Watchdog) {
         }
     }
     nix::unistd::sync();
+}
+
+/// Returns the mount points of disks other than the running system's, the newest first. That unmounts
+/// a volume before the disk that holds its file.
+fn disk_mounts(mounts: &str) -> impl Iterator<Item = &str> {
+    let of_disks = mounts.lines().rev().filter(|line| line.starts_with("/dev/"));
+    of_disks
+        .filter_map(|line| line.split(' ').nth(1))
+        .filter(|path| !["/", SLOT_DIR].contains(path))
 }
 
 /// Reaps processes and feeds the watchdog while `condition` holds, up to a timeout.

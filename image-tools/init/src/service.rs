@@ -1,14 +1,13 @@
 //! Supervises PID 1's services and restarts them when they exit.
 
 use super::console::{log, log_raw};
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -23,6 +22,8 @@ const LOG_BYTES_MAX: u64 = 512 << 10;
 const LAST_LINES: usize = 5;
 /// Longer lines are split at this length, in bytes.
 const LINE_BYTES_MAX: usize = 2000;
+/// The start of a warning that stays in the status.
+const IGNORED_PREFIX: &str = "bramble.toml: ";
 pub const LOG_DIR: &str = "/run/log";
 
 /// A service definition.
@@ -30,6 +31,7 @@ pub const LOG_DIR: &str = "/run/log";
 pub struct ServiceSpec {
     pub name: String,
     pub command: Vec<String>,
+    pub environment: Vec<(&'static str, String)>,
     /// Write the output to a log file and print warnings to the console.
     pub logged: bool,
     /// Print all output to the console.
@@ -44,6 +46,7 @@ impl ServiceSpec {
         ServiceSpec {
             name: name.into(),
             command,
+            environment: Vec::new(),
             logged: false,
             log_to_console: false,
             once: false,
@@ -57,6 +60,8 @@ struct RecentOutput {
     lines: VecDeque<String>,
     /// The most recent warning, without its timestamp and module.
     warning: Option<String>,
+    /// The warnings about settings that the service ignores.
+    ignored_settings: Vec<String>,
 }
 
 type SharedOutput = Arc<Mutex<RecentOutput>>;
@@ -118,6 +123,13 @@ impl Services {
         output.lock().unwrap_or_else(PoisonError::into_inner).warning.clone()
     }
 
+    /// Returns the warnings about settings that a service ignores.
+    pub fn ignored_settings(&self, name: &str) -> Vec<String> {
+        let output = self.find(name).map(|service| service.output.lock());
+        let output = output.map(|output| output.unwrap_or_else(PoisonError::into_inner));
+        output.map(|output| output.ignored_settings.clone()).unwrap_or_default()
+    }
+
     fn find(&self, name: &str) -> Option<&Service> {
         self.0.iter().find(|service| service.spec.name == name)
     }
@@ -175,17 +187,8 @@ impl Service {
 }
 
 fn spawn(spec: &ServiceSpec, output: &SharedOutput) -> io::Result<Pid> {
-    let mut command = Command::new(&spec.command[0]);
-    command.args(&spec.command[1..]).stdin(Stdio::null()).env("PATH", super::PATH);
-    // Use a separate process group, so that console keystrokes cannot signal the service.
-    command.process_group(0);
-    // Unblock the signals that PID 1's main loop blocks, because all descendants would inherit the
-    // mask.
-    // SAFETY: the closure only calls sigprocmask, which is safe between fork and execve.
-    #[allow(unsafe_code)]
-    unsafe {
-        command.pre_exec(|| Ok(SigSet::empty().thread_set_mask()?));
-    }
+    let mut command = super::process::command(&spec.command[0]);
+    command.args(&spec.command[1..]).envs(spec.environment.iter().cloned());
     if !spec.logged {
         let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         return Ok(Pid::from_raw(child.id() as i32));
@@ -218,6 +221,10 @@ fn follow(reader: io::PipeReader, mut log: Log, output: &SharedOutput, log_to_co
             log_raw(&text);
         }
         let mut output = output.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_new = |text: &&String| !output.ignored_settings.contains(text);
+        let ignored =
+            warning.as_ref().filter(|text| text.starts_with(IGNORED_PREFIX)).filter(is_new);
+        output.ignored_settings.extend(ignored.cloned());
         output.warning = warning.or(output.warning.take());
         if output.lines.len() == LAST_LINES {
             output.lines.pop_front();
@@ -289,6 +296,7 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nix::sys::signal::SigSet;
     use nix::sys::wait::WaitStatus;
 
     #[test]

@@ -6,9 +6,9 @@
 
 use super::console::log;
 use super::fat;
-use bramble_image_format::NodeConfig;
 use bramble_image_format::config::ConfigWarning;
-use bramble_image_format::layout::{BOOTSTRAP_FILE, CONFIG_FILE};
+use bramble_image_format::layout::{BOOTSTRAP_FILE, CONFIG_FILE, IMAGER_FILE};
+use bramble_image_format::{NodeConfig, text};
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
@@ -27,6 +27,7 @@ const BLOCK: usize = 512;
 pub struct Settings {
     pub config: NodeConfig,
     pub ignored_settings: Vec<ConfigWarning>,
+    pub ignored_imager_settings: Vec<ConfigWarning>,
     /// The bootstrap file from the CD. A bootstrap file on the card is not loaded here.
     pub bootstrap_file: Option<Vec<u8>>,
 }
@@ -36,16 +37,19 @@ impl Settings {
     /// already be loaded.
     pub fn read() -> Settings {
         let config_bytes = fs::read(fat::path(CONFIG_FILE)).unwrap_or_default();
-        let (config, ignored_settings) = NodeConfig::read(&config_bytes);
-        let wait = config == NodeConfig::default() && ignored_settings.is_empty() && is_virtual();
-        let Some(cd) = read_cd(wait) else {
-            return Settings { config, ignored_settings, bootstrap_file: None };
-        };
-        log("using settings from the CD");
-        let text = file_in(&cd, CONFIG_FILE).unwrap_or_default();
-        let (config, ignored_settings) = NodeConfig::read(text);
-        let bootstrap = file_in(&cd, BOOTSTRAP_FILE).map(<[u8]>::to_vec);
-        Settings { config, ignored_settings, bootstrap_file: bootstrap }
+        let (mut config, mut ignored_settings) = NodeConfig::read(&config_bytes);
+        let imager = fs::read(fat::path(IMAGER_FILE)).unwrap_or_default();
+        let has_none = config == NodeConfig::default() && ignored_settings.is_empty();
+        let mut bootstrap_file = None;
+        if let Some(cd) = read_cd(has_none && imager.is_empty() && is_virtual()) {
+            log("using settings from the CD");
+            (config, ignored_settings) =
+                NodeConfig::read(file_in(&cd, CONFIG_FILE).unwrap_or_default());
+            bootstrap_file = file_in(&cd, BOOTSTRAP_FILE).map(<[u8]>::to_vec);
+        }
+        let imager = text::read(&imager).unwrap_or_else(|_| String::from_utf8_lossy(&imager));
+        let ignored_imager_settings = config.add_imager_settings(&imager);
+        Settings { config, ignored_settings, ignored_imager_settings, bootstrap_file }
     }
 }
 

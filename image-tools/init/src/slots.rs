@@ -12,7 +12,7 @@ use bramble_image_format::control;
 use bramble_image_format::layout::{
     AUTOBOOT_FILE, FALLBACK_ARGUMENT, GRUB_ENVIRONMENT_FILE, RELEASE_FILE, SLOT_DIR,
 };
-use bramble_image_format::{Release, Slot};
+use bramble_image_format::{Release, Slot, pi_settings, text};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use std::fs;
 use std::io;
@@ -227,6 +227,34 @@ impl Slots {
             writing: busy,
         }
     }
+}
+
+/// Copies the user's changes of a Pi's boot settings to the slot on `device`.
+///
+/// # Errors
+/// The slot cannot be written.
+pub fn carry_over_pi_settings(device: &Path) -> io::Result<()> {
+    let read = |path: PathBuf| {
+        let bytes = fs::read(path).ok()?;
+        Some(text::read(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())
+    };
+    let running = Path::new(SLOT_DIR);
+    for name in [pi_settings::CONFIG_FILE, pi_settings::CMDLINE_FILE] {
+        let shipped = read(running.join(pi_settings::DEFAULTS_DIR).join(name));
+        let Some((shipped, edited)) = shipped.zip(read(running.join(name))) else { continue };
+        if shipped == edited {
+            continue;
+        }
+        fs::create_dir_all(SPARE_DIR)?;
+        mount(Some(device), SPARE_DIR, Some("vfat"), MsFlags::MS_NOATIME, None::<&str>)?;
+        let path = Path::new(SPARE_DIR).join(name);
+        let written = fs::read_to_string(&path).and_then(|next| {
+            fat::put(&path, pi_settings::carry_over(name, &shipped, &edited, &next).as_bytes())
+        });
+        umount2(SPARE_DIR, MntFlags::empty())?;
+        written?;
+    }
+    Ok(())
 }
 
 fn is_fallback() -> bool {

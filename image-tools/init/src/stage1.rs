@@ -3,13 +3,15 @@
 
 use super::console::{self, log};
 use super::disk::{self, Disk};
-use super::{modules, sys};
+use super::modules::Modules;
+use super::sys;
 use bramble_image_format::Slot;
-use bramble_image_format::boot::{read_autoboot, running_slot};
+use bramble_image_format::boot::{argument, read_autoboot, read_boot_mark, running_slot};
 use bramble_image_format::layout::{
-    AUTOBOOT_FILE, BOOT_DIR, CONFIG_PARTITION, MODULES_FILE, ROOT_FILE, ROOT_INIT, SLOT_DIR,
+    AUTOBOOT_FILE, BOOT_DIR, BOOT_MARK_ARGUMENT, CONFIG_PARTITION, GRUB_ENVIRONMENT_FILE,
+    MODULES_FILE, ROOT_FILE, ROOT_INIT, SLOT_DIR,
 };
-use nix::mount::{MsFlags, mount};
+use nix::mount::{MsFlags, mount, umount};
 use nix::unistd::{chdir, chroot, execv};
 use std::convert::Infallible;
 use std::ffi::CString;
@@ -23,6 +25,8 @@ use std::time::{Duration, Instant};
 const NEW_ROOT: &str = "/new";
 /// USB disks take seconds to appear, and some card readers take longer to load their firmware.
 const DISK_TIMEOUT: Duration = Duration::from_secs(60);
+/// After this time, any disk with an image will do: the boot loader's hint may be wrong.
+const BOOTED_DISK_TIMEOUT: Duration = Duration::from_secs(20);
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const DISK_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -44,9 +48,9 @@ fn boot() -> Result<Infallible, String> {
         mounted.map_err(|error| failed(mount_point, &error))?;
     }
     console::open();
-    modules::load_list(&Path::new("/").join(MODULES_FILE), || disk::find().is_some());
-    let disk = wait_for_disk()?;
-    mount_config(&disk);
+    let mut modules = Modules::open();
+    modules.load_names(MODULES_FILE);
+    let disk = wait_for_disk(&mut modules)?;
     let slot = slot();
     log(&format!("booting slot {slot} from {}", disk.name()));
     let _ = fs::create_dir_all("/run");
@@ -57,12 +61,32 @@ fn boot() -> Result<Infallible, String> {
     switch_root(&disk, slot).map_err(|error| failed("failed to switch root", &error))
 }
 
-fn wait_for_disk() -> Result<Disk, String> {
+/// Loads drivers until the disk that was booted appears, and mounts its configuration partition.
+fn wait_for_disk(modules: &mut Modules) -> Result<Disk, String> {
     let start = Instant::now();
-    let mut last_log = start;
+    let (mut last_log, mut seen_events) = (start, None);
+    let mut others: Vec<Disk> = Vec::new();
     loop {
-        if let Some(disk) = disk::find() {
-            return Ok(disk);
+        let events = fs::read_to_string("/sys/kernel/uevent_seqnum").ok();
+        if events.is_none() || events != seen_events {
+            seen_events = events;
+            modules.coldplug();
+        }
+        for disk in disk::with_image() {
+            if others.contains(&disk) {
+                continue;
+            }
+            mount_config(&disk);
+            if was_booted(&disk) {
+                return Ok(disk);
+            }
+            let _ = umount(BOOT_DIR);
+            others.push(disk);
+        }
+        if let Some(disk) = others.first().filter(|_| start.elapsed() > BOOTED_DISK_TIMEOUT) {
+            log(&format!("the disk that was booted has not appeared, using {}", disk.name()));
+            mount_config(disk);
+            return Ok(disk.clone());
         }
         if start.elapsed() > DISK_TIMEOUT {
             return Err(format!(
@@ -76,6 +100,28 @@ fn wait_for_disk() -> Result<Disk, String> {
         }
         sleep(DISK_POLL_INTERVAL);
     }
+}
+
+/// Returns whether the boot loader may have used a disk, whose configuration partition is mounted.
+fn was_booted(disk: &Disk) -> bool {
+    let arguments = fs::read_to_string("/proc/cmdline").unwrap_or_default();
+    if let Some(mark) = argument(&arguments, BOOT_MARK_ARGUMENT) {
+        let block = fs::read(Path::new(BOOT_DIR).join(GRUB_ENVIRONMENT_FILE)).unwrap_or_default();
+        return read_boot_mark(&block).as_deref() == Some(mark);
+    }
+    // The values of BOOT_ORDER in the Pi's boot loader.
+    disk.name().starts_with(match firmware_number("boot-mode") {
+        Some(1) => "mmcblk",
+        Some(4 | 5) => "sd",
+        Some(6) => "nvme",
+        _ => "",
+    })
+}
+
+/// Returns a value that the Pi's firmware reports about this boot.
+fn firmware_number(name: &str) -> Option<u32> {
+    let bytes = fs::read(Path::new("/proc/device-tree/chosen/bootloader").join(name)).ok()?;
+    Some(u32::from_be_bytes(bytes.try_into().ok()?))
 }
 
 fn mount_root(disk: &Disk, slot: Slot) -> Result<(), String> {
@@ -109,20 +155,15 @@ fn mount_config(disk: &Disk) {
 /// Returns the running slot from the kernel command line. A Pi has the same command line in both
 /// slots, so its firmware's report is used instead. Falls back to the slot that should have booted.
 fn slot() -> Slot {
-    const FIRMWARE: &str = "/proc/device-tree/chosen/bootloader";
-    let number = |name: &str| -> Option<u32> {
-        let bytes = fs::read(Path::new(FIRMWARE).join(name)).ok()?;
-        Some(u32::from_be_bytes(bytes.try_into().ok()?))
-    };
     let arguments = fs::read_to_string("/proc/cmdline").unwrap_or_default();
     let booted = || {
-        let partition = number("partition")?;
+        let partition = firmware_number("partition")?;
         [Slot::A, Slot::B].into_iter().find(|slot| slot.partition() == partition)
     };
     let configured = || {
         let text = fs::read_to_string(Path::new(BOOT_DIR).join(AUTOBOOT_FILE)).ok()?;
         let (next, _) = read_autoboot(&text).ok()?.next();
-        Some(if number("tryboot") == Some(1) { next.other() } else { next })
+        Some(if firmware_number("tryboot") == Some(1) { next.other() } else { next })
     };
     running_slot(&arguments).or_else(booted).or_else(configured).unwrap_or(Slot::A)
 }

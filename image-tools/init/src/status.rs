@@ -4,7 +4,7 @@
 use super::console::log;
 use super::fat;
 use bramble_image_format::config::ConfigWarning;
-use bramble_image_format::layout::STATUS_FILE;
+use bramble_image_format::layout::{CONFIG_FILE, IMAGER_FILE, STATUS_FILE};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, Read, Write};
@@ -153,6 +153,7 @@ pub struct Status {
     pub cluster: Option<ClusterStatus>,
     pub warnings: Vec<String>,
     pub ignored_settings: Vec<ConfigWarning>,
+    pub ignored_imager_settings: Vec<ConfigWarning>,
 }
 
 impl Status {
@@ -200,11 +201,15 @@ impl Status {
             lines.push(String::new());
             lines.extend(self.warnings.iter().cloned());
         }
-        if !self.ignored_settings.is_empty() {
-            lines.extend([String::new(), "Ignored settings in bramble.toml:".into()]);
-            let line =
-                |warning: &ConfigWarning| format!("  line {}: {}", warning.line, warning.text);
-            lines.extend(self.ignored_settings.iter().map(line));
+        for (file, ignored) in
+            [(CONFIG_FILE, &self.ignored_settings), (IMAGER_FILE, &self.ignored_imager_settings)]
+        {
+            if !ignored.is_empty() {
+                lines.extend([String::new(), format!("Ignored settings in {file}:")]);
+            }
+            lines.extend(
+                ignored.iter().map(|warning| format!("  line {}: {}", warning.line, warning.text)),
+            );
         }
         lines.into_iter().map(|line| line + "\r\n").collect()
     }

@@ -143,6 +143,12 @@ pub fn feed_watchdog(device: &File) -> io::Result<()> {
         .map(|_| ())
 }
 
+/// Keeps the pages that this process has used, or uses later, in memory.
+pub fn lock_memory() -> io::Result<()> {
+    // SAFETY: no pointers.
+    checked(unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_ONFAULT) }).map(|_| ())
+}
+
 /// Lowers the CPU and I/O priority of the calling thread.
 pub fn lower_priority() -> io::Result<()> {
     const NICE: libc::c_int = 10;

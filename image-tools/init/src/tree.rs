@@ -1,7 +1,7 @@
 //! Sets up a running node's file systems: the mounts on top of the read-only root, and `/etc`.
 
 use super::console::log;
-use bramble_image_format::layout::{CA_ROOTS, TRUST_STORE};
+use bramble_image_format::layout::{CA_ROOTS, DISKS_DIR, TRUST_STORE};
 use nix::mount::{MsFlags, mount};
 use std::fs;
 use std::io::{self, Write};
@@ -29,6 +29,7 @@ pub fn mount_all() {
         ("mqueue", "/dev/mqueue", strict | MsFlags::MS_NOEXEC, ""),
         ("tmpfs", "/tmp", strict, "mode=1777,size=25%"),
         ("tmpfs", "/var", strict, SMALL_TMPFS_OPTIONS),
+        ("tmpfs", DISKS_DIR, strict, "mode=755,size=1m"),
         ("tmpfs", "/root", strict, "mode=700,size=4m"),
         ("cgroup2", "/sys/fs/cgroup", strict | MsFlags::MS_NOEXEC, "nsdelegate"),
     ];

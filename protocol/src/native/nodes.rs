@@ -39,6 +39,37 @@ pub struct MasterView {
     pub same_name: Vec<String>,
 }
 
+/// A master that responded within this many seconds counts as reachable.
+const REACHABLE_WITHIN_S: u64 = 10;
+
+impl MasterView {
+    pub fn is_reachable(&self) -> bool {
+        self.answers || self.heard_seconds_ago.is_some_and(|ago| ago < REACHABLE_WITHIN_S)
+    }
+
+    /// Returns whether the cluster lacks quorum while the node with this ID is off.
+    pub fn needed_for_quorum(masters: &[MasterView], id: &str) -> bool {
+        let voters = || masters.iter().filter(|master| master.standing == "voter");
+        let others = voters().filter(|master| master.id != id && master.is_reachable());
+        others.count() <= voters().count() / 2
+    }
+
+    /// Returns why the node with this ID must not restart now. With one or two masters, every restart
+    /// loses quorum, so that blocks it only if another voter is unreachable.
+    pub fn restart_blocker(masters: &[MasterView], id: &str) -> Option<String> {
+        let mut others =
+            masters.iter().filter(|master| master.standing == "voter" && master.id != id);
+        let unreachable = others.find(|master| !master.is_reachable())?;
+        Self::needed_for_quorum(masters, id).then(|| {
+            format!(
+                "{0} is unreachable, so restarting this node would lose quorum. Bring it back, or \
+                 remove it permanently with `bramble rm-node {0}`",
+                unreachable.name
+            )
+        })
+    }
+}
+
 /// Response to `DELETE /v1/bramble/nodes/{node}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -73,4 +104,10 @@ pub struct OsView {
     /// or it does not run from a system image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+}
+
+/// Response to `GET /v1/bramble/agents/{agent}/os/log`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OsLog {
+    pub text: String,
 }

@@ -180,3 +180,21 @@ fn is_complete_der(base64: &str) -> bool {
     };
     length == digits.len() * 3 / 4
 }
+
+pub fn file_system(text: &str) -> Result<String, FormatHint> {
+    match text.split_once('=') {
+        Some(("LABEL" | "UUID", name)) if !name.is_empty() => Ok(text.into()),
+        _ => Err("name an existing file system, for example \"LABEL=ssd\" or \"UUID=...\""),
+    }
+}
+
+/// Checks the name of a directory in `/mnt`.
+///
+/// # Errors
+/// The name is invalid.
+pub fn mount_name(text: &str) -> Result<String, FormatHint> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    // It is also the label of a new file system.
+    let is_valid = (1..=16).contains(&text.len()) && text.chars().all(is_allowed);
+    is_valid.then(|| text.into()).ok_or("use 1 to 16 letters, digits, - and _")
+}

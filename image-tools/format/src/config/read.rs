@@ -25,6 +25,10 @@ impl Value<'_> {
     pub fn as_text(&self) -> Option<&str> {
         self.value.as_str()
     }
+
+    pub fn is_true(&self) -> bool {
+        self.value.as_bool() == Some(true)
+    }
 }
 
 /// Reads the values of one file and collects warnings.
@@ -76,7 +80,8 @@ pub fn repair(text: &str) -> (String, Vec<ConfigWarning>) {
 
 /// Returns whether an invalid line may contain a secret, which must not be shown.
 fn is_secret(line: &str) -> bool {
-    holds_token(line) || line.to_lowercase().contains("password")
+    holds_token(line)
+        || ["password", "setup-code"].iter().any(|key| line.to_lowercase().contains(key))
 }
 
 /// Returns whether a line looks like an attempt to set a token, even unquoted, under another key or
@@ -190,7 +195,8 @@ impl<'a> Reader<'a> {
     /// Validates and returns a setting in the `[bramble]` section.
     pub fn setting(&mut self, key: &str, value: &Value<'_>) -> Option<Setting> {
         let hint = match key {
-            "data-dir" | "run-dir" => Some("cannot be changed on a node image"),
+            "data-dir" => Some("cannot be changed on a node image; set data in [disks]"),
+            "run-dir" => Some("cannot be changed on a node image"),
             "name" => Some("must be set as hostname = \"..\" at the top of the file"),
             "token" => Some("must be set at the top of the file, not in [bramble]"),
             "attributes" => Some("must be set as attributes = { .. } at the top of the file"),

@@ -40,7 +40,17 @@ pub const TEMPLATE: &str = r#"# Node settings. Uncomment the settings you need, 
 #[tls]
 #ca = ["""-----BEGIN CERTIFICATE----- MIIAAgAA -----END CERTIFICATE-----"""]
 
+# Existing file systems on other disks. data must be ext4 and empty, and gets all of the node's data.
+# Any other name is mounted in /mnt. To format a disk, use the node's page in the web UI.
+#[disks]
+#data = "LABEL=ssd"
+#media = "LABEL=media"
+
 # Any `bramble up` setting; `bramble up --print-config` lists them.
 #[bramble]
+# With this secret you can create the first user in the web UI, without a screen on the node.
+#setup-code = "secret of 8 or more characters"
+# Lets apps use the node's directories and devices.
+#allow-host-volumes = true
 #open-api = true
 "#;

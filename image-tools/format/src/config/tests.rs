@@ -61,7 +61,16 @@ fn the_template_sets_nothing_and_every_example_is_valid() {
     let (config, warnings) = parse(&set);
     assert_eq!(warnings, [""; 0]);
     assert!(config.wifi.is_some() && config.network.address.is_some());
-    assert_eq!(config.bramble.len(), 1);
+    assert_eq!(config.bramble.len(), 3);
+    assert_eq!(config.data_disk.as_deref(), Some("LABEL=ssd"));
+    assert_eq!(config.mounts, [("media".into(), "LABEL=media".into())].into());
+}
+
+#[test]
+fn a_disk_needs_a_file_system_and_a_plain_name() {
+    let (config, warnings) = parse("[disks]\ndata = '/dev/sda'\n'../x' = 'LABEL=x'");
+    assert_eq!(config, NodeConfig::default());
+    assert!(warnings[0].contains("LABEL=ssd") && warnings[1].contains("1 to 16"), "{warnings:?}");
 }
 
 #[test]

@@ -17,6 +17,10 @@ use std::path::{Path, PathBuf};
 
 /// The symlink through which udhcpc runs this binary.
 pub const EVENT: &str = "/run/dhcp-event";
+/// The name of a lease without an interface, whose DNS servers replace those of all others.
+pub const CONFIGURED: &str = "bramble.toml";
+/// A smaller MTU is a mistake of the DHCP server, and too small for IPv6 and QUIC.
+const MTU_MIN: u16 = 1280;
 /// Default route metrics. Ethernet is preferred over Wi-Fi.
 pub const METRIC_WIRED: u32 = 100;
 pub const METRIC_WIFI: u32 = 200;
@@ -30,6 +34,10 @@ pub struct Lease {
     pub dns: Vec<IpAddr>,
     #[serde(default)]
     pub ntp: Vec<IpAddr>,
+    #[serde(default)]
+    pub search: Vec<String>,
+    #[serde(default)]
+    pub mtu: Option<u16>,
     /// Whether this is a self-assigned link-local address.
     #[serde(default)]
     pub own: bool,
@@ -63,14 +71,18 @@ impl Lease {
 }
 
 fn resolv_conf(leases: &[(String, Lease)]) -> String {
+    let is_configured = leases.iter().any(|(name, _)| name == CONFIGURED);
+    let sources = leases.iter().filter(|(name, _)| !is_configured || name == CONFIGURED);
     let mut servers: Vec<IpAddr> = Vec::new();
-    for server in leases.iter().flat_map(|(_, lease)| &lease.dns) {
+    for server in sources.flat_map(|(_, lease)| &lease.dns) {
         if !servers.contains(server) {
             servers.push(*server);
         }
     }
+    let search = leases.iter().map(|(_, lease)| &lease.search).find(|names| !names.is_empty());
+    let search = search.map(|names| format!("search {}\n", names.join(" ")));
     // Resolvers use only the first three.
-    servers.iter().take(3).map(|server| format!("nameserver {server}\n")).collect()
+    servers.iter().take(3).map(|server| format!("nameserver {server}\n")).chain(search).collect()
 }
 
 /// Returns the udhcpc command that obtains and renews an interface's lease.
@@ -82,7 +94,7 @@ pub fn client(interface: &str, hostname: &str) -> Vec<String> {
     // Send six requests in 12 seconds, pause for 20 seconds, and repeat forever.
     let args = [
         BUSYBOX, "udhcpc", "-f", "-i", interface, "-s", EVENT, "-x", &name, "-t", "6", "-T", "2",
-        "-A", "20", "-O", "ntpsrv",
+        "-A", "20", "-O", "ntpsrv", "-O", "search", "-O", "mtu",
     ];
     args.map(String::from).to_vec()
 }
@@ -116,7 +128,12 @@ fn parse(variable: impl Fn(&str) -> Option<String>) -> Lease {
     let address = variable("ip").and_then(|text| text.parse().ok());
     let prefix = variable("mask").and_then(|text| text.parse().ok()).unwrap_or(24);
     let router = variable("router").unwrap_or_default();
+    let domains = variable("search").or_else(|| variable("domain")).unwrap_or_default();
+    let is_domain =
+        |name: &&str| name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     Lease {
+        search: domains.split_ascii_whitespace().filter(is_domain).map(String::from).collect(),
+        mtu: variable("mtu").and_then(|text| text.parse().ok()).filter(|mtu| *mtu >= MTU_MIN),
         address: address.map(|address| (address, prefix)),
         gateway: router.split_ascii_whitespace().find_map(|token| token.parse().ok()),
         dns: list("dns"),
@@ -142,6 +159,12 @@ pub fn apply(interface: &str, before: &Lease, lease: &Lease) -> io::Result<()> {
         && before.address != lease.address
     {
         netlink::remove_address(interface, old, prefix)?;
+    }
+    // Some drivers reset the link at each change, so a renewal leaves the MTU alone.
+    if let Some(mtu) = lease.mtu.filter(|_| lease.mtu != before.mtu)
+        && let Err(error) = fs::write(format!("/sys/class/net/{interface}/mtu"), mtu.to_string())
+    {
+        log(&format!("{interface}: failed to set the MTU {mtu} from DHCP: {error}"));
     }
     if let Some((address, prefix)) = lease.address {
         netlink::add_address(interface, address, prefix)?;
@@ -179,6 +202,8 @@ mod tests {
         let variables = [
             ("ip", "10.0.2.15"),
             ("mask", "22"),
+            ("domain", "home.arpa ;evil"),
+            ("mtu", "1400"),
             ("router", "10.0.2.2 10.0.2.9"),
             ("dns", "10.0.2.3 nonsense 10.0.2.4"),
         ];
@@ -193,6 +218,11 @@ mod tests {
         let text = serde_json::to_string(&lease).unwrap();
         assert_eq!(serde_json::from_str::<Lease>(&text).unwrap(), lease);
         let leases = [("eth0".to_string(), lease.clone()), ("wlan0".to_string(), lease)];
-        assert_eq!(resolv_conf(&leases), "nameserver 10.0.2.3\nnameserver 10.0.2.4\n");
+        assert_eq!(leases[0].1.mtu, Some(1400));
+        let expected = "nameserver 10.0.2.3\nnameserver 10.0.2.4\nsearch home.arpa\n";
+        assert_eq!(resolv_conf(&leases), expected);
+        let configured = Lease { dns: vec![Ipv4Addr::new(10, 9, 9, 9).into()], ..Lease::default() };
+        let leases = [leases[0].clone(), (CONFIGURED.into(), configured)];
+        assert_eq!(resolv_conf(&leases), "nameserver 10.9.9.9\nsearch home.arpa\n");
     }
 }

@@ -21,12 +21,15 @@ use std::time::{Duration, Instant};
 pub const STATE_DIR: &str = "/run/net";
 /// A Wi-Fi interface that is not connected after this time is reported to the user.
 const WIFI_CONNECT_TIMEOUT: Duration = Duration::from_secs(45);
+/// An interface that has not appeared after this time is reported as missing.
+const DEVICE_TIMEOUT: Duration = Duration::from_secs(15);
 /// ARPHRD_ETHER: Ethernet and Wi-Fi.
 const ETHERNET: &str = "1";
 
 /// The configured network interfaces.
 #[derive(Default)]
 pub struct Network {
+    started_at: Option<Instant>,
     known: BTreeSet<String>,
     /// The interface with the static address.
     static_interface: Option<String>,
@@ -39,14 +42,17 @@ pub struct Network {
 }
 
 impl Network {
-    /// Sets up the loopback interface.
-    pub fn start() -> Self {
+    /// Sets up the loopback interface, and the DNS servers that replace those from DHCP.
+    pub fn start(config: &NodeConfig) -> Self {
+        if config.network.address.is_none() && !config.network.dns.is_empty() {
+            Lease { dns: config.network.dns.clone(), ..Lease::default() }.save(dhcp::CONFIGURED);
+        }
         let result =
             netlink::up("lo").and_then(|()| netlink::add_address("lo", Ipv4Addr::LOCALHOST, 8));
         if let Err(error) = result {
             log(&format!("lo: {error}"));
         }
-        Self::default()
+        Self { started_at: Some(Instant::now()), ..Self::default() }
     }
 
     /// Sets up new interfaces and stops the services of removed ones.
@@ -83,6 +89,22 @@ impl Network {
                 let _ = kill(client, Signal::SIGUSR1);
             }
         }
+    }
+
+    /// Returns warnings for settings that no interface has taken.
+    pub fn unused_settings(&self, config: &NodeConfig) -> Vec<String> {
+        let has_settled = self.started_at.is_some_and(|at| at.elapsed() >= DEVICE_TIMEOUT);
+        let lacks_radio = config.wifi.is_some() && !self.known.iter().any(|name| is_wifi(name));
+        let lacks_interface = config.network.address.is_some() && self.static_interface.is_none();
+        let warnings = [
+            (
+                lacks_radio,
+                "[wifi] is ignored: there is no supported radio. Only a Raspberry Pi's is",
+            ),
+            (lacks_interface, "network.address is ignored: its interface does not exist"),
+        ];
+        let active = warnings.into_iter().filter(|(applies, _)| *applies && has_settled);
+        active.map(|(_, text)| text.into()).collect()
     }
 
     /// Returns warnings for Wi-Fi interfaces that failed to connect.

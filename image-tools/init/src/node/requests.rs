@@ -1,16 +1,19 @@
 //! Handles the requests on PID 1's socket.
 
-use super::Node;
+use super::{Node, RESPONSE_DELAY};
 use crate::console::{error_chain, log};
 use crate::control::PendingRequest;
+use crate::journal;
+use crate::process::spawn_thread;
 use crate::self_update;
-use crate::slots::SlotError;
+use crate::slots::{SlotError, carry_over_pi_settings};
 use crate::sys::{self, ShutdownMode};
 use crate::update;
 use bramble_image_format::control::{Reply, Request};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 impl Node {
     pub(super) fn handle_request(&mut self, pending: PendingRequest) {
@@ -18,7 +21,9 @@ impl Node {
         let busy = self.staging.load(Ordering::SeqCst);
         let reply = match pending.request {
             Request::Slots => Reply::Slots(self.slots.status(busy)),
-            Request::Stage { .. } | Request::Try { .. } if busy => reject(&SlotError::Busy),
+            Request::Stage { .. } | Request::Try { .. } | Request::UseDisk { .. } if busy => {
+                reject(&SlotError::Busy)
+            }
             Request::Stage { ref path } => {
                 let path = PathBuf::from(path);
                 return self.stage(path, pending);
@@ -28,7 +33,7 @@ impl Node {
                     if standalone {
                         self_update::record(self.slots.running().other(), drained);
                     }
-                    self.pending_shutdown = Some(mode);
+                    self.shut_down_in(Duration::ZERO, mode);
                     Reply::Done
                 }
                 Err(error) => reject(&error),
@@ -38,12 +43,24 @@ impl Node {
                 Err(error) => reject(&error),
             },
             Request::Reboot => {
-                self.pending_shutdown = Some(ShutdownMode::Reboot);
+                self.shut_down_in(RESPONSE_DELAY, ShutdownMode::Reboot);
                 Reply::Done
             }
             Request::Poweroff => {
-                self.pending_shutdown = Some(ShutdownMode::Poweroff);
+                self.shut_down_in(RESPONSE_DELAY, ShutdownMode::Poweroff);
                 Reply::Done
+            }
+            Request::Log { saved: true } => Reply::Log(journal::saved()),
+            Request::Log { saved: false } => Reply::Log(journal::current()),
+            // The release in the other slot may not know the change that the next boot must complete.
+            Request::UseDisk { .. } if self.slots.trial_seconds_left().is_some() => {
+                reject(&SlotError::OnTrial)
+            }
+            Request::Disks | Request::UseDisk { .. } | Request::Unmount { .. } => {
+                match &self.storage {
+                    Some(storage) => return storage.handle(pending),
+                    None => Reply::Refused("the data partition is unusable".into()),
+                }
             }
         };
         // The client may have disconnected.
@@ -69,14 +86,19 @@ impl Node {
             let response = match update::write(&path, &device, &board) {
                 Ok(version) => {
                     log(&format!("wrote {version} to the spare slot"));
-                    Reply::Done
+                    match carry_over_pi_settings(&device) {
+                        Ok(()) => Reply::Done,
+                        Err(error) => {
+                            Reply::Refused(format!("failed to keep the boot settings: {error}"))
+                        }
+                    }
                 }
                 Err(error) => Reply::Refused(error_chain(&error)),
             };
             staging.store(false, Ordering::SeqCst);
             let _ = pending.reply.send(response);
         };
-        if let Err(error) = std::thread::Builder::new().stack_size(128 << 10).spawn(write) {
+        if let Err(error) = spawn_thread(write) {
             self.staging.store(false, Ordering::SeqCst);
             let _ = reply.send(Reply::Refused(error.to_string()));
         }

@@ -1,18 +1,23 @@
 //! One-time startup before the main loop: mounts, data partition, drivers, hostname and services.
 
-use super::{ClusterPoll, Node};
+use super::{BrambleStage, ClusterPoll, Node};
 use crate::console::{self, log};
 use crate::disk::Disk;
 use crate::events::Events;
 use crate::identity::MachineId;
+use crate::liveness::Liveness;
 use crate::modules::Modules;
 use crate::net::Network;
+use crate::power_button::PowerButtons;
 use crate::service::Services;
 use crate::settings::Settings;
 use crate::slots::Slots;
 use crate::status::StatusReporter;
+use crate::storage::Storage;
 use crate::watchdog::Watchdog;
-use crate::{bramble, clock, control, data, entropy, identity, self_update, ssh, sys, tree};
+use crate::{
+    bramble, clock, control, data, devices, entropy, identity, journal, self_update, ssh, sys, tree,
+};
 use bramble_image_format::Slot;
 use bramble_image_format::boot::argument;
 use bramble_image_format::config::Token;
@@ -41,19 +46,15 @@ const INVALID_TOKEN_WARNING: &str = "bramble was not started: the token in bramb
 impl Node {
     pub(super) fn start(disk: Disk, slot: Slot) -> io::Result<Node> {
         console::open();
+        // Before any thread starts. From here on, the main loop reaps all children.
+        let signals = take_signals()?;
         sys::catch_ctrl_alt_del();
         tree::mount_all();
         crate::writeback::limit(&disk);
         bramble::read_ahead();
         let slots = Slots::open(disk, slot);
         let mut warnings = Vec::new();
-        let has_data = match data::attach(slots.disk()) {
-            Ok(()) => true,
-            Err(error) => {
-                warnings.push(error.to_string());
-                false
-            }
-        };
+        let attached = data::attach(slots.disk()).map_err(|error| error.to_string());
         entropy::gather();
         clock::restore();
         // Subscribe to uevents before scanning for devices, so that none are missed. A USB network
@@ -61,26 +62,21 @@ impl Node {
         let events = Events::listen().map_err(|error| log(&format!("uevents: {error}"))).ok();
         let mut modules = Modules::open();
         modules.coldplug();
-        let mut settings = Settings::read();
+        devices::create_static_nodes(&modules.device_names());
+        let settings = Settings::read();
         let hostname = name(&settings, &mut warnings);
         tree::trust(&settings.config.ca_certificates);
         let watchdog = Watchdog::start(&mut modules);
-        let mut network = Network::start();
+        let mut network = Network::start(&settings.config);
         let mut services = Services::default();
-        if has_data {
-            warnings.extend(bramble::check(&mut settings.config));
-        }
-        let token_invalid = settings.config.token == Token::Invalid;
-        if token_invalid {
-            warnings.push(INVALID_TOKEN_WARNING.into());
-        }
-        // From here on, only the main loop may reap children.
-        let signals = take_signals()?;
         network.reconcile(&settings.config, &hostname, &mut services);
-        let bramble_enabled = has_data && !token_invalid;
-        if bramble_enabled {
-            services.add(bramble::prepare(&settings, logs_to_console()));
-        }
+        let storage =
+            attached.and_then(|()| Storage::start(slots.disk().clone(), &settings.config));
+        let storage = storage.map_err(|problem| warnings.push(problem)).ok();
+        journal::collect_panic();
+        devices::link_serial_ports();
+        let mut power_buttons = PowerButtons::default();
+        power_buttons.scan();
         match ssh::server(&settings.config.ssh_keys) {
             Ok(server) => {
                 if let Some(spec) = server {
@@ -93,8 +89,10 @@ impl Node {
         let requests = control::listen(wake_writer)?;
         clock::start_sync();
         Ok(Node {
-            config: settings.config,
-            ignored_settings: settings.ignored_settings,
+            settings,
+            storage,
+            power_buttons,
+            liveness: Liveness::listen()?,
             warnings,
             hostname,
             slots,
@@ -104,7 +102,7 @@ impl Node {
             watchdog,
             reporter: StatusReporter::new(),
             cluster_poll: ClusterPoll::default(),
-            bramble_enabled,
+            bramble_stage: BrambleStage::NoData,
             self_confirm_slot: self_update::pending_slot(),
             loading: None,
             failed_loads: 0,
@@ -115,6 +113,21 @@ impl Node {
             wake,
             pending_shutdown: None,
         })
+    }
+
+    /// Starts bramble once its data directory is mounted.
+    pub(super) fn start_bramble(&mut self) {
+        if let Err(problem) = bramble::reset_if_requested() {
+            self.warnings.push(format!("the node was not reset: {problem}"));
+        }
+        self.warnings.extend(bramble::check(&mut self.settings.config));
+        self.bramble_stage = if self.settings.config.token == Token::Invalid {
+            self.warnings.push(INVALID_TOKEN_WARNING.into());
+            BrambleStage::InvalidToken
+        } else {
+            self.services.add(bramble::prepare(&self.settings, logs_to_console()));
+            BrambleStage::Supervised
+        };
     }
 }
 

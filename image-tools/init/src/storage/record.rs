@@ -1,0 +1,86 @@
+//! Where the node's data is, and which change is under way. Each step of a change ends by saving this
+//! record, so that the next boot resumes the change after a power failure.
+
+use crate::identity::{state_dir, write_durably};
+use bramble_image_format::layout::SYSTEM_DATA_DIR;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+pub const FILE: &str = "disks.json";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    pub data: Location,
+    /// The destination of a move. It holds nothing else, so a new attempt may clear it.
+    pub move_to: Option<Location>,
+    /// Whether the system disk still has the data that was moved from it.
+    pub has_originals: bool,
+    pub install: Option<Install>,
+    /// The file systems of further disks, by their name in `/mnt`.
+    pub mounts: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Location {
+    #[default]
+    System,
+    /// The file system with this UUID.
+    Disk(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Install {
+    /// The text at the start of the destination, until it becomes bootable.
+    pub mark: String,
+    pub is_copied: bool,
+}
+
+impl Location {
+    /// Returns where its file system is mounted.
+    pub fn directory(&self) -> PathBuf {
+        match self {
+            Location::System => SYSTEM_DATA_DIR.into(),
+            Location::Disk(uuid) => Path::new("/run/data-disks").join(uuid),
+        }
+    }
+}
+
+impl Record {
+    /// # Errors
+    /// The file exists, but is unreadable.
+    pub fn load() -> Result<Record, String> {
+        let loaded = match std::fs::read(state_dir().join(FILE)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Record::default()),
+            bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+        };
+        loaded.map_err(|error| {
+            format!("{FILE}, which says where the data is, is unreadable: {error}")
+        })
+    }
+
+    /// Applies a change only if it can be saved.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn change(&mut self, change: impl FnOnce(&mut Record)) -> Result<(), String> {
+        let mut changed = self.clone();
+        change(&mut changed);
+        changed.save_in(&state_dir()).map(|()| *self = changed)
+    }
+
+    /// # Errors
+    /// The file cannot be written.
+    pub fn save_in(&self, directory: &Path) -> Result<(), String> {
+        let bytes = serde_json::to_vec(self).unwrap_or_default();
+        let saved = write_durably(&directory.join(FILE), &bytes);
+        saved.map_err(|error| format!("failed to save {FILE}: {error}"))
+    }
+
+    pub fn needs_only_system_disk(&self) -> bool {
+        self.data == Location::System && self.move_to.is_none() && self.install.is_none()
+    }
+}
