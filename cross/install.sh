@@ -19,6 +19,8 @@ Usage: sudo sh install.sh [OPTIONS]
   --join HOST:PORT   a node of that cluster, for networks without multicast
   --binary           install the static binary even on a host that has apt
   --no-start         install only
+
+With BRAMBLE_SETUP_CODE in the environment, that secret creates the first user in the web UI.
 USAGE
 }
 
@@ -156,6 +158,12 @@ set_cluster() {
     [ -z "$join" ] || printf 'join = "%s"\n' "$join" >> "$config"
 }
 
+# The new binary has validated the code, because it reads the same variable.
+set_setup_code() {
+    sed -i -E '/^[[:space:]]*setup-code *=/d' "$config"
+    printf '\nsetup-code = "%s"\n' "$(printf %s "$BRAMBLE_SETUP_CODE" | sed 's/["\\]/\\&/g')" >> "$config"
+}
+
 start_service() {
     systemctl daemon-reload
     systemctl enable --quiet bramble
@@ -191,6 +199,7 @@ main() {
     fetch SHA256SUMS
     if [ "$method" = package ]; then install_package; else install_binary; fi
     [ -z "$token" ] || set_cluster
+    [ -z "${BRAMBLE_SETUP_CODE:-}" ] || set_setup_code
     [ "$start" = no ] || start_service
     echo "Installed $("$bramble" --version)"
 }

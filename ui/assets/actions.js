@@ -21,6 +21,15 @@ function fill(template, values) {
   return kind === '+' ? Number(text) : text;
 }
 
+/**
+ * A request to all nodes has a message for each node on which it failed.
+ * @param {any} value
+ */
+function problemsIn(value) {
+  const failed = Array.isArray(value) ? value.filter((item) => item?.host && item.message) : [];
+  return failed.map(({ host, message }) => `${host}: ${message}`).join('\n');
+}
+
 function succeeded() {
   notify(one('#notice').dataset.done, false);
   loadParts(true);
@@ -37,6 +46,7 @@ async function perform(button) {
   const { value, failure } = await send(method, path, body);
   button.ariaBusy = null;
   if (failure) notify(failure.message);
+  else if (problemsIn(value)) notify(problemsIn(value));
   else if (value && then && location.pathname !== then) location.assign(then);
   else if (value) succeeded();
 }

@@ -3,6 +3,7 @@ import { handleActions } from './actions.js';
 import { formatTimes, one } from './dom.js';
 import { connect, loadParts } from './live.js';
 import { followLogs } from './logs.js';
+import { handleOsUpdates } from './os.js';
 import { handleUploads } from './upload.js';
 
 const TICK_MS = 1000;
@@ -21,6 +22,7 @@ one('#language').onchange = (/** @type {any} */ { target }) => {
 // The login page has no cluster state.
 if (one('.shell')) {
   handleActions();
+  handleOsUpdates();
   if (one('#upload')) handleUploads(one('#upload'));
   document.addEventListener('updated', refresh);
   document.addEventListener('visibilitychange', () => {

@@ -3,31 +3,37 @@ import { API, failureOf } from './api.js';
 import { element, one } from './dom.js';
 import { loadParts } from './live.js';
 
+/**
+ * Sends a file, and returns the last line of the progress or why the upload has failed.
+ * @param {string} path @param {File} file @returns {Promise<{ done?: any[], problem?: string }>}
+ */
+export async function upload(path, file) {
+  const response = await fetch(API + path, { method: 'POST', body: file }).catch(() => null);
+  const steps = response?.ok ? await response.text().catch(() => '') : '';
+  const last = JSON.parse(steps.trim().split('\n').pop() || '{}');
+  if (last.done) return last;
+  return { problem: last.failed ?? last.lost ?? (await failureOf(response?.ok ? null : response)).message };
+}
+
 /** @param {HTMLElement} area */
 export function handleUploads(area) {
   const [input, progress, output] = ['input', 'progress', 'output'].map((name) => one(name, area));
   /** @param {FileList | undefined} files */
-  const upload = async (files) => {
+  const load = async (files) => {
     for (const file of [...(files ?? [])]) {
       progress.hidden = false;
-      const response = await fetch(`${API}/v1/bramble/images?file=${encodeURIComponent(file.name)}`, {
-        method: 'POST',
-        body: file,
-      }).catch(() => null);
-      const steps = response?.ok ? await response.text().catch(() => '') : '';
-      const last = JSON.parse(steps.trim().split('\n').pop() || '{}');
-      const names = last.done?.map((/** @type {any} */ image) => image.reference).join(', ');
-      const text = names ?? last.failed ?? last.lost ?? (await failureOf(response?.ok ? null : response)).message;
-      output.append(element('span', `line tone ${names ? 'ok' : 'bad'}`, `${file.name}: ${text}`));
+      const { done, problem } = await upload(`/v1/bramble/images?file=${encodeURIComponent(file.name)}`, file);
+      const names = done?.map((image) => image.reference).join(', ');
+      output.append(element('span', `line tone ${names ? 'ok' : 'bad'}`, `${file.name}: ${names ?? problem}`));
       progress.hidden = true;
       loadParts(true);
     }
     input.value = '';
   };
-  input.onchange = () => upload(input.files);
+  input.onchange = () => load(input.files);
   document.ondragover = (event) => event.preventDefault();
   document.ondrop = (event) => {
     event.preventDefault();
-    void upload(event.dataTransfer?.files);
+    void load(event.dataTransfer?.files);
   };
 }

@@ -16,6 +16,7 @@ const FILES: &[(&str, &str)] = files![
     "dom.js",
     "live.js",
     "logs.js",
+    "os.js",
     "upload.js",
     "create.js",
     "definition.js",

@@ -1,7 +1,9 @@
 //! HTML fragments whose data comes from agents and masters. The browser script loads them into
 //! pages.
 
-use crate::components::{Action, Chart, Table, Tone, badge, empty};
+pub use crate::views::system::NodeSystem;
+
+use crate::components::{Action, Chart, Input, Table, Tone, badge, empty};
 use crate::context::Request;
 use crate::format::{self, document};
 use crate::texts::Language;
@@ -108,16 +110,34 @@ pub fn join(t: Language, token: &str, qr_modules: &[Vec<bool>]) -> String {
     }
     let rotate = Action::new(t.new_token(), "POST", "/v1/bramble/token/rotate".into());
     document(html! { div.stack {
+        p { (t.join_settings_hint()) }
+        pre tabindex="0" { "token = \"" (token) "\"" }
+        p { (t.join_cloud_init_hint()) }
+        form.stack method="get" action="/ui/vendor-data" {
+            (Input { hint: t.release_url_hint(), ..Input::new(t.release_url(), "from") })
+            div { button.button { (t.download_vendor_data()) } }
+        }
         p { (t.join_hint()) }
         pre tabindex="0" { "bramble up --token " (token) }
-        p { (t.join_card_hint()) }
-        pre tabindex="0" { "bramble-image flash pi.img /dev/sdX --token " (token) }
         div.row.spread {
             svg.qr viewBox={ "0 0 " (side) " " (side) }
             role="img" aria-label=(t.token()) { path d=(path) {} }
             (rotate.confirm("", t.confirm_rotate_token()).button())
         }
     } })
+}
+
+/// Renders the OS and the disks of a node.
+pub fn system(request: Request<'_>, system: &NodeSystem<'_>) -> String {
+    document(system.render(request))
+}
+
+pub fn system_log(t: Language, text: &str) -> String {
+    document(html! {
+        @if text.is_empty() { p.muted { (t.no_saved_logs()) } }
+        // The reversed flex container starts at the end of its text.
+        @else { div.system-log tabindex="0" { pre { (text) } } }
+    })
 }
 
 /// Renders the image list. `names` maps node IDs to names.

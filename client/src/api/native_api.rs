@@ -4,12 +4,13 @@ use super::Client;
 use super::marathon::DeploymentResult;
 use super::paths::{self, encode};
 use super::response::{ApiResponse, ApiResult};
+use bramble_protocol::message::{DiskChange, OsDisks};
 use bramble_protocol::native::{
     AgentPatch, AgentView, AppHistory, DeploymentPlan, DeploymentView, DrainView, FrameworkView,
     HostCertificates, HttpsCaResponse, ImageView, JobDetails, JobSummary, LocalNode, MasterView,
-    NetworkView, Networks, NewNetwork, NewToken, NodeUsageView, OsView, PlanRequest, RemovedNode,
-    RoleUpdate, RoleView, RunStarted, SecretView, Secrets, Status, TaskExitView, Token, Tunnels,
-    UserView, Users, WhoAmI, Why,
+    NetworkView, Networks, NewNetwork, NewToken, NodeUsageView, OsLog, OsView, PlanRequest,
+    RemovedNode, RoleUpdate, RoleView, RunStarted, SecretView, Secrets, Status, TaskExitView,
+    Token, Tunnels, UserView, Users, WhoAmI, Why,
 };
 use http::Method;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -99,6 +100,40 @@ impl Client {
     pub async fn confirm_os_image(&self, agent: &str) -> ApiResult<IgnoredAny> {
         let path = format!("{}/os/confirm", paths::agent(agent));
         self.native(Method::POST, &path, None).await
+    }
+
+    /// `action` is `reboot` or `shutdown`.
+    pub async fn switch_power(&self, agent: &str, action: &str, force: bool) -> ApiResult<OsView> {
+        let path = format!("{}/os/{action}?force={force}", paths::agent(agent));
+        self.native(Method::POST, &path, None).await
+    }
+
+    pub async fn shut_down_all(&self) -> ApiResult<Vec<OsView>> {
+        self.native(Method::POST, "/v1/bramble/os/shutdown", None).await
+    }
+
+    pub async fn os_log(&self, agent: &str, saved: bool) -> ApiResult<OsLog> {
+        self.native(Method::GET, &format!("{}/os/log?saved={saved}", paths::agent(agent)), None)
+            .await
+    }
+
+    pub async fn disks(&self, agent: &str) -> ApiResult<OsDisks> {
+        self.native(Method::GET, &format!("{}/os/disks", paths::agent(agent)), None).await
+    }
+
+    pub async fn use_disk(
+        &self,
+        (agent, disk): (&str, &str),
+        change: &DiskChange,
+        force: bool,
+    ) -> ApiResult<OsView> {
+        let path = format!("{}/os/disks/{}?force={force}", paths::agent(agent), encode(disk));
+        self.native(Method::PUT, &path, Some(&serde_json::json!(change))).await
+    }
+
+    pub async fn unmount_disk(&self, agent: &str, name: &str) -> ApiResult<OsView> {
+        let path = format!("{}/os/mounts/{}", paths::agent(agent), encode(name));
+        self.native(Method::DELETE, &path, None).await
     }
 
     pub async fn usage(&self) -> ApiResult<Vec<NodeUsageView>> {

@@ -21,6 +21,11 @@ pub fn prompt_line(prompt: &str) -> Result<String> {
     Ok(line.trim().to_string())
 }
 
+/// Asks a question that defaults to no.
+pub fn confirm(question: &str) -> Result<bool> {
+    Ok(["y", "Y", "yes"].contains(&&*prompt_line(&format!("{question} [y/N] "))?))
+}
+
 /// Prompts for a line with echo disabled. Ctrl-C cancels the prompt and restores the terminal.
 pub async fn prompt_hidden(prompt: &str) -> Result<String> {
     let _echo_guard =

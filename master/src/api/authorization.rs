@@ -432,7 +432,7 @@ fn secrets(app: &App) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::api::endpoint;
-    use crate::api::endpoints::RESOURCES;
+    use crate::api::endpoints;
 
     /// The expected access of each test user to each endpoint. A new endpoint needs a line there.
     const TABLE: &str = include_str!("authorization.txt");
@@ -452,7 +452,7 @@ mod tests {
             rights(&[("/", Role::Admin)]),
         ];
         let mut table = String::new();
-        for resource in RESOURCES {
+        for resource in endpoints::all() {
             let mut path = resource.path.to_string();
             while let (Some(begin), Some(end)) = (path.find('{'), path.find('}')) {
                 path.replace_range(

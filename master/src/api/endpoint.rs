@@ -3,7 +3,7 @@
 
 use super::access::Peer;
 use super::call::{Content, RequestContext};
-use super::endpoints::RESOURCES;
+use super::endpoints;
 use super::error::ApiError;
 use super::transport::path::{self, PathParams};
 use super::transport::reply::Reply;
@@ -180,7 +180,7 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
         segments.insert(0, "v1".into());
     }
     mesos_alias(&mut segments);
-    let mut candidates = RESOURCES.iter().filter(|resource| {
+    let mut candidates = endpoints::all().filter(|resource| {
         resource.behavior != PathBehavior::OwnMethodsOnly || resource.endpoint(method).is_some()
     });
     candidates.find_map(|resource| {
@@ -275,11 +275,11 @@ mod tests {
 
     #[test]
     fn paths_are_unique_and_writes_require_more_than_view() {
-        let mut paths: Vec<&str> = RESOURCES.iter().map(|resource| resource.path).collect();
+        let mut paths: Vec<&str> = endpoints::all().map(|resource| resource.path).collect();
         paths.sort_unstable();
         paths.dedup();
-        assert_eq!(paths.len(), RESOURCES.len());
-        for resource in RESOURCES {
+        assert_eq!(paths.len(), endpoints::all().count());
+        for resource in endpoints::all() {
             for endpoint in resource.endpoints {
                 let reads = endpoint.method == Method::GET;
                 // Plugin paths respond with 404 for every method.

@@ -2,6 +2,8 @@
 //! each method. The first matching path wins. The doc comments of `/v1/bramble` become the
 //! summaries in `docs/reference/openapi.json`.
 
+mod web_ui;
+
 use super::endpoint::{
     Endpoint, PathBehavior, Requirement, Resource, ResponseFormat, ServedBy, resources,
 };
@@ -10,45 +12,15 @@ use super::marathon::{
 };
 use super::native::{backups, frameworks, kv, volumes};
 use super::transport::reply;
-use super::{jobs, mesos, metrics, native, static_pages, web_ui};
+use super::{jobs, mesos, metrics, native, static_pages};
 use http::{Method, StatusCode};
+
+pub(crate) fn all() -> impl Iterator<Item = &'static Resource> {
+    web_ui::RESOURCES.iter().chain(RESOURCES)
+}
 
 resources! {
     "/", Node { GET View Any => |_, _, _| Ok(static_pages::root()) }
-    // The leader serves the assets, so that they match its pages during a rolling upgrade.
-    "/ui/assets/{version}/{name+}", Leader, Public { GET View Any => |_, at, _| web_ui::asset(at.text(0), at.text(1)) }
-    "/ui/style.css", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "style.css") }
-    "/ui/script.js", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "script.js") }
-    "/ui/create.js", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "create.js") }
-    "/ui/terminal.js", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "terminal.js") }
-    "/ui/terminal.css", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "vendor/xterm.css") }
-    "/ui/icon.svg", Leader, Public { GET View Any => |_, _, _| web_ui::asset("", "icon.svg") }
-    "/ui/login", Leader, Public {
-        GET View Any => |call, _, _| web_ui::login_form(call),
-        POST Own Any => |call, _, content| web_ui::log_in(call, content.body).await,
-    }
-    "/ui/first-user", Leader, Public {
-        POST Own Any => |call, _, content| web_ui::first_user(call, content.body).await,
-    }
-    "/ui/logout", Leader { POST Own Any => |call, _, _| web_ui::log_out(call).await }
-    "/ui/part/images", Leader { GET ViewAll Any => |call, _, _| web_ui::images(call).await }
-    "/ui/part/volumes", Leader { GET View Any => |call, _, _| web_ui::volumes(call).await }
-    "/ui/part/masters", Leader { GET View Any => |call, _, _| web_ui::masters(call) }
-    "/ui/part/join", Leader { GET Trusted Any => |call, _, _| web_ui::join(call) }
-    "/ui/part/usage/apps/{app+}", Leader {
-        GET View Any => |call, at, _| web_ui::usage_of_app(call, &at.app()).await,
-    }
-    "/ui/part/usage/machines/{agent+}", Leader {
-        GET View Any => |call, at, _| web_ui::usage_of_node(call, at.text(0)).await,
-    }
-    "/ui/backup", Leader { POST VerifiedAdmin Any => |call, _, content| web_ui::backup(call, content.body).await }
-    "/ui/live/{path*}", Leader {
-        GET Own Stream => |call, at, content| web_ui::live(call, at.text(0), content.upgrade),
-    }
-    "/ui/logs/{app+}", Leader {
-        GET Own Stream => |call, at, content| web_ui::logs(call, at.text(0), content.upgrade),
-    }
-    "/ui/{path*}", Leader { GET Own Any => |call, at, _| web_ui::view(call, at.text(0)).await }
     "/help", Node { GET View Any => |_, _, _| Ok(static_pages::help()) }
     "/api-console", Node { GET View Any => |_, _, _| Ok(static_pages::help()) }
     "/ping", Node { GET View Any => |call, _, _| Ok(system::ping(call)) }
@@ -375,17 +347,41 @@ resources! {
     }
     "/v1/bramble/agents/{agent+}/os", Leader, Streamed {
         /// Get a node's OS image status
-        GET View Stream => |call, at, _| native::os_of(call, at.text(0)).await,
+        GET View Stream => |call, at, _| native::os::one(call, at.text(0)).await,
         /// Upload an OS update to the spare slot
-        POST Admin Stream => |call, at, content| native::stage_os(call, at.text(0), content.body).await,
+        POST Admin Stream => |call, at, content| native::os::stage(call, at.text(0), content.body).await,
     }
     "/v1/bramble/agents/{agent+}/os/try", Leader {
         /// Reboot into the uploaded OS update
-        POST Admin Stream => |call, at, _| native::try_os(call, at.text(0)).await,
+        POST Admin Stream => |call, at, _| native::os::try_spare(call, at.text(0)).await,
     }
     "/v1/bramble/agents/{agent+}/os/confirm", Leader {
         /// Confirm the running OS update
-        POST Admin Stream => |call, at, _| native::confirm_os(call, at.text(0)).await,
+        POST Admin Stream => |call, at, _| native::os::confirm(call, at.text(0)).await,
+    }
+    "/v1/bramble/agents/{agent+}/os/reboot", Leader {
+        /// Reboot a node
+        POST Admin => |call, at, _| native::os::reboot(call, at.text(0)).await,
+    }
+    "/v1/bramble/agents/{agent+}/os/shutdown", Leader {
+        /// Power a node off
+        POST Admin => |call, at, _| native::os::shut_down(call, at.text(0)).await,
+    }
+    "/v1/bramble/agents/{agent+}/os/log", Leader {
+        /// Get a node's system log
+        GET Admin => |call, at, _| native::os::get_log(call, at.text(0)).await,
+    }
+    "/v1/bramble/agents/{agent+}/os/disks", Leader {
+        /// List a node's disks
+        GET ViewAll => |call, at, _| native::os::get_disks(call, at.text(0)).await,
+    }
+    "/v1/bramble/agents/{agent}/os/disks/{disk}", Leader {
+        /// Use a disk for the node's data, as a further disk, or as the system disk
+        PUT Admin => |call, at, content| native::os::use_disk(call, (at.text(0), at.text(1)), content.body).await,
+    }
+    "/v1/bramble/agents/{agent}/os/mounts/{name}", Leader {
+        /// Unmount a further disk
+        DELETE Admin => |call, at, _| native::os::unmount(call, (at.text(0), at.text(1))).await,
     }
     "/v1/bramble/agents/{agent+}", Leader {
         /// Get an agent
@@ -395,7 +391,11 @@ resources! {
     }
     "/v1/bramble/os", Leader {
         /// List the OS image status of all nodes
-        GET View Stream => |call, _, _| native::os(call).await,
+        GET View Stream => |call, _, _| native::os::list(call).await,
+    }
+    "/v1/bramble/os/shutdown", Leader {
+        /// Power off all nodes that run from an OS image
+        POST Admin => |call, _, _| native::os::shut_down_all(call).await,
     }
     "/v1/bramble/masters", Leader {
         /// List masters

@@ -79,6 +79,9 @@ pub(crate) enum ApiError {
     /// A volume's state does not allow the request, or its node could not serve it.
     #[error("{0}")]
     Volume(String),
+    /// A node's state does not allow a request about its OS.
+    #[error("{0}")]
+    Node(String),
     #[error("image '{0}' not found on any connected agent")]
     ImageUnknown(String),
     #[error("There is no leader")]
@@ -267,7 +270,7 @@ impl ApiError {
             | E::PluginUnknown(_)
             | E::NoArtifactStore
             | E::NoRoute => StatusCode::NOT_FOUND,
-            E::Volume(_) => StatusCode::CONFLICT,
+            E::Volume(_) | E::Node(_) => StatusCode::CONFLICT,
             E::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             E::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
             E::MediaType | E::Protobuf => StatusCode::UNSUPPORTED_MEDIA_TYPE,

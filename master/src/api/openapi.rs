@@ -8,7 +8,7 @@ mod validation;
 pub(super) use validation::check_response;
 
 use super::endpoint::{Endpoint, Requirement, Resource};
-use super::endpoints::RESOURCES;
+use super::endpoints;
 use bramble_protocol::native::ErrorResponse;
 use content::Content;
 use http::StatusCode;
@@ -118,7 +118,7 @@ fn simplify(schema: &mut Schema) {
 }
 
 fn resources() -> impl Iterator<Item = &'static Resource> {
-    RESOURCES.iter().filter(|resource| resource.path.starts_with(PREFIX))
+    endpoints::all().filter(|resource| resource.path.starts_with(PREFIX))
 }
 
 fn document() -> Value {

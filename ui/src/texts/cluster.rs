@@ -37,8 +37,7 @@ texts! {
     follower: "Follower", "팔로워", "跟随者", "フォロワー";
     get_started: "Get started", "시작하기", "开始使用", "はじめに";
     internal_network: "Internal: block traffic to the outside", "내부 전용: 외부로 나가는 트래픽 차단", "内部网络：阻止对外流量", "内部専用: 外部への通信をブロックする";
-    join_card_hint: "Or flash an SD card for a new node:", "또는 새 노드용 카드를 만드세요:", "或者为新节点写入存储卡：", "または新しいノードのカードを作成します:";
-    join_hint: "Run as root on the new node:", "새 노드에서 root로 실행하세요:", "在新节点上以 root 运行：", "新しいノードで root として実行します:";
+    join_hint: "Where bramble is installed, run as root:", "bramble이 설치된 곳에서는 root로 실행하세요:", "在已安装 bramble 的主机上以 root 运行：", "bramble がインストール済みの場合は root として実行します:";
     latency: "Latency (p99)", "지연 시간 (99 %)", "延迟（99 %）", "レイテンシー (99 %)";
     leader: "Leader", "리더", "领导者", "リーダー";
     leader_changes: "Leader changes (1 h)", "리더 변경 (1시간)", "领导者变更（1 小时）", "リーダー交代 (1 時間)";

@@ -31,6 +31,7 @@ mod jobs;
 mod layout;
 mod problems;
 mod storage;
+mod system;
 mod time;
 
 /// A web UI language.

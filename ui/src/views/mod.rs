@@ -18,6 +18,7 @@ pub mod nodes;
 pub mod overview;
 pub mod secrets;
 pub mod settings;
+pub mod system;
 pub mod terminal;
 pub mod volume;
 pub mod volumes;

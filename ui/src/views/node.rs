@@ -4,7 +4,7 @@ use super::nodes;
 use crate::alerts;
 use crate::components::{
     self, Action, Form, Header, Input, Table, badge, empty, facts, menu, meter, opener, paginate,
-    section, time, usage_section,
+    part, section, time, usage_section,
 };
 use crate::context::{Context, View};
 use crate::{format, links};
@@ -48,6 +48,9 @@ pub(crate) fn view(context: &Context<'_>, id: &AgentId) -> Option<View> {
                     format!("/ui/part/usage/machines/{}", links::encode(id.as_str()))))
             }
             (tasks(context, id))
+            @if agent.reachable && context.request.may(Role::View, "/") {
+                (part(&format!("/ui/part/os/{}", links::encode(id.as_str())), u64::from(context.state.is_draining(id)), html! {}))
+            }
             (attributes(context, id))
         },
     ))

@@ -82,6 +82,8 @@ pub(crate) fn view(context: &Context<'_>) -> View {
     }
     let actions = html! { @if context.request.may(Role::Admin, "/") {
         (opener("join", "button primary", t.add_node(), &Value::Null)) (join_dialog(context))
+        (menu(t.more_actions(), Action::new(t.shut_down_all(), "POST", "/v1/bramble/os/shutdown".into())
+            .confirm("", t.confirm_shut_down_all()).destructive().item()))
     } };
     View::new(
         t.nodes(),

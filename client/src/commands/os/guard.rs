@@ -7,11 +7,8 @@ use anyhow::{Result, bail};
 use bramble_protocol::native::{MasterView, OsView};
 use std::time::{Duration, Instant};
 
-/// A master that responded within this many seconds counts as reachable.
-const REACHABLE_WITHIN_S: u64 = 10;
 /// Maximum time to wait for all masters to notice that the previously updated node is back.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
-const VOTER: &str = "voter";
 
 /// Waits until the node with this ID may restart.
 ///
@@ -32,11 +29,6 @@ pub async fn check(client: &Client, id: &str) -> Result<()> {
     }
 }
 
-/// Returns whether a master has responded recently.
-pub fn is_reachable(master: &MasterView) -> bool {
-    master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < REACHABLE_WITHIN_S)
-}
-
 fn restart_blocker(id: &str, views: &[OsView], masters: &[MasterView]) -> Option<String> {
     let is_unconfirmed = |view: &&OsView| {
         view.agent_id != id && view.slots.as_ref().is_some_and(|s| s.trial_seconds_left.is_some())
@@ -48,17 +40,7 @@ fn restart_blocker(id: &str, views: &[OsView], masters: &[MasterView]) -> Option
              within ten minutes"
         ));
     }
-    let voters: Vec<_> = masters.iter().filter(|master| master.standing == VOTER).collect();
-    let mut unreachable = voters.iter().filter(|master| master.id != id && !is_reachable(master));
-    let reachable = voters.iter().filter(|master| master.id != id && is_reachable(master)).count();
-    // With one or two masters, every restart loses quorum, so quorum loss blocks the restart only
-    // if another voter is unreachable.
-    let unreachable = unreachable.next().filter(|_| reachable <= voters.len() / 2)?;
-    Some(format!(
-        "{0} is unreachable, so restarting this node would lose quorum. Bring it back, or \
-         remove it permanently with `bramble rm-node {0}`",
-        unreachable.name
-    ))
+    MasterView::restart_blocker(masters, id)
 }
 
 #[cfg(test)]
@@ -70,7 +52,7 @@ mod tests {
         MasterView {
             id: name.into(),
             name: name.into(),
-            standing: VOTER.into(),
+            standing: "voter".into(),
             leader: false,
             answers: name == "a",
             heard_seconds_ago,

@@ -1,17 +1,19 @@
-//! `os`: shows the image that each node booted from, and rolls out a new image one node at a time.
+//! `os`: the updates, logs, disks and power of nodes that run from a node image.
 
 mod apps;
+mod disks;
 mod file;
 mod guard;
 mod node;
 mod requests;
 mod update;
 
-use crate::api::Client;
+use crate::api::{Client, EXIT_REFUSED};
 use crate::commands::args::GlobalArgs;
-use crate::output::print;
+use crate::output::{note, print, print_json};
 use crate::table::Table;
 use anyhow::Result;
+use bramble_protocol::message::DiskUse;
 use bramble_protocol::native::OsView;
 use clap::{Args, Subcommand};
 
@@ -35,13 +37,127 @@ enum OsCommand {
     /// Run the command again to resume. Ctrl-C stops the update gracefully; losing the terminal
     /// does not stop it.
     Update(update::UpdateArgs),
+    /// Show the end of the logs of a node's kernel, init process and bramble
+    Log {
+        /// Node name or ID
+        node: String,
+        /// Show the logs that were saved at the last shutdown and the last failure
+        #[arg(long)]
+        saved: bool,
+    },
+    /// Reboot a node
+    ///
+    /// Its apps stop until it is back. To move them away, drain the node first.
+    Reboot {
+        /// Node name or ID
+        node: String,
+        /// Reboot even if the cluster then loses quorum
+        #[arg(long)]
+        force: bool,
+    },
+    /// Power off a node, or all nodes
+    Shutdown {
+        /// Node name or ID
+        #[arg(required_unless_present = "all")]
+        node: Option<String>,
+        /// Power off all nodes that run from a node image
+        #[arg(long, conflicts_with_all = ["node", "force"])]
+        all: bool,
+        /// Power off even if the cluster then loses quorum
+        #[arg(long)]
+        force: bool,
+    },
+    /// List a node's disks
+    Disks {
+        /// Node name or ID
+        node: String,
+    },
+    /// Erase a disk, and move a node's data to it
+    ///
+    /// The node reboots, and copies its data before it starts. From then on, it waits for that disk at
+    /// every boot. Name the system disk to move the data back, which erases nothing.
+    MoveData(disks::DiskArgs),
+    /// Erase a disk, and move a node's system and data to it
+    ///
+    /// The node reboots, copies itself and powers off. Then remove the stick or card from which it has
+    /// booted, and power it on.
+    Install(disks::DiskArgs),
+    /// Mount a further disk at /mnt/NAME, also after a reboot
+    Mount {
+        #[command(flatten)]
+        disk: disks::DiskArgs,
+        /// Name of the directory in /mnt
+        name: String,
+        /// Erase the disk and create an ext4 file system
+        #[arg(long)]
+        format: bool,
+    },
+    /// Unmount a further disk, and keep its files
+    Unmount {
+        /// Node name or ID
+        node: String,
+        /// Name of the directory in /mnt
+        name: String,
+    },
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: OsArgs) -> Result<u8> {
     match args.command {
         OsCommand::Status => status(client, global).await,
         OsCommand::Update(args) => update::run(client, global, args).await,
+        OsCommand::Log { node, saved } => {
+            let Some(log) = global.print_or_parse(client.os_log(&node, saved).await?)? else {
+                return Ok(0);
+            };
+            if log.text.is_empty() {
+                note!("{node} has saved no log");
+            }
+            print(&log.text).map(|()| 0)
+        }
+        OsCommand::Reboot { node, force } => {
+            let view = global.print_or_parse(client.switch_power(&node, "reboot", force).await?)?;
+            report(view, "is rebooting")
+        }
+        OsCommand::Shutdown { node: Some(node), force, .. } => {
+            let view =
+                global.print_or_parse(client.switch_power(&node, "shutdown", force).await?)?;
+            report(view, "is shutting down")
+        }
+        OsCommand::Shutdown { node: None, .. } => shut_down_all(client, global).await,
+        OsCommand::Disks { node } => disks::list(client, global, &node).await,
+        OsCommand::MoveData(disk) => {
+            disks::put_to_use(client, global, disk, (DiskUse::Data, String::new(), true)).await
+        }
+        OsCommand::Install(disk) => {
+            disks::put_to_use(client, global, disk, (DiskUse::System, String::new(), true)).await
+        }
+        OsCommand::Mount { disk, name, format } => {
+            disks::put_to_use(client, global, disk, (DiskUse::Mount, name, format)).await
+        }
+        OsCommand::Unmount { node, name } => {
+            let view = global.print_or_parse(client.unmount_disk(&node, &name).await?)?;
+            report(view, &format!("has unmounted /mnt/{name}"))
+        }
     }
+}
+
+/// `view` is `None` if the response was printed as JSON.
+fn report(view: Option<OsView>, outcome: &str) -> Result<u8> {
+    view.map_or(Ok(()), |view| print(&format!("{} {outcome}\n", view.host))).map(|()| 0)
+}
+
+async fn shut_down_all(client: &Client, global: &GlobalArgs) -> Result<u8> {
+    let views = client.shut_down_all().await?.parse()?;
+    if global.json {
+        print_json(&serde_json::json!(views))?;
+    }
+    for view in views.iter().filter(|_| !global.json) {
+        match &view.message {
+            Some(reason) => note!("{} was not shut down: {reason}", view.host),
+            None => print(&format!("{} is shutting down\n", view.host))?,
+        }
+    }
+    Ok(if views.iter().any(|view| view.message.is_some()) { EXIT_REFUSED } else { 0 })
 }
 
 async fn status(client: &Client, global: &GlobalArgs) -> Result<u8> {

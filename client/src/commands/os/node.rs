@@ -2,7 +2,7 @@
 
 use super::apps::{ContainerCounts, container_counts, missing};
 use super::file::UpdateFile;
-use super::guard::{self, is_reachable};
+use super::guard;
 use super::requests::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
 use crate::api::{ApiResult, Client, ClientError, encode, response_error};
 use crate::commands::data::images::{UploadRejected, follow, progress_bar, streamed};
@@ -426,7 +426,7 @@ impl NodeUpdate<'_> {
         if self.master_only {
             let masters: Option<Vec<MasterView>> = poll(self.client.masters()).await;
             let master = masters.into_iter().flatten().find(|master| master.id == self.id);
-            return master.is_some_and(|master| is_reachable(&master));
+            return master.is_some_and(|master| master.is_reachable());
         }
         let agent: Option<AgentView> = poll(self.client.agent(&self.id)).await;
         agent.is_some_and(|agent| agent.connected && agent.reachable)

@@ -6,6 +6,7 @@ use super::node::{NodeUpdate, Stage};
 use super::requests::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
 use crate::api::{Client, EXIT_REFUSED};
 use crate::commands::args::GlobalArgs;
+use crate::commands::terminal::confirm;
 use crate::output::{note, print_best_effort, print_json};
 use crate::platform::ignore_hangup;
 use crate::signals::ShutdownSignals;
@@ -14,6 +15,7 @@ use bramble_protocol::native::{LocalNode, OsView, Status};
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::io::{IsTerminal, stdin};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -31,6 +33,9 @@ pub struct UpdateArgs {
     /// Maximum time to drain a node, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     drain_timeout: u64,
+    /// Install an older version without asking
+    #[arg(long)]
+    yes: bool,
 }
 
 /// The planned action for a node.
@@ -71,6 +76,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Resu
     }
     let is_selected =
         |view: &OsView| args.nodes.is_empty() || args.nodes.iter().any(|n| matches_name(view, n));
+    check_downgrades(order.iter().filter(|view| is_selected(view)), &files, args.yes)?;
     let mut report = Report::default();
     // From here on, Ctrl-C stops the update gracefully and SIGHUP is ignored.
     let mut signals = ShutdownSignals::listen()?;
@@ -120,6 +126,41 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> Resu
     let skipped_requested = !args.nodes.is_empty() && !report.skipped.is_empty();
     let nothing_updated = report.updated.is_empty() && report.current.is_empty();
     Ok(if skipped_requested || nothing_updated { EXIT_REFUSED } else { 0 })
+}
+
+/// Warns about nodes that would get an older version, and asks on a terminal.
+fn check_downgrades<'a>(
+    views: impl Iterator<Item = &'a OsView>,
+    files: &[UpdateFile],
+    yes: bool,
+) -> Result<()> {
+    let mut has_downgrade = false;
+    for view in views {
+        if let (Plan::Update(file), Some(slots)) = (plan(view, files), &view.slots)
+            && is_downgrade(&slots.version, &file.version)
+        {
+            note!(
+                "warning: {} is older than {} on {}, and may be unable to read the node's data",
+                file.version,
+                slots.version,
+                view.host
+            );
+            has_downgrade = true;
+        }
+    }
+    if has_downgrade && !yes && stdin().is_terminal() && !confirm("Downgrade?")? {
+        bail!("nothing was changed");
+    }
+    Ok(())
+}
+
+/// Compares the numbers of two versions. The suffix is a digest or a user's own name, and has no order.
+fn is_downgrade(from: &str, to: &str) -> bool {
+    let numbers = |version: &str| -> Option<Vec<u64>> {
+        let release = version.split(['-', '+', '~', '_']).next()?;
+        release.split('.').map(|number| number.parse().ok()).collect()
+    };
+    numbers(to).zip(numbers(from)).is_some_and(|(to, from)| to < from)
 }
 
 impl Report {
@@ -245,6 +286,16 @@ mod tests {
             ..OsSlots::default()
         };
         OsView { agent_id: host.into(), host: host.into(), slots: Some(slots), ..OsView::default() }
+    }
+
+    #[test]
+    fn only_a_lower_number_is_a_downgrade() {
+        assert!(is_downgrade("0.10.0-aa", "0.9.1-ff") && is_downgrade("0.3.0", "0.0.1-homemade"));
+        for (from, to) in
+            [("0.3.0-ff", "0.3.0-aa"), ("0.9.0", "0.10.0"), ("0.3.0", "next"), ("next", "0.3.0")]
+        {
+            assert!(!is_downgrade(from, to), "{from} {to}");
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ mod logs;
 mod members;
 mod network_settings;
 pub(super) mod networks;
-mod os;
+pub(super) mod os;
 mod plan;
 mod secrets;
 pub(super) mod settings;
@@ -45,9 +45,6 @@ pub(super) use images::{
 };
 pub(super) use logs::logs;
 pub(super) use members::{masters, own_removal, remove_node, rotate_token, views as master_views};
-pub(super) use os::{
-    confirm as confirm_os, list as os, one as os_of, stage as stage_os, try_spare as try_os,
-};
 pub(super) use plan::plan;
 pub(super) use secrets::{
     get_https_ca, list as secrets, put as put_secret, remove as remove_secret,

@@ -4,6 +4,7 @@ use super::content::{Binary, Content, Describe, Empty, Lines, Tar, Text};
 use bramble_core::model::BackupOptions;
 use bramble_protocol::backup::RepositoryRequest;
 use bramble_protocol::etcd::{Response as KeyResponse, SpaceView};
+use bramble_protocol::message::{DiskChange, OsDisks};
 use bramble_protocol::native::*;
 use bramble_protocol::rest::deployment::DeploymentResult;
 use serde_json::{Map, Value};
@@ -83,8 +84,15 @@ operations! {
     "GET /os" listOs => 200 Vec<OsView>;
     "GET /agents/{agent}/os" getOs => 200 OsView;
     "POST /agents/{agent}/os" uploadOs, Binary => 200 Lines<LoadLine>;
-    "POST /agents/{agent}/os/try" tryOs(alone: Flag, drained: Flag) => 200 OsView;
+    "POST /agents/{agent}/os/try" tryOs(alone: Flag, drained: Flag, check: Flag) => 200 OsView;
     "POST /agents/{agent}/os/confirm" confirmOs => 200 OsView;
+    "POST /agents/{agent}/os/reboot" rebootNode(force: Flag) => 200 OsView;
+    "POST /agents/{agent}/os/shutdown" shutDownNode(force: Flag) => 200 OsView;
+    "POST /os/shutdown" shutDownAllNodes => 200 Vec<OsView>;
+    "GET /agents/{agent}/os/log" getOsLog(saved: Flag) => 200 OsLog;
+    "GET /agents/{agent}/os/disks" listDisks => 200 OsDisks;
+    "PUT /agents/{agent}/os/disks/{disk}" useDisk(force: Flag), DiskChange => 200 OsView;
+    "DELETE /agents/{agent}/os/mounts/{name}" unmountDisk => 200 OsView;
 
     "GET /why/{app}" explainApp => 200 Why;
     "GET /history/{app}" getHistory => 200 AppHistory;

@@ -160,8 +160,19 @@ async fn handle_stream(
         StreamRequest::Os(request) => {
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();
             let slots = OsSlots { board: "x86".into(), slot: "a".into(), ..OsSlots::default() };
-            let done = request == OsRequest::Confirm;
-            let reply = if done { OsReply::Done } else { OsReply::Slots(slots) };
+            let reply = match request {
+                OsRequest::Slots => OsReply::Slots(slots),
+                OsRequest::Log { saved } => OsReply::Log(format!("<b>saved: {saved}\n")),
+                OsRequest::Disks => {
+                    let (name, id, model) = ("sda".into(), "1a".into(), "<b>SSD".into());
+                    let disks = vec![OsDisk { name, id, model, ..OsDisk::default() }];
+                    OsReply::Disks(OsDisks { disks, warnings: Vec::new() })
+                }
+                OsRequest::Unmount { name } => {
+                    OsReply::Refused(format!("no disk is mounted at /mnt/{name}"))
+                }
+                _ => OsReply::Done,
+            };
             write_frame(&mut send, &reply).await.unwrap();
         }
         StreamRequest::Measure => {

@@ -6,6 +6,7 @@ use crate::api::testing::{Node, state};
 use axum::body::Body;
 use bramble_core::model::{AgentId, TaskState};
 use bramble_net::{read_frame, write_frame};
+use bramble_protocol::message::{DiskChange, DiskUse};
 use bramble_protocol::message::{ExecInput, ExecOutput, OsRequest, StreamRequest};
 use bramble_protocol::native::{EXEC_UPGRADE, ImageView, LoadLine};
 use bytes::Bytes;
@@ -302,4 +303,35 @@ async fn os_images_are_listed_staged_and_tried() {
     );
     assert_eq!(node.get("/v1/bramble/agents/nobody/os").await.status, 404);
     assert_eq!(node.request("DELETE", "/v1/bramble/agents/node1/os", "").await.status, 405);
+}
+
+#[tokio::test]
+async fn a_nodes_power_log_and_disks_are_managed() {
+    let (node, os) = (node().await, "/v1/bramble/agents/node1/os");
+    assert_eq!(node.get(&format!("{os}/log?saved=true")).await.json()["text"], "<b>saved: true\n");
+    assert_eq!(node.get(&format!("{os}/disks")).await.json()["disks"][0]["id"], "1a");
+    let change =
+        DiskChange { id: "1a".into(), purpose: DiskUse::Data, name: String::new(), erase: true };
+    let body = r#"{"id": "1a", "use": "data", "erase": true}"#;
+    for (method, path, body, request) in [
+        ("POST", format!("{os}/reboot"), "", OsRequest::Reboot),
+        ("POST", format!("{os}/shutdown"), "", OsRequest::ShutDown),
+        ("POST", "/v1/bramble/os/shutdown".into(), "", OsRequest::ShutDown),
+        ("PUT", format!("{os}/disks/sda"), body, OsRequest::UseDisk { disk: "sda".into(), change }),
+    ] {
+        node.agents.requests.lock().clear();
+        let response = node.request(method, &path, body).await;
+        assert_eq!(response.status, 200, "{path}: {}", response.text);
+        assert_eq!(node.agents.requests.lock().last(), Some(&StreamRequest::Os(request)));
+    }
+    let without_id = node.request("PUT", &format!("{os}/disks/sda"), r#"{"use": "data"}"#).await;
+    assert!(without_id.status == 400 && without_id.text.contains("`id`"), "{without_id:?}");
+    let refused = node.request("DELETE", &format!("{os}/mounts/media"), "").await;
+    assert!(refused.status == 409 && refused.text.contains("/mnt/media"), "{refused:?}");
+
+    let id = node.get(os).await.json()["agentId"].as_str().unwrap().to_string();
+    for (part, text) in [("os", "&lt;b&gt;SSD"), ("os-log", "&lt;b&gt;saved")] {
+        let page = node.get(&format!("/ui/part/{part}/{id}")).await.text;
+        assert!(page.contains(text) && !page.contains("<b>S"), "{page}");
+    }
 }

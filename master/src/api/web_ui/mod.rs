@@ -13,7 +13,9 @@ pub(crate) use login::{
     first_user, log_in, log_out, login_form, redirect_to_https, redirect_to_login,
 };
 pub(crate) use logs::logs;
-pub(crate) use parts::{backup, images, join, masters, usage_of_app, usage_of_node, volumes};
+pub(crate) use parts::{
+    backup, images, join, masters, os, os_log, usage_of_app, usage_of_node, vendor_data, volumes,
+};
 pub(crate) use shared::WebUi;
 pub(crate) use views::view;
 

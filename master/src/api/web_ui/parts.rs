@@ -11,8 +11,8 @@ use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::model::{AgentId, AppId};
 use bramble_protocol::usage::{Span, UsageStep};
-use bramble_ui::parts::{self, UsageOf};
-use http::header::CONTENT_DISPOSITION;
+use bramble_ui::parts::{self, NodeSystem, UsageOf};
+use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION};
 use http::{HeaderValue, StatusCode};
 use qrcodegen::{QrCode, QrCodeEcc};
 use std::collections::BTreeMap;
@@ -44,6 +44,50 @@ pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
     });
     let qr_modules: Vec<Vec<bool>> = qr_modules.unwrap_or_default();
     Ok(page(StatusCode::OK, parts::join(language(&call.headers), &token, &qr_modules)))
+}
+
+/// `GET /ui/vendor-data?from=`: downloads the script with which cloud-init installs a node and joins it.
+pub(crate) fn vendor_data(call: &RequestContext) -> Result<Reply, ApiError> {
+    const TEMPLATE: &str = include_str!("../../../../cross/vendor-data.sh");
+    let token = (call.api().token)().ok_or(ApiError::NoToken)?;
+    let from = call.query.get("from").unwrap_or_default().trim();
+    // It becomes a part of a shell script.
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._~:/%@+-".contains(c);
+    let is_url = ["http://", "https://"].iter().any(|scheme| from.starts_with(scheme));
+    let is_valid = from.is_empty() || (is_url && from.chars().all(is_allowed));
+    if !is_valid {
+        let hint =
+            "from must be the URL of a release's directory, such as https://example.org/bramble";
+        return Err(ApiError::Argument(hint.into()));
+    }
+    let script = TEMPLATE.replacen("token=''", &format!("token='{token}'"), 1).replacen(
+        "@BASE_URL@",
+        from,
+        1,
+    );
+    let mut response =
+        reply::typed(StatusCode::OK, "application/octet-stream", script.into_bytes());
+    let name = HeaderValue::from_static("attachment; filename=\"vendor-data\"");
+    response.headers_mut().insert(CONTENT_DISPOSITION, name);
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(response)
+}
+
+/// Renders a node's OS and disks, or nothing if it does not run from a node image.
+pub(crate) async fn os(call: &RequestContext, agent: &str) -> Result<Reply, ApiError> {
+    let id = AgentId::new(agent);
+    let Ok(slots) = native::os::slots(call, &id).await else {
+        return Ok(page(StatusCode::OK, String::new()));
+    };
+    let disks = native::os::disks(call, &id).await.map_err(|error| error.to_string());
+    let name = call.api().store.read(|state| state.agent_name(&id));
+    let system = NodeSystem { id: &id, name: &name, slots: &slots, disks: &disks };
+    Ok(page(StatusCode::OK, parts::system(key(call, "os").request(), &system)))
+}
+
+pub(crate) async fn os_log(call: &RequestContext, agent: &str) -> Result<Reply, ApiError> {
+    let text = native::os::log(call, agent).await?;
+    Ok(page(StatusCode::OK, parts::system_log(language(&call.headers), &text)))
 }
 
 pub(crate) async fn usage_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {

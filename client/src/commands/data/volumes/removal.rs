@@ -4,7 +4,7 @@ use super::list::{table, used};
 use super::operations::follow;
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
-use crate::commands::terminal::prompt_line;
+use crate::commands::terminal::confirm;
 use crate::output::{note, print};
 use crate::table::age;
 use anyhow::{Context, Result, bail};
@@ -47,10 +47,7 @@ pub(super) async fn remove(
         note!(
             "warning: this also deletes {copy}. To continue with it, run `bramble volume failover {name} --force`"
         );
-        if !yes
-            && stdin().is_terminal()
-            && !["y", "Y", "yes"].contains(&&*prompt_line("Delete all copies? [y/N] ")?)
-        {
+        if !yes && stdin().is_terminal() && !confirm("Delete all copies?")? {
             bail!("nothing was removed");
         }
     }

@@ -1,0 +1,79 @@
+#!/bin/sh
+# Makes a new Raspberry Pi OS, Ubuntu or Debian host a bramble node at its first boot, through cloud-init.
+#
+# On a card, save this file as vendor-data on the boot partition. cloud-init runs it in addition to the
+# user-data that Raspberry Pi Imager has written there. For a cloud VM, pass it as user data.
+
+# The join token, from `bramble token` or from Add node in the web UI. Without one, the node creates a cluster.
+token=''
+# HOST:PORT of a node of that cluster, for networks without multicast.
+join=''
+# For a new cluster: a secret of at least 8 characters, with which you create the first user in the web UI.
+setup_code=''
+# The URL of the release. The directory bramble on the boot partition takes precedence. It needs install.sh,
+# SHA256SUMS and the .deb file.
+from='@BASE_URL@'
+
+set -eu
+self=/var/lib/bramble-setup
+unit=/etc/systemd/system/bramble-setup.service
+
+# cloud-init runs a script only once, but the network or the clock may not be ready yet. A unit retries.
+schedule() {
+    install -m 700 "$0" "$self"
+    cat > "$unit" <<UNIT
+[Unit]
+Description=Install bramble
+After=cloud-final.service
+StartLimitIntervalSec=0
+
+[Service]
+Type=oneshot
+ExecStart=/bin/sh $self install
+Restart=on-failure
+RestartSec=30s
+StandardOutput=journal+console
+
+[Install]
+WantedBy=cloud-init.target
+UNIT
+    systemctl daemon-reload
+    systemctl enable --now --no-block bramble-setup.service
+}
+
+# A Raspberry Pi disables the memory cgroup, without which apps have no memory limits. Succeeds if the host
+# must reboot for it.
+enable_memory_cgroup() {
+    ! grep -qsw memory /sys/fs/cgroup/cgroup.controllers || return 1
+    for cmdline in /boot/firmware/current/cmdline.txt /boot/firmware/cmdline.txt /boot/cmdline.txt; do
+        [ -f "$cmdline" ] || continue
+        ! grep -qw cgroup_enable=memory "$cmdline" || return 1
+        sed -i '1s/[[:space:]]*$/ cgroup_enable=memory/' "$cmdline"
+        return
+    done
+    return 1
+}
+
+install_node() {
+    for directory in /boot/firmware/bramble /boot/bramble; do
+        [ ! -f "$directory/install.sh" ] || from=$directory
+    done
+    case $from in
+    /*) cp "$from/install.sh" "$self.sh" ;;
+    http*) curl -fsSL -o "$self.sh" "${from%/}/install.sh" || wget -nv -O "$self.sh" "${from%/}/install.sh" ;;
+    *) echo "bramble: copy the release to the directory bramble on the boot partition" && exit 1 ;;
+    esac
+    export BRAMBLE_SETUP_CODE="$setup_code"
+    sh "$self.sh" --from "$from" ${token:+--token "$token"} ${join:+--join "$join"}
+}
+
+if [ "${1:-}" != install ]; then
+    schedule
+elif enable_memory_cgroup; then
+    echo "bramble: rebooting to enable the memory cgroup"
+    systemctl reboot
+else
+    install_node
+    systemctl disable bramble-setup.service
+    rm -f "$unit" "$self" "$self.sh"
+fi
