@@ -28,6 +28,7 @@ rm "$manual/bramble.1"
 for shell in bash zsh fish; do
     "$here" completion "$shell" >"$manual/$shell"
 done
+python3 cross/notices.py > target/NOTICES
 # Nothing is compiled here, so the host toolchain is sufficient.
 package=$(cargo deb --no-build --no-strip --profile "${PROFILE:-release}" --target "$triple" -p bramble | tail -n 1)
 [[ -e $package ]] || fail "cargo-deb produced no package"
@@ -45,7 +46,7 @@ for file in usr/bin/bramble etc/bramble/bramble.toml usr/share/man/man1/bramble.
     usr/share/man/man1/bramble-deploy.1.gz usr/share/bash-completion/completions/bramble \
     usr/lib/systemd/system/bramble-shutdown.service etc/needrestart/conf.d/bramble.conf \
     usr/lib/NetworkManager/conf.d/90-bramble.conf usr/lib/systemd/network/05-bramble.network \
-    usr/share/doc/bramble/copyright DEBIAN/postinst DEBIAN/prerm DEBIAN/postrm; do
+    usr/share/doc/bramble/NOTICES usr/share/doc/bramble/copyright DEBIAN/postinst DEBIAN/prerm DEBIAN/postrm; do
     [[ -s $content/$file ]] || fail "the package has no $file"
 done
 compgen -G "$content/*lib/systemd/system/bramble.service" >/dev/null ||

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Build a release into target/dist: binaries, clients, Debian packages, node images, update files,
-# Vagrant boxes, the Raspberry Pi Imager manifest, install.sh and SHA256SUMS.
+# Vagrant boxes, the Raspberry Pi Imager manifest, install.sh, vendor-data for cloud-init, license
+# notices and SHA256SUMS.
 #
 # TARGETS   any of x86_64, aarch64 and armv7 (default: all); images are built for these only
 # CLIENTS   any of macos-aarch64, macos-x86_64 and windows-x86_64, or none (default: all)
@@ -80,7 +81,7 @@ build_image() {
     echo "make dist: building the $board image" >&2
     used=$("$tool" build --board "$board" --bramble "$out/bramble-$version-$cpu" \
         --init "$out/bramble-init-$version-$cpu" --cache "$target/images/cache" --json \
-        -o "$work/$name.img" | sed -n 's/.*"slotBytes":\([0-9]*\).*/\1/p')
+        --notices "$out/$name.notices.txt" -o "$work/$name.img" | sed -n 's/.*"slotBytes":\([0-9]*\).*/\1/p')
     check_size "$board system in its 128 MiB slot" "$used" "$slot_max"
     mv "$work/$name.update" "$out/"
     if [[ $board == x86 ]]; then
@@ -130,6 +131,8 @@ fi
 cp cross/bramble{.service,-shutdown.service,.toml,.network,-networkmanager.conf} "$out/"
 sed -e "s|@VERSION@|$version|" -e "s|@BASE_URL@|${BASE_URL:-}|" cross/install.sh > "$out/install.sh"
 chmod +x "$out/install.sh"
+sed "s|@BASE_URL@|${BASE_URL:-}|" cross/vendor-data.sh > "$out/vendor-data"
+cp target/NOTICES LICENSE "$out/"
 (cd "$out" && sha256sum -- * > "$work/SHA256SUMS" && mv "$work/SHA256SUMS" .)
 
 [[ $profile == release ]] || echo "Built by make dist-fast, for tests. Publish the output of make dist." > "$out/FAST-BUILD"

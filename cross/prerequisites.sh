@@ -183,6 +183,7 @@ file-servers)
     ;;
 deb)
     need readelf binutils "checks the binary in a package"
+    need python3 python3 "collects the license notices"
     # An unoptimised build is enough: it runs for seconds.
     command -v cargo-deb >/dev/null || cargo install --locked --debug ${JOBS:+-j "$JOBS"} cargo-deb
     ;;

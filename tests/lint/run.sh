@@ -16,7 +16,7 @@ mapfile -t shell < <(find . \( -name target -o -name .git \) -prune -o -type f -
     'FNR == 1 && (/^#!.*sh$/ || /^# shellcheck shell/) { print FILENAME } FNR > 1 { nextfile }')
 [[ ${#shell[@]} -gt 20 ]] || { echo "tests/lint: found only ${#shell[@]} shell scripts" >&2; exit 1; }
 shellcheck -x "${shell[@]}"
-"$place/bin/ruff" check --quiet --config tests/lint/ruff.toml tests examples
+"$place/bin/ruff" check --quiet --config tests/lint/ruff.toml tests examples cross
 tsc --noEmit --allowJs --checkJs --strict --noUnusedLocals --noImplicitReturns --target es2022 \
     --module es2022 --moduleResolution node --lib es2022,dom,dom.iterable ui/assets/*.js
 python3 tests/lint/rust_version.py
