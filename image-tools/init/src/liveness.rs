@@ -15,7 +15,8 @@ pub struct Liveness {
     socket: UnixDatagram,
     process: Option<Pid>,
     checked_at: Instant,
-    silence: Duration,
+    /// `None` until the process has reported, which a custom image's older bramble never does.
+    silence: Option<Duration>,
 }
 
 /// Returns the variables that ask bramble to report.
@@ -32,22 +33,18 @@ impl Liveness {
 
     fn on(socket: UnixDatagram) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
-        Ok(Self { socket, process: None, checked_at: Instant::now(), silence: Duration::ZERO })
+        Ok(Self { socket, process: None, checked_at: Instant::now(), silence: None })
     }
 
     /// Returns `process` once it has been silent for too long. Must be called every few seconds.
     pub fn hung(&mut self, process: Option<Pid>, now: Instant) -> Option<Pid> {
-        self.silence += (now - self.checked_at).min(STEP_MAX);
-        self.checked_at = now;
+        let step = (now - std::mem::replace(&mut self.checked_at, now)).min(STEP_MAX);
+        let is_same = std::mem::replace(&mut self.process, process) == process;
+        self.silence = self.silence.filter(|_| is_same).map(|silence| silence + step);
         while self.socket.recv(&mut [0; 64]).is_ok() {
-            self.silence = Duration::ZERO;
+            self.silence = Some(Duration::ZERO);
         }
-        if std::mem::replace(&mut self.process, process) != process {
-            self.silence = Duration::ZERO;
-        }
-        let hung = process.filter(|_| self.silence >= TIMEOUT)?;
-        self.silence = Duration::ZERO;
-        Some(hung)
+        self.silence.take_if(|silence| *silence >= TIMEOUT).and(process)
     }
 }
 
@@ -65,10 +62,13 @@ mod tests {
                 liveness.hung(Some(Pid::from_raw(pid)), now).is_some()
             })
         };
-        assert_eq!(checks_until_hung(7, 5, 10), None);
+        for _ in 0..2 {
+            theirs.send(b"WATCHDOG=1").unwrap();
+            assert_eq!(checks_until_hung(7, 5, 10), None);
+        }
+        assert_eq!(checks_until_hung(8, 5, 100), None, "this process has never reported");
         theirs.send(b"WATCHDOG=1").unwrap();
-        assert_eq!(checks_until_hung(7, 5, 10), None);
-        assert_eq!(checks_until_hung(8, 5, 10), None, "a new process starts afresh");
+        assert_eq!(checks_until_hung(8, 5, 10), None);
         assert_eq!(checks_until_hung(8, 3600, 1), None, "the machine was paused");
         assert_eq!(checks_until_hung(8, 5, 10), Some(1));
     }
