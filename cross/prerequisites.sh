@@ -174,6 +174,8 @@ acceptance)
     need openssl openssl "the registry's certificate"
     need busybox busybox-static "the test image"
     need losetup mount "flashes images to loop devices"
+    need mcopy mtools "edits files on the cards"
+    need mkfs.vfat dosfstools "formats test disks"
     ;;
 file-servers)
     need sqlite3 sqlite3 "a database that writes to a replicated volume"

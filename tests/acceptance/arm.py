@@ -24,18 +24,18 @@ def run(work):
     # The Pi 3's emulated USB network is slow, so it runs beside the others.
     with concurrent.futures.ThreadPoolExecutor() as pool:
         pi = pool.submit(update_pi_3, cards["pi"])
-        smoke_test(lan, cards["arm64-uefi"], ["-cpu", "cortex-a53", "-bios", UEFI_FIRMWARE], 4096)
-        smoke_test(lan, cards["pi5"], ["-cpu", "cortex-a76", *pi_5_kernel(cards["pi5"])], 16384)
+        smoke_test(lan, cards["arm64-uefi"], ["-cpu", "cortex-a53", "-bios", UEFI_FIRMWARE])
+        smoke_test(lan, cards["pi5"], ["-cpu", "cortex-a76", *pi_5_kernel(cards["pi5"])])
         pi.result()
     restart_pi_3_without_card(cards["pi"])
 
 
-def smoke_test(lan, disk, options, page_size):
+def smoke_test(lan, disk, options):
     node = Node(lan, disk, ["qemu-system-aarch64", "-machine", "virt,accel=tcg", "-m", "512", *options])
     node.power_on()
     client = workload.Client(release.bramble(), "--url", f"http://{node.address}:8080")
     workload.smoke_test(node, client)
-    assert client.json("agents")[0]["hardware"]["pageSize"] == page_size
+    assert client.json("agents")[0]["hardware"]["pageSize"] == 4096
     replication.check_rollback(client)
     if disk.stem == "pi5":
         wifi.check(node, client)

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Build the hosts of the package journeys, once: a bootable Debian 12 with systemd, and a Debian 13
-# root. Docker and ufw are installed but disabled.
+# Build the hosts of the journeys, once. Docker and ufw are installed but disabled.
 #
-#   tests/acceptance/debian.sh DIRECTORY
+#   tests/acceptance/debian.sh DIRECTORY 12    a bootable Debian 12 with systemd, and a Debian 13 root
+#   tests/acceptance/debian.sh DIRECTORY 13    a bootable Debian 13 with cloud-init and two network managers
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 directory=$1
@@ -24,21 +24,38 @@ bootstrap() {
         --keyring=/usr/share/keyrings/debian-archive-keyring.gpg --include="$3" "$1" "$2" "$mirror"
 }
 
-nss=libnss-mdns,libnss-myhostname,libnss-resolve
-bootstrap trixie "$directory/trixie" "$nss"
+debian_12() {
+    local nss=libnss-mdns,libnss-myhostname,libnss-resolve
+    bootstrap trixie "$directory/trixie" "$nss"
+    bootstrap bookworm "$root" "$nss,systemd-sysv,systemd-resolved,dbus,udev,avahi-daemon,apparmor,\
+openssh-server,ca-certificates,curl,nftables,procps,needrestart,busybox-static,btrfs-progs,docker.io,ufw,\
+linux-image-cloud-amd64"
+    echo debian > "$root/etc/hostname"
+    printf '127.0.0.1 localhost\n127.0.1.1 debian\n' > "$root/etc/hosts"
+    echo '/dev/vda / ext4 defaults 0 0' > "$root/etc/fstab"
+    printf '[Match]\nName=en* eth*\n[Network]\nDHCP=ipv4\n[DHCPv4]\nClientIdentifier=mac\n' \
+        > "$root/etc/systemd/network/lan.network"
+    ln -sf ../run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
+    chroot "$root" systemctl --quiet enable systemd-networkd
+    chroot "$root" systemctl --quiet disable docker.service docker.socket containerd ufw apt-daily.timer \
+        apt-daily-upgrade.timer systemd-networkd-wait-online
+}
+
+debian_13() {
+    bootstrap trixie "$root" "systemd-sysv,systemd-resolved,dbus,udev,openssh-server,ca-certificates,curl,\
+nftables,procps,cloud-init,netplan.io,network-manager,ufw,iproute2,linux-image-cloud-amd64"
+    printf '/dev/vda / ext4 defaults 0 0\nLABEL=CIDATA /boot/firmware vfat defaults 0 0\n' > "$root/etc/fstab"
+    mkdir -p "$root/boot/firmware"
+    # The test's SSH key is already in place.
+    printf 'disable_root: false\nssh_genkeytypes: [ed25519]\n' > "$root/etc/cloud/cloud.cfg.d/test.cfg"
+    ln -sf ../run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
+    chroot "$root" systemctl --quiet disable ufw apt-daily.timer apt-daily-upgrade.timer
+    chroot "$root" systemctl --quiet mask systemd-networkd-wait-online
+}
+
 root=$directory/root
-bootstrap bookworm "$root" "$nss,systemd-sysv,systemd-resolved,dbus,udev,avahi-daemon,apparmor,openssh-server,\
-ca-certificates,curl,nftables,procps,needrestart,busybox-static,btrfs-progs,docker.io,ufw,linux-image-cloud-amd64"
-echo debian > "$root/etc/hostname"
-printf '127.0.0.1 localhost\n127.0.1.1 debian\n' > "$root/etc/hosts"
-echo '/dev/vda / ext4 defaults 0 0' > "$root/etc/fstab"
-printf '[Match]\nName=en* eth*\n[Network]\nDHCP=ipv4\n[DHCPv4]\nClientIdentifier=mac\n' \
-    > "$root/etc/systemd/network/lan.network"
-ln -sf ../run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
+"debian_$2"
 mkdir -p "$root/root/.ssh"
-chroot "$root" systemctl --quiet enable systemd-networkd
-chroot "$root" systemctl --quiet disable docker.service docker.socket containerd ufw apt-daily.timer \
-    apt-daily-upgrade.timer systemd-networkd-wait-online
 cp "$root"/boot/vmlinuz-* "$directory/vmlinuz"
 cp "$root"/boot/initrd.img-* "$directory/initrd"
 mke2fs -q -t ext4 -d "$root" "$directory/root.img" 4G

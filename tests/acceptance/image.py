@@ -101,9 +101,8 @@ def boot_cluster(lan):
     for name, clock in CLOCKS.items():
         disk = flash(lan, release.bramble_image(), release.artifact("x86.img.xz"), name, "--cluster", "home",
                      "--keys", lan.work, "--role", ROLES[name], "--ca-cert", lan.ca)
-        (lan.work / name).mkdir()
-        usb[name] = stick.Port(lan.work / name)
-        nodes[name] = Node(lan, disk, [*x86(256), "-rtc", f"base={clock}", *usb[name].options()])
+        nodes[name] = Node(lan, disk, [*x86(256), "-rtc", f"base={clock}"])
+        usb[name] = stick.Port(nodes[name])
     # The first card bootstraps the cluster, but power returns in any order.
     for node in reversed(nodes.values()):
         node.power_on()

@@ -1,6 +1,7 @@
 """Runs one journey inside the namespaces that run.sh has created."""
 
 import functools
+import importlib
 import os
 import shutil
 import sys
@@ -8,11 +9,14 @@ import sys
 import arm
 import backup
 import boot
+import cloud_init
+import hardware
 import image
 import lab
 import network
 import package
 import slow
+import system
 import timing
 import volumes
 import windows
@@ -20,6 +24,11 @@ from release import RESULTS
 
 JOURNEYS = {
     "image": image.run,
+    "hardware": hardware.run,
+    "system": system.run,
+    # Playwright is installed only for this journey.
+    "browser": lambda work: importlib.import_module("web_ui").run(work),
+    "cloud-init": cloud_init.run,
     "network": network.run,
     "volumes": volumes.run,
     "backup": backup.run,

@@ -1,27 +1,52 @@
 """Virtual machines on the test network, and the SD cards that they boot from."""
 
+import json
 import os
+import re
+import socket
 
 from machine import MACHINE, PROCESSOR, STATUS, Emulator, connected
 from steps import WAIT_SECONDS_MAX, attempt, output_of, run, until
 
 DISK_BYTES = 2 << 30
+# The limits of an A1 card, for `drive_options`.
+SD_CARD = (",throttling.bps-write=10000000,throttling.iops-write=500"
+           ",throttling.bps-read=20000000,throttling.iops-read=1500")
 SSH_OPTIONS = ("StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null", "IdentitiesOnly=yes",
                "BatchMode=yes", "ConnectTimeout=60", "LogLevel=ERROR")
 SSH_ARGUMENTS = [word for option in SSH_OPTIONS for word in ("-o", option)]
 
 
-def flash(lan, tool, image, name, *options):
-    """Writes an image to a loop device with `bramble-image flash`, and returns the backing file."""
+def blank_disk(lan, name, size=DISK_BYTES):
     disk = lan.work / f"{name}.disk"
     disk.touch()
-    os.truncate(disk, DISK_BYTES)
+    os.truncate(disk, size)
+    return disk
+
+
+def flash(lan, tool, image, name, *options):
+    """Writes an image to a loop device with `bramble-image flash`, and returns the backing file."""
+    disk = blank_disk(lan, name)
     device = run("losetup", "--find", "--show", disk).strip()
     try:
         run(tool, "flash", image, device, "--hostname", name, "--ssh-key", f"{lan.key}.pub", *options)
     finally:
         run("losetup", "--detach", device)
     return disk
+
+
+def put_file(disk, name, text):
+    """Saves a file on the first partition, as a user does on a PC."""
+    run("mcopy", "-o", "-i", f"{disk}@@4M", "-", f"::{name}", stdin=text)
+
+
+def get_file(disk, name):
+    return attempt("mcopy", "-i", f"{disk}@@4M", f"::{name}", "-").stdout
+
+
+def drive(disk, name, options=""):
+    """QEMU's options for a disk, which a device then names in `drive=`."""
+    return ["-drive", f"file={disk},format=raw,if=none,id={name},cache=unsafe{options}"]
 
 
 def x86(memory_mib):
@@ -33,16 +58,44 @@ def x86(memory_mib):
 class Node:
     """A machine that boots from its disk and reboots by itself. It keeps its port across power cuts."""
 
-    def __init__(self, lan, disk, qemu, drive_options=""):
+    def __init__(self, lan, disk, qemu, drive_options="", controller=("virtio-blk-pci",), card=None):
+        """The last device of `controller` gets the disk. `card` replaces the VirtIO network card."""
         self.lan, self.name, self.port, self.vm = lan, disk.stem, lan.port(), None
-        self.console = disk.with_suffix(".console")
-        netdev, device = self.port.options()
+        self.disk, self.console = disk, disk.with_suffix(".console")
+        self.monitor = lan.work / f"{self.port.name}.qmp"
+        netdev, network = self.port.options()
+        devices = [*controller[:-1], f"{controller[-1]},drive=system,bootindex=0",
+                   f"{card},netdev=n,mac={self.port.mac}" if card else network]
         self.command = [
-            *map(str, qemu), "-drive", f"file={disk},format=raw,if=virtio,cache=unsafe{drive_options}",
-            "-netdev", netdev, "-device", device, "-serial", f"file:{self.console}",
+            *map(str, qemu), *drive(disk, "system", drive_options), "-netdev", netdev,
+            *(word for device in devices for word in ("-device", device)),
+            "-serial", f"file:{self.console}", "-qmp", f"unix:{self.monitor},server=on,wait=off",
         ]
 
+    def order(self, command, **arguments):
+        """Sends a QMP command. QEMU may emit events before the response."""
+        with socket.socket(socket.AF_UNIX) as monitor:
+            monitor.settimeout(WAIT_SECONDS_MAX)
+            monitor.connect(str(self.monitor))
+            with monitor.makefile("rw") as lines:
+                for order in ({"execute": "qmp_capabilities"}, {"execute": command, "arguments": arguments}):
+                    print(json.dumps(order), file=lines, flush=True)
+                    answers = (json.loads(line) for line in lines)
+                    answer = next(a for a in answers if "return" in a or "error" in a)
+                    assert "return" in answer, f"{command}: {answer}"
+
+    def wait_for_console(self, pattern):
+        """Returns the first match since power-on."""
+        def search():
+            assert self.vm.process.poll() is None, f"{self.name} is off:\n{self.vm.tail()}"
+            return self.console.exists() and re.search(pattern, self.console.read_text(errors="replace"))
+        return until(f"{pattern!r} in {self.console}", search)
+
+    def wait_until_off(self):
+        assert self.vm.process.wait(WAIT_SECONDS_MAX) == 0, self.vm.tail()
+
     def power_on(self):
+        self.console.unlink(missing_ok=True)
         self.vm = Emulator(self.command, self.port, self.console, again=True)
         return self
 

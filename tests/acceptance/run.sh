@@ -3,7 +3,7 @@
 #
 #   tests/acceptance/run.sh [JOURNEY...]
 #
-# The default is all of: image network volumes backup package package-docker lab slow windows arm.
+# The default is all of `usual` below.
 # Two more are not part of the default: `boot`, CI's short journey for a debug image, and `timing`.
 # Each journey has its own network, mount and PID namespaces, so nothing outlives it.
 set -euo pipefail
@@ -12,10 +12,12 @@ export PATH="$PATH:/usr/sbin:/sbin" PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$PWD/te
 TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export TARGET_DIR
 results=$TARGET_DIR/acceptance
+PYTHONPATH+=:$PWD/tests/conformance/page:$results/page
 # Detects a hang: the longest journeys take about 20 minutes without KVM. Preparation does not count.
 journey_seconds_max=2400
 journeys=("$@")
-[[ $# -gt 0 ]] || journeys=(image network volumes backup package package-docker lab slow windows arm)
+usual=(image hardware system browser network volumes backup package package-docker cloud-init lab slow windows arm)
+[[ $# -gt 0 ]] || journeys=("${usual[@]}")
 
 fail() {
     echo "make acceptance: $*" >&2
@@ -29,7 +31,13 @@ prepare() {
     image | timing) PREVIOUS=$(tests/acceptance/previous.sh) ;;
     package | package-docker)
         PREVIOUS=$(tests/acceptance/previous.sh)
-        tests/acceptance/debian.sh "$results/debian"
+        tests/acceptance/debian.sh "$results/debian" 12
+        ;;
+    cloud-init) tests/acceptance/debian.sh "$results/debian-13" 13 ;;
+    hardware) cross/prerequisites.sh vm ;;
+    browser)
+        cross/prerequisites.sh test-full
+        tests/conformance/install.sh page "$results"
         ;;
     volumes) cross/prerequisites.sh file-servers ;;
     backup)
@@ -45,15 +53,15 @@ prepare() {
         ;;
     esac
     case $1 in
-    image | volumes | backup | slow) python3 tests/acceptance/release.py x86 ;;
+    image | volumes | backup | slow | browser) python3 tests/acceptance/release.py x86 ;;
     arm) python3 tests/acceptance/release.py pi ;;
     esac
     export PREVIOUS
 }
 
 for journey in "${journeys[@]}"; do
-    [[ " image network volumes backup package package-docker lab slow windows arm boot timing " == *" $journey "* ]] ||
-        fail "there is no journey '$journey'; choose image, network, volumes, backup, package, package-docker, lab, slow, windows or arm"
+    [[ " ${usual[*]} boot timing " == *" $journey "* ]] ||
+        fail "there is no journey '$journey'; choose from: ${usual[*]}"
     [[ $journey == boot || -e $TARGET_DIR/dist/SHA256SUMS ]] || fail "there is no release; run 'make dist-fast' first"
     [[ $journey != timing || ! -e $TARGET_DIR/dist/FAST-BUILD ]] || fail "timings need the output of 'make dist'"
 done

@@ -10,11 +10,9 @@ from contextlib import contextmanager
 import release
 import workload
 from lan import Lan
-from nodes import Node, flash, x86
+from nodes import SD_CARD, Node, flash, x86
 from steps import fetch, step, until
 
-SD_CARD = (",throttling.bps-write=10000000,throttling.iops-write=500"
-           ",throttling.bps-read=20000000,throttling.iops-read=1500")
 PROBE_INTERVAL_S = 0.2
 UNLIMITED = {"mem": "unlimited", "cpus": "unlimited"}
 # `tail` keeps the endless line in memory.

@@ -1,0 +1,161 @@
+"""Two Debian 13 hosts become nodes through cloud-init, and run a Compose project.
+
+`pi` is set up like Raspberry Pi OS: NetworkManager with netplan, and Imager's files on a boot partition.
+`vm` is set up like an Ubuntu cloud VM: systemd-networkd and ufw, and the script as user data.
+"""
+
+import pathlib
+import re
+import shutil
+
+import containers
+import lan as network
+import release
+import workload
+from nodes import Node, blank_disk, drive, x86
+from steps import run as execute
+from steps import step, until
+
+HOSTS = release.RESULTS / "debian-13"
+SETUP_CODE = 'a "quoted" secret'
+SECONDS_MAX = 900
+IMAGER = """#cloud-config
+hostname: pi
+runcmd:
+  - [touch, /root/imager]
+"""
+# Raspberry Pi OS has this profile, which matches every Ethernet device.
+NETWORK_MANAGER = """network:
+  version: 2
+  renderer: NetworkManager
+  ethernets:
+    eth0: {match: {}, dhcp4: true, dhcp-identifier: mac}
+"""
+NETWORKD = """network:
+  version: 2
+  renderer: networkd
+  ethernets:
+    eth0: {dhcp4: true, dhcp-identifier: mac}
+"""
+SERVICE = """  {name}:
+    image: web
+    deploy: {{placement: {{constraints: [node.hostname == {name}]}}}}
+"""
+
+
+def run(work: pathlib.Path) -> None:
+    lan = network.Lan(work)
+    pi = boot_pi(lan)
+    client = claim(pi)
+    vm = boot_vm(lan, pi.ssh("bramble token").strip())
+    until("two nodes", lambda: client.json("agents") or [], lambda agents: len(agents) == 2, SECONDS_MAX)
+    step("the second host has joined")
+    client("load", containers.save(work / "web.tar", "web"))
+    project = work / "compose.yaml"
+    project.write_text("services:\n" + "".join(SERVICE.format(name=name) for name in ("pi", "vm")))
+    client("deploy", project, "--project-name", "shop", "--wait", "--timeout", "280")
+    open_firewall(vm, client)
+    check_traffic(client, "on both hosts")
+    devices = pi.ssh("nmcli --terse --fields DEVICE,STATE device").split()
+    assert {line.split(":")[1] for line in devices if line.startswith("bramble")} == {"unmanaged"}, devices
+
+    pi.ssh("systemctl restart NetworkManager")
+    vm.ssh("systemctl restart systemd-networkd")
+    check_traffic(client, "after a restart of the network managers")
+    assert "restored the route" not in pi.ssh("journalctl -u bramble")
+    restart_hung_bramble(vm)
+    boots = {host: host.boot_id() for host in (pi, vm)}
+    for host in boots:
+        host.try_ssh("systemctl reboot")
+    for host, before in boots.items():
+        until("the reboot", host.boot_id, lambda now, old=before: now not in (old, None), SECONDS_MAX)
+    check_traffic(client, "after a reboot")
+    for host in boots:
+        host.cut_power()
+
+
+def script(**values: str) -> str:
+    text = (release.DIST / "vendor-data").read_text()
+    for name, value in values.items():
+        text = re.sub(f"(?m)^{name}='.*'$", f"{name}='{value}'", text)
+    return text
+
+
+def boot(lan: network.Lan, name: str, files: dict[str, str], arguments: str) -> Node:
+    """The FAT disk with `files` is cloud-init's data source, and is mounted at /boot/firmware."""
+    disk, seed = lan.work / f"{name}.disk", blank_disk(lan, f"{name}-seed", 64 << 20)
+    execute("cp", "--sparse=always", HOSTS / "root.img", disk)
+    execute("debugfs", "-w", "-R", f"write {lan.key}.pub /root/.ssh/authorized_keys", disk)
+    directory = lan.work / name
+    directory.mkdir(exist_ok=True)
+    for file, text in {"meta-data": f"instance-id: {name}\nlocal-hostname: {name}\n", **files}.items():
+        (directory / file).write_text(text)
+    execute("mkfs.vfat", "-n", "CIDATA", seed)
+    execute("mcopy", "-s", "-i", seed, *directory.iterdir(), "::")
+    kernel = ["-kernel", HOSTS / "vmlinuz", "-initrd", HOSTS / "initrd", "-append",
+              f"root=/dev/vda rw console=ttyS0 quiet cryptomgr.notests net.ifnames=0 ds=nocloud {arguments}"]
+    node = Node(lan, disk, [*x86(1024), *kernel])
+    node.command += [*drive(seed, "seed"), "-device", "virtio-blk-pci,drive=seed"]
+    return node.power_on()
+
+
+def boot_pi(lan: network.Lan) -> Node:
+    files = lan.work / "pi/bramble"
+    files.mkdir(parents=True)
+    for name in ("install.sh", "SHA256SUMS", f"bramble_{release.VERSION}-1_amd64.deb"):
+        shutil.copy(release.DIST / name, files)
+    # Saved by an editor on Windows.
+    vendor_data = script(setup_code=SETUP_CODE).replace("\n", "\r\n")
+    seed = {"user-data": IMAGER, "network-config": NETWORK_MANAGER, "vendor-data": vendor_data,
+            "cmdline.txt": "console=tty1 rootwait\r\n"}
+    pi = boot(lan, "pi", seed, "cgroup_disable=memory systemd.mask=systemd-networkd.service")
+    until("the installation", pi.vm.tail, lambda console: "Installed bramble" in console, SECONDS_MAX)
+    assert pi.ssh("cat /boot/firmware/cmdline.txt; ls /root/imager").split() == [
+        "console=tty1", "rootwait", "cgroup_enable=memory", "/root/imager"]
+    assert "rebooting to enable the memory cgroup" in pi.console.read_text(errors="replace")
+    until("the cleanup", lambda: pi.ssh("ls /var/lib /etc/systemd/system"), lambda it: "bramble-setup" not in it)
+    step("vendor-data has installed the package from the boot partition, and Imager's settings apply")
+    return pi
+
+
+def claim(host: Node) -> workload.Client:
+    fields = (f"code={SETUP_CODE}", f"user={workload.USER}", f"password={workload.PASSWORD}")
+    form = [word for field in fields for word in ("--data-urlencode", field)]
+    status = execute("curl", "-sS", "-w", "%{http_code}", *form, f"http://{host.address}:8080/ui/first-user")
+    assert status == "303", status
+    client, fingerprint = workload.Client(release.bramble()), host.ssh("bramble ca --fingerprint").strip()
+    login = ("login", f"https://{host.address}:8080", "--user", workload.USER, "--fingerprint", fingerprint)
+    until("the login", lambda: client.attempt(*login, stdin=workload.PASSWORD), lambda it: it.returncode == 0)
+    return client
+
+
+def boot_vm(lan: network.Lan, token: str) -> Node:
+    seed = {"user-data": script(token=token, **{"from": network.WEB}), "network-config": NETWORKD}
+    return boot(lan, "vm", seed, "systemd.mask=NetworkManager.service")
+
+
+def open_firewall(host: Node, client: workload.Client) -> None:
+    host.ssh("ufw allow 22/tcp && ufw --force enable && systemctl enable --now ufw")
+    report = until("an alert", lambda: client.attempt("doctor").stdout, lambda text: "Run on that node" in text)
+    for command in set(re.findall(r"Run on that node: (.*)", report)):
+        host.ssh(command)
+    step("ufw is enabled, with the rules that doctor has named")
+
+
+def check_traffic(client: workload.Client, when: str) -> None:
+    for source, target in (("pi", "vm"), ("vm", "pi")):
+        request = f"wget -T 5 -qO- http://{target}/"
+        until(f"a request from {source}", lambda s=source, r=request: client.inside(f"shop/{s}", r),
+              lambda page: page == containers.PAGE, SECONDS_MAX)
+    step(f"the services reach each other {when}")
+
+
+def restart_hung_bramble(host: Node) -> None:
+    def main_process() -> str:
+        return host.ssh("systemctl show --value --property MainPID bramble").strip()
+
+    assert "Watchdog timeout" not in host.ssh("journalctl -u bramble")
+    stopped = main_process()
+    host.ssh(f"kill -STOP {stopped}")
+    until("the restart", main_process, lambda now: now not in (stopped, "0"))
+    step("systemd has restarted a hung bramble")
