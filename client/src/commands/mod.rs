@@ -125,7 +125,7 @@ pub enum ClientCommand {
     /// Lists all alerts with their fixes. Exits with 1 for a problem of the cluster or a node.
     /// Alerts about apps and jobs leave the exit code at 0.
     Doctor,
-    /// Show or update the OS image of nodes
+    /// Manage the OS, disks and power of nodes that run from a node image
     Os(os::OsArgs),
     /// Manage secrets
     #[command(

@@ -47,6 +47,11 @@ const NODES: &[(&str, Exception)] = &[
 /// Patterns of the firmware files that a driver names, but does not get from its list.
 const FIRMWARE: &[(&str, &str)] = &[
     ("brcm/*", "`wireless` selects the files of the onboard chips"),
+    ("r8a779x_usb3_*", "only for Renesas R-Car boards, which have no UEFI"),
+    (
+        "rtl_nic/rtl815[79]-1.fw",
+        "optional patches for 5 and 10 Gbit/s adapters, which Debian does not ship",
+    ),
     ("regulatory.db*", "`wireless` adds it"),
 ];
 

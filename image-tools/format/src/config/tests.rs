@@ -80,7 +80,7 @@ fn every_mistake_is_reported_and_the_rest_applies() {
         (
             "colour = 1",
             "unknown key colour; valid keys: hostname, cluster, token, role, attributes, \
-             wifi, network, ssh, tls, bramble",
+             wifi, network, ssh, tls, disks, bramble",
         ),
         (
             "hostname = \"pi_1\"",

@@ -325,7 +325,7 @@ async fn a_nodes_power_log_and_disks_are_managed() {
         assert_eq!(node.agents.requests.lock().last(), Some(&StreamRequest::Os(request)));
     }
     let without_id = node.request("PUT", &format!("{os}/disks/sda"), r#"{"use": "data"}"#).await;
-    assert!(without_id.status == 400 && without_id.text.contains("`id`"), "{without_id:?}");
+    assert!(without_id.status == 422 && without_id.text.contains("`id`"), "{without_id:?}");
     let refused = node.request("DELETE", &format!("{os}/mounts/media"), "").await;
     assert!(refused.status == 409 && refused.text.contains("/mnt/media"), "{refused:?}");
 
