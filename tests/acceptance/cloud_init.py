@@ -113,7 +113,8 @@ def boot_pi(lan: network.Lan) -> Node:
     assert pi.ssh("cat /boot/firmware/cmdline.txt; ls /root/imager").split() == [
         "console=tty1", "rootwait", "cgroup_enable=memory", "/root/imager"]
     assert "rebooting to enable the memory cgroup" in pi.console.read_text(errors="replace")
-    until("the cleanup", lambda: pi.ssh("ls /var/lib /etc/systemd/system"), lambda it: "bramble-setup" not in it)
+    until("the cleanup", lambda: pi.ssh("ls /var/lib /etc/systemd/system"),
+          lambda it: "bramble-setup" not in it)
     step("vendor-data has installed the package from the boot partition, and Imager's settings apply")
     return pi
 
@@ -136,7 +137,7 @@ def boot_vm(lan: network.Lan, token: str) -> Node:
 
 def open_firewall(host: Node, client: workload.Client) -> None:
     host.ssh("ufw allow 22/tcp && ufw --force enable && systemctl enable --now ufw")
-    report = until("an alert", lambda: client.attempt("doctor").stdout, lambda text: "Run on that node" in text)
+    report = until("an alert", lambda: client.attempt("doctor").stdout, lambda it: "Run on that node" in it)
     for command in set(re.findall(r"Run on that node: (.*)", report)):
         host.ssh(command)
     step("ufw is enabled, with the rules that doctor has named")

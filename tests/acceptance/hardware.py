@@ -28,7 +28,7 @@ MATRIX = [Hardware(*row) for row in (
     ("bios", "pc", ("virtio-scsi-pci", "scsi-hd"), "virtio-net-pci"),
     ("bios", "pc", ("pvscsi", "scsi-hd"), "vmxnet3"),
     ("bios", "pc", ("lsi53c895a", "scsi-hd"), "rtl8139"),
-    ("bios", "pc", ("mptsas1068", "scsi-hd"), "e1000"),
+    ("bios", "pc", ("mptsas1068", "scsi-hd,wwn=0x5000c50015ea71ac"), "e1000"),
     ("bios", "pc", ("megasas", "scsi-hd"), "e1000"),
     ("bios", "q35", ("nvme,serial=1",), "e1000e"),
     ("bios", "q35", ("qemu-xhci", "usb-storage"), "virtio-net-pci"),
@@ -63,13 +63,14 @@ def machine(lan: Lan, image: pathlib.Path, name: str, hardware: Hardware) -> Nod
             "-cpu", PROCESSOR, "-m", "384"]
     if hardware.firmware == "uefi":
         qemu += ["-bios", "/usr/share/ovmf/OVMF.fd"]
-    return Node(lan, copy(image, name), qemu, controller=hardware.controller, card=f"{hardware.card},romfile=")
+    card = f"{hardware.card},romfile="
+    return Node(lan, copy(image, name), qemu, controller=hardware.controller, card=card)
 
 
 def check_boot(node: Node, hardware: Hardware) -> None:
     node.power_on()
     code = node.wait_for_console(r"setup code (\w{4}-\w{4}) ")[1]
-    until(f"the setup code on the screen of {node.name}", lambda: screen.text(node), lambda text: code in text)
+    until(f"the code on the screen of {node.name}", lambda: screen.text(node), lambda text: code in text)
     until("the web UI", lambda: fetch(f"http://{node.address}:8080/ui/login"))
     node.order("system_powerdown")
     node.wait_until_off()

@@ -10,7 +10,7 @@ class Port:
         node.command += ["-device", "qemu-xhci", "-chardev", f"file,id=line,path={self.log}"]
 
     def plug(self):
-        self.node.order("device_add", driver="usb-serial", chardev="line", id="stick")
+        self.node.order("device_add", driver="usb-serial", chardev="line", id="stick", serial="A1")
 
     def pull(self):
         self.node.order("device_del", id="stick")

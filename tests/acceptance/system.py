@@ -57,8 +57,8 @@ def write_files(client: workload.Client) -> None:
     mounts = [word for path in PATHS for word in ("-v", f"{path}:{path}")]
     client("run", "-d", "--name", "db", "-m", "16m", "--init", "-v", "files:/files", *mounts, "web")
     script = "".join(f"echo -n {workload.NOTE} > {path}/note; " for path in (*PATHS, "/files"))
-    until("the files", lambda: client.inside("db", f"{script} head -c 60000000 /dev/urandom > /files/large; sync"),
-          lambda output: output is not None)
+    script += "head -c 60000000 /dev/urandom > /files/large; sync"
+    until("the files", lambda: client.inside("db", script), lambda output: output is not None)
     refused = client.attempt("run", "--rm", "-v", "/etc/myapp:/data", "web", "--", "date")
     assert "/etc/myapp is not on a disk" in refused.stderr and "/srv" in refused.stderr, refused
     step("a host directory in memory is refused")
@@ -83,7 +83,8 @@ def restart_hung_bramble(node: Node, client: workload.Client) -> None:
 
 
 def disks(client: workload.Client) -> dict[str, dict[str, object]]:
-    return {disk["name"]: disk for disk in until("the disks", lambda: client.json("os", "disks", NAME))["disks"]}
+    view = until("the disks", lambda: client.json("os", "disks", NAME))
+    return {disk["name"]: disk for disk in view["disks"]}
 
 
 def move_data(node: Node, client: workload.Client) -> None:
@@ -105,7 +106,7 @@ def wait_for_missing_disk(node: Node, client: workload.Client, bare: list[str]) 
     node.wait_until_off()
     node.command = [*bare, *drive(node.lan.work / "ssd.disk", "ssd")]
     node.power_on()
-    until("status.txt", lambda: get_file(node.disk, "status.txt"), lambda text: "waiting for its data" in text)
+    until("status.txt", lambda: get_file(node.disk, "status.txt"), lambda it: "waiting for its data" in it)
     assert node.try_ssh("pidof bramble").returncode == 1
     node.order("device_add", driver="usb-storage", drive="ssd")
     check_files(client)
