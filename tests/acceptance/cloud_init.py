@@ -109,7 +109,7 @@ def boot_pi(lan: network.Lan) -> Node:
     seed = {"user-data": IMAGER, "network-config": NETWORK_MANAGER, "vendor-data": vendor_data,
             "cmdline.txt": "console=tty1 rootwait\r\n"}
     pi = boot(lan, "pi", seed, "cgroup_disable=memory systemd.mask=systemd-networkd.service")
-    until("the installation", pi.vm.tail, lambda console: "Installed bramble" in console, SECONDS_MAX)
+    pi.wait_for_console("Installed bramble", SECONDS_MAX)
     assert pi.ssh("cat /boot/firmware/cmdline.txt; ls /root/imager").split() == [
         "console=tty1", "rootwait", "cgroup_enable=memory", "/root/imager"]
     assert "rebooting to enable the memory cgroup" in pi.console.read_text(errors="replace")

@@ -64,7 +64,7 @@ class Node:
         self.disk, self.console = disk, disk.with_suffix(".console")
         self.monitor = lan.work / f"{self.port.name}.qmp"
         netdev, network = self.port.options()
-        devices = [*controller[:-1], f"{controller[-1]},drive=system,bootindex=0",
+        devices = [*controller[:-1], f"{controller[-1]},drive=system,bootindex=1",
                    f"{card},netdev=n,mac={self.port.mac}" if card else network]
         self.command = [
             *map(str, qemu), *drive(disk, "system", drive_options), "-netdev", netdev,
@@ -84,12 +84,12 @@ class Node:
                     answer = next(a for a in answers if "return" in a or "error" in a)
                     assert "return" in answer, f"{command}: {answer}"
 
-    def wait_for_console(self, pattern):
+    def wait_for_console(self, pattern, seconds=WAIT_SECONDS_MAX):
         """Returns the first match since power-on."""
         def search():
             assert self.vm.process.poll() is None, f"{self.name} is off:\n{self.vm.tail()}"
             return self.console.exists() and re.search(pattern, self.console.read_text(errors="replace"))
-        return until(f"{pattern!r} in {self.console}", search)
+        return until(f"{pattern!r} in {self.console}", search, seconds=seconds)
 
     def wait_until_off(self):
         assert self.vm.process.wait(WAIT_SECONDS_MAX) == 0, self.vm.tail()

@@ -1,6 +1,7 @@
 """A cluster on slow hardware, operated with only the cards' first partition and a browser."""
 
 import pathlib
+import re
 
 import containers
 import release
@@ -52,7 +53,7 @@ def run(work: pathlib.Path) -> None:
                 site = f"http://{nodes[1].address}:8081/"
                 assert until("the app", lambda url=site: fetch(url)) == content
             shut_down(page, nodes)
-        except BaseException:
+        except Exception:
             page.screenshot(path=work / "failure.png", full_page=True)
             raise
 
@@ -127,7 +128,7 @@ def deploy(page: Page, node: Node) -> str:
     page.get_by_text("Compose or docker run").click()
     fill(page, {"Compose file or docker run command": COMPOSE, "Project name": "blog"})
     button(page, "Import").click()
-    page.wait_for_function("document.querySelector(`[name='@json']`).value.includes('blog')")
+    expect(page.locator("[name='@json']")).to_have_value(re.compile("blog"))
     button(page, "Create app").click()
     content = until("the app", lambda: fetch(f"http://{node.address}:8081/"))
     step("a Compose project runs")
