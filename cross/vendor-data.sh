@@ -75,5 +75,7 @@ elif enable_memory_cgroup; then
 else
     install_node
     systemctl disable bramble-setup.service
+    # Every user can read the boot partition, and the file has the secrets.
+    ! grep -qs bramble-setup /boot/firmware/vendor-data || rm /boot/firmware/vendor-data
     rm -f "$unit" "$self" "$self.sh"
 fi

@@ -47,7 +47,8 @@ nftables,procps,cloud-init,netplan.io,network-manager,ufw,iproute2,linux-image-c
     printf '/dev/vda / ext4 defaults 0 0\nLABEL=CIDATA /boot/firmware vfat defaults 0 0\n' > "$root/etc/fstab"
     mkdir -p "$root/boot/firmware"
     # The test's SSH key is already in place.
-    printf 'disable_root: false\nssh_genkeytypes: [ed25519]\n' > "$root/etc/cloud/cloud.cfg.d/test.cfg"
+    printf 'disable_root: false\nssh_genkeytypes: [ed25519]\nresize_rootfs: false\n' \
+        > "$root/etc/cloud/cloud.cfg.d/test.cfg"
     ln -sf ../run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
     chroot "$root" systemctl --quiet disable ufw apt-daily.timer apt-daily-upgrade.timer
     chroot "$root" systemctl --quiet mask systemd-networkd-wait-online

@@ -35,6 +35,7 @@ def run(work: pathlib.Path) -> None:
     wait_for_missing_disk(node, client, bare)
     mount_existing_disk(node, client)
     install_on_internal_disk(node, client)
+    move_by_setting_and_replace_card(node, client)
     reset_from_card(node, client)
     node.cut_power()
 
@@ -145,6 +146,10 @@ def install_on_internal_disk(node: Node, client: workload.Client) -> None:
     client("os", "install", NAME, "nvme0n1", "--yes")
     node.wait_until_off()
     assert "installed. Remove vda" in node.vm.tail(), node.vm.tail()
+    node.power_on().wait_for_console("node: installed. Remove vda")
+    until("SSH", node.boot_id)
+    assert node.try_ssh("pidof bramble").returncode == 1
+    node.cut_power()
     internal = node.lan.work / "internal.disk"
     node.command = [word.replace(str(node.disk), str(internal)) for word in node.command[:-4]]
     node.disk = internal
@@ -152,6 +157,24 @@ def install_on_internal_disk(node: Node, client: workload.Client) -> None:
     check_files(client)
     assert int(node.ssh("df -m /var/lib/bramble").split()[-5]) > 3000
     step("the node has installed itself on another disk, and boots from it")
+
+
+def move_by_setting_and_replace_card(node: Node, client: workload.Client) -> None:
+    client("os", "shutdown", NAME)
+    node.wait_until_off()
+    ssd = blank_disk(node.lan, "labelled")
+    execute("mke2fs", "-q", "-t", "ext4", "-L", "ssd", ssd)
+    node.command += [*drive(ssd, "ssd"), "-device", "nvme,serial=ssd,drive=ssd"]
+    settings = get_file(node.disk, "bramble.toml") + '\n[disks]\ndata = "LABEL=ssd"\n'
+    put_file(node.disk, "bramble.toml", settings)
+    node.power_on().wait_for_console(r"moving \d+ MiB of data")
+    check_files(client)
+    node.cut_power()
+    flash(node.lan, release.bramble_image(), release.artifact("x86.img.xz"), "new").rename(node.disk)
+    put_file(node.disk, "bramble.toml", settings)
+    node.power_on()
+    check_files(client)
+    step("a setting has moved the data, and a newly flashed card continues with it")
 
 
 def reset_from_card(node: Node, client: workload.Client) -> None:

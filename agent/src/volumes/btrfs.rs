@@ -5,7 +5,7 @@ use super::programs::{self, Program, blocking};
 use super::{VolumeError, loop_device};
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::LazyLock;
 
@@ -139,7 +139,31 @@ pub(super) async fn mount(file: &Path, directory: &Path) -> Result<(), VolumeErr
         Program::new("modprobe", &["loop"])?.run().await?;
     }
     let (file, directory) = (file.to_path_buf(), directory.to_path_buf());
-    blocking(move || loop_device::mount_file(&file, &directory)).await
+    blocking(move || {
+        if let Err(error) = fill_holes(&file) {
+            tracing::warn!(file = %file.display(), %error, "failed to reserve a volume's disk space");
+        }
+        loop_device::mount_file(&file, &directory)
+    })
+    .await
+}
+
+/// Reserves the space of a loop file again. Copying a data directory turns unused parts into holes.
+fn fill_holes(path: &Path) -> std::io::Result<()> {
+    let file = File::options().write(true).open(path)?;
+    let (metadata, disk) = (file.metadata()?, rustix::fs::fstatvfs(&file)?);
+    match metadata.len().saturating_sub(metadata.blocks() * 512) {
+        0 => Ok(()),
+        missing if missing > disk.f_bavail.saturating_mul(disk.f_frsize) => {
+            Err(std::io::ErrorKind::StorageFull.into())
+        }
+        _ => Ok(rustix::fs::fallocate(
+            &file,
+            rustix::fs::FallocateFlags::empty(),
+            0,
+            metadata.len(),
+        )?),
+    }
 }
 
 pub(super) async fn unmount(directory: &Path) {
@@ -201,4 +225,19 @@ pub(super) fn space(directory: &Path) -> Result<Space, VolumeError> {
         free_bytes: bytes(stats.f_bavail),
         is_read_only,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sparse_loop_file_gets_its_space_back() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "data").unwrap();
+        file.as_file().set_len(1 << 20).unwrap();
+        fill_holes(file.path()).unwrap();
+        assert!(file.as_file().metadata().unwrap().blocks() * 512 >= 1 << 20);
+        assert!(std::fs::read(&file).unwrap().starts_with(b"data\0"));
+    }
 }

@@ -3,7 +3,7 @@
 use super::console::log;
 use super::sys::{self, ShutdownMode};
 use super::watchdog::Watchdog;
-use super::{entropy, journal};
+use super::{entropy, journal, process};
 use bramble_image_format::layout::SLOT_DIR;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::{Signal, kill};
@@ -34,6 +34,7 @@ pub fn shut_down(
         ShutdownMode::Poweroff => "powering off",
         ShutdownMode::Reboot | ShutdownMode::TryBoot => "rebooting",
     });
+    process::begin_shutdown();
     if let Some(bramble) = bramble {
         let _ = kill(bramble, Signal::SIGTERM);
         wait(BRAMBLE_STOP_TIMEOUT, watchdog, || alive(bramble));

@@ -6,9 +6,21 @@ use std::ffi::OsStr;
 use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The search path for executables.
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
+
+static IS_SHUTTING_DOWN: AtomicBool = AtomicBool::new(false);
+
+/// Records that programs now fail because they are killed.
+pub fn begin_shutdown() {
+    IS_SHUTTING_DOWN.store(true, Ordering::SeqCst);
+}
+
+pub fn are_being_stopped() -> bool {
+    IS_SHUTTING_DOWN.load(Ordering::SeqCst)
+}
 
 pub fn command(program: &str) -> Command {
     let mut command = Command::new(program);

@@ -55,9 +55,10 @@ impl Storage {
     ///
     /// # Errors
     /// It is unknown where the data is.
-    pub fn start(system: Disk, config: &NodeConfig) -> Result<Storage, String> {
+    pub fn start(system: Disk, config: &NodeConfig, is_on_trial: bool) -> Result<Storage, String> {
         let mut worker = Worker {
             system,
+            is_on_trial,
             data_setting: config.data_disk.clone(),
             mount_settings: config.mounts.clone(),
             record: Record::load()?,
@@ -90,6 +91,7 @@ impl Storage {
 
 struct Worker {
     system: Disk,
+    is_on_trial: bool,
     data_setting: Option<String>,
     mount_settings: BTreeMap<String, String>,
     record: Record,
@@ -184,6 +186,10 @@ impl Worker {
             None => {}
         }
         let found = probe::find(&self.system, spec)?;
+        let location = Location::Disk(found.uuid.clone());
+        if location == self.record.data || self.record.move_to == Some(location) {
+            return Err(format!("{spec} is the data disk"));
+        }
         let options = found
             .mount_options()
             .ok_or_else(|| format!("{spec} is {}; use ext4, btrfs, exFAT or FAT", found.kind))?;

@@ -136,5 +136,5 @@ const OTHERS: &[Device] = &[
     ("USB serial: CDC ACM and modems", ALL, &[UsbClass(2, 2, 1), Driver("option")]),
     ("SPI for apps", ALL, &[Driver("spidev")]),
     // Only the overlays of Raspberry Pi's own kernel enable these.
-    ("", &[Pi], &[Optional("spi_bcm2835"), Optional("rtc_ds1307"), Optional("raspberrypi_hwmon"), Optional("pwm_fan"), Optional("pwm_raspberrypi_poe"), Optional("macb"), Optional("rp1")]),
+    ("", &[Pi], &[Optional("i2c_bcm2835"), Optional("pwm_bcm2835"), Optional("spi_bcm2835"), Optional("rtc_ds1307"), Optional("raspberrypi_hwmon"), Optional("pwm_fan"), Optional("pwm_raspberrypi_poe"), Optional("macb"), Optional("rp1")]),
 ];

@@ -70,8 +70,13 @@ impl Node {
         let mut network = Network::start(&settings.config);
         let mut services = Services::default();
         network.reconcile(&settings.config, &hostname, &mut services);
-        let storage =
-            attached.and_then(|()| Storage::start(slots.disk().clone(), &settings.config));
+        let storage = attached.and_then(|()| {
+            Storage::start(
+                slots.disk().clone(),
+                &settings.config,
+                slots.trial_seconds_left().is_some(),
+            )
+        });
         let storage = storage.map_err(|problem| warnings.push(problem)).ok();
         journal::collect_panic();
         devices::link_serial_ports();

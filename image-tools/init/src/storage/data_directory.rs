@@ -17,6 +17,9 @@ use std::{fs, io};
 const MOVED_NOTE: &str =
     "This node's data is on a data disk, which needs bramble 0.3.0 or later.\n";
 
+/// Marks a data disk from which the data has moved on, so that no node continues with its old state.
+const OUTDATED_FILE: &str = "outdated";
+
 impl Worker {
     /// # Errors
     /// The node must wait. The error says for what.
@@ -35,9 +38,10 @@ impl Worker {
             self.move_data(&current, &to)?;
         }
         let system = Location::System.directory();
-        if self.record.has_originals {
-            files::clear(&system)?;
-            self.record.change(|record| record.has_originals = false)?;
+        if self.record.has_originals && self.record.data != Location::System {
+            let cleared = files::clear(&system)
+                .and_then(|()| self.record.change(|record| record.has_originals = false));
+            self.notes.extend(cleared.err());
         }
         if self.record.data != Location::System && !system.join(IDENTITY).exists() {
             let noted = write_durably(&system.join(IDENTITY), MOVED_NOTE.as_bytes());
@@ -67,13 +71,20 @@ impl Worker {
         if wanted == self.record.data || self.record.move_to.is_some() {
             return Ok(());
         }
+        // After a rollback, the other slot's release might not find the data.
+        if self.is_on_trial {
+            return Err("it applies at the first boot after this update is confirmed".into());
+        }
         if found.kind != "ext4" {
             return Err(format!("{spec} is {}, not ext4", found.kind));
         }
         let directory = self.mount_location(&wanted)?;
         if files::is_empty(&directory) {
             self.record.change(|record| record.move_to = Some(wanted))
-        } else if files::has_node(&directory) && !files::has_node(current) {
+        } else if files::has_node(&directory)
+            && !files::has_node(current)
+            && !directory.join(OUTDATED_FILE).exists()
+        {
             self.record.change(|record| record.data = wanted)
         } else {
             self.unmount(&directory);
@@ -87,6 +98,8 @@ impl Worker {
             Err(problem) if self.may_yet_appear() => {
                 return Err(format!("waiting for its new data disk ({problem})"));
             }
+            // The next boot tries again. That keeps the right to clear a partial copy.
+            Err(_) if self.data_setting.is_some() => return Ok(()),
             directory => directory.and_then(|directory| {
                 let mib = files::used_bytes(from) >> 20;
                 self.report(|status| status.activity = format!("moving {mib} MiB of data"));
@@ -95,19 +108,24 @@ impl Worker {
                 copied.inspect_err(|_| drop(files::clear(&directory)))
             }),
         };
-        self.record.change(|record| {
+        let was_on_disk = self.record.data != Location::System;
+        let unsaved = self.record.conclude(|record| {
             record.move_to = None;
             if copied.is_ok() {
                 record.has_originals = record.data == Location::System;
                 record.data = to.clone();
             }
         })?;
-        match copied {
-            Ok(()) => self.unmount(from),
-            Err(problem) => {
-                self.unmount(&to.directory());
-                self.notes.push(format!("the data was not moved: {problem}"));
-            }
+        if self.record.data != *to {
+            self.unmount(&to.directory());
+            let problem = copied.err().or(unsaved).unwrap_or_default();
+            self.notes.push(format!("the data was not moved: {problem}"));
+        } else if was_on_disk {
+            let marked = write_durably(&from.join(OUTDATED_FILE), b"");
+            self.notes.extend(
+                marked.err().map(|error| format!("failed to mark the old data disk: {error}")),
+            );
+            self.unmount(from);
         }
         Ok(())
     }

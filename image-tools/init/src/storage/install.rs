@@ -3,16 +3,17 @@
 //! The destination becomes bootable last. Then the source is cleared, because two disks with one
 //! node's keys must not both run.
 
-use super::record::{self, Install, Location, Record};
+use super::record::{Install, Location, Record};
 use super::{Worker, files, probe};
 use crate::console::log;
 use crate::disk::{Disk, Mbr};
-use crate::identity::state_dir;
 use crate::sys::ShutdownMode;
 use crate::{data, fat};
-use bramble_image_format::layout::{DATA_LABEL, DATA_PARTITION, NODE_DIR, SECTOR_BYTES};
+use bramble_image_format::layout::{
+    DATA_LABEL, DATA_PARTITION, NODE_DIR, RESET_FILES, SECTOR_BYTES,
+};
 use nix::mount::umount;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
@@ -22,6 +23,12 @@ impl Worker {
     /// # Errors
     /// The node must not start: it waits for the destination, or has been installed there.
     pub(super) fn finish_install(&mut self) -> Result<(), String> {
+        if self.record.is_installed {
+            if !RESET_FILES.iter().any(|name| fat::path(name).exists()) {
+                return Err(self.installed_message());
+            }
+            self.record.change(|record| record.is_installed = false)?;
+        }
         let Some(Install { mark, is_copied }) = self.record.install.clone() else { return Ok(()) };
         let target = probe::disks().find(|disk| has_mark(disk, &mark));
         if target.is_none() && self.may_yet_appear() {
@@ -32,12 +39,12 @@ impl Worker {
                 self.report(|status| status.activity = format!("installing on {}", target.name()));
                 self.copy_node(target, &mark)
             });
-            if let Err(problem) = copied {
+            let install = copied.is_ok().then_some(Install { mark, is_copied: true });
+            let unsaved = self.record.conclude(|record| record.install = install)?;
+            if let Some(problem) = copied.err().or(unsaved) {
                 self.notes.push(format!("the node was not installed: {problem}"));
-                return self.record.change(|record| record.install = None);
+                return Ok(());
             }
-            self.record
-                .change(|record| record.install = Some(Install { mark, is_copied: true }))?;
         }
         match target {
             Some(target) => {
@@ -49,11 +56,20 @@ impl Worker {
             None => return Err("waiting for the disk to install on".into()),
         }
         files::clear(&Location::System.directory())?;
-        fs::remove_file(state_dir().join(record::FILE)).map_err(|error| error.to_string())?;
-        let done = format!("installed. Remove {}, and power the node on", self.system.name());
+        self.record
+            .change(|record| *record = Record { is_installed: true, ..Record::default() })?;
+        let done = self.installed_message();
         log(&done);
         self.report(|status| status.shutdown = Some(ShutdownMode::Poweroff));
         Err(done)
+    }
+
+    fn installed_message(&self) -> String {
+        format!(
+            "installed. Remove {}, and power the node on. To start a new node from this disk, create a file \
+             named reset next to bramble.toml",
+            self.system.name()
+        )
     }
 
     /// Returns the system disk's partition table, with a data partition that fills `target`.

@@ -2,13 +2,18 @@
 //! record, so that the next boot resumes the change after a power failure.
 
 use crate::identity::{state_dir, write_durably};
+use crate::{process, sys};
 use bramble_image_format::layout::SYSTEM_DATA_DIR;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-pub const FILE: &str = "disks.json";
+const FILE: &str = "disks.json";
+/// Holds room for the next save. A full disk is the usual reason for a move.
+const RESERVE_FILE: &str = "disks.reserve";
+const RESERVE_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -19,6 +24,8 @@ pub struct Record {
     /// Whether the system disk still has the data that was moved from it.
     pub has_originals: bool,
     pub install: Option<Install>,
+    /// Whether the node has moved from this disk to another.
+    pub is_installed: bool,
     /// The file systems of further disks, by their name in `/mnt`.
     pub mounts: BTreeMap<String, String>,
 }
@@ -53,7 +60,7 @@ impl Record {
     /// # Errors
     /// The file exists, but is unreadable.
     pub fn load() -> Result<Record, String> {
-        let loaded = match std::fs::read(state_dir().join(FILE)) {
+        let loaded = match fs::read(state_dir().join(FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Record::default()),
             bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
         };
@@ -69,7 +76,30 @@ impl Record {
     pub fn change(&mut self, change: impl FnOnce(&mut Record)) -> Result<(), String> {
         let mut changed = self.clone();
         change(&mut changed);
-        changed.save_in(&state_dir()).map(|()| *self = changed)
+        let reserve = state_dir().join(RESERVE_FILE);
+        // The blocks are free once the journal has the removal.
+        let _ = fs::remove_file(&reserve)
+            .and_then(|()| sys::sync_file_system(File::open(state_dir())?));
+        changed.save_in(&state_dir())?;
+        *self = changed;
+        if self.move_to.is_some() || self.install.is_some() {
+            let _ = fs::write(reserve, vec![0; RESERVE_BYTES]);
+        }
+        Ok(())
+    }
+
+    /// Like [`Record::change`], for the result of a copy. If that cannot be saved, the node starts with
+    /// the saved record, and the next boot copies again.
+    ///
+    /// # Errors
+    /// The node is shutting down, which may have interrupted the copy.
+    pub fn conclude(&mut self, change: impl FnOnce(&mut Record)) -> Result<Option<String>, String> {
+        if process::are_being_stopped() {
+            return Err("shutting down".into());
+        }
+        let Err(problem) = self.change(change) else { return Ok(None) };
+        *self = Record { move_to: None, install: None, ..Record::load()? };
+        Ok(Some(problem))
     }
 
     /// # Errors
@@ -81,6 +111,9 @@ impl Record {
     }
 
     pub fn needs_only_system_disk(&self) -> bool {
-        self.data == Location::System && self.move_to.is_none() && self.install.is_none()
+        self.data == Location::System
+            && self.move_to.is_none()
+            && self.install.is_none()
+            && !self.is_installed
     }
 }
