@@ -115,6 +115,7 @@ def boot_pi(lan: network.Lan) -> Node:
     assert "rebooting to enable the memory cgroup" in pi.console.read_text(errors="replace")
     until("the cleanup", lambda: pi.ssh("ls /var/lib /etc/systemd/system"),
           lambda it: "bramble-setup" not in it)
+    assert "vendor-data" not in pi.ssh("ls /boot/firmware")
     step("vendor-data has installed the package from the boot partition, and Imager's settings apply")
     return pi
 
