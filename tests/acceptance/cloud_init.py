@@ -53,7 +53,8 @@ def run(work: pathlib.Path) -> None:
     client("load", containers.save(work / "web.tar", "web"))
     project = work / "compose.yaml"
     project.write_text("services:\n" + "".join(SERVICE.format(name=name) for name in ("pi", "vm")))
-    client("deploy", project, "--project-name", "shop", "--wait", "--timeout", "280")
+    # Without --wait: an emulated host may need longer for its first network than a task waits.
+    client("deploy", project, "--project-name", "shop")
     open_firewall(vm, client)
     check_traffic(client, "on both hosts")
     devices = pi.ssh("nmcli --terse --fields DEVICE,STATE device").split()
