@@ -149,7 +149,10 @@ fn every_mistake_is_reported_and_the_rest_applies() {
             "ssh.keys is \"AAAA\"; use public keys as in id_ed25519.pub, for example \
              \"ssh-ed25519 AAAA... me\"",
         ),
-        ("[bramble]\ndata-dir = \"/x\"", "bramble.data-dir cannot be changed on a node image"),
+        (
+            "[bramble]\ndata-dir = \"/x\"",
+            "bramble.data-dir cannot be changed on a node image; set data in [disks]",
+        ),
         (
             "[bramble]\nhttp = [1]",
             "bramble.http is an array; use a string, a number, true or false",
