@@ -53,7 +53,7 @@ def run(work: pathlib.Path) -> None:
     client("load", containers.save(work / "web.tar", "web"))
     project = work / "compose.yaml"
     project.write_text("services:\n" + "".join(SERVICE.format(name=name) for name in ("pi", "vm")))
-    # Without --wait: an emulated host may need longer for its first network than a task waits.
+    # Without --wait: an emulated host may need longer to load the network's modules than a task waits.
     client("deploy", project, "--project-name", "shop")
     open_firewall(vm, client)
     check_traffic(client, "on both hosts")
@@ -147,7 +147,7 @@ def open_firewall(host: Node, client: workload.Client) -> None:
 
 def check_traffic(client: workload.Client, when: str) -> None:
     for source, target in (("pi", "vm"), ("vm", "pi")):
-        request = f"wget -T 5 -qO- http://{target}/"
+        request = f"busybox timeout 5 wget -qO- http://{target}/"
         until(f"a request from {source}", lambda s=source, r=request: client.inside(f"shop/{s}", r),
               lambda page: page == containers.PAGE, SECONDS_MAX)
     step(f"the services reach each other {when}")
