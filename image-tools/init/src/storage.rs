@@ -37,7 +37,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub struct StorageStatus {
     /// Whether the data directory is mounted.
     pub is_ready: bool,
-    /// What happens until then.
+    /// The operation in progress while the data directory is not mounted.
     pub activity: String,
     pub warnings: Vec<String>,
     /// The shutdown that completes a change.

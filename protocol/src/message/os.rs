@@ -70,7 +70,7 @@ pub struct OsSlots {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OsDisks {
     pub disks: Vec<OsDisk>,
-    /// What is wrong with the disks that the node should use.
+    /// Problems with the configured disks.
     pub warnings: Vec<String>,
 }
 

@@ -1,9 +1,9 @@
-//! What the images lack on purpose. Any other device without a driver or firmware fails the build.
+//! Known gaps in hardware support. Any other device without a driver or firmware fails the build.
 
 use Exception::{Driver, Unsupported};
 use bramble_image_format::modalias::matches;
 
-/// What becomes of a node of a device tree that is not resolved by its `compatible` strings.
+/// The treatment of a device tree node that its `compatible` strings do not resolve.
 #[derive(Clone, Copy)]
 pub enum Exception {
     /// The driver finds the device on a bus.
