@@ -53,8 +53,7 @@ def run(work: pathlib.Path) -> None:
     client("load", containers.save(work / "web.tar", "web"))
     project = work / "compose.yaml"
     project.write_text("services:\n" + "".join(SERVICE.format(name=name) for name in ("pi", "vm")))
-    # Without --wait: an emulated host may need longer to load the network's modules than a task waits.
-    client("deploy", project, "--project-name", "shop")
+    client("deploy", project, "--project-name", "shop", "--wait")
     open_firewall(vm, client)
     check_traffic(client, "on both hosts")
     devices = pi.ssh("nmcli --terse --fields DEVICE,STATE device").split()

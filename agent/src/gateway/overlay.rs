@@ -13,8 +13,9 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Maximum wait for the gateway to admit a task. It covers a restart of the gateway.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum wait for the gateway to admit a task. It covers a restart of the gateway, and the first
+/// task on a host, for which the kernel loads about 15 modules from a possibly busy SD card.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum number of host networks in the agent's record.
 const HOST_NETWORKS_MAX: usize = 64;
 
