@@ -18,7 +18,7 @@ CLIENTS ?= macos-aarch64 macos-x86_64 windows-x86_64
 BASE_URL ?=
 # `make cross` and `make deb`: aarch64, armv7 or x86_64.
 TARGET ?=
-# `make acceptance`: any of image, network, volumes, backup, package, package-docker, lab, slow, windows and arm (default: all).
+# `make acceptance`: any of the journeys in docs/internals/testing.md (default: all).
 JOURNEY ?=
 # `make test-vm`: the number of power cuts.
 CUTS ?= 20

@@ -2,16 +2,17 @@
 
 import concurrent.futures
 
+import image
 import release
 import replication
 import wifi
 import workload
 from lan import Lan
 from machine import STATUS, Pi, connected, partition, updated
-from nodes import Node, flash
+from nodes import Node, arm64, flash
 from steps import step
 
-UEFI_FIRMWARE = "/usr/share/qemu-efi-aarch64/QEMU_EFI.fd"
+UEFI_MACHINE = [*arm64(512), "-bios", "/usr/share/qemu-efi-aarch64/QEMU_EFI.fd"]
 PI_SECONDS_MAX = 1000
 
 
@@ -24,15 +25,15 @@ def run(work):
     # The Pi 3's emulated USB network is slow, so it runs beside the others.
     with concurrent.futures.ThreadPoolExecutor() as pool:
         pi = pool.submit(update_pi_3, cards["pi"])
-        smoke_test(lan, cards["arm64-uefi"], ["-cpu", "cortex-a53", "-bios", UEFI_FIRMWARE])
-        smoke_test(lan, cards["pi5"], ["-cpu", "cortex-a76", *pi_5_kernel(cards["pi5"])])
+        smoke_test(lan, cards["arm64-uefi"], UEFI_MACHINE)
+        smoke_test(lan, cards["pi5"], [*arm64(512, "cortex-a76"), *pi_5_kernel(cards["pi5"])])
+        image.update_previous_release(lan, "arm64-uefi", UEFI_MACHINE)
         pi.result()
     restart_pi_3_without_card(cards["pi"])
 
 
-def smoke_test(lan, disk, options):
-    node = Node(lan, disk, ["qemu-system-aarch64", "-machine", "virt,accel=tcg", "-m", "512", *options])
-    node.power_on()
+def smoke_test(lan, disk, qemu):
+    node = Node(lan, disk, qemu).power_on()
     client = workload.Client(release.bramble(), "--url", f"http://{node.address}:8080")
     workload.smoke_test(node, client)
     assert client.json("agents")[0]["hardware"]["pageSize"] == 4096
@@ -44,8 +45,8 @@ def smoke_test(lan, disk, options):
 
 def pi_5_kernel(disk):
     """QEMU has no Pi 5, so its generic machine boots the image's kernel and initramfs directly."""
-    with open(disk, "rb") as image:
-        slot = partition(image, 2)
+    with open(disk, "rb") as card:
+        slot = partition(card, 2)
         assert slot.get("bcm2712-rpi-5-b.dtb") and b"kernel=vmlinuz" in slot.get("config.txt")
         for name in ("vmlinuz", "initramfs"):
             disk.with_suffix(f".{name}").write_bytes(slot.get(name))

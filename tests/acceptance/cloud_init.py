@@ -1,4 +1,4 @@
-"""Two Debian 13 hosts become nodes through cloud-init, and run a Compose project.
+"""Two Debian 13 hosts become nodes through cloud-init, and run a Compose project and the package journey.
 
 `pi` is set up like Raspberry Pi OS: NetworkManager with netplan, and Imager's files on a boot partition.
 `vm` is set up like an Ubuntu cloud VM: systemd-networkd and ufw, and the script as user data.
@@ -10,13 +10,14 @@ import shutil
 
 import containers
 import lan as network
+import package
 import release
 import workload
-from nodes import Node, blank_disk, drive, x86
+from nodes import Node, arm64, armhf, blank_disk, drive, x86
 from steps import run as execute
 from steps import step, until
 
-HOSTS = release.RESULTS / "debian-13"
+MACHINES = {"amd64": (x86(1024), "ttyS0"), "arm64": (arm64(1024), "ttyAMA0"), "armhf": (armhf(1024), "ttyAMA0")}
 SETUP_CODE = 'a "quoted" secret'
 SECONDS_MAX = 900
 IMAGER = """#cloud-config
@@ -38,22 +39,17 @@ NETWORKD = """network:
     eth0: {dhcp4: true, dhcp-identifier: mac}
 """
 SERVICE = """  {name}:
-    image: web
+    image: {image}
     deploy: {{placement: {{constraints: [node.hostname == {name}]}}}}
 """
 
 
 def run(work: pathlib.Path) -> None:
     lan = network.Lan(work)
-    pi = boot_pi(lan)
-    client = claim(pi)
-    vm = boot_vm(lan, pi.ssh("bramble token").strip())
-    until("two nodes", lambda: client.json("agents") or [], lambda agents: len(agents) == 2, SECONDS_MAX)
-    step("the second host has joined")
-    client("load", containers.save(work / "web.tar", "web"))
-    project = work / "compose.yaml"
-    project.write_text("services:\n" + "".join(SERVICE.format(name=name) for name in ("pi", "vm")))
-    client("deploy", project, "--project-name", "shop", "--wait")
+    lan.start_registry()
+    pi, vm, client = boot_cluster(lan, "amd64", "amd64")
+    for host in (pi, vm):
+        package.trust_registry(host)
     open_firewall(vm, client)
     check_traffic(client, "on both hosts")
     devices = pi.ssh("nmcli --terse --fields DEVICE,STATE device").split()
@@ -64,14 +60,40 @@ def run(work: pathlib.Path) -> None:
     check_traffic(client, "after a restart of the network managers")
     assert "restored the route" not in pi.ssh("journalctl -u bramble")
     restart_hung_bramble(vm)
-    boots = {host: host.boot_id() for host in (pi, vm)}
-    for host in boots:
-        host.try_ssh("systemctl reboot")
-    for host, before in boots.items():
-        until("the reboot", host.boot_id, lambda now, old=before: now not in (old, None), SECONDS_MAX)
-    check_traffic(client, "after a reboot")
-    for host in boots:
+
+    check_package(pi, client)
+    for name in ("web", "db"):
+        client("rm", name, "--wait")
+    vm.ssh(f"ufw allow proto tcp to any port 80,{workload.SERVICE_PORT}")
+    check_package(vm, client)
+    package.remove_and_purge(vm)
+    for host in (pi, vm):
         host.cut_power()
+
+
+def boot_cluster(lan: network.Lan, *architectures: str, service: str = "") -> tuple[Node, Node, workload.Client]:
+    """Boots `pi` and `vm`, and deploys a service on each. `service` has additional keys for both."""
+    pi = boot_pi(lan, architectures[0])
+    client = claim(pi)
+    vm = boot_vm(lan, architectures[1], pi.ssh("bramble token").strip())
+    until("two nodes", lambda: client.json("agents") or [], lambda agents: len(agents) == 2, SECONDS_MAX)
+    step("the second host has joined")
+    project, text = lan.work / "compose.yaml", "services:\n"
+    for host, architecture in zip((pi, vm), architectures, strict=True):
+        image = f"web-{host.name}"
+        client("load", containers.save(lan.work / f"{image}.tar", image, architecture))
+        text += SERVICE.format(name=host.name, image=image) + service
+    project.write_text(text)
+    client("deploy", project, "--project-name", "shop", "--wait")
+    return pi, vm, client
+
+
+def check_package(host: Node, client: workload.Client) -> None:
+    package.deploy(client, constraints=[["hostname", "CLUSTER", host.name]])
+    package.check_workload(host, client, firewall=False)
+    package.check_restart(host, client)
+    package.reboot(host, client)
+    check_traffic(client, f"after a reboot of {host.name}")
 
 
 def script(**values: str) -> str:
@@ -81,10 +103,11 @@ def script(**values: str) -> str:
     return text
 
 
-def boot(lan: network.Lan, name: str, files: dict[str, str], arguments: str) -> Node:
+def boot(lan: network.Lan, name: str, architecture: str, files: dict[str, str], arguments: str) -> Node:
     """The FAT disk with `files` is cloud-init's data source, and is mounted at /boot/firmware."""
+    hosts, (qemu, console) = release.RESULTS / f"debian-13-{architecture}", MACHINES[architecture]
     disk, seed = lan.work / f"{name}.disk", blank_disk(lan, f"{name}-seed", 64 << 20)
-    execute("cp", "--sparse=always", HOSTS / "root.img", disk)
+    execute("cp", "--sparse=always", hosts / "root.img", disk)
     execute("debugfs", "-w", "-R", f"write {lan.key}.pub /root/.ssh/authorized_keys", disk)
     directory = lan.work / name
     directory.mkdir(exist_ok=True)
@@ -92,23 +115,23 @@ def boot(lan: network.Lan, name: str, files: dict[str, str], arguments: str) -> 
         (directory / file).write_text(text)
     execute("mkfs.vfat", "-n", "CIDATA", seed)
     execute("mcopy", "-s", "-i", seed, *directory.iterdir(), "::")
-    kernel = ["-kernel", HOSTS / "vmlinuz", "-initrd", HOSTS / "initrd", "-append",
-              f"root=/dev/vda rw console=ttyS0 quiet cryptomgr.notests net.ifnames=0 ds=nocloud {arguments}"]
-    node = Node(lan, disk, [*x86(1024), *kernel])
+    kernel = ["-kernel", hosts / "vmlinuz", "-initrd", hosts / "initrd", "-append",
+              f"root=/dev/vda rw console={console} quiet cryptomgr.notests net.ifnames=0 ds=nocloud {arguments}"]
+    node = Node(lan, disk, [*qemu, *kernel])
     node.command += [*drive(seed, "seed"), "-device", "virtio-blk-pci,drive=seed"]
     return node.power_on()
 
 
-def boot_pi(lan: network.Lan) -> Node:
+def boot_pi(lan: network.Lan, architecture: str) -> Node:
     files = lan.work / "pi/bramble"
     files.mkdir(parents=True)
-    for name in ("install.sh", "SHA256SUMS", f"bramble_{release.VERSION}-1_amd64.deb"):
+    for name in ("install.sh", "SHA256SUMS", f"bramble_{release.VERSION}-1_{architecture}.deb"):
         shutil.copy(release.DIST / name, files)
     # Saved by an editor on Windows.
     vendor_data = script(setup_code=SETUP_CODE).replace("\n", "\r\n")
     seed = {"user-data": IMAGER, "network-config": NETWORK_MANAGER, "vendor-data": vendor_data,
             "cmdline.txt": "console=tty1 rootwait\r\n"}
-    pi = boot(lan, "pi", seed, "cgroup_disable=memory systemd.mask=systemd-networkd.service")
+    pi = boot(lan, "pi", architecture, seed, "cgroup_disable=memory systemd.mask=systemd-networkd.service")
     pi.wait_for_console("Installed bramble", SECONDS_MAX)
     assert pi.ssh("cat /boot/firmware/cmdline.txt; ls /root/imager").split() == [
         "console=tty1", "rootwait", "cgroup_enable=memory", "/root/imager"]
@@ -131,9 +154,9 @@ def claim(host: Node) -> workload.Client:
     return client
 
 
-def boot_vm(lan: network.Lan, token: str) -> Node:
+def boot_vm(lan: network.Lan, architecture: str, token: str) -> Node:
     seed = {"user-data": script(token=token, **{"from": network.WEB}), "network-config": NETWORKD}
-    return boot(lan, "vm", seed, "systemd.mask=NetworkManager.service")
+    return boot(lan, "vm", architecture, seed, "systemd.mask=NetworkManager.service")
 
 
 def open_firewall(host: Node, client: workload.Client) -> None:

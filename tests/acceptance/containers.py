@@ -27,8 +27,11 @@ def archive(members):
 
 
 def save(path, name, architecture="amd64", files=None):
-    """Writes the image, with additional `files`, in the format of `docker save`."""
-    busybox = RESULTS / "arm64/bin/busybox" if architecture == "arm64" else shutil.which("busybox")
+    """Writes the image, with additional `files`, in the format of `docker save`.
+
+    `architecture` is Debian's name.
+    """
+    busybox = shutil.which("busybox") if architecture == "amd64" else RESULTS / architecture / "bin/busybox"
     layer = archive({
         "bin/busybox": pathlib.Path(busybox).read_bytes(),
         **{f"bin/{applet}": "busybox" for applet in APPLETS},
@@ -37,7 +40,7 @@ def save(path, name, architecture="amd64", files=None):
     })
     command = "httpd -p 80 -h /www; trap exit QUIT; while :; do sleep 3600 & wait; done"
     config = {
-        "architecture": architecture, "os": "linux",
+        "architecture": architecture.replace("armhf", "arm"), "os": "linux",
         "config": {"Cmd": ["/bin/sh", "-c", command], "StopSignal": "SIGQUIT"},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
     }

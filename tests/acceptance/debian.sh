@@ -2,10 +2,11 @@
 # Build the hosts of the journeys, once. Docker and ufw are installed but disabled.
 #
 #   tests/acceptance/debian.sh DIRECTORY 12    a bootable Debian 12 with systemd, and a Debian 13 root
-#   tests/acceptance/debian.sh DIRECTORY 13    a bootable Debian 13 with cloud-init and two network managers
+#   tests/acceptance/debian.sh DIRECTORY 13 [arm64|armhf]
+#                                              a bootable Debian 13 with cloud-init and two network managers
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-directory=$1
+directory=$1 architecture=${3:-amd64}
 stamp=$(sha256sum < "$0")
 [[ ! -e $directory/stamp || $(< "$directory/stamp") != "$stamp" ]] || exit 0
 [[ $(id -u) -eq 0 ]] || exec sudo --preserve-env=PATH "$0" "$@"
@@ -18,10 +19,28 @@ mirror=$(apt-get indextargets --format '$(REPO_URI) $(RELEASE) $(ORIGIN)' 'Creat
     awk '$3 == "Debian" && $2 !~ /security/ && !found++ { print $1 }')
 [[ -n $mirror ]] || { echo "the package journeys need a host with a Debian mirror" >&2 && exit 1; }
 
+# Registers qemu-user for the packages' scripts, unless systemd has already done so.
+emulate() {
+    local handlers=/proc/sys/fs/binfmt_misc
+    mountpoint -q "$handlers" || mount -t binfmt_misc binfmt_misc "$handlers"
+    [[ -e $handlers/$1 ]] || cat "/usr/lib/binfmt.d/$1.conf" > "$handlers/register"
+}
+export -f emulate
+
 # bootstrap SUITE ROOT PACKAGES
 bootstrap() {
-    unshare --mount mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io \
-        --keyring=/usr/share/keyrings/debian-archive-keyring.gpg --include="$3" "$1" "$2" "$mirror"
+    local -A emulators=([amd64]="" [arm64]=qemu-aarch64 [armhf]=qemu-arm)
+    local settings=$2/etc/initramfs-tools/conf.d
+    # Under emulation, debconf's preconfiguration and an initramfs with all drivers each take minutes.
+    # shellcheck disable=SC2016
+    unshare --mount bash -euc '[[ -z $0 ]] || emulate "$0"; exec "$@"' "${emulators[$architecture]}" \
+        mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io --skip=check/qemu \
+        --aptopt='#clear DPkg::Pre-Install-Pkgs' \
+        --architectures="$architecture" --keyring=/usr/share/keyrings/debian-archive-keyring.gpg \
+        --setup-hook="mkdir -p '$settings' && echo MODULES=list > '$settings/test'" \
+        --setup-hook="mkdir -p '$2/usr/share/initramfs-tools/modules.d' &&
+            printf '%s\n' virtio_pci virtio_blk ext4 crc32c > '$2/usr/share/initramfs-tools/modules.d/test'" \
+        --include="$3" "$1" "$2" "$mirror"
 }
 
 debian_12() {
@@ -42,16 +61,19 @@ linux-image-cloud-amd64"
 }
 
 debian_13() {
+    local kernel=cloud-$architecture
+    [[ $architecture != armhf ]] || kernel=armmp-lpae
     bootstrap trixie "$root" "systemd-sysv,systemd-resolved,dbus,udev,openssh-server,ca-certificates,curl,\
-nftables,procps,cloud-init,netplan.io,network-manager,ufw,iproute2,linux-image-cloud-amd64"
+nftables,procps,cloud-init,netplan.io,network-manager,ufw,iproute2,linux-image-$kernel"
     printf '/dev/vda / ext4 defaults 0 0\nLABEL=CIDATA /boot/firmware vfat defaults 0 0\n' > "$root/etc/fstab"
     mkdir -p "$root/boot/firmware"
     # The test's SSH key is already in place.
     printf 'disable_root: false\nssh_genkeytypes: [ed25519]\nresize_rootfs: false\n' \
         > "$root/etc/cloud/cloud.cfg.d/test.cfg"
     ln -sf ../run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
-    chroot "$root" systemctl --quiet disable ufw apt-daily.timer apt-daily-upgrade.timer
-    chroot "$root" systemctl --quiet mask systemd-networkd-wait-online
+    # The root's own systemctl may be for another CPU.
+    rm "$root"/etc/systemd/system/{multi-user.target.wants/ufw.service,timers.target.wants/apt-daily*.timer}
+    ln -sf /dev/null "$root/etc/systemd/system/systemd-networkd-wait-online.service"
 }
 
 root=$directory/root

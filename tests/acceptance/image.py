@@ -30,7 +30,7 @@ def run(work):
     lan = Lan(work)
     timing.measure(lan)
     lan.start_registry()
-    update_previous_release(lan)
+    update_previous_release(lan, "x86", x86(256))
 
     lan.ntp_enabled = False
     nodes, usb = boot_cluster(lan)
@@ -81,18 +81,22 @@ def run(work):
         node.cut_power()
 
 
-def update_previous_release(lan):
+def update_previous_release(lan: Lan, board: str, qemu: list[str]) -> None:
     """A card that was flashed with the previous release takes the released update file."""
-    disk = flash(lan, release.bramble_image(), release.previous("x86.img"), "old", "--open-api")
-    node = Node(lan, disk, x86(256)).power_on()
+    disk = flash(lan, release.bramble_image(), release.previous(f"{board}.img"), "old", "--open-api")
+    node = Node(lan, disk, qemu).power_on()
     node.wait_for_open_api()
     client = workload.Client(release.bramble(), "--url", node.vm.url)
-    client.deploy({"id": "/kept", "cmd": "exec sleep 10000", "cpus": 0.1, "mem": 16})
-    client("os", "update", release.artifact("x86.update"), seconds=UPDATE_SECONDS_MAX)
+    volume = {"containerPath": "data", "mode": "RW", "persistent": {"size": 10}}
+    client.deploy({"id": "/kept", "cmd": f"echo {workload.NOTE} >> data/note; sync; cat data/note; sleep 10000",
+                   "cpus": 0.1, "mem": 16, "container": {"type": "MESOS", "volumes": [volume]}})
+    until("the note", lambda: client.attempt("logs", "kept").stdout, lambda log: workload.NOTE in log)
+    client("os", "update", release.artifact(f"{board}.update"), seconds=UPDATE_SECONDS_MAX)
     assert node.vm.get(OS)[0]["slots"]["version"].startswith(release.VERSION), node.vm.get(OS)
-    until("the app", lambda: client.inside("kept", "echo running"))
+    until("the notes from before and after the update", lambda: client.inside("kept", "cat data/note") or "",
+          lambda notes: notes.count(workload.NOTE) >= 2)
     node.cut_power()
-    step("a node of the previous release is updated")
+    step(f"the previous release's {board} image is updated, and has kept its volume")
 
 
 def boot_cluster(lan):

@@ -7,6 +7,7 @@ import shutil
 import sys
 
 import arm
+import arm_hosts
 import backup
 import boot
 import cloud_init
@@ -36,6 +37,7 @@ JOURNEYS = {
     "package-docker": functools.partial(package.run, docker=True),
     "lab": lab.run,
     "arm": arm.run,
+    "arm-hosts": arm_hosts.run,
     "slow": slow.run,
     "windows": windows.run,
     "boot": boot.run,

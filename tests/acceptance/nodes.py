@@ -55,6 +55,14 @@ def x86(memory_mib):
             "-m", str(memory_mib)]
 
 
+def arm64(memory_mib: int, cpu: str = "cortex-a53") -> list[str]:
+    return ["qemu-system-aarch64", "-machine", "virt,accel=tcg", "-cpu", cpu, "-m", str(memory_mib)]
+
+
+def armhf(memory_mib: int) -> list[str]:
+    return ["qemu-system-arm", "-machine", "virt,accel=tcg", "-cpu", "cortex-a7", "-m", str(memory_mib)]
+
+
 class Node:
     """A machine that boots from its disk and reboots by itself. It keeps its port across power cuts."""
 

@@ -16,6 +16,7 @@ from steps import run as execute
 
 HOSTS = release.RESULTS / "debian"
 INSTALL = f"curl -fsS {network.WEB}/install.sh | sh -s -- --from {network.WEB}"
+REBOOT_SECONDS_MAX = 900
 # The container reports its stop signal over the network, which must therefore still be up.
 REPORT_STOP = (f"trap 'wget -qO- {network.WEB}/whoami-stopped; exit' QUIT; "
                "while :; do sleep 3600 & wait; done")
@@ -64,13 +65,17 @@ def boot_debian(lan, docker):
               "-append", "root=/dev/vda rw console=ttyS0 quiet cryptomgr.notests"]
     host = Node(lan, disk, [*x86(1024), *kernel]).power_on()
     until("ssh", host.boot_id)
-    host.ssh("cat >> /etc/ssl/certs/ca-certificates.crt", stdin=lan.ca.read_text())
+    trust_registry(host)
     host.ssh("test -e /sys/fs/cgroup/cgroup.controllers && systemctl is-active systemd-resolved")
     if docker:
         host.ssh(f"ufw allow proto tcp to any port 22,80,8080,{workload.SERVICE_PORT} && ufw --force enable"
                  " && systemctl enable --now ufw docker && iptables -S FORWARD | grep -q DOCKER-USER")
     step("Debian is running" + (" with Docker and ufw" if docker else ""))
     return host
+
+
+def trust_registry(host: Node) -> None:
+    host.ssh("cat >> /etc/ssl/certs/ca-certificates.crt", stdin=host.lan.ca.read_text())
 
 
 def refuse_bad_input(host):
@@ -96,10 +101,10 @@ def log_in(host):
     return client
 
 
-def deploy(client):
+def deploy(client, **fields):
     client.store_registry_login()
-    client.deploy(workload.web())
-    client.deploy(workload.database(cmd=REPORT_STOP))
+    client.deploy(workload.web(**fields))
+    client.deploy(workload.database(cmd=REPORT_STOP, **fields))
     workload.write_note(client)
 
 
@@ -210,7 +215,7 @@ def reboot(host, client):
     network.WebHandler.paths.clear()
     before = host.boot_id()
     host.try_ssh("systemctl reboot")
-    until("the reboot", host.boot_id, lambda now: now not in (before, None))
+    until("the reboot", host.boot_id, lambda now: now not in (before, None), REBOOT_SECONDS_MAX)
     assert "/whoami-stopped" in network.WebHandler.paths, "the container was not stopped before the network"
     workload.check_serving([host.address])
     workload.check_container_network(client, [host.address])

@@ -13,10 +13,11 @@ TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export TARGET_DIR
 results=$TARGET_DIR/acceptance
 PYTHONPATH+=:$PWD/tests/conformance/page:$results/page
-# Detects a hang: the longest journeys take about 20 minutes without KVM. Preparation does not count.
-journey_seconds_max=2400
+# Detects a hang: the longest journeys take about 30 minutes without KVM. Preparation does not count.
+journey_seconds_max=3600
 journeys=("$@")
-usual=(image hardware system browser network volumes backup package package-docker cloud-init lab slow windows arm)
+usual=(image hardware system browser network volumes backup package package-docker cloud-init lab slow windows arm
+    arm-hosts)
 [[ $# -gt 0 ]] || journeys=("${usual[@]}")
 
 fail() {
@@ -33,7 +34,7 @@ prepare() {
         PREVIOUS=$(tests/acceptance/previous.sh)
         tests/acceptance/debian.sh "$results/debian" 12
         ;;
-    cloud-init) tests/acceptance/debian.sh "$results/debian-13" 13 ;;
+    cloud-init) tests/acceptance/debian.sh "$results/debian-13-amd64" 13 ;;
     hardware) cross/prerequisites.sh vm ;;
     browser)
         cross/prerequisites.sh test-full
@@ -50,6 +51,14 @@ prepare() {
     arm)
         cross/prerequisites.sh emulate-aarch64
         cross/foreign.sh arm64 "$results/arm64" busybox-static
+        PREVIOUS=$(tests/acceptance/previous.sh arm)
+        ;;
+    arm-hosts)
+        cross/prerequisites.sh emulate-aarch64
+        for architecture in arm64 armhf; do
+            cross/foreign.sh "$architecture" "$results/$architecture" busybox-static
+            tests/acceptance/debian.sh "$results/debian-13-$architecture" 13 "$architecture"
+        done
         ;;
     esac
     case $1 in
