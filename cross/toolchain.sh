@@ -197,7 +197,10 @@ toolchain() {
 # Export the settings that all released binaries share. The argument is the cargo profile.
 release_environment() {
     local registry commit
-    # Strip this host's registry directory from the source paths embedded in the binary.
+    # Strip this host's registry directory from the source paths embedded in the binary. On a new host,
+    # only a download creates it, and other flags in the next build would recompile everything.
+    compgen -G "${CARGO_HOME:-$HOME/.cargo}/registry/src/*/" >/dev/null ||
+        cargo fetch --locked --target "$triple" >&2
     for registry in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/; do
         [[ $registry == *[[:space:]]* ]] || RUSTFLAGS+=" --remap-path-prefix=$registry="
     done
