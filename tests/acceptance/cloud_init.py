@@ -13,11 +13,10 @@ import lan as network
 import package
 import release
 import workload
-from nodes import Node, arm64, armhf, blank_disk, drive, x86
+from nodes import Node, blank_disk, debian_disk, debian_machine, drive
 from steps import run as execute
 from steps import step, until
 
-MACHINES = {"amd64": (x86(1024), "ttyS0"), "arm64": (arm64(1024), "ttyAMA0"), "armhf": (armhf(1024), "ttyAMA0")}
 SETUP_CODE = 'a "quoted" secret'
 SECONDS_MAX = 900
 IMAGER = """#cloud-config
@@ -47,7 +46,10 @@ SERVICE = """  {name}:
 def run(work: pathlib.Path) -> None:
     lan = network.Lan(work)
     lan.start_registry()
-    pi, vm, client = boot_cluster(lan, "amd64", "amd64")
+    pi = boot_pi(lan, "amd64")
+    client = claim(pi)
+    vm = boot_vm(lan, pi.ssh("bramble token").strip())
+    deploy_project(lan, client, {"pi": "amd64", "vm": "amd64"})
     for host in (pi, vm):
         package.trust_registry(host)
     open_firewall(vm, client)
@@ -71,21 +73,17 @@ def run(work: pathlib.Path) -> None:
         host.cut_power()
 
 
-def boot_cluster(lan: network.Lan, *architectures: str, service: str = "") -> tuple[Node, Node, workload.Client]:
-    """Boots `pi` and `vm`, and deploys a service on each. `service` has additional keys for both."""
-    pi = boot_pi(lan, architectures[0])
-    client = claim(pi)
-    vm = boot_vm(lan, architectures[1], pi.ssh("bramble token").strip())
+def deploy_project(lan: network.Lan, client: workload.Client, hosts: dict[str, str], keys: str = "") -> None:
+    """Deploys a service with additional `keys` on each of `hosts`, which maps names to architectures."""
     until("two nodes", lambda: client.json("agents") or [], lambda agents: len(agents) == 2, SECONDS_MAX)
     step("the second host has joined")
     project, text = lan.work / "compose.yaml", "services:\n"
-    for host, architecture in zip((pi, vm), architectures, strict=True):
-        image = f"web-{host.name}"
+    for name, architecture in hosts.items():
+        image = f"web-{architecture}"
         client("load", containers.save(lan.work / f"{image}.tar", image, architecture))
-        text += SERVICE.format(name=host.name, image=image) + service
+        text += SERVICE.format(name=name, image=image) + keys
     project.write_text(text)
     client("deploy", project, "--project-name", "shop", "--wait")
-    return pi, vm, client
 
 
 def check_package(host: Node, client: workload.Client) -> None:
@@ -105,19 +103,15 @@ def script(**values: str) -> str:
 
 def boot(lan: network.Lan, name: str, architecture: str, files: dict[str, str], arguments: str) -> Node:
     """The FAT disk with `files` is cloud-init's data source, and is mounted at /boot/firmware."""
-    hosts, (qemu, console) = release.RESULTS / f"debian-13-{architecture}", MACHINES[architecture]
-    disk, seed = lan.work / f"{name}.disk", blank_disk(lan, f"{name}-seed", 64 << 20)
-    execute("cp", "--sparse=always", hosts / "root.img", disk)
-    execute("debugfs", "-w", "-R", f"write {lan.key}.pub /root/.ssh/authorized_keys", disk)
+    host = release.RESULTS / f"debian-13-{architecture}"
+    disk, seed = debian_disk(lan, name, host), blank_disk(lan, f"{name}-seed", 64 << 20)
     directory = lan.work / name
     directory.mkdir(exist_ok=True)
     for file, text in {"meta-data": f"instance-id: {name}\nlocal-hostname: {name}\n", **files}.items():
         (directory / file).write_text(text)
     execute("mkfs.vfat", "-n", "CIDATA", seed)
     execute("mcopy", "-s", "-i", seed, *directory.iterdir(), "::")
-    kernel = ["-kernel", hosts / "vmlinuz", "-initrd", hosts / "initrd", "-append",
-              f"root=/dev/vda rw console={console} quiet cryptomgr.notests net.ifnames=0 ds=nocloud {arguments}"]
-    node = Node(lan, disk, [*qemu, *kernel])
+    node = Node(lan, disk, debian_machine(host, architecture, f"net.ifnames=0 ds=nocloud {arguments}"))
     node.command += [*drive(seed, "seed"), "-device", "virtio-blk-pci,drive=seed"]
     return node.power_on()
 
@@ -154,9 +148,9 @@ def claim(host: Node) -> workload.Client:
     return client
 
 
-def boot_vm(lan: network.Lan, architecture: str, token: str) -> Node:
+def boot_vm(lan: network.Lan, token: str) -> Node:
     seed = {"user-data": script(token=token, **{"from": network.WEB}), "network-config": NETWORKD}
-    return boot(lan, "vm", architecture, seed, "systemd.mask=NetworkManager.service")
+    return boot(lan, "vm", "amd64", seed, "systemd.mask=NetworkManager.service")
 
 
 def open_firewall(host: Node, client: workload.Client) -> None:

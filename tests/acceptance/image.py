@@ -88,8 +88,9 @@ def update_previous_release(lan: Lan, board: str, qemu: list[str]) -> None:
     node.wait_for_open_api()
     client = workload.Client(release.bramble(), "--url", node.vm.url)
     volume = {"containerPath": "data", "mode": "RW", "persistent": {"size": 10}}
-    client.deploy({"id": "/kept", "cmd": f"echo {workload.NOTE} >> data/note; sync; cat data/note; sleep 10000",
-                   "cpus": 0.1, "mem": 16, "container": {"type": "MESOS", "volumes": [volume]}})
+    command = f"echo {workload.NOTE} >> data/note; sync; cat data/note; exec sleep 10000"
+    client.deploy({"id": "/kept", "cmd": command, "cpus": 0.1, "mem": 16,
+                   "container": {"type": "MESOS", "volumes": [volume]}})
     until("the note", lambda: client.attempt("logs", "kept").stdout, lambda log: workload.NOTE in log)
     client("os", "update", release.artifact(f"{board}.update"), seconds=UPDATE_SECONDS_MAX)
     assert node.vm.get(OS)[0]["slots"]["version"].startswith(release.VERSION), node.vm.get(OS)

@@ -2,9 +2,11 @@
 
 import json
 import os
+import pathlib
 import re
 import socket
 
+from lan import Lan
 from machine import MACHINE, PROCESSOR, STATUS, Emulator, connected
 from steps import WAIT_SECONDS_MAX, attempt, output_of, run, until
 
@@ -61,6 +63,22 @@ def arm64(memory_mib: int, cpu: str = "cortex-a53") -> list[str]:
 
 def armhf(memory_mib: int) -> list[str]:
     return ["qemu-system-arm", "-machine", "virt,accel=tcg", "-cpu", "cortex-a7", "-m", str(memory_mib)]
+
+
+def debian_disk(lan: Lan, name: str, host: pathlib.Path) -> pathlib.Path:
+    """Copies the disk of a host from debian.sh, and authorizes the test's SSH key."""
+    disk = lan.work / f"{name}.disk"
+    run("cp", "--sparse=always", host / "root.img", disk)
+    run("debugfs", "-w", "-R", f"write {lan.key}.pub /root/.ssh/authorized_keys", disk)
+    return disk
+
+
+def debian_machine(host: pathlib.Path, architecture: str, arguments: str = "") -> list[str]:
+    """QEMU's command for a host from debian.sh, with additional kernel `arguments`."""
+    qemu = {"amd64": x86, "arm64": arm64, "armhf": armhf}[architecture](1024)
+    console = "ttyS0" if architecture == "amd64" else "ttyAMA0"
+    return [*qemu, "-kernel", str(host / "vmlinuz"), "-initrd", str(host / "initrd"),
+            "-append", f"root=/dev/vda rw console={console} quiet cryptomgr.notests {arguments}"]
 
 
 class Node:

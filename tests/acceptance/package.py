@@ -10,7 +10,7 @@ import release
 import replication
 import storage
 import workload
-from nodes import Node, flash, x86
+from nodes import Node, debian_disk, debian_machine, flash, x86
 from steps import attempt, step, until
 from steps import run as execute
 
@@ -58,12 +58,7 @@ def run(work, docker):
 
 
 def boot_debian(lan, docker):
-    disk = lan.work / "debian.disk"
-    execute("cp", "--sparse=always", HOSTS / "root.img", disk)
-    execute("debugfs", "-w", "-R", f"write {lan.key}.pub /root/.ssh/authorized_keys", disk)
-    kernel = ["-kernel", HOSTS / "vmlinuz", "-initrd", HOSTS / "initrd",
-              "-append", "root=/dev/vda rw console=ttyS0 quiet cryptomgr.notests"]
-    host = Node(lan, disk, [*x86(1024), *kernel]).power_on()
+    host = Node(lan, debian_disk(lan, "debian", HOSTS), debian_machine(HOSTS, "amd64")).power_on()
     until("ssh", host.boot_id)
     trust_registry(host)
     host.ssh("test -e /sys/fs/cgroup/cgroup.controllers && systemctl is-active systemd-resolved")

@@ -16,8 +16,8 @@ PYTHONPATH+=:$PWD/tests/conformance/page:$results/page
 # Detects a hang: the longest journeys take about 30 minutes without KVM. Preparation does not count.
 journey_seconds_max=3600
 journeys=("$@")
-usual=(image hardware system browser network volumes backup package package-docker cloud-init lab slow windows arm
-    arm-hosts)
+usual=(image hardware system browser network volumes backup package package-docker cloud-init lab slow
+    windows arm arm-hosts)
 [[ $# -gt 0 ]] || journeys=("${usual[@]}")
 
 fail() {
@@ -57,8 +57,9 @@ prepare() {
         cross/prerequisites.sh emulate-aarch64
         for architecture in arm64 armhf; do
             cross/foreign.sh "$architecture" "$results/$architecture" busybox-static
-            tests/acceptance/debian.sh "$results/debian-13-$architecture" 13 "$architecture"
         done
+        tests/acceptance/debian.sh "$results/debian-13-arm64" 13 arm64
+        tests/acceptance/debian.sh "$results/debian-armhf" minimal armhf
         ;;
     esac
     case $1 in
