@@ -19,6 +19,7 @@ from steps import step, until
 
 SETUP_CODE = 'a "quoted" secret'
 SECONDS_MAX = 900
+NO_MEMORY_CGROUP = "cgroup_disable=memory"
 IMAGER = """#cloud-config
 hostname: pi
 runcmd:
@@ -37,6 +38,9 @@ NETWORKD = """network:
   ethernets:
     eth0: {dhcp4: true, dhcp-identifier: mac}
 """
+# From the install guide. Doctor does not name them before a task has used the bridge.
+BRIDGE_RULES = (f"ufw allow proto tcp to any port 80,{workload.SERVICE_PORT},31000:32000"
+                " && ufw allow in on bramble0 && ufw route allow in on bramble0")
 SERVICE = """  {name}:
     image: {image}
     deploy: {{placement: {{constraints: [node.hostname == {name}]}}}}
@@ -63,10 +67,12 @@ def run(work: pathlib.Path) -> None:
     assert "restored the route" not in pi.ssh("journalctl -u bramble")
     restart_hung_bramble(vm)
 
+    # Jobs run on either host.
+    vm.ssh(BRIDGE_RULES)
+    enable_memory_cgroup(pi, client)
     check_package(pi, client)
     for name in ("web", "db"):
         client("rm", name, "--wait")
-    vm.ssh(f"ufw allow proto tcp to any port 80,{workload.SERVICE_PORT}")
     check_package(vm, client)
     package.remove_and_purge(vm)
     for host in (pi, vm):
@@ -84,6 +90,15 @@ def deploy_project(lan: network.Lan, client: workload.Client, hosts: dict[str, s
         text += SERVICE.format(name=name, image=image) + keys
     project.write_text(text)
     client("deploy", project, "--project-name", "shop", "--wait")
+
+
+def enable_memory_cgroup(pi: Node, client: workload.Client) -> None:
+    """QEMU does not read cmdline.txt, so the host has run without the memory cgroup so far."""
+    pi.ssh("! grep -w memory /sys/fs/cgroup/cgroup.controllers && sync")
+    pi.cut_power()
+    pi.command = [str(word).replace(NO_MEMORY_CGROUP, "") for word in pi.command]
+    pi.power_on()
+    check_traffic(client, "after a power cut")
 
 
 def check_package(host: Node, client: workload.Client) -> None:
@@ -111,7 +126,9 @@ def boot(lan: network.Lan, name: str, architecture: str, files: dict[str, str], 
         (directory / file).write_text(text)
     execute("mkfs.vfat", "-n", "CIDATA", seed)
     execute("mcopy", "-s", "-i", seed, *directory.iterdir(), "::")
-    node = Node(lan, disk, debian_machine(host, architecture, f"net.ifnames=0 ds=nocloud {arguments}"))
+    # Under emulation, udev may need more than the default 90 s to find the FAT disk.
+    arguments += f" net.ifnames=0 ds=nocloud systemd.default_device_timeout_sec={SECONDS_MAX}"
+    node = Node(lan, disk, debian_machine(host, architecture, arguments))
     node.command += [*drive(seed, "seed"), "-device", "virtio-blk-pci,drive=seed"]
     return node.power_on()
 
@@ -125,7 +142,7 @@ def boot_pi(lan: network.Lan, architecture: str) -> Node:
     vendor_data = script(setup_code=SETUP_CODE).replace("\n", "\r\n")
     seed = {"user-data": IMAGER, "network-config": NETWORK_MANAGER, "vendor-data": vendor_data,
             "cmdline.txt": "console=tty1 rootwait\r\n"}
-    pi = boot(lan, "pi", architecture, seed, "cgroup_disable=memory systemd.mask=systemd-networkd.service")
+    pi = boot(lan, "pi", architecture, seed, f"{NO_MEMORY_CGROUP} systemd.mask=systemd-networkd.service")
     pi.wait_for_console("Installed bramble", SECONDS_MAX)
     assert pi.ssh("cat /boot/firmware/cmdline.txt; ls /root/imager").split() == [
         "console=tty1", "rootwait", "cgroup_enable=memory", "/root/imager"]
