@@ -72,7 +72,7 @@ def run(work: pathlib.Path) -> None:
     enable_memory_cgroup(pi, client)
     check_package(pi, client)
     for name in ("web", "db"):
-        client("rm", name, "--wait")
+        client("rm", name, "--volumes", "--wait")
     check_package(vm, client)
     package.remove_and_purge(vm)
     for host in (pi, vm):
@@ -143,10 +143,10 @@ def boot_pi(lan: network.Lan, architecture: str) -> Node:
     seed = {"user-data": IMAGER, "network-config": NETWORK_MANAGER, "vendor-data": vendor_data,
             "cmdline.txt": "console=tty1 rootwait\r\n"}
     pi = boot(lan, "pi", architecture, seed, f"{NO_MEMORY_CGROUP} systemd.mask=systemd-networkd.service")
+    pi.wait_for_console("rebooting to enable the memory cgroup", SECONDS_MAX)
     pi.wait_for_console("Installed bramble", SECONDS_MAX)
     assert pi.ssh("cat /boot/firmware/cmdline.txt; ls /root/imager").split() == [
         "console=tty1", "rootwait", "cgroup_enable=memory", "/root/imager"]
-    assert "rebooting to enable the memory cgroup" in pi.console.read_text(errors="replace")
     until("the cleanup", lambda: pi.ssh("ls /var/lib /etc/systemd/system"),
           lambda it: "bramble-setup" not in it)
     assert "vendor-data" not in pi.ssh("ls /boot/firmware")
