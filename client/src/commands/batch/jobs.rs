@@ -170,20 +170,17 @@ fn format_time_until(time: &str) -> String {
 pub async fn run(client: &Client, global: &GlobalArgs, command: JobCommand) -> Result<u8> {
     match command {
         JobCommand::Run { job, detach, arguments } => {
-            let response = client.start_run(&job, &quoted(&arguments)?).await?;
-            if global.json {
-                print_json(&response.json)?;
+            let arguments = quoted(&arguments)?;
+            let mut run = runs::start(global, client.start_run(&job, &arguments)).await?;
+            if !detach {
+                return run.follow(client).await;
             }
-            let started = response.parse()?;
-            if detach {
-                if !global.json {
-                    print(&format!(
-                        "started {job}. Follow its output with `bramble job logs {job} -f`\n"
-                    ))?;
-                }
-                return Ok(0);
+            if !global.json {
+                print(&format!(
+                    "started {job}. Follow its output with `bramble job logs {job} -f`\n"
+                ))?;
             }
-            runs::attach(client, &started).await
+            Ok(0)
         }
         JobCommand::History { job, filter } => history(client, global, &job, filter).await,
         JobCommand::Logs { job, run, follow, tail } => {

@@ -1,10 +1,11 @@
 //! Follows a job run: streams its output and reports its result.
 
-use crate::api::{Client, compat, encode, with_retries};
+use crate::api::{ApiResponse, Client, ClientError, compat, encode, with_retries};
+use crate::commands::args::GlobalArgs;
 use crate::commands::workloads::logs;
-use crate::output::note;
+use crate::output::{note, print_json};
 use crate::signals::ShutdownSignals;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bramble_core::model::ExitReason;
 use bramble_protocol::native::{JobDetails, RunStarted, RunView};
 use http::Method;
@@ -30,17 +31,50 @@ pub async fn details(client: &Client, job: &str) -> Result<JobDetails> {
     serde_json::from_value(response).context("failed to parse the response")
 }
 
-/// Streams a run's output and returns its exit code. Ctrl-C stops the run.
-pub async fn attach(client: &Client, started: &RunStarted) -> Result<u8> {
-    let mut signals = ShutdownSignals::listen()?;
-    tokio::select! {
-        code = follow(client, started) => code,
-        () = signals.received() => {
-            let run_path = format!("{}/runs?run={}", path(&started.job), encode(&started.run));
-            client.call(Method::DELETE, &run_path, None).await?;
-            note!("run stopped");
-            Ok(EXIT_INTERRUPTED)
+/// Starts a run with `start`. Ctrl-C is caught before the request is sent, because it would otherwise
+/// end the client and leave the run behind. A second Ctrl-C stops waiting for the response.
+pub async fn start(
+    global: &GlobalArgs,
+    start: impl Future<Output = Result<ApiResponse<RunStarted>, ClientError>>,
+) -> Result<Attachment> {
+    let (mut signals, mut start) = (ShutdownSignals::listen()?, Box::pin(start));
+    let mut is_interrupted = false;
+    let response = loop {
+        tokio::select! {
+            response = &mut start => break response?,
+            () = signals.received() => {
+                ensure!(!is_interrupted, "canceled, but the run may have started; see `bramble jobs`");
+                is_interrupted = true;
+            }
         }
+    };
+    if global.json {
+        print_json(&response.json)?;
+    }
+    Ok(Attachment { started: response.parse()?, signals, is_interrupted })
+}
+
+/// A run that this process has started.
+pub struct Attachment {
+    pub started: RunStarted,
+    signals: ShutdownSignals,
+    is_interrupted: bool,
+}
+
+impl Attachment {
+    /// Streams the run's output and returns its exit code. Ctrl-C stops the run.
+    pub async fn follow(&mut self, client: &Client) -> Result<u8> {
+        let started = &self.started;
+        if !self.is_interrupted {
+            tokio::select! {
+                code = follow(client, started) => return code,
+                () = self.signals.received() => {}
+            }
+        }
+        let run_path = format!("{}/runs?run={}", path(&started.job), encode(&started.run));
+        client.call(Method::DELETE, &run_path, None).await?;
+        note!("run stopped");
+        Ok(EXIT_INTERRUPTED)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::api::marathon::Task;
 use crate::commands::args::GlobalArgs;
 use crate::commands::batch::runs;
 use crate::commands::wait::{self, WaitArgs};
-use crate::output::{note, print, print_json};
+use crate::output::{note, print};
 use anyhow::{Result, bail};
 use bramble_compose::{Cluster, Input, ParsedRunArgs, Translation};
 use clap::Args;
@@ -157,14 +157,10 @@ async fn run_once(
         cluster.storage = storage(client).await?.map(|_| <_>::default());
     }
     let app = definition(client, Input::OneOff(&arguments), &cluster, false).await?;
-    let response = client.start_one_off_run(&app).await?;
-    let started = response.parse()?;
-    if global.json {
-        print_json(&response.json)?;
-    }
-    let code = runs::attach(client, &started).await;
+    let mut run = runs::start(global, client.start_one_off_run(&app)).await?;
+    let code = run.follow(client).await;
     if remove {
-        client.remove_job(&started.job).await?;
+        client.remove_job(&run.started.job).await?;
     }
     code
 }
