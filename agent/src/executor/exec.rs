@@ -5,16 +5,17 @@
 use super::container::{BUNDLE_DIR, CONTAINER_ID, STATE_DIR, read_filter};
 use super::error::{ExecutorError, chain};
 use super::secrets;
-use super::session;
 use super::workload::{EXIT_NOT_FOUND, NO_SUCH_PROGRAM, Workload};
+use super::{session, signals};
 use bramble_protocol::codec;
 use bramble_protocol::executor::{
     CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, ExecutorSpec, SPEC_FILE,
 };
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
-use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
+use rustix::io::Errno;
+use rustix::process::{WaitOptions, waitpid};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fs;
@@ -22,8 +23,6 @@ use std::path::Path;
 
 /// Exit code when the command could not be run at all, the same as that of `docker exec`.
 const EXIT_CANNOT_RUN: i32 = 126;
-/// Added to a signal's number to make an exit code, as shells do.
-const SIGNAL_CODE_BASE: i32 = 128;
 
 /// Runs the command described in `exec_dir` with this process's standard streams; returns the
 /// command's exit code.
@@ -95,10 +94,9 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<T, ExecutorError> {
 
 fn wait(pid: Pid) -> i32 {
     loop {
-        match waitpid(pid, None) {
-            Ok(WaitStatus::Exited(_, code)) => return code,
-            Ok(WaitStatus::Signaled(_, signal, _)) => return SIGNAL_CODE_BASE + signal as i32,
-            Ok(_) | Err(nix::Error::EINTR) => {}
+        match waitpid(rustix::process::Pid::from_raw(pid.as_raw()), WaitOptions::empty()) {
+            Ok(Some((_, status))) => return signals::exit_code(status).unwrap_or(EXIT_CANNOT_RUN),
+            Ok(None) | Err(Errno::INTR) => {}
             Err(_) => return EXIT_CANNOT_RUN,
         }
     }

@@ -20,6 +20,7 @@ mod serve;
 mod session;
 mod shares;
 mod signal_handlers;
+mod signals;
 mod stop;
 mod users;
 mod workload;

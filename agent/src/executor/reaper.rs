@@ -1,12 +1,9 @@
 //! PID 1 for a container whose command does not reap orphans (`docker run --init`). It reaps
 //! orphans, forwards signals and exits with the command's exit code.
 
-use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, sigprocmask};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use super::signals;
+use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{ForkResult, Pid, fork};
-
-/// Added to a signal's number to make an exit code, as shells do.
-const SIGNAL_CODE_BASE: i32 = 128;
 
 /// Forks. The child returns and runs the command; the parent becomes the reaper and never returns.
 ///
@@ -40,22 +37,16 @@ fn drop_capabilities() {
     }
 }
 
-fn reap(child: Pid, signals: &SigSet) -> i32 {
+fn reap(child: Pid, all: &SigSet) -> i32 {
     loop {
-        match signals.wait() {
-            Ok(Signal::SIGCHLD) | Err(_) => {}
-            // The child may have exited already; `waitpid` below detects that.
-            Ok(signal) => drop(kill(child, signal)),
+        // SAFETY: the set outlives the call, and the kernel accepts a null pointer for the details.
+        #[allow(unsafe_code)]
+        let signal = unsafe { libc::sigwaitinfo(all.as_ref(), std::ptr::null_mut()) };
+        if signal > 0 && signal != libc::SIGCHLD {
+            signals::send(child.as_raw(), signal);
         }
-        loop {
-            match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-                Ok(WaitStatus::Exited(pid, code)) if pid == child => return code,
-                Ok(WaitStatus::Signaled(pid, signal, _)) if pid == child => {
-                    return SIGNAL_CODE_BASE + signal as i32;
-                }
-                Ok(WaitStatus::StillAlive) | Err(_) => break,
-                Ok(_) => {}
-            }
+        if let Some(code) = signals::reap(child.as_raw()) {
+            return code;
         }
     }
 }

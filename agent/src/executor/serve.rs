@@ -7,6 +7,7 @@ use super::lease::Lease;
 use super::logs::LogFile;
 use super::output::{Output, Stream};
 use super::peers::Peers;
+use super::signals;
 use super::stop::{Stop, Target};
 use crate::runtime::cgroup::TaskCgroup;
 use bramble_protocol::executor::{
@@ -15,14 +16,10 @@ use bramble_protocol::executor::{
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::Pid;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
 
-/// Added to a signal's number to make an exit code, as shells do.
-const SIGNAL_CODE_BASE: i32 = 128;
 /// Failure reported when a container is asked to start without a valid lease.
 const NO_LEASE: &str = "cannot start without a valid lease";
 /// The pid of the host's init process, which signals a shutdown.
@@ -237,17 +234,7 @@ impl<'a> Service<'a> {
     }
 
     fn reap(&mut self) {
-        loop {
-            let (pid, code) = match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
-                Ok(WaitStatus::Exited(pid, code)) => (pid, code),
-                Ok(WaitStatus::Signaled(pid, signal, _)) => (pid, SIGNAL_CODE_BASE + signal as i32),
-                Ok(WaitStatus::StillAlive) | Err(_) => return,
-                Ok(_) => continue,
-            };
-            if pid.as_raw() == self.created.init.pid {
-                self.exit_code = Some(code);
-            }
-        }
+        self.exit_code = signals::reap(self.created.init.pid).or(self.exit_code);
     }
 
     fn finish(self, output: Output) -> LoopExit {

@@ -1,12 +1,10 @@
 //! Stops a container: sends the stop signal, waits for the grace period, then sends SIGKILL. Skips
 //! the rest of the grace period once no process that handles the signal is left.
 
-use super::signal_handlers;
+use super::{signal_handlers, signals};
 use crate::runtime::cgroup::TaskCgroup;
 use crate::runtime::process;
 use bramble_protocol::executor::ProcessKey;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use std::time::{Duration, Instant};
 
 /// Poll interval for the processes that handle the signal.
@@ -41,10 +39,8 @@ impl Stop {
         let awaited = signal_handlers::find(&recipients, target.signal, grace / 2);
         // If no process handles the signal, skip it and send only SIGKILL. Otherwise a shell that
         // briefly outlived its child would run its next command.
-        if let (Ok(signal), false) = (Signal::try_from(target.signal), awaited.is_empty()) {
-            for pid in recipients {
-                let _gone = kill(Pid::from_raw(pid), signal);
-            }
+        if !awaited.is_empty() {
+            recipients.into_iter().for_each(|pid| signals::send(pid, target.signal));
         }
         let mut stop = Self { deadline: deadline_after(grace), awaited, killed: false };
         stop.poll(target);
