@@ -123,8 +123,7 @@ fn create_with_terminal(
     task_dir: &Path,
 ) -> Result<Created, ExecutorError> {
     let console = task_dir.join(CONSOLE_FILE);
-    let listener = UnixListener::bind(&console)
-        .map_err(|source| ExecutorError::Write { path: console.clone(), source })?;
+    let listener = listen(task_dir, CONSOLE_FILE)?;
     let built = builder
         .with_console_socket(Some(&console))
         .as_init(bundle)
@@ -141,6 +140,16 @@ fn create_with_terminal(
     set_nonblocking(&master)?;
     let _harmless = fs::remove_file(&console);
     Ok(Created { container, init, stdout: Some(master), stderr: None })
+}
+
+/// Binds a socket through a descriptor of its directory, because the full path may be too long for a
+/// socket address.
+pub fn listen(directory: &Path, name: &str) -> Result<UnixListener, ExecutorError> {
+    let bind = |handle: fs::File| {
+        UnixListener::bind(format!("/proc/self/fd/{}/{name}", handle.as_raw_fd()))
+    };
+    let bound = fs::File::open(directory).and_then(bind);
+    bound.map_err(|source| ExecutorError::Write { path: directory.join(name), source })
 }
 
 /// Receives one file descriptor over a Unix socket.

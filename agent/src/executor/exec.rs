@@ -11,6 +11,7 @@ use bramble_protocol::codec;
 use bramble_protocol::executor::{
     CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, ExecutorSpec, SPEC_FILE,
 };
+use libcontainer::container::Container;
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
 use nix::unistd::Pid;
@@ -46,6 +47,10 @@ fn join(exec_dir: &Path) -> Result<Pid, ExecutorError> {
     }
     let task_dir = Path::new(&exec.task_dir);
     let task: ExecutorSpec = read(&task_dir.join(SPEC_FILE))?;
+    let container = Container::load(task_dir.join(STATE_DIR).join(CONTAINER_ID));
+    let init = container.map_err(|e| ExecutorError::Exec(Box::new(e)))?.pid();
+    let init = init.ok_or(ExecutorError::OciPart("running init process"))?;
+    let cgroups = fs::read_to_string(format!("/proc/{init}/cgroup")).unwrap_or_default();
     let process = exec_dir.join("process.json");
     let text = process_of(&task_dir.join(BUNDLE_DIR).join("config.json"), &exec)?;
     session::write_atomically(&process, text.as_bytes())?;
@@ -60,10 +65,19 @@ fn join(exec_dir: &Path) -> Result<Pid, ExecutorError> {
     }
     builder
         .as_tenant()
+        .with_sub_cgroup(sub_cgroup(&cgroups, &task.cgroup))
         .with_process(Some(process))
         .with_detach(true)
         .build()
         .map_err(|e| ExecutorError::Exec(Box::new(e)))
+}
+
+/// Returns the cgroup below the task's to which the container has moved its init process. On cgroup v2,
+/// the task's own cgroup accepts no process once the container has enabled a controller in it.
+fn sub_cgroup(cgroups_of_init: &str, task_cgroup: &str) -> Option<String> {
+    let path =
+        cgroups_of_init.trim_end().strip_prefix("0::").filter(|path| !path.contains('\n'))?;
+    Some(path.strip_prefix(task_cgroup)?.strip_prefix('/')?.to_string())
 }
 
 /// Returns the container's OCI process config with the command line replaced.
@@ -99,5 +113,13 @@ fn wait(pid: Pid) -> i32 {
             Ok(None) | Err(Errno::INTR) => {}
             Err(_) => return EXIT_CANNOT_RUN,
         }
+    }
+}
+
+#[test]
+fn a_command_follows_init_into_a_child_cgroup_only_on_cgroup_v2() {
+    assert_eq!(sub_cgroup("0::/tasks/a/init.scope\n", "/tasks/a").as_deref(), Some("init.scope"));
+    for cgroups in ["0::/tasks/a\n", "0::/tasks/ab/c\n", "1:cpu:/tasks/a/b\n0::/tasks/a/b\n", ""] {
+        assert_eq!(sub_cgroup(cgroups, "/tasks/a"), None, "{cgroups}");
     }
 }

@@ -326,8 +326,12 @@ impl TaskCgroup<'_> {
     /// Disables swap on cgroup v2, where libcontainer allows it. Does nothing on kernels without
     /// swap accounting, which lack the file.
     pub fn forbid_swap(&self) {
+        self.set_swap_max("0");
+    }
+
+    pub(super) fn set_swap_max(&self, bytes: &str) {
         if let (true, Some(unified)) = (self.hierarchies.is_unified(), &self.hierarchies.unified) {
-            let _absent = fs::write(unified.join(&self.path).join("memory.swap.max"), "0");
+            let _absent = fs::write(unified.join(&self.path).join("memory.swap.max"), bytes);
         }
     }
 

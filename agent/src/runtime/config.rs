@@ -95,7 +95,7 @@ pub fn oci_config(
             "capabilities": capability_sets(&granted, confined && may_gain_privileges),
             "rlimits": parameters.ulimits.iter().map(rlimit).collect::<Vec<_>>(),
             "oomScoreAdj": oom_score_adj,
-            "apparmorProfile": host.apparmor_profile.filter(|_| !privileged),
+            "apparmorProfile": host.apparmor_profile,
         },
         "mounts": mounts,
         "linux": {
@@ -236,9 +236,13 @@ fn capabilities(
         let bit = docker::CAPABILITIES.iter().position(|c| c == name);
         bit.is_some_and(|bit| host.capability_bound & (1 << bit) != 0)
     };
-    let mut set: Vec<&'static str> =
-        if privileged { docker::CAPABILITIES.to_vec() } else { DEFAULT_CAPABILITIES.to_vec() };
-    let drop_all = parameters.cap_drop.iter().any(|c| c == "ALL");
+    let adds_all = parameters.cap_add.iter().any(|c| c == "ALL");
+    let mut set: Vec<&'static str> = if privileged || adds_all {
+        docker::CAPABILITIES.to_vec()
+    } else {
+        DEFAULT_CAPABILITIES.to_vec()
+    };
+    let drop_all = !adds_all && parameters.cap_drop.iter().any(|c| c == "ALL");
     set.retain(|c| !drop_all && !parameters.cap_drop.iter().any(|d| d == c));
     for added in &parameters.cap_add {
         let capability = docker::CAPABILITIES.iter().find(|c| *c == added).copied();
@@ -301,6 +305,15 @@ fn sysctls(launch: &Launch, parameters: &Parameters) -> Value {
         all.insert(name.clone(), value.clone().into());
     }
     Value::Object(all)
+}
+
+/// Returns whether a container may use swap: without a memory limit, or with a higher limit for memory
+/// and swap together.
+pub fn may_swap(mem_limit_bytes: Option<u64>, parameters: &Parameters) -> bool {
+    let exceeds = |limit| {
+        parameters.memory_swap.is_some_and(|total| u64::try_from(total).unwrap_or(u64::MAX) > limit)
+    };
+    mem_limit_bytes.is_none_or(exceeds)
 }
 
 /// Returns the limits that apply from the first instruction. Omits the CPU quota, which would slow

@@ -114,7 +114,7 @@ pub struct Host {
     pub visible: Vec<PathBuf>,
     /// The agent's capability bounding set, as a bitmask.
     pub capability_bound: u64,
-    /// The AppArmor profile for unprivileged containers, if the host uses AppArmor.
+    /// The AppArmor profile for containers, if the host uses AppArmor.
     pub apparmor_profile: Option<&'static str>,
     /// The memory that all tasks together may use.
     pub memory_bytes: u64,

@@ -50,6 +50,12 @@ impl TaskCgroup<'_> {
     /// The task uses more memory than the new limit, or the kernel rejects a value.
     pub fn resize(&self, spec: &TaskSpec) -> Result<(), CgroupError> {
         self.set_memory(spec.mem_limit_bytes)?;
+        let parameters = spec.docker_parameters();
+        if spec.mem_limit_bytes.is_none() {
+            self.set_swap_max("max");
+        } else if !super::config::may_swap(spec.mem_limit_bytes, &parameters) {
+            self.forbid_swap();
+        }
         let shares = shares(spec.resources.cpus_milli);
         let value = if self.is_unified() { weight(shares) } else { shares };
         if let Some(path) = self.existing_file("cpu", "cpu.shares", "cpu.weight") {

@@ -462,7 +462,7 @@ impl Shared {
             seeds: configured.seeds.iter().map(|(dir, path)| (text(dir), path.clone())).collect(),
             owners: launch.image.iter().flat_map(|image| &image.owners).map(owner).collect(),
             init: configured.parameters.init,
-            swaps: configured.parameters.memory_swap.is_some(),
+            swaps: config::may_swap(task.mem_limit_bytes, &configured.parameters),
             volumes: mounts::owned_by_user(&launch).map(|directory| text(directory)).collect(),
             shares: mounts::shares(&launch).cloned().collect(),
             mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),

@@ -391,3 +391,17 @@ fn persistent_volumes_are_mounted_in_the_sandbox_and_through_host_volumes() {
         assert!(configure(&launch, &v1_host()).is_err());
     }
 }
+
+#[test]
+fn swap_is_forbidden_only_by_a_limit() {
+    for (limit, total, expected) in [
+        (None, None, true),
+        (Some(256), None, false),
+        (Some(256), Some(256), false),
+        (Some(256), Some(257), true),
+        (Some(256), Some(-1), true),
+    ] {
+        let parameters = Parameters { memory_swap: total, ..Parameters::default() };
+        assert_eq!(may_swap(limit, &parameters), expected, "{limit:?} {total:?}");
+    }
+}
