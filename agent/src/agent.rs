@@ -485,6 +485,7 @@ fn record(config: &AgentConfig, node_id: &NodeId) -> Result<(AgentRecord, bool),
         reach: <_>::default(),
         tunnel: None,
         storage: None,
+        level: bramble_core::level::LEVEL,
     };
     Ok((record, detected.memory_cgroup))
 }

@@ -136,6 +136,7 @@ mod tests {
         Offers::new(
             Agent {
                 storage: None,
+                level: 0,
                 id: AgentId::new("n1"),
                 name: "one".into(),
                 total: Resources { cpus_milli: 1000, ..Resources::default() },

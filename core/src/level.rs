@@ -68,3 +68,6 @@ pub const VOLUME_RECORDS: u32 = 11;
 pub const ROUTING_LABELS: u32 = 11;
 /// Full backups, their schedule, and their restore into a running cluster.
 pub const FULL_BACKUP: u32 = 11;
+/// Agents report their own level. Apps can have Docker's lifecycle, a service address and placement
+/// rules that name other apps, and their versions record image digests.
+pub const DOCKER_LIFECYCLE: u32 = 11;

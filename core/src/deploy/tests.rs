@@ -156,6 +156,7 @@ fn state_with(app: App, rows: &[Row]) -> State {
     for (agent, rack) in [("n1", "r1"), ("n2", "r2")] {
         let agent = Agent {
             storage: None,
+            level: 0,
             id: AgentId::new(agent),
             name: agent.into(),
             total: Resources::default(),

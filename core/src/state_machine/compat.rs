@@ -5,7 +5,9 @@
 use super::retention;
 use crate::command::Rejection;
 use crate::event::Event;
-use crate::level::{EXIT_REASONS, NETWORKS, REACH, SUBNETS, VOLUME_RECORDS, VOLUMES};
+use crate::level::{
+    DOCKER_LIFECYCLE, EXIT_REASONS, NETWORKS, REACH, SUBNETS, VOLUME_RECORDS, VOLUMES,
+};
 use crate::model::{Agent, AgentId, ExitReason, LocalVolume, Reservation, State, VolumeId};
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
@@ -99,6 +101,7 @@ pub(super) fn stored_agent(state: &State, agent: Agent) -> Agent {
         reach: if state.level >= REACH { agent.reach } else { <_>::default() },
         tunnel: agent.tunnel.filter(|_| state.level >= NETWORKS),
         storage: agent.storage.filter(|_| state.level >= VOLUMES),
+        level: if state.level >= DOCKER_LIFECYCLE { agent.level } else { 0 },
         ..agent
     }
 }

@@ -141,6 +141,7 @@ pub fn health_check() -> HealthCheck {
 pub fn agent(name: &str, cpus_milli: u64, mem_mib: u64) -> Agent {
     Agent {
         storage: None,
+        level: bramble_core::level::LEVEL,
         id: AgentId::new(name),
         name: name.to_string(),
         total: Resources {

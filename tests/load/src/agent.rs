@@ -78,6 +78,7 @@ impl SimulatedAgent {
             reach: AdvertisedAddress { host: ip.clone(), ip },
             tunnel: None,
             storage: None,
+            level: 0,
         };
         let (running, unacknowledged, is_connected, is_synced) = <_>::default();
         Self { record, has_gateway, running, unacknowledged, is_connected, is_synced, counters }

@@ -106,6 +106,7 @@ fn record(node_index: NodeIndex, has_volumes: bool) -> Agent {
         reach: <_>::default(),
         tunnel: None,
         storage: has_volumes.then(StorageSupport::default),
+        level: bramble_core::level::LEVEL,
     }
 }
 

@@ -87,6 +87,7 @@ impl Sample {
     pub fn add_node(&mut self, name: &str) -> &mut Agent {
         let agent = Agent {
             storage: None,
+            level: 0,
             id: AgentId::new(name),
             name: name.into(),
             total: Resources {

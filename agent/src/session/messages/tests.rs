@@ -18,6 +18,7 @@ const PIPE_BYTES: usize = 256;
 fn record() -> Agent {
     Agent {
         storage: None,
+        level: 0,
         id: AgentId::new("n1"),
         name: "one".into(),
         total: Resources { cpus_milli: 1000, ..Resources::default() },

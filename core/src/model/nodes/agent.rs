@@ -1,6 +1,6 @@
 //! Agents as the state stores them. Values that change every second are in offers instead.
 
-use crate::model::{AgentId, PortRange, Resources, StorageSupport, TunnelEndpoint};
+use crate::model::{AgentId, PortRange, Resources, State, StorageSupport, TunnelEndpoint};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +30,20 @@ pub struct Agent {
     /// `None` if the agent's version supports only persistent volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageSupport>,
+    /// The highest feature level that the agent supports; 0 if it is too old to report one.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub level: u32,
+}
+
+fn is_zero(level: &u32) -> bool {
+    *level == 0
+}
+
+impl State {
+    /// Returns whether all masters and agents have a feature of [`crate::level::DOCKER_LIFECYCLE`] or later.
+    pub fn all_nodes_support(&self, level: u32) -> bool {
+        self.level >= level && self.agents.values().all(|agent| agent.level >= level)
+    }
 }
 
 /// The address at which clients on other hosts reach an agent's tasks. Both fields are empty while

@@ -156,6 +156,7 @@ fn view(state: &State, agent: &Agent, live: &LiveAgents) -> AgentView {
         devices: devices.iter().map(|device| device_view(state, &agent.id, device)).collect(),
         occupied_ports: offer.map(|offer| offer.occupied_ports.clone()).unwrap_or_default(),
         named_volumes: agent.storage.is_some(),
+        feature_level: agent.level.min(state.level),
         host_volumes: offer.is_some_and(|offer| {
             !offer.denied.contains(&bramble_core::model::Permission::HostVolumes)
         }),
@@ -227,6 +228,7 @@ mod tests {
     fn agent(id: &str, name: &str) -> Agent {
         Agent {
             storage: None,
+            level: 0,
             id: AgentId::new(id),
             name: name.into(),
             total: Resources::default(),

@@ -95,6 +95,7 @@ pub(crate) fn running(state: &mut State, app: &str, key: &str) -> TaskId {
 pub(crate) fn add_agent(state: &mut State) {
     let agent = Agent {
         storage: None,
+        level: 0,
         id: AgentId::new(AGENT),
         name: "node1".into(),
         total: Resources { cpus_milli: 2000, mem_bytes: 1024 * BYTES_PER_MIB, ..<_>::default() },

@@ -23,6 +23,7 @@ async fn node() -> Node {
 fn other() -> Agent {
     Agent {
         storage: None,
+        level: 0,
         id: AgentId::new("agent-2"),
         name: "node2".into(),
         total: Resources { cpus_milli: 50, mem_bytes: 1024 * BYTES_PER_MIB, ..<_>::default() },

@@ -33,6 +33,7 @@ fn bootstrap_command() -> Command {
 fn register_agent(n: u64) -> Command {
     let agent = Agent {
         storage: None,
+        level: 0,
         id: node_id(n).agent(),
         name: format!("pi-{n}"),
         total: Resources::default(),
