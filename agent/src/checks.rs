@@ -10,7 +10,7 @@ mod response;
 mod target;
 
 use crate::clock::uptime_ms;
-use bramble_core::health::{CheckHealth, observe, overall};
+use bramble_core::health::{CheckHealth, observe, observe_as_docker, overall};
 use bramble_core::model::{
     Assignment, HealthCheck, HealthReport, ProbeReport, ReadinessResult, TaskSpec,
 };
@@ -46,6 +46,8 @@ pub enum CheckEvent {
 /// The running checks of one task. Dropping this value stops them.
 pub struct Checks {
     definitions: Vec<HealthCheck>,
+    /// Whether results count by Docker's rules.
+    only_reports: bool,
     health: Vec<CheckHealth>,
     /// The last reported state.
     reported: ProbeReport,
@@ -56,12 +58,13 @@ pub struct Checks {
 
 /// Runs commands in a task, for COMMAND checks.
 pub trait CommandRunner: Send + Sync + 'static {
-    /// Runs a shell command inside the task. Returns its exit code, or why it could not be run.
+    /// Runs a shell command inside the task. Returns its exit code and its last error message, or why it
+    /// could not be run.
     fn run_inside(
         &self,
         task_id: &bramble_core::model::TaskId,
         line: &str,
-    ) -> impl Future<Output = Result<i32, String>> + Send;
+    ) -> impl Future<Output = Result<(i32, String), String>> + Send;
 }
 
 impl Checks {
@@ -102,6 +105,7 @@ impl Checks {
         let running_since_ms = resumed.running_since_ms;
         Self {
             definitions,
+            only_reports: spec.only_reports_health,
             health: healths,
             reported,
             running_since_ms,
@@ -160,19 +164,35 @@ impl Checks {
     /// Returns whether the health check's state changed, or `None` if the task must be killed.
     fn count_health(&mut self, index: usize, outcome: Outcome, running_ms: u64) -> Option<bool> {
         let (health, check) = (self.health[index], &self.definitions[index]);
+        let observe = if self.only_reports { observe_as_docker } else { observe };
         let observed = observe(health, check, running_ms, outcome.probed);
         self.health[index] = observed.health;
         if observed.kill {
             return None;
         }
         let alive = observed.health.alive;
-        if self.reported.health[index].alive == alive {
+        let reported = &self.reported.health[index];
+        // A mistake in the check would otherwise show only after all retries.
+        let is_first_failure = self.only_reports
+            && alive.is_none()
+            && reported.cause.is_none()
+            && outcome.cause.is_some();
+        if reported.alive == alive && !is_first_failure {
             return Some(false);
         }
         let consecutive_failures = observed.health.consecutive_failures;
         self.reported.health[index] =
             HealthReport { alive, consecutive_failures, cause: outcome.cause };
         Some(true)
+    }
+}
+
+/// Returns the report with which a task starts if it is not ready before its image's check has passed.
+pub fn awaiting_image_check(spec: &TaskSpec) -> ProbeReport {
+    ProbeReport {
+        health: vec![HealthReport::default()],
+        awaits_image_check: true,
+        ..initial_report(spec, None)
     }
 }
 
@@ -185,6 +205,7 @@ fn initial_report(spec: &TaskSpec, healthy: Option<bool>) -> ProbeReport {
         health: vec![health; spec.health_checks.len()],
         readiness: spec.readiness.iter().map(|probe| not_ready(&probe.check.name)).collect(),
         check: None,
+        awaits_image_check: false,
     }
 }
 

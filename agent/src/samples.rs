@@ -14,6 +14,9 @@ pub fn assignment(task_id: &str, run: bool) -> Assignment {
         app_version: Time(1),
         spec: TaskSpec {
             named_volumes: <_>::default(),
+            docker_lifecycle: false,
+            only_reports_health: false,
+            secret_files: Vec::new(),
             command: TaskCommand::Shell("sleep 100".into()),
             image: None,
             user: None,

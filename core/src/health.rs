@@ -71,6 +71,23 @@ pub fn observe(
     }
 }
 
+/// Like [`observe`], with Docker's rules: the task is unhealthy from failure number
+/// `max_consecutive_failures` on, and is never killed.
+pub fn observe_as_docker(
+    health: CheckHealth,
+    check: &HealthCheck,
+    running_ms: u64,
+    outcome: ProbeOutcome,
+) -> HealthUpdate {
+    let mut next = observe(health, check, running_ms, outcome).health;
+    if outcome == ProbeOutcome::Failure
+        && next.consecutive_failures < check.max_consecutive_failures
+    {
+        next.alive = health.alive;
+    }
+    HealthUpdate { health: next, kill: false }
+}
+
 /// Combines a task's checks: unhealthy if any check is unhealthy, healthy if all are healthy, and
 /// unknown otherwise.
 pub fn overall(checks: &[CheckHealth]) -> Option<bool> {
@@ -171,6 +188,25 @@ mod tests {
         ];
         for (name, check, start, probes, expected) in cases {
             assert_eq!(run(&check, start, &probes), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn docker_reports_only_after_the_retries() {
+        use ProbeOutcome::{Failure, Success};
+        let mut health = CheckHealth::default();
+        let (up, down) = (Some(true), Some(false));
+        for (outcome, alive) in [
+            (Failure, None),
+            (Success, up),
+            (Failure, up),
+            (Failure, down),
+            (Failure, down),
+            (Success, up),
+        ] {
+            let update = observe_as_docker(health, &check(0, 2), 1, outcome);
+            assert_eq!((update.health.alive, update.kill), (alive, false));
+            health = update.health;
         }
     }
 

@@ -65,12 +65,13 @@ fn count(state: &State, record: &AppRecord, (version, desired): (Time, u32)) -> 
     u32::try_from(reusable.len() + new_count).unwrap_or(desired)
 }
 
-/// Returns up to `count` parked instances whose volumes the app can reuse. Instances on reachable
+/// Returns up to `count` parked instances that the app can reuse, with their volumes if it has any. Instances on reachable
 /// agents come first, and among them the most recently parked, because their data is newest.
 fn parked(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
     let fits = |r: &Reservation| state.fits(r, app);
     let is_reachable = |i: &Instance| i.reservation.as_ref().is_some_and(|r| state.is_in_reach(r));
-    let usable = |i: &&Instance| i.is_parked() && i.reservation.as_ref().is_some_and(fits);
+    let usable =
+        |i: &&Instance| i.is_parked() && i.reservation.as_ref().map_or(!app.is_resident(), fits);
     let mut parked: Vec<&Instance> = state.instances_of(&app.id).filter(usable).collect();
     parked.sort_by_key(|i| (!is_reachable(i), Reverse(i.since), &i.id));
     parked.into_iter().take(count).map(|i| i.id.clone()).collect()

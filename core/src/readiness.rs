@@ -16,7 +16,10 @@ impl State {
     /// Returns when a ready task counts as healthy: immediately if the app has checks, otherwise
     /// after a minimum run time.
     pub fn proven_at(&self, app: &App, task: &Task) -> Option<Time> {
-        let after_ms = if app.is_checked() || self.level < level::READY_AFTER {
+        let after_ms = if app.is_checked()
+            || task.probes.awaits_image_check
+            || self.level < level::READY_AFTER
+        {
             0
         } else {
             app.policy().ready_after_ms().unwrap_or(READY_AFTER_MS)

@@ -333,6 +333,9 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         key_space: None,
         omit_stop_signal: instance.owner.framework().is_some_and(|run| run.task.is_none()),
         named_volumes: task.volumes.clone(),
+        docker_lifecycle: app.policy().has_docker_lifecycle(),
+        only_reports_health: app.policy().only_reports_health(),
+        secret_files: app.policy().secret_files(),
     }
 }
 

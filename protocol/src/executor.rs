@@ -95,6 +95,9 @@ pub struct ExecutorSpec {
     /// expires. The executor enforces this itself, because the agent may be dead or stopped.
     #[serde(default)]
     pub leased: bool,
+    /// Create `/.dockerenv`, by which programs recognise a container.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub docker_env: bool,
     /// Network shares to mount in the executor's mount namespace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shares: Vec<ShareMount>,
@@ -128,6 +131,9 @@ pub struct ExecutorSecrets {
     /// Passwords, by [`ShareMount::container_path`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub share_passwords: Vec<(String, Secret)>,
+    /// The files that do not belong to the task's user alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub access: Vec<bramble_core::model::FileAccess>,
 }
 
 impl ExecutorSecrets {

@@ -63,6 +63,9 @@ fn command_task(id: &str, line: &str) -> Assignment {
         app_version: Time(1),
         spec: TaskSpec {
             named_volumes: <_>::default(),
+            docker_lifecycle: false,
+            only_reports_health: false,
+            secret_files: Vec::new(),
             command: TaskCommand::Shell(line.into()),
             image: None,
             user: None,

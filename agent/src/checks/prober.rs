@@ -183,8 +183,13 @@ impl<P: CommandRunner> Prober<P> {
             Target::Http(http) => probe::http(http, ignore_1xx).await,
             Target::Tcp(address) => probe::tcp(*address).await,
             Target::Command(line) => match self.run_inside(line).await {
-                Ok(0) => Outcome::success(),
-                Ok(code) => Outcome::failure(format!("the command exited with status {code}")),
+                Ok((0, _)) => Outcome::success(),
+                Ok((code, output)) => {
+                    let separator = if output.is_empty() { "" } else { ": " };
+                    Outcome::failure(format!(
+                        "the command exited with status {code}{separator}{output}"
+                    ))
+                }
                 Err(cause) => Outcome::failure(cause),
             },
         }
@@ -198,11 +203,13 @@ impl<P: CommandRunner> Prober<P> {
             Target::Tcp(address) => {
                 CheckResult::Tcp(probe::tcp(*address).await.probed == ProbeOutcome::Success)
             }
-            Target::Command(line) => CheckResult::Exit(self.run_inside(line).await.ok()),
+            Target::Command(line) => {
+                CheckResult::Exit(self.run_inside(line).await.ok().map(|(code, _)| code))
+            }
         }
     }
 
-    async fn run_inside(&self, line: &str) -> Result<i32, String> {
+    async fn run_inside(&self, line: &str) -> Result<(i32, String), String> {
         self.driver.run_inside(&self.assignment.task_id, line).await
     }
 }

@@ -95,6 +95,7 @@ fn readiness_and_generic_checks_report_transitions() {
 #[test]
 fn a_restarted_agent_resumes_its_checks() {
     let reported = ProbeReport {
+        awaits_image_check: false,
         health: vec![HealthReport { alive: Some(false), consecutive_failures: 1, cause: None }],
         readiness: vec![ReadinessResult { name: "r".into(), ready: true, last_response: None }],
         check: None,

@@ -1,7 +1,7 @@
 //! An image's own health check (`HEALTHCHECK`), for tasks whose app defines none.
 //!
-//! As in Docker, the result is informational: an app keeps running even if a newer image has a
-//! failing check. The check is stored with the executor's files, so it survives an agent restart.
+//! As in Docker, a failing check never stops a task. Deployments wait for it only with Docker's
+//! lifecycle. The check is stored with the executor's files, so it survives an agent restart.
 
 use bramble_core::model::{HealthCheck, HealthCheckKind, TaskSpec};
 use bramble_oci::HealthcheckConfig;
@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 
 const FILE: &str = "image-check";
 const NANOS_PER_MS: u64 = 1_000_000;
-/// Docker's default for images that set no interval.
+/// Docker's defaults.
 const INTERVAL_MS: u64 = 30_000;
+const START_INTERVAL_MS: u64 = 5_000;
+const RETRIES: u32 = 3;
 
 /// Returns the image's health check, if it applies to the task.
 pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<HealthCheck> {
@@ -26,6 +28,7 @@ pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<H
         _ => return None,
     };
     let ms = |nanos: u64| Some(nanos / NANOS_PER_MS).filter(|ms| *ms > 0);
+    let interval_ms = ms(image.interval).unwrap_or(INTERVAL_MS);
     Some(HealthCheck {
         kind: HealthCheckKind::Command,
         path: None,
@@ -33,10 +36,14 @@ pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<H
         port: None,
         command: Some(command),
         grace_ms: ms(image.start_period).unwrap_or(0),
-        interval_ms: ms(image.interval).unwrap_or(INTERVAL_MS),
+        interval_ms,
         timeout_ms: ms(image.timeout).unwrap_or(INTERVAL_MS),
-        max_consecutive_failures: 0,
-        delay_ms: 0,
+        max_consecutive_failures: match image.retries {
+            _ if !spec.docker_lifecycle => 0,
+            0 => RETRIES,
+            retries => retries,
+        },
+        delay_ms: if spec.docker_lifecycle { interval_ms.min(START_INTERVAL_MS) } else { 0 },
         ignore_http_1xx: false,
         ip_protocol: None,
     })

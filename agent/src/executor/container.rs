@@ -74,6 +74,9 @@ pub fn create(
         chown_to_user(Path::new(volume), &identity);
     }
     rootfs::create_symlink_targets(&root, &config)?;
+    if spec.docker_env {
+        rootfs::create_docker_env(&root)?;
+    }
     let workload = Workload::new(read_filter(spec.seccomp_bpf.as_deref())?, secrets.env);
     let workload = workload.with_init(spec.init);
     let state = task_dir.join(STATE_DIR);

@@ -115,6 +115,16 @@ pub fn create_dir_in_root(root: &Path, path: &Path, uid: u32, gid: u32) -> io::R
     create_in_root(root, &Path::new("/").join(path), Kind::Directory, (uid, gid), LINKS_MAX)
 }
 
+/// Creates the empty file `/.dockerenv`.
+///
+/// # Errors
+/// The disk is full.
+pub fn create_docker_env(root: &Path) -> Result<(), ExecutorError> {
+    let path = Path::new("/.dockerenv");
+    create_in_root(root, path, Kind::File, (0, 0), LINKS_MAX)
+        .map_err(|source| write_error(path, source))
+}
+
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     File,

@@ -6,6 +6,7 @@
 use super::error::ExecutorError;
 use super::users::Identity;
 use crate::runtime::process;
+use bramble_core::model::FileAccess;
 use bramble_protocol::codec;
 use bramble_protocol::executor::{ExecutorSecrets, ExecutorSpec, PID_FILE, ProcessKey};
 use bramble_protocol::secret::Secret;
@@ -13,7 +14,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde_json::{Value, json};
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{OpenOptionsExt, chown};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 /// Mount point of the tmpfs, under the task's directory.
@@ -60,11 +61,12 @@ pub fn write_to_tmpfs(
     let contents = secrets.files.iter().map(|(_, content)| content.expose().len());
     let bytes = env.expose().len() + contents.sum::<usize>();
     mount_tmpfs(&dir, bytes + (secrets.files.len() + 2) * PAGE_BYTES)?;
-    write(&dir.join(ENV_FILE), &env, None)?;
+    write(&dir.join(ENV_FILE), &env, (0, 0, FILE_MODE))?;
     let mut mounts = Vec::with_capacity(secrets.files.len());
     for (number, (destination, content)) in secrets.files.iter().enumerate() {
         let source = dir.join(number.to_string());
-        write(&source, content, Some(identity))?;
+        let access = secrets.access.iter().find(|access| access.path == *destination);
+        write(&source, content, owner_and_mode(access, identity))?;
         mounts.push(json!({
             "destination": destination,
             "type": "bind",
@@ -123,15 +125,28 @@ fn mount_tmpfs(dir: &Path, bytes: usize) -> Result<(), ExecutorError> {
         })
 }
 
-fn write(path: &Path, content: &Secret, owner: Option<&Identity>) -> Result<(), ExecutorError> {
+/// Returns a file's user, group and mode. A file that the task's user could not read is given to that
+/// user, because its owner on the client's computer often means nothing in the container.
+fn owner_and_mode(access: Option<&FileAccess>, user: &Identity) -> (u32, u32, u32) {
+    let Some(&FileAccess { uid, gid, mode, .. }) = access else {
+        return (user.uid, user.gid, FILE_MODE);
+    };
+    let is_member = gid == user.gid || user.groups.contains(&gid);
+    let is_readable = user.uid == 0 || mode & 0o004 != 0 || (is_member && mode & 0o040 != 0);
+    (if is_readable { uid } else { user.uid }, gid, mode)
+}
+
+fn write(
+    path: &Path,
+    content: &Secret,
+    (uid, gid, mode): (u32, u32, u32),
+) -> Result<(), ExecutorError> {
     let write = || -> io::Result<()> {
         let mut file =
             OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(path)?;
         file.write_all(content.expose())?;
-        match owner {
-            Some(owner) => chown(path, Some(owner.uid), Some(owner.gid)),
-            None => Ok(()),
-        }
+        chown(path, Some(uid), Some(gid))?;
+        file.set_permissions(fs::Permissions::from_mode(mode))
     };
     write().map_err(|source| ExecutorError::Write { path: path.to_path_buf(), source })
 }

@@ -75,6 +75,7 @@ pub(crate) enum TaskEvent {
     Running {
         ip: Option<String>,
         version: Time,
+        probes: Option<ProbeReport>,
     },
     Resized(SizeReport),
     /// The result of a probe changed.

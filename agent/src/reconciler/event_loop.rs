@@ -215,9 +215,14 @@ impl<P: Driver> Reconciler<P> {
                 self.report(id, TaskState::Staging, StatusUpdate { message, ..defaults }, || {});
             }
             TaskEvent::Starting => self.report(id, TaskState::Starting, defaults, || {}),
-            TaskEvent::Running { ip, version } => {
+            TaskEvent::Running { ip, version, probes } => {
                 let size = Some(SizeReport { version, refused: None });
-                self.report(id, TaskState::Running, running_update(ip, size), || {});
+                self.report(
+                    id,
+                    TaskState::Running,
+                    StatusUpdate { probes, ..running_update(ip, size) },
+                    || {},
+                );
                 if self.task_states.state_of(id) == Some(ObservedState::Starting) {
                     self.task_states.set(id, ObservedState::Running);
                 }

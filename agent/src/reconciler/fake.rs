@@ -152,9 +152,9 @@ impl FakeDriver {
 }
 
 impl CommandRunner for FakeDriver {
-    async fn run_inside(&self, id: &TaskId, line: &str) -> Result<i32, String> {
+    async fn run_inside(&self, id: &TaskId, line: &str) -> Result<(i32, String), String> {
         self.0.with(|state| state.probed.insert(id.clone()));
-        Ok(i32::from(line == "false"))
+        Ok((i32::from(line == "false"), String::new()))
     }
 }
 

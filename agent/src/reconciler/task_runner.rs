@@ -14,7 +14,7 @@ use super::pod::task_ids;
 use super::task_table::StatusUpdate;
 use super::terminal_status::{TerminalStatus, terminal_status};
 use super::watching::TaskMonitor;
-use crate::checks::InitialCheckState;
+use crate::checks::{InitialCheckState, awaiting_image_check};
 use crate::ledger::StopReason;
 use bramble_core::lease::may_start;
 use bramble_core::model::{Assignment, SizeReport, TaskId, TaskSpec, TaskState, Time};
@@ -221,9 +221,13 @@ impl<P: Driver> TaskRunner<P> {
 
     async fn running(&self, container: P::Container) -> TerminalStatus {
         let version = self.assignment.app_version;
-        self.send_event(TaskEvent::Running { ip: container.ip(), version }).await;
+        let spec = &self.assignment.spec;
+        let awaits_check = spec.docker_lifecycle && container.image_check().is_some();
+        let probes = awaits_check.then(|| awaiting_image_check(spec));
+        self.send_event(TaskEvent::Running { ip: container.ip(), version, probes: probes.clone() })
+            .await;
         let running_since_ms = crate::clock::uptime_ms();
-        let resumed = InitialCheckState { healthy: None, probes: None, running_since_ms };
+        let resumed = InitialCheckState { healthy: None, probes, running_since_ms };
         self.run(container, resumed, Some(version), false).await
     }
 

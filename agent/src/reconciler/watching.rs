@@ -24,7 +24,9 @@ impl TaskMonitor {
     ) -> Self {
         let (mut assignment, ip) = (Arc::clone(assignment), container.ip());
         if let Some(check) = container.image_check() {
-            Arc::make_mut(&mut assignment).spec.health_checks = vec![check];
+            let spec = &mut Arc::make_mut(&mut assignment).spec;
+            spec.health_checks = vec![check];
+            spec.only_reports_health |= spec.docker_lifecycle;
         }
         match container.pod_exits() {
             Some(exits) => TaskMonitor::Pod(PodWatch::begin(

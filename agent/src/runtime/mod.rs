@@ -464,6 +464,7 @@ impl Shared {
             init: configured.parameters.init,
             swaps: config::may_swap(task.mem_limit_bytes, &configured.parameters),
             volumes: mounts::owned_by_user(&launch).map(|directory| text(directory)).collect(),
+            docker_env: task.docker_lifecycle && launch.image.is_some(),
             shares: mounts::shares(&launch).cloned().collect(),
             mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),
             leased: task.disconnect.needs_lease(),

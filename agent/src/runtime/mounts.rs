@@ -5,7 +5,9 @@
 use super::error::ConfigError;
 use super::launch::{ExternalMount, Host, Launch};
 use bramble_core::docker::Parameters;
-use bramble_core::model::{FILES_IMAGE_ENTRY, TaskNetwork, Volume, VolumeMode};
+use bramble_core::model::{
+    FILES_IMAGE_ENTRY, FileAccess, TaskNetwork, Volume, VolumeMode, is_time_zone_path,
+};
 use bramble_image_format::layout;
 use bramble_protocol::executor::{ExecutorSecrets, ShareMount, share_mount_point};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
@@ -162,7 +164,8 @@ fn seeds(launch: &Launch) -> Result<Vec<(PathBuf, String)>, ConfigError> {
 }
 
 /// Returns the volume directories that are given to the task's user: persistent volumes, and named
-/// volumes while they are empty. Other tasks may depend on the owner of a named volume.
+/// volumes while they are empty. Other tasks may depend on the owner of a named volume. Docker never
+/// changes an owner.
 pub fn owned_by_user(launch: &Launch) -> impl Iterator<Item = &PathBuf> {
     let is_empty =
         |path: &Path| std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
@@ -170,7 +173,7 @@ pub fn owned_by_user(launch: &Launch) -> impl Iterator<Item = &PathBuf> {
         ExternalMount::Volume { directory, .. } if is_empty(directory) => Some(directory),
         _ => None,
     });
-    launch.volumes.values().chain(named)
+    launch.volumes.values().chain(named).filter(|_| !launch.assignment.spec.docker_lifecycle)
 }
 
 pub fn shares(launch: &Launch) -> impl Iterator<Item = &ShareMount> {
@@ -266,6 +269,15 @@ fn volumes(
     let mut mounts = Vec::new();
     for volume in &launch.assignment.spec.volumes {
         mounts.push(match volume {
+            Volume::Host { container_path, host_path, mode: VolumeMode::ReadOnly }
+                if is_time_zone_path(host_path) =>
+            {
+                // Docker leaves an empty directory in place of a missing /etc/timezone.
+                if !Path::new(host_path).is_file() && !Path::new(host_path).join("UTC").exists() {
+                    continue;
+                }
+                bind_volume(Path::new(host_path), container_path, false)?
+            }
             Volume::Host { container_path, host_path, mode } => {
                 let writable = *mode == VolumeMode::ReadWrite;
                 match persistent_volume(launch, host_path) {
@@ -351,6 +363,11 @@ fn may_create_on_image(path: &Path) -> bool {
 /// without naming the volume.
 pub fn find_missing_volume(launch: &Launch, parameters: &Parameters) -> Option<String> {
     let app_paths = launch.assignment.spec.volumes.iter().filter_map(|volume| match volume {
+        Volume::Host { host_path, mode: VolumeMode::ReadOnly, .. }
+            if is_time_zone_path(host_path) =>
+        {
+            None
+        }
         Volume::Host { host_path, .. } => {
             persistent_volume(launch, host_path).is_none().then_some(host_path)
         }
@@ -411,7 +428,11 @@ pub fn secrets(launch: &Launch) -> Result<ExecutorSecrets, ConfigError> {
     let files = launch.secrets.files.iter();
     let files = files.map(|(path, content)| Ok((destination(path)?, content.clone())));
     let files = files.collect::<Result<_, ConfigError>>()?;
-    Ok(ExecutorSecrets { files, ..launch.secrets.clone() })
+    let access = launch.assignment.spec.secret_files.iter();
+    let access =
+        access.map(|file| Ok(FileAccess { path: destination(&file.path)?, ..file.clone() }));
+    let access = access.collect::<Result<_, ConfigError>>()?;
+    Ok(ExecutorSecrets { files, access, ..launch.secrets.clone() })
 }
 
 /// Returns the paths under `/proc` and `/sys` to mask because they expose the host (Docker's list).

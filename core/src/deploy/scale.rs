@@ -25,7 +25,8 @@ pub(super) fn to_count(state: &State, app: &App, sets: &InstanceSets<'_>) -> Mov
     let current = sets.desired_count();
     let surplus = current.saturating_sub(app.instances);
     // A single-instance app starts its next task only after the previous task has exited.
-    let is_exclusive = app.is_single_instance() || app.stops_before_start();
+    let is_exclusive =
+        app.is_single_instance() || app.stops_before_start() || app.restarts_in_place();
     let still_stopping = if is_exclusive { sets.stopping } else { 0 };
     // The app's bounds apply during a migration, so a stopping task counts until it has exited.
     let headroom = if !sets.leaving {

@@ -18,7 +18,10 @@ impl Bounds {
     /// extra instance, and an app with volumes or devices may have one fewer.
     pub fn of(app: &App) -> Bounds {
         let is_singleton = app.is_singleton();
-        let is_pinned = app.is_resident() || app.wants_devices() || app.stops_before_start();
+        let is_pinned = app.is_resident()
+            || app.wants_devices()
+            || app.stops_before_start()
+            || app.restarts_in_place();
         let (min_ppm, over_ppm) = match is_singleton {
             true => (0, 0),
             // Persistent data is on one agent, so an extra instance would have no data to start

@@ -30,7 +30,8 @@ impl App {
     /// (Marathon's contract, sections 5.3 and 8).
     pub fn is_ready(&self, task: &Task) -> bool {
         task.state == TaskState::Running
-            && (!self.has_health_checks() || task.healthy == Some(true))
+            && (!(self.has_health_checks() || task.probes.awaits_image_check)
+                || task.healthy == Some(true))
             && task.probes.are_ready(self.readiness_checks.len())
     }
 
@@ -320,6 +321,7 @@ impl State {
                     .and_then(|held| self.reserved_node(held)),
                 missing_secrets: self.missing_secrets(app),
                 avoided: avoided.get(&instance.app_id).cloned().unwrap_or_default(),
+                preferred: self.previous_agent(instance, app).cloned(),
                 ineligible: ineligible_for(app, instance.reservation.as_ref()),
                 placed: placements
                     .get(&instance.app_id)

@@ -187,6 +187,7 @@ fn extra_demand<'a>(state: &'a State, app: &'a App, excluded: Option<&InstanceId
         missing_secrets: state.missing_secrets(app),
         ineligible,
         avoided: BTreeMap::new(),
+        preferred: None,
     }
 }
 

@@ -79,6 +79,7 @@ fn simulate(
             missing_secrets: missing.clone(),
             ineligible: ineligible.clone(),
             avoided: BTreeMap::new(),
+            preferred: None,
         })
         .collect();
     exceed_quota(state, app, &replaced, &mut demands);

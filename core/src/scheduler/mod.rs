@@ -82,8 +82,8 @@ impl OpenOffer<'_> {
     }
 }
 
-/// Chooses an agent for each demand. It prefers agents on which the app has not failed, then those
-/// with the fewest tasks of the app, then those with the most free resources.
+/// Chooses an agent for each demand. It prefers agents on which the app has not failed, then the
+/// demand's preferred agent, then those with the fewest tasks of the app, then those with the most free resources.
 ///
 /// All demands for the same configuration of an app are assumed to have the same `placed`, and all
 /// demands of an app that have `placed_across_versions` the same value there.
@@ -199,11 +199,17 @@ fn choose(
         let score = Reverse(free_score(&candidate.free, &max_free));
         let is_better = |key| best.as_ref().is_none_or(|(best_key, _)| key < *best_key);
         // The first comparison needs no lookups, and rules out most offers of a large cluster.
-        if !is_better((None, 0, score, id)) {
+        if !is_better((None, false, 0, score, id)) {
             continue;
         }
-        let key =
-            (demand.avoided.get(id), tallies.same_config.tasks_on(&offer.hostname), score, id);
+        let is_other = demand.preferred.as_ref().is_some_and(|preferred| preferred != id);
+        let key = (
+            demand.avoided.get(id),
+            is_other,
+            tallies.same_config.tasks_on(&offer.hostname),
+            score,
+            id,
+        );
         if !is_better(key) {
             continue;
         }

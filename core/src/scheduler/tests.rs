@@ -250,6 +250,7 @@ fn demands(apps: &[&'static App]) -> Vec<Demand<'static>> {
         missing_secrets: vec![],
         ineligible: <_>::default(),
         avoided: <_>::default(),
+        preferred: None,
     };
     apps.iter().enumerate().map(demand).collect()
 }

@@ -8,7 +8,10 @@ use crate::event::Event;
 use crate::level::{
     DOCKER_LIFECYCLE, EXIT_REASONS, NETWORKS, REACH, SUBNETS, VOLUME_RECORDS, VOLUMES,
 };
-use crate::model::{Agent, AgentId, ExitReason, LocalVolume, Reservation, State, VolumeId};
+use crate::model::{
+    Agent, AgentId, ExitReason, LocalVolume, Reservation, State, TaskStatus, VolumeId,
+};
+use std::borrow::Cow;
 
 /// Records that every master supports `level`. The level is never lowered, because a master without
 /// it could not read the log.
@@ -104,6 +107,23 @@ pub(super) fn stored_agent(state: &State, agent: Agent) -> Agent {
         level: if state.level >= DOCKER_LIFECYCLE { agent.level } else { 0 },
         ..agent
     }
+}
+
+/// Removes the parts of a status update that the level does not store.
+pub(super) fn stored_status<'a>(state: &State, status: &'a TaskStatus) -> Cow<'a, TaskStatus> {
+    if state.level >= DOCKER_LIFECYCLE {
+        return Cow::Borrowed(status);
+    }
+    let mut status = status.clone();
+    if let Some(probes) = &mut status.probes {
+        probes.awaits_image_check = false;
+        probes
+            .health
+            .iter_mut()
+            .filter(|check| check.alive.is_none())
+            .for_each(|check| check.cause = None);
+    }
+    Cow::Owned(status)
 }
 
 pub(super) fn stored_reason(state: &State, reason: Option<ExitReason>) -> Option<ExitReason> {

@@ -1,5 +1,5 @@
 //! Adds, stops and removes instances. An instance with volumes is parked between tasks, so that its
-//! data is kept.
+//! data is kept. So is the instance of an app that restarts in place, which keeps its identity.
 
 use super::{framework_tasks, retention, runs};
 use crate::command::Rejection;
@@ -7,9 +7,9 @@ use crate::event::Event;
 use crate::level;
 use crate::missing::{addable, current};
 use crate::model::{
-    AgentId, AppId, AppRecord, Goal, Instance, InstanceId, Reservation, State, Time, VolumeId,
+    AgentId, AppId, Goal, Instance, InstanceId, Reservation, State, Time, VolumeId,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Adds pending instances, at most as many as the app's current configuration still lacks. Parked
 /// instances are reused before new ones are created.
@@ -94,13 +94,13 @@ fn stop(state: &mut State, ids: &[InstanceId], wipe: bool) -> Vec<Event> {
         if wipe {
             retention::forget(state, id);
         }
+        let parks = !wipe && parks(state, id);
         let Some(instance) = state.instances.get_mut(id) else { continue };
         if instance.owner.run().is_some() {
             events.extend(runs::stop(state, std::slice::from_ref(id), false));
             continue;
         }
         instance.wiped |= wipe && state.level >= level::RETAINED_DATA;
-        let parks = !wipe && keeps_volumes(instance, &state.apps);
         let goal = if parks { Goal::Stopped } else { Goal::Decommissioned };
         if instance.goal == Goal::Decommissioned || instance.goal == goal {
             continue;
@@ -117,17 +117,24 @@ fn stop(state: &mut State, ids: &[InstanceId], wipe: bool) -> Vec<Event> {
     events
 }
 
-fn keeps_volumes(instance: &Instance, apps: &BTreeMap<AppId, AppRecord>) -> bool {
-    instance.reservation.is_some() && apps.contains_key(&instance.app_id)
+/// Returns whether an instance is retained when it stops.
+fn parks(state: &State, id: &InstanceId) -> bool {
+    let Some(instance) = state.instances.get(id) else { return false };
+    let Some(record) = state.apps.get(&instance.app_id) else { return false };
+    let is_last = || {
+        let mut others = state.instances_of(&instance.app_id).filter(|other| other.id != *id);
+        others.all(|other| other.goal == Goal::Decommissioned)
+    };
+    instance.reservation.is_some()
+        || (state.level >= level::DOCKER_LIFECYCLE && record.app.restarts_in_place() && is_last())
 }
 
 /// Parks or removes an instance whose last task has exited and that will not be relaunched.
 pub(super) fn retire(state: &mut State, id: &InstanceId, events: &mut Vec<Event>) {
+    let parks = parks(state, id);
     match state.instances.get_mut(id) {
-        Some(instance)
-            if instance.goal != Goal::Decommissioned && keeps_volumes(instance, &state.apps) =>
-        {
-            instance.goal = Goal::Stopped;
+        Some(instance) if instance.goal != Goal::Decommissioned && parks => {
+            instance.goal = Goal::Stopped
         }
         _ => remove(state, id, events),
     }

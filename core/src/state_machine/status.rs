@@ -13,7 +13,8 @@ use crate::model::{
 pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
     let mut events = Vec::new();
     for status in statuses {
-        let now = state.now;
+        let (now, status) = (state.now, compat::stored_status(state, status));
+        let status = &*status;
         // A task that is no longer in the state has already terminated. Its agent learns this from
         // its next assignment set, not from a rejection.
         let Some(instance) = find(state, status) else {

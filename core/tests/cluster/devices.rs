@@ -187,6 +187,7 @@ proptest! {
             missing_secrets: vec![],
             ineligible: <_>::default(),
             avoided: <_>::default(),
+            preferred: None,
         }).collect();
         let placement = place(&offers, &demands, &Policy::default());
         let mut free: BTreeMap<AgentId, Vec<OfferedDevice>> = offers.iter().map(|offer| {

@@ -167,6 +167,7 @@ proptest! {
                 missing_secrets: vec![],
                 ineligible: <_>::default(),
                 avoided: <_>::default(),
+                preferred: None,
             })
             .collect();
         let placement = place(&offers, &demands, &Policy { port_seed });

@@ -205,6 +205,12 @@ pub struct HealthcheckConfig {
     pub interval: u64,
     pub timeout: u64,
     pub start_period: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub retries: u32,
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 impl HealthcheckConfig {

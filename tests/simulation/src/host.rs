@@ -243,8 +243,8 @@ fn run_time(command: &TaskCommand) -> Option<Duration> {
 }
 
 impl CommandRunner for SimulatedHost {
-    async fn run_inside(&self, _: &TaskId, _: &str) -> Result<i32, String> {
-        Ok(0)
+    async fn run_inside(&self, _: &TaskId, _: &str) -> Result<(i32, String), String> {
+        Ok((0, String::new()))
     }
 }
 

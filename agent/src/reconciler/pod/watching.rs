@@ -137,6 +137,7 @@ fn split_by_container(resumed: &InitialCheckState, pod: &Assignment) -> Vec<Init
         let is_complete = reported.health.len() >= spec.health_checks.len()
             && reported.readiness.len() >= spec.readiness.len();
         let probes = is_complete.then(|| ProbeReport {
+            awaits_image_check: false,
             health: reported.health.drain(..spec.health_checks.len()).collect(),
             readiness: reported.readiness.drain(..spec.readiness.len()).collect(),
             check: None,

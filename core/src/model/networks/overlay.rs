@@ -165,6 +165,15 @@ impl State {
         DEFAULT_RANGES.into_iter().find(is_free).unwrap_or(DEFAULT_RANGES[0])
     }
 
+    /// Returns the agent on which an instance with Docker's lifecycle would get its address again.
+    pub(crate) fn previous_agent(&self, instance: &Instance, app: &App) -> Option<&AgentId> {
+        let address = instance.address.filter(|_| app.policy().has_docker_lifecycle())?;
+        self.overlay
+            .subnets
+            .iter()
+            .find_map(|(id, subnet)| (subnet.cidr == address.subnet).then_some(id))
+    }
+
     /// Returns the addresses that tasks hold.
     pub fn task_addresses(&self) -> BTreeSet<Ipv4Addr> {
         self.instances

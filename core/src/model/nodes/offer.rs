@@ -91,6 +91,8 @@ pub struct Demand<'a> {
     /// Agents on which the app has failed, with the failure counts. The scheduler prefers other
     /// agents.
     pub avoided: BTreeMap<AgentId, u32>,
+    /// The agent to choose if it fits and is not avoided.
+    pub preferred: Option<AgentId>,
 }
 
 impl Demand<'_> {

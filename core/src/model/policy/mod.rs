@@ -11,7 +11,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use parse::{Balance, CustomMetric, ReadyWhen, ServiceAccess, duration_ms};
+pub use parse::{Balance, CustomMetric, FileAccess, ReadyWhen, ServiceAccess, duration_ms};
 pub use replication::ReplicationOptions;
 pub use rollout::CanarySize;
 pub use table::*;

@@ -117,6 +117,34 @@ pub(super) fn restart(text: &str) -> Parsed<bool> {
     one_of(text, &[("always", false), ("on-failure", true)])
 }
 
+pub(super) fn lifecycle(text: &str) -> Parsed<bool> {
+    one_of(text, &[("marathon", false), ("docker", true)])
+}
+
+pub(super) fn on_unhealthy(text: &str) -> Parsed<bool> {
+    one_of(text, &[("replace", false), ("report", true)])
+}
+
+/// The owner and mode of a file in a container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileAccess {
+    pub path: String,
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
+}
+
+pub(super) fn file_access(text: &str) -> Parsed<Vec<FileAccess>> {
+    let entry = |entry: &str| {
+        let (path, access) = entry.trim().rsplit_once('=')?;
+        let [uid, gid, mode] = access.split(':').collect::<Vec<_>>()[..] else { return None };
+        let mode = u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= 0o777)?;
+        Some(FileAccess { path: path.into(), uid: uid.parse().ok()?, gid: gid.parse().ok()?, mode })
+    };
+    let entries = text.split(',').map(entry).collect::<Option<_>>();
+    entries.ok_or_else(|| "must list PATH=UID:GID:MODE, such as /run/secrets/key=0:0:0444".into())
+}
+
 pub(super) fn ready_when(text: &str) -> Parsed<ReadyWhen> {
     use ReadyWhen::{Completed, Healthy, Started};
     one_of(text, &[Started, Healthy, Completed].map(|when| (when.as_str(), when)))

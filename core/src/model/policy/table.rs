@@ -1,6 +1,8 @@
 //! The labels that bramble interprets.
 
-use super::parse::{self, Balance, CustomMetric, ReadyWhen, ServiceAccess, duration_ms};
+use super::parse::{
+    self, Balance, CustomMetric, FileAccess, ReadyWhen, ServiceAccess, duration_ms,
+};
 use super::rollout::{CanarySize, canary_size};
 use super::{AppPolicy, Label, LabelTopic, OnInvalid, replication};
 use crate::level::{FULL_BACKUP, JOBS, PROJECT_LABEL, ROUTING_LABELS, VOLUMES, WORKING_DIR_LABEL};
@@ -74,6 +76,16 @@ labels! {
         resizes_by_restart() -> bool = parse::resize, Warn, in_place(ROUTING_LABELS);
     }
     Lifecycle {
+        /// With `docker`, the tasks [behave like Docker's containers](../guides/compose.md#lifecycle).
+        /// Apps from Compose files and `docker run` get this value.
+        LABEL_LIFECYCLE = "BRAMBLE_LIFECYCLE", "`marathon` (default), `docker`";
+        has_docker_lifecycle() -> bool = parse::lifecycle, Reject, NEW_TASKS;
+
+        /// With `report`, a task is unhealthy after `maxConsecutiveFailures` failed checks, and keeps
+        /// running.
+        LABEL_ON_UNHEALTHY = "BRAMBLE_ON_UNHEALTHY", "`replace` (default), `report`";
+        only_reports_health() -> bool = parse::on_unhealthy, Reject, NEW_TASKS;
+
         /// With `on-failure`, an instance whose task exits with code 0 is complete and is not
         /// restarted.
         LABEL_RESTART = "BRAMBLE_RESTART", "`always` (default), `on-failure`";
@@ -106,6 +118,11 @@ labels! {
         /// Compose files and `docker run` get `HOST,PORT`.
         LABEL_OMIT_ENV = "BRAMBLE_OMIT_ENV", "Names, separated by commas";
         omitted_variables() -> Vec<&'a str> = parse::comma_list, Warn, NEW_TASKS;
+
+        /// Sets the owner and mode of secret files. Otherwise, only the task's user can read them.
+        LABEL_SECRET_FILES = "BRAMBLE_SECRET_FILES",
+            "A comma-separated list of `PATH=UID:GID:MODE`, such as `/run/secrets/key=0:0:0444`";
+        secret_files() -> Vec<FileAccess> = parse::file_access, Reject, NEW_TASKS;
 
         /// [Replicates](../guides/volumes.md#replicate-a-volume) the app's named and persistent
         /// volumes. Removing the label does not end replication.

@@ -208,6 +208,14 @@ impl App {
         self.is_singleton() || self.is_resident()
     }
 
+    /// Whether the app's only instance is stopped and then started again, like a Docker container,
+    /// instead of being replaced by a new one. It then keeps its hostname and address.
+    pub fn restarts_in_place(&self) -> bool {
+        self.instances <= 1
+            && self.upgrade.max_over_ppm == 0
+            && self.policy().has_docker_lifecycle()
+    }
+
     /// Whether the app is labelled `MARATHON_SINGLE_INSTANCE_APP`.
     pub fn is_singleton(&self) -> bool {
         self.policy().is_singleton()

@@ -1,7 +1,7 @@
 //! Host access that a node's operator must explicitly allow.
 
 use crate::docker::DEFAULT_CAPABILITIES;
-use crate::model::{App, Fetch, PodVolume, Volume, VolumeSource};
+use crate::model::{App, Fetch, PodVolume, Volume, VolumeMode, VolumeSource};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -37,6 +37,12 @@ impl Permission {
     }
 }
 
+/// Returns whether a host path holds the node's time zone, which any app may mount read-only. The mount
+/// is omitted on a node that lacks the path.
+pub fn is_time_zone_path(path: &str) -> bool {
+    ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"].contains(&path)
+}
+
 fn is_host_file(fetch: &Fetch) -> bool {
     fetch.uri.starts_with('/') || fetch.uri.starts_with("file:")
 }
@@ -56,7 +62,10 @@ impl App {
         if let Some(container) = &self.container {
             uses_host_files |= container.volumes.iter().any(|volume| match volume {
                 // A relative path mounts another volume of the app a second time.
-                Volume::Host { host_path, .. } => host_path.starts_with('/'),
+                Volume::Host { host_path, mode, .. } => {
+                    host_path.starts_with('/')
+                        && !(*mode == VolumeMode::ReadOnly && is_time_zone_path(host_path))
+                }
                 _ => false,
             });
             let docker = container.docker.as_ref();
@@ -82,7 +91,7 @@ impl App {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{AppId, Container, ContainerKind, DockerImage, VolumeMode};
+    use crate::model::{AppId, Container, ContainerKind, DockerImage};
 
     fn app(parameters: &[(&str, &str)], volumes: Vec<Volume>) -> App {
         let parameters = parameters.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();

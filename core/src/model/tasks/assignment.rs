@@ -2,9 +2,9 @@
 
 use crate::docker::Parameters;
 use crate::model::{
-    AppId, BACKOFF_DEFAULT, BackoffStrategy, Check, Fetch, HealthCheck, InstanceId, LocalVolume,
-    OverlayAddress, ReadinessCheck, Resources, SubnetAssignment, TaskDevice, TaskId, TaskSecret,
-    Time, Volume, VolumeId, VolumeMode,
+    AppId, BACKOFF_DEFAULT, BackoffStrategy, Check, Fetch, FileAccess, HealthCheck, InstanceId,
+    LocalVolume, OverlayAddress, ReadinessCheck, Resources, SubnetAssignment, TaskDevice, TaskId,
+    TaskSecret, Time, Volume, VolumeId, VolumeMode,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -94,6 +94,14 @@ pub struct TaskSpec {
     /// The named volumes in `volumes`, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub named_volumes: BTreeMap<String, VolumeId>,
+    /// See [`crate::model::LABEL_LIFECYCLE`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub docker_lifecycle: bool,
+    /// See [`crate::model::LABEL_ON_UNHEALTHY`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_reports_health: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secret_files: Vec<FileAccess>,
 }
 
 impl Assignment {

@@ -67,7 +67,7 @@ pub enum Goal {
     Running,
     /// Stop the instance and then remove it.
     Decommissioned,
-    /// Stop the instance, and retain it with its reserved volumes until it is needed again.
+    /// Stop the instance, and retain it with its volumes and its address until it is needed again.
     Stopped,
 }
 

@@ -12,6 +12,9 @@ pub struct ProbeReport {
     pub health: Vec<HealthReport>,
     pub readiness: Vec<ReadinessResult>,
     pub check: Option<CheckResult>,
+    /// Whether the task is ready only while it is healthy, although only its image defines a check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_image_check: bool,
 }
 
 /// The status of a health check when its result last changed.
@@ -20,7 +23,8 @@ pub struct HealthReport {
     /// `None` until a probe has counted.
     pub alive: Option<bool>,
     pub consecutive_failures: u32,
-    /// The cause, if the result changed to a failure.
+    /// The cause, if the result changed to a failure. With Docker's rules, also the cause of the first
+    /// failure, which does not count yet.
     pub cause: Option<String>,
 }
 
@@ -57,6 +61,9 @@ pub struct TaskProbes {
     pub health: Vec<HealthResult>,
     pub readiness: Vec<ReadinessResult>,
     pub check: Option<CheckResult>,
+    /// Whether the task is ready only while it is healthy, although only its image defines a check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_image_check: bool,
 }
 
 /// Marathon's `healthCheckResults`, one for each definition.
@@ -79,6 +86,7 @@ impl TaskProbes {
         }
         self.readiness.clone_from(&report.readiness);
         self.check = report.check;
+        self.awaits_image_check = report.awaits_image_check;
     }
 
     /// Whether all `required` readiness checks have succeeded.
@@ -101,6 +109,7 @@ impl HealthResult {
                 self.last_failure = Some(now);
                 self.last_failure_cause.clone_from(&report.cause);
             }
+            None if report.cause.is_some() => self.last_failure_cause.clone_from(&report.cause),
             _ => {}
         }
     }
