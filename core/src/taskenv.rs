@@ -19,6 +19,8 @@ use std::collections::BTreeMap;
 
 /// Time between SIGTERM and SIGKILL if an app sets none (Mesos' executor default).
 pub const KILL_GRACE_DEFAULT_MS: u64 = 3000;
+/// How long open connections can delay a stop if an app sets no time.
+pub const DRAIN_DEFAULT_MS: u64 = 1000;
 /// The variable that tells a task whether its group enforces its role.
 const ENFORCES_ROLE: &str = "MARATHON_APP_ENFORCE_GROUP_ROLE";
 /// Labels whose key has more characters than this are omitted from the environment, as in Marathon.
@@ -219,7 +221,9 @@ fn decimal(value: u64, unit: u64) -> String {
 /// from [`State::assigned_app`].
 pub fn assignment(app: &App, instance: &Instance) -> Option<Assignment> {
     let task = instance.task.as_ref()?;
-    let drain_ms = app.policy().drain_timeout_ms();
+    // Clients of a service address may use any port. If there is no other task, draining only delays it.
+    let has_clients = app.policy().has_service_address() && !app.restarts_in_place();
+    let drain_ms = app.policy().drain_timeout_ms().or(has_clients.then_some(DRAIN_DEFAULT_MS));
     let key_space = crate::kv::task_space(app, instance.address.is_some());
     let mut spec =
         TaskSpec { overlay: instance.address, drain_ms, key_space, ..spec(app, instance, task) };

@@ -275,6 +275,7 @@ async fn serve(run_dir: &Path, socket: &Path, inherited: Inherited) -> io::Resul
             }
             Ok(()) = gateway.overlay.status.changed() => {
                 let status = gateway.overlay.status.borrow_and_update().clone();
+                gateway.dns.set_unreachable(status.tunnels.unreachable());
                 gateway.services.sources.send_modify(|sources| sources.overlay = status.clone());
                 if let Some(agent) = &agent {
                     agent.send(&FromGateway::Overlay(status)).await;

@@ -1,5 +1,6 @@
 //! Drains a task's open connections before the task is stopped.
 
+use bramble_core::taskenv::DRAIN_DEFAULT_MS;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
@@ -8,8 +9,6 @@ use tokio::time::{Instant, sleep};
 
 /// Minimum drain time. Requests may be in flight, and UDP traffic has no connections to observe.
 const DRAIN_MIN: Duration = Duration::from_millis(200);
-/// How long open connections can delay a stop by default.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// TCP states as shown in `/proc/net/tcp` (include/net/tcp_states.h).
 const LISTEN: &str = "0A";
@@ -21,7 +20,7 @@ const SENDING: [&str; 4] = ["01", "04", "09", "0B"];
 /// process. `ports` are its listening ports; `None` means every port in the task's own network
 /// namespace. `timeout_ms` replaces the default timeout.
 pub async fn drain_connections(pid: i32, ports: Option<&[u16]>, timeout_ms: Option<u64>) {
-    let timeout = timeout_ms.map_or(DRAIN_TIMEOUT, Duration::from_millis);
+    let timeout = Duration::from_millis(timeout_ms.unwrap_or(DRAIN_DEFAULT_MS));
     let started = Instant::now();
     sleep(DRAIN_MIN).await;
     // An exited task has no network namespace to inspect.

@@ -5,6 +5,7 @@
 
 use super::link::CONTAINER_INTERFACE;
 use bramble_core::model::{Ipv4Cidr, OverlayAddress};
+use bramble_net::overlay::DOCKER_RESOLVER;
 use bramble_net::{Netlink, NetlinkError, Route};
 use nix::sched::{CloneFlags, setns};
 use std::fs::{self, File};
@@ -120,6 +121,17 @@ impl Namespace {
                 links.configure(eth0, at.address, 32).await?;
                 links.add_route(&Route::on_link(Ipv4Cidr::from(gateway), eth0)).await?;
                 links.set_default_route(gateway).await?;
+                // Queries to Docker's resolver address leave for the node, so that they work without
+                // a process in the namespace.
+                set_sysctl("ipv4/conf/eth0/route_localnet", "1");
+                let resolver = Route::on_link(DOCKER_RESOLVER.into(), eth0);
+                links
+                    .add_overriding_route(&Route {
+                        via: Some(gateway),
+                        source: Some(at.address),
+                        ..resolver
+                    })
+                    .await?;
                 // The host's `arp_ignore` setting may keep it from answering for that address.
                 links.add_neighbor(eth0, gateway).await
             };

@@ -47,6 +47,11 @@ impl ClusterNetwork {
         self.nodes.get(after.checked_sub(1)?).filter(|node| node.subnet.contains(address))
     }
 
+    pub fn subnets_of(&self, ids: &BTreeSet<AgentId>) -> Vec<Ipv4Cidr> {
+        let nodes = ids.iter().filter_map(|id| self.nodes.iter().find(|node| node.id == *id));
+        nodes.map(|node| node.subnet).collect()
+    }
+
     pub fn relays(&self) -> impl Iterator<Item = &OverlayNode> {
         self.relays.iter().filter_map(|id| self.nodes.iter().find(|node| node.id == *id))
     }

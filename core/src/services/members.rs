@@ -1,7 +1,7 @@
 //! The members of networks: the tasks that have an address in the cluster range, and their names.
 
 use super::{Readiness, Vip, label_of, readiness};
-use crate::model::{App, AppId, Attachment, Goal, OwnerId, State, TaskState, Time};
+use crate::model::{App, AppId, Attachment, Goal, Ipv4Cidr, OwnerId, State, TaskState, Time};
 use ::core::net::{IpAddr, Ipv4Addr};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -23,7 +23,29 @@ pub struct MemberGroup {
     /// connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vip: Option<Ipv4Addr>,
+    /// The same for all groups of an app.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<ServiceAddress>,
     pub tasks: Vec<Member>,
+}
+
+/// An address that lasts as long as its app, and forwards every port to the app's best tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceAddress {
+    /// A hash of the app's ID. Rules match it together with the client's network, so it must be unique
+    /// only there.
+    pub address: Ipv4Addr,
+    /// Whether the app has a single instance, which resolves its own names to itself.
+    pub is_single: bool,
+}
+
+impl ServiceAddress {
+    fn of(app: &App) -> Option<ServiceAddress> {
+        let address = Vip { name: format!("service:{}", app.id), port: 0 }.address();
+        app.policy()
+            .has_service_address()
+            .then_some(ServiceAddress { address, is_single: app.instances <= 1 })
+    }
 }
 
 /// A task on a network. It is listed from the moment it is scheduled, so that its first packet
@@ -35,6 +57,31 @@ pub struct Member {
     pub hostname: String,
     /// `None` while the task is not running yet, or its node is unreachable.
     pub readiness: Option<Readiness>,
+}
+
+impl Member {
+    /// Orders tasks by preference. A task that is not running yet precedes a draining task, because
+    /// clients retry a connection more readily than a lookup. Tasks in `unreachable` subnets come last.
+    pub(super) fn rank(&self, unreachable: &[Ipv4Cidr]) -> Rank {
+        let state = match self.readiness {
+            Some(Readiness::Ready) => 0,
+            Some(Readiness::Starting) => 1,
+            None => 2,
+            Some(Readiness::Draining) => 3,
+        };
+        (unreachable.iter().any(|subnet| subnet.contains(self.address)), state)
+    }
+}
+
+pub(super) type Rank = (bool, u8);
+
+/// Returns the distinct addresses that have the lowest rank.
+pub(super) fn best(mut candidates: Vec<(Rank, Ipv4Addr)>) -> Vec<Ipv4Addr> {
+    candidates.sort_unstable();
+    candidates.dedup();
+    let best = candidates.first().map(|(rank, _)| *rank);
+    let selected = candidates.into_iter().take_while(|(rank, _)| Some(*rank) == best);
+    selected.map(|(_, address)| address).collect()
 }
 
 impl MemberGroup {
@@ -54,7 +101,13 @@ impl MemberGroup {
             OwnerId::Framework(_) => Vec::new(),
             OwnerId::App(_) => {
                 let short = app.id.segments().next_back().unwrap_or_default();
-                vec![short.to_ascii_lowercase(), label_of(&app.id)]
+                let mut names = vec![short.to_ascii_lowercase(), label_of(&app.id)];
+                if let Some(project) = app.policy().project() {
+                    // The names of a Swarm service and of Compose's first container.
+                    let generated = [format!("{project}_{short}"), format!("{project}-{short}-1")];
+                    names.extend(generated.map(|name| name.to_ascii_lowercase()));
+                }
+                names
             }
         };
         attachments.iter_mut().for_each(|attachment| attachment.names.extend(names.clone()));
@@ -64,6 +117,7 @@ impl MemberGroup {
             attachments,
             dns_servers: dns.iter().filter_map(|server| server.parse().ok()).collect(),
             vip: app.policy().idle_ms().is_some().then(|| vip.address()),
+            service: None,
             tasks: Vec::new(),
         })
     }
@@ -114,5 +168,7 @@ pub(super) fn groups(state: &State, id: &AppId, now: Time) -> Vec<MemberGroup> {
         let hostname = instance.id.hostname();
         all[position].tasks.push(Member { address: held.address, hostname, readiness });
     }
+    let service = state.apps.get(id).and_then(|record| ServiceAddress::of(&record.app));
+    all.iter_mut().for_each(|group| group.service = service);
     all
 }

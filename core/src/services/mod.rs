@@ -20,7 +20,7 @@ pub use dns::{DnsAnswer, DnsClient, DnsQuery, NAME_SERVER, NetworkTask};
 pub use dns::{DnsRecords, SrvTarget, ZONE, label_of, name_of};
 pub use exposure::{closed_host_ports, published_service_ports};
 pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
-pub use members::{Member, MemberGroup, Members};
+pub use members::{Member, MemberGroup, Members, ServiceAddress};
 pub(crate) use ports::has_route_for;
 pub use ports::{PortExposure, PortOptions, VIP_RANGE, Vip};
 pub(crate) use ports::{can_be_woken, restricted_host_ports};

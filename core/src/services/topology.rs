@@ -1,7 +1,7 @@
 //! One node's view of the overlay: the networks that it enforces, and the nodes that it peers with.
 
-use super::{OverlayNode, ServicePort, ServiceTable};
-use crate::model::{AgentId, Protocol};
+use super::{Member, OverlayNode, ServicePort, ServiceTable};
+use crate::model::{AgentId, Ipv4Cidr, Protocol};
 use ::core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +22,8 @@ pub struct Topology {
     /// The ports of local tasks that have only a VIP, each with the address of a node that has a
     /// client for it.
     pub served_to: BTreeSet<(Ipv4Addr, ServedPort)>,
+    /// The tasks behind each service address of those networks, by network and address.
+    pub services: BTreeMap<(String, Ipv4Addr), Vec<Member>>,
     /// The nodes to which this node needs a tunnel. The relation is symmetric.
     pub peers: BTreeSet<AgentId>,
     /// Whether other nodes may depend on this node to reach each other.
@@ -89,15 +91,39 @@ impl Topology {
             }
         }
         networks.retain(|_, members| members.iter().any(is_local));
+        let mut services: BTreeMap<(String, Ipv4Addr), Vec<Member>> = BTreeMap::new();
+        for group in table.members.values().flat_map(|groups| groups.iter()) {
+            let Some(service) = group.service else { continue };
+            for on in
+                group.attachments.iter().filter(|on| networks.contains_key(on.network.as_str()))
+            {
+                services
+                    .entry((on.network.clone(), service.address))
+                    .or_default()
+                    .extend(group.tasks.iter().cloned());
+            }
+        }
         Some(Topology {
             local: local.clone(),
             tasks,
             internal,
             networks: networks.into_iter().map(|(name, all)| (name.to_string(), all)).collect(),
+            services,
             served,
             served_to,
             is_relay,
             peers: peers.into_iter().filter(|peer| *peer != id).cloned().collect(),
+        })
+    }
+
+    /// Returns each network's service addresses with the tasks that get their new connections.
+    pub fn forwards(
+        &self,
+        unreachable: &[Ipv4Cidr],
+    ) -> impl Iterator<Item = (&str, Ipv4Addr, Vec<Ipv4Addr>)> {
+        self.services.iter().map(|((network, address), tasks)| {
+            let ranked = tasks.iter().map(|task| (task.rank(unreachable), task.address));
+            (network.as_str(), *address, super::members::best(ranked.collect()))
         })
     }
 

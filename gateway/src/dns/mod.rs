@@ -6,7 +6,7 @@ mod multicast;
 mod upstream;
 mod zone;
 
-use bramble_core::model::{HostAlert, HostAlertKind};
+use bramble_core::model::{AgentId, HostAlert, HostAlertKind};
 use bramble_core::services::{
     Cidr, DnsAnswer, DnsClient, DnsQuery, DnsRecords, ServiceTable, VIP_RANGE,
 };
@@ -49,6 +49,8 @@ pub(crate) struct Dns {
     node: Mutex<LocalNode>,
     /// The service ports that other processes use.
     occupied_ports: Mutex<BTreeSet<u16>>,
+    /// The nodes to which the tunnels are down.
+    unreachable: Mutex<BTreeSet<AgentId>>,
     /// Whether nftables is unusable, so that nothing routes the addresses of VIPs.
     lacks_rules: AtomicBool,
     host_resolver: Mutex<HostResolver>,
@@ -84,6 +86,7 @@ impl Default for Dns {
             names: RwLock::default(),
             node: Mutex::default(),
             occupied_ports: Mutex::default(),
+            unreachable: Mutex::default(),
             lacks_rules: AtomicBool::default(),
             host_resolver: Mutex::default(),
             forwarder: Forwarder::default(),
@@ -118,6 +121,11 @@ impl Dns {
     /// Records the service ports that other processes use, so that VIP names do not lead to them.
     pub fn set_occupied_ports(&self, ports: BTreeSet<u16>) {
         *lock(&self.occupied_ports) = ports;
+    }
+
+    /// Records the nodes to which the tunnels are down, so that names avoid their tasks.
+    pub fn set_unreachable(&self, nodes: BTreeSet<AgentId>) {
+        *lock(&self.unreachable) = nodes;
     }
 
     /// Records the alert of the service ports, which shows whether their rules are in place.
@@ -177,7 +185,8 @@ impl Dns {
         let is_internal = matches!(client, DnsClient::Member(task) if task.group.is_internal());
         let answer = {
             let (server, occupied_ports) = (context.local_ip, &*lock(&self.occupied_ports));
-            names.lookup(&DnsQuery { name: &name, client, server, occupied_ports })
+            let unreachable = &*lock(&self.unreachable);
+            names.lookup(&DnsQuery { name: &name, client, server, occupied_ports, unreachable })
         };
         // Forwarding would give a task on internal networks a channel to the outside.
         if let Some(answer) = answer.or_else(|| is_internal.then(DnsAnswer::default)) {

@@ -20,6 +20,7 @@ const REMOTE: QueryContext =
 /// Returns a table with the three tasks, after applying `change` to `web`.
 pub(super) fn network_table(change: impl FnOnce(&mut MemberGroup)) -> ServiceTable {
     let group = |network: &str, name: &str, host: u8| MemberGroup {
+        service: None,
         attachments: vec![Attachment {
             network: network.into(),
             names: [name.to_string()].into(),

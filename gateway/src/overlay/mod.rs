@@ -11,7 +11,7 @@ mod tunnels;
 
 use crate::ping::PingSocket;
 use bramble_core::model::{AgentId, Ipv4Cidr, OverlayTransport, TunnelReport};
-use bramble_core::services::{OverlayNode, ServiceTable, Topology};
+use bramble_core::services::{Member, OverlayNode, ServiceTable, Topology, VIP_RANGE};
 use bramble_net::overlay::{self, ADDRESS_INTERFACE, Claim, has_task_interfaces};
 use bramble_net::{Netlink, Route, nft};
 use bramble_protocol::gateway::{OverlayIdentity, OverlayStatus};
@@ -230,10 +230,13 @@ pub async fn self_test() -> io::Result<()> {
     let local =
         OverlayNode { id, name, subnet, public_key: [0; 32], port: 0, ip: None, observed_ip: None };
     let tasks = BTreeSet::from([subnet.nth(2)]);
+    let member =
+        |host| Member { address: subnet.nth(host), hostname: String::new(), readiness: None };
     let topology = Topology {
         local,
         internal: tasks.clone(),
         networks: [("check".into(), tasks.clone())].into(),
+        services: [(("check".into(), VIP_RANGE.nth(1)), [2, 3].map(member).into())].into(),
         served: [(subnet.nth(2), false, 80)].into(),
         served_to: [(remote.gateway(), (subnet.nth(2), true, 53))].into(),
         tasks,
@@ -241,7 +244,8 @@ pub async fn self_test() -> io::Result<()> {
         is_relay: false,
     };
     let (transport, subnets) = (OverlayTransport::WireGuard, &[subnet, remote][..]);
-    let layout = Layout { transport, bridge: "check0", subnets, exclusive: subnets };
+    let layout =
+        Layout { transport, bridge: "check0", subnets, exclusive: subnets, unreachable: &[] };
     let run = async {
         nft(&Rules::of(&topology, &layout).script(None)).await?;
         let links = Netlink::open()?;

@@ -5,10 +5,13 @@
 
 use bramble_core::model::{Ipv4Cidr, OverlayTransport};
 use bramble_core::services::{ServedPort, Topology, VIP_RANGE, fingerprint};
-use bramble_net::overlay::{ALL_INTERFACES, TABLE, TASK_INTERFACE_PREFIX, TUNNEL_INTERFACE};
+use bramble_net::overlay::{
+    ALL_INTERFACES, DOCKER_RESOLVER, TABLE, TASK_INTERFACE_PREFIX, TUNNEL_INTERFACE,
+};
 use bramble_protocol::gateway::{DNS_PORT, REDIRECTED_DNS_PORT};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+use std::net::Ipv4Addr;
 
 const NETWORK_SET_PREFIX: &str = "network_";
 
@@ -20,21 +23,24 @@ pub(super) struct Layout<'a> {
     pub subnets: &'a [Ipv4Cidr],
     /// The subnets that overlap none of the host's networks.
     pub exclusive: &'a [Ipv4Cidr],
+    /// The subnets whose tunnels are down.
+    pub unreachable: &'a [Ipv4Cidr],
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rules {
-    /// The table without the elements of `sets` and the rules of the chain `members`.
+    /// The table without the elements of `sets` and the rules of the chains `members` and `services`.
     skeleton: String,
     sets: BTreeMap<String, BTreeSet<String>>,
+    /// The set of a network, one of its service addresses, and the tasks that get new connections.
+    forwards: Vec<(String, Ipv4Addr, Vec<Ipv4Addr>)>,
 }
 
 impl Rules {
     pub fn of(topology: &Topology, layout: &Layout<'_>) -> Rules {
         let texts = |all: &BTreeSet<_>| all.iter().map(ToString::to_string).collect();
-        let networks = topology.networks.iter().map(|(name, members)| {
-            (format!("{NETWORK_SET_PREFIX}{:016x}", fingerprint(name)), texts(members))
-        });
+        let networks =
+            topology.networks.iter().map(|(name, members)| (network_set(name), texts(members)));
         let mut sets: BTreeMap<String, BTreeSet<String>> = networks.collect();
         sets.insert("internal".into(), texts(&topology.internal));
         let port = |(address, udp, port): &ServedPort| {
@@ -44,7 +50,31 @@ impl Rules {
         let served_to =
             topology.served_to.iter().map(|(node, ports)| format!("{node} . {}", port(ports)));
         sets.insert("served_to".into(), served_to.collect());
-        Rules { skeleton: skeleton(topology.local.subnet, layout), sets }
+        sets.insert(
+            "service_addresses".into(),
+            topology.services.keys().map(|(_, address)| address.to_string()).collect(),
+        );
+        sets.insert(
+            "hairpin".into(),
+            topology.tasks.iter().map(|task| format!("{task} . {task}")).collect(),
+        );
+        let forwards =
+            topology.forwards(layout.unreachable).filter(|(.., tasks)| !tasks.is_empty());
+        let forwards =
+            forwards.map(|(network, address, tasks)| (network_set(network), address, tasks));
+        Rules {
+            skeleton: skeleton(topology.local.subnet, layout),
+            sets,
+            forwards: forwards.collect(),
+        }
+    }
+
+    /// Returns each service address with each task that it forwards to.
+    pub fn forwarded(&self) -> BTreeSet<(Ipv4Addr, Ipv4Addr)> {
+        self.forwards
+            .iter()
+            .flat_map(|(_, address, tasks)| tasks.iter().map(|task| (*address, *task)))
+            .collect()
     }
 
     /// Returns the nft commands that update the table from `before`, or replace it.
@@ -58,6 +88,10 @@ impl Rules {
         let before = before.unwrap_or(&empty);
         let mut line = |command: String| _ = writeln!(text, "{command}");
         let (networks, old_networks) = (self.networks(), before.networks());
+        let has_other_forwards = self.forwards != before.forwards;
+        if has_other_forwards {
+            line(format!("flush chain {TABLE} services"));
+        }
         if networks != old_networks {
             line(format!("flush chain {TABLE} members"));
             for set in old_networks.difference(&networks) {
@@ -71,6 +105,23 @@ impl Rules {
                     "add rule {TABLE} members ip saddr @{set} ip daddr @{set} goto member_pair"
                 ));
             }
+        }
+        for (set, address, tasks) in self.forwards.iter().filter(|_| has_other_forwards) {
+            let target = match &tasks[..] {
+                [task] => task.to_string(),
+                _ => {
+                    let numbered =
+                        tasks.iter().enumerate().map(|(number, task)| format!("{number} : {task}"));
+                    format!(
+                        "numgen random mod {} map {{ {} }}",
+                        tasks.len(),
+                        numbered.collect::<Vec<_>>().join(", ")
+                    )
+                }
+            };
+            line(format!(
+                "add rule {TABLE} services ip daddr {address} ip saddr @{set} dnat to {target}"
+            ));
         }
         let none = BTreeSet::new();
         for (set, elements) in &self.sets {
@@ -90,13 +141,18 @@ impl Rules {
     }
 }
 
+fn network_set(name: &str) -> String {
+    format!("{NETWORK_SET_PREFIX}{:016x}", fingerprint(name))
+}
+
 fn elements(all: impl Iterator<Item = String>) -> String {
     let list = all.collect::<Vec<_>>().join(", ");
     if list.is_empty() { list } else { format!("elements = {{ {list} }};") }
 }
 
 /// The NAT chains run before those for published ports and service ports, because the first
-/// translation of a connection wins.
+/// translation of a connection wins. That is also why `leaving` translates the clients of service
+/// addresses to their own address.
 fn skeleton(local: Ipv4Cidr, layout: &Layout<'_>) -> String {
     let (gateway, bridge) = (local.gateway(), layout.bridge);
     let (task, tunnel) =
@@ -126,7 +182,11 @@ table {TABLE} {{
   set internal {{ type ipv4_addr; }}
   set served {{ type ipv4_addr . inet_proto . inet_service; }}
   set served_to {{ type ipv4_addr . ipv4_addr . inet_proto . inet_service; }}
+  set service_addresses {{ type ipv4_addr; }}
+  set hairpin {{ type ipv4_addr . ipv4_addr; }}
   chain members {{
+  }}
+  chain services {{
   }}
   chain refuse {{
     iifname {task} reject with icmp type admin-prohibited
@@ -143,6 +203,7 @@ table {TABLE} {{
     ct state established,related accept
     jump members
     ip saddr @internal goto refuse
+    ip daddr @service_addresses goto refuse
     ct status dnat accept
     iifname {tunnel} oifname {tunnel} accept
     ip saddr @nodes ip daddr . meta l4proto . th dport @served accept
@@ -158,9 +219,13 @@ table {TABLE} {{
     oifname {tunnel} goto tasks
     ip daddr @exclusive goto tasks
   }}
+  chain to_loopback {{
+    ip daddr {DOCKER_RESOLVER} meta l4proto {{ tcp, udp }} th dport {DNS_PORT} return
+    drop
+  }}
   chain source_check {{
     type filter hook prerouting priority -300; policy accept;
-    iifname {task} ip daddr 127.0.0.0/8 drop
+    iifname {task} ip daddr 127.0.0.0/8 jump to_loopback
     iifname {task} ip saddr != {local} drop
     iifname {task} fib saddr . iif oif missing drop
     iifname {tunnel} ip daddr != @subnets drop
@@ -178,13 +243,16 @@ table {TABLE} {{
     iifname {tunnel} goto to_host_restricted
     ip saddr @internal goto to_host_restricted
   }}
-  chain dns {{
+  chain arriving {{
     type nat hook prerouting priority -101; policy accept;
-    iifname {task} ip daddr {gateway} tcp dport {DNS_PORT} dnat to {gateway}:{REDIRECTED_DNS_PORT}
-    iifname {task} ip daddr {gateway} udp dport {DNS_PORT} dnat to {gateway}:{REDIRECTED_DNS_PORT}
+    iifname {task} ip daddr {{ {gateway}, {DOCKER_RESOLVER} }} tcp dport {DNS_PORT} dnat to {gateway}:{REDIRECTED_DNS_PORT}
+    iifname {task} ip daddr {{ {gateway}, {DOCKER_RESOLVER} }} udp dport {DNS_PORT} dnat to {gateway}:{REDIRECTED_DNS_PORT}
+    iifname {task} ip daddr @service_addresses jump services
   }}
   chain leaving {{
     type nat hook postrouting priority 99; policy accept;
+    ip saddr . ip daddr @hairpin snat to {gateway}
+    ct original ip daddr @service_addresses snat to ip saddr
     ct status dnat ip daddr @subnets ip daddr != {local} snat to {gateway}
     ct status dnat oifname {task} ip saddr {local} snat to {gateway}
     ct status dnat oifname {task} ip saddr 127.0.0.0/8 snat to {gateway}

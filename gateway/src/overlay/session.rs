@@ -11,8 +11,8 @@ use bramble_core::model::{
 use bramble_core::services::{ServiceTable, Topology};
 use bramble_net::overlay::{ALL_INTERFACES, Claim, TABLE, TUNNEL_INTERFACE};
 use bramble_net::{
-    Firewall, Netlink, NetlinkError, NftError, Route, disable_ipv6, enable_forwarding, has_table,
-    nft,
+    Firewall, Flow, Netlink, NetlinkError, NftError, Route, delete_flows_where, disable_ipv6,
+    enable_forwarding, has_table, nft,
 };
 use bramble_protocol::gateway::{OverlayIdentity, OverlayStatus};
 use std::collections::BTreeSet;
@@ -152,12 +152,25 @@ impl Session {
         let exclusive: Vec<Ipv4Cidr> =
             nodes().filter(|subnet| !self.host.conflicts_with(*subnet)).collect();
         let (transport, bridge) = (table.cluster.transport, identity.bridge.as_str());
-        let layout = Layout { transport, bridge, subnets: &subnets, exclusive: &exclusive };
+        let peers = self.tunnels.as_ref().map(Tunnels::states).unwrap_or_default();
+        let unreachable =
+            &table.cluster.subnets_of(&TunnelReport { peers, ..<_>::default() }.unreachable());
+        let layout =
+            Layout { transport, bridge, subnets: &subnets, exclusive: &exclusive, unreachable };
         let rules = Rules::of(topology, &layout);
         if self.rules.as_ref() != Some(&rules) {
             let before = self.rules.take();
             if before.is_none() || nft(&rules.script(before.as_ref())).await.is_err() {
                 nft(&rules.script(None)).await?;
+            }
+            let removed =
+                &before.map(|before| before.forwarded()).unwrap_or_default() - &rules.forwarded();
+            if !removed.is_empty() {
+                // A UDP client that keeps its socket would otherwise stay with a task that is gone.
+                let is_stale = move |flow: &Flow| {
+                    flow.udp && removed.contains(&(*flow.destination.ip(), *flow.server.ip()))
+                };
+                tokio::task::spawn_blocking(move || delete_flows_where(is_stale));
             }
             self.rules = Some(rules);
         }

@@ -95,8 +95,17 @@ impl Routing {
 
     fn update(&mut self, NumberedTable { number, table }: &NumberedTable) {
         let before = std::mem::take(&mut self.draining);
-        let services = table.services.values().filter(|service| !service.ports.is_empty());
-        let tasks = services.flat_map(|service| &service.backends);
+        let has_address = |id| {
+            table
+                .members
+                .get(id)
+                .is_some_and(|groups| groups.iter().any(|group| group.service.is_some()))
+        };
+        let services = table
+            .services
+            .iter()
+            .filter(|(id, service)| !service.ports.is_empty() || has_address(*id));
+        let tasks = services.flat_map(|(_, service)| &service.backends);
         for task in tasks.filter(|task| task.readiness == Readiness::Draining) {
             let since = before.get(&task.task_id).copied().unwrap_or((*number, Instant::now()));
             self.draining.insert(task.task_id.clone(), since);

@@ -260,6 +260,15 @@ impl Netlink {
         added.map_err(NetlinkError::of("add the route to", route.to))
     }
 
+    /// Like [`Netlink::add_route`], but the route also takes precedence over this host's own addresses.
+    pub async fn add_overriding_route(&self, route: &Route) -> Result<(), NetlinkError> {
+        const LOCAL_TABLE: u8 = 255;
+        let mut message = route.message();
+        message.header.table = LOCAL_TABLE;
+        let added = self.handle.route().add(message).replace().execute().await;
+        added.map_err(NetlinkError::of("add the route to", route.to))
+    }
+
     /// Removes one of bramble's routes. Succeeds if it does not exist.
     pub async fn remove_route(&self, route: &Route) -> Result<(), NetlinkError> {
         let removed = self.handle.route().del(route.message()).execute().await;

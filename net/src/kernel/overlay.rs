@@ -20,6 +20,8 @@ pub const ADDRESS_INTERFACE: &str = "bramble-gw";
 pub const TUNNEL_INTERFACE: &str = "bramble-wg";
 /// The prefix of the host's end of each task's veth pair.
 pub const TASK_INTERFACE_PREFIX: &str = "bramble-ns";
+/// The address of Docker's DNS server, which many images have built in.
+pub const DOCKER_RESOLVER: std::net::Ipv4Addr = std::net::Ipv4Addr::new(127, 0, 0, 11);
 
 /// Shorter prefixes are default routes in disguise: VPN clients split theirs into two halves.
 const HOST_NETWORK_PREFIX_MIN: u8 = 8;

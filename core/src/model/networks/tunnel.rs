@@ -16,6 +16,17 @@ pub struct TunnelReport {
     pub peers: BTreeMap<AgentId, TunnelState>,
 }
 
+impl TunnelReport {
+    /// Returns the nodes to which the tunnels are down.
+    pub fn unreachable(&self) -> std::collections::BTreeSet<AgentId> {
+        self.peers
+            .iter()
+            .filter(|(_, state)| **state == TunnelState::Down)
+            .map(|(id, _)| id.clone())
+            .collect()
+    }
+}
+
 /// The implementation that carries a node's traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]

@@ -121,6 +121,10 @@ pub(super) fn lifecycle(text: &str) -> Parsed<bool> {
     one_of(text, &[("marathon", false), ("docker", true)])
 }
 
+pub(super) fn endpoint_mode(text: &str) -> Parsed<bool> {
+    one_of(text, &[("dnsrr", false), ("vip", true)])
+}
+
 pub(super) fn on_unhealthy(text: &str) -> Parsed<bool> {
     one_of(text, &[("replace", false), ("report", true)])
 }

@@ -170,6 +170,11 @@ labels! {
         proxy_protocol() -> bool = parse::boolean, Reject, in_place(ROUTING_LABELS);
     }
     Routing {
+        /// With `vip`, the app's names on its networks resolve to a
+        /// [service address](../guides/networks.md#service-addresses) instead of its tasks.
+        LABEL_ENDPOINT_MODE = "BRAMBLE_ENDPOINT_MODE", "`dnsrr` (default), `vip`";
+        has_service_address() -> bool = parse::endpoint_mode, Reject, NEW_TASKS;
+
         /// Selects the [certificate](../guides/http.md#use-your-own-certificate) for the app's HTTPS
         /// routes.
         LABEL_CERTIFICATE = "BRAMBLE_CERTIFICATE", "The name of a secret";

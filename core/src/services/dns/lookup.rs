@@ -2,7 +2,7 @@
 
 use super::networks::{NetworkNames, NetworkTask};
 use super::{DnsRecords, FRAMEWORK, SrvTarget, ZONE};
-use crate::model::AppId;
+use crate::model::{AgentId, AppId};
 use crate::services::{Backend, PortExposure, Service, ServiceTable, VIP_RANGE, Vip};
 use ::core::net::{IpAddr, Ipv4Addr};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +42,8 @@ pub struct DnsQuery<'a> {
     pub server: IpAddr,
     /// The service ports that other processes use on this node.
     pub occupied_ports: &'a BTreeSet<u16>,
+    /// The nodes to which this node's tunnels are down.
+    pub unreachable: &'a BTreeSet<AgentId>,
 }
 
 /// The records of a name that the cluster is authoritative for.
@@ -89,7 +91,11 @@ impl DnsRecords {
     /// Returns the records of a name, or `None` if the name is not the cluster's.
     pub fn lookup(&self, query: &DnsQuery<'_>) -> Option<DnsAnswer> {
         if let DnsClient::Member(client) = query.client
-            && let Some(addresses) = self.network_names().resolve(client, query.name)
+            && let Some(addresses) = self.network_names().resolve(
+                client,
+                query.name,
+                &self.table.cluster.subnets_of(query.unreachable),
+            )
         {
             let addresses = addresses.into_iter().map(IpAddr::V4).collect();
             return Some(DnsAnswer::of(None, Some(addresses)));

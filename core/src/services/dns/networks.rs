@@ -1,7 +1,8 @@
 //! The index of the names that exist within networks.
 
 use super::fingerprint;
-use crate::model::{AppId, Attachment};
+use crate::model::{AppId, Attachment, Ipv4Cidr};
+use crate::services::members::{Rank, best};
 use crate::services::{Member, MemberGroup, Members, Readiness};
 use ::core::net::Ipv4Addr;
 use std::collections::BTreeMap;
@@ -92,44 +93,48 @@ impl NetworkNames {
         self.task_at(self.addresses.get(at)?.1)
     }
 
-    /// Resolves a lowercase `NAME` or `NAME.NETWORK`. Returns `None` if no network of the client
-    /// has the name.
-    pub fn resolve(&self, client: NetworkTask<'_>, name: &str) -> Option<Vec<Ipv4Addr>> {
-        let plain = client.networks().map(|network| (network, name));
-        let qualified =
-            client.networks().filter_map(|network| Some((network, unqualified(name, network)?)));
-        plain.chain(qualified).find_map(|(network, name)| {
-            self.app_addresses(client, network, name)
-                .or_else(|| self.hostname(network, name).map(|address| vec![address]))
+    /// Resolves a lowercase `NAME` or `NAME.NETWORK`, which may start with `tasks.`. Returns `None` if
+    /// no network of the client has the name. `unreachable` are the subnets whose tunnels are down.
+    pub fn resolve(
+        &self,
+        client: NetworkTask<'_>,
+        name: &str,
+        unreachable: &[Ipv4Cidr],
+    ) -> Option<Vec<Ipv4Addr>> {
+        let on_networks = || {
+            let plain = client.networks().map(move |network| (network, name));
+            let qualified = client
+                .networks()
+                .filter_map(move |network| Some((network, unqualified(name, network)?)));
+            plain.chain(qualified)
+        };
+        let by_name = on_networks().find_map(|(network, name)| {
+            let groups = self.groups_named(network, name)?.into_iter();
+            Some(best(
+                groups
+                    .flat_map(|(app, group)| candidates(client, app, group, unreachable))
+                    .collect(),
+            ))
+        });
+        let by_hostname = || on_networks().find_map(|(network, name)| self.hostname(network, name));
+        by_name.or_else(|| Some(vec![by_hostname()?])).or_else(|| {
+            let groups = on_networks().find_map(|(network, name)| {
+                self.groups_named(network, name.strip_prefix("tasks.")?)
+            })?;
+            let tasks = groups.into_iter().flat_map(|(_, group)| &group.tasks);
+            let running = tasks.filter(|task| {
+                matches!(task.readiness, Some(Readiness::Ready | Readiness::Starting))
+            });
+            Some(running.map(|task| task.address).collect())
         })
     }
 
-    fn app_addresses(
-        &self,
-        client: NetworkTask<'_>,
-        network: &str,
-        name: &str,
-    ) -> Option<Vec<Ipv4Addr>> {
+    /// Returns the groups that have a name on a network, if there are any.
+    fn groups_named(&self, network: &str, name: &str) -> Option<Vec<(&AppId, &MemberGroup)>> {
         let groups = self.names.get(name)?.iter().filter_map(|number| self.group(*number));
-        let mut groups = groups
-            .filter(|(_, group)| {
-                attachment(group, network).is_some_and(|on| on.names.contains(name))
-            })
-            .peekable();
-        groups.peek()?;
-        let mut candidates = Vec::new();
-        for (app, group) in groups {
-            match group.vip.filter(|_| app != client.app) {
-                Some(vip) => candidates.push((rank(Some(Readiness::Ready)), vip)),
-                None => candidates
-                    .extend(group.tasks.iter().map(|task| (rank(task.readiness), task.address))),
-            }
-        }
-        candidates.sort_unstable();
-        candidates.dedup();
-        let best = candidates.first().map(|(rank, _)| *rank);
-        let selected = candidates.into_iter().take_while(|(rank, _)| Some(*rank) == best);
-        Some(selected.map(|(_, address)| address).collect())
+        let has_name = |group| attachment(group, network).is_some_and(|on| on.names.contains(name));
+        Some(groups.filter(|(_, group)| has_name(group)).collect::<Vec<_>>())
+            .filter(|groups| !groups.is_empty())
     }
 
     fn hostname(&self, network: &str, name: &str) -> Option<Ipv4Addr> {
@@ -152,14 +157,25 @@ impl NetworkNames {
     }
 }
 
-/// Orders tasks by preference. A task that is not running yet precedes a draining task, because
-/// clients retry a connection more readily than a lookup.
-fn rank(readiness: Option<Readiness>) -> u8 {
-    match readiness {
-        Some(Readiness::Ready) => 0,
-        Some(Readiness::Starting) => 1,
-        None => 2,
-        Some(Readiness::Draining) => 3,
+/// Returns the addresses at which `client` may reach a group of `app`.
+fn candidates(
+    client: NetworkTask<'_>,
+    app: &AppId,
+    group: &MemberGroup,
+    unreachable: &[Ipv4Cidr],
+) -> Vec<(Rank, Ipv4Addr)> {
+    const FIRST: Rank = (false, 0);
+    const LAST: Rank = (true, u8::MAX);
+    let tasks = group.tasks.iter().map(|task| (task.rank(unreachable), task.address));
+    let is_own = app == client.app;
+    match (group.vip.filter(|_| !is_own), group.service) {
+        (Some(vip), _) => vec![(FIRST, vip)],
+        // The task may want to bind to its own name.
+        (None, Some(service)) if is_own && service.is_single => vec![(FIRST, client.task.address)],
+        (None, Some(service)) => {
+            vec![(tasks.map(|(rank, _)| rank).min().unwrap_or(LAST), service.address)]
+        }
+        (None, None) => tasks.collect(),
     }
 }
 

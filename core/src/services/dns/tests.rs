@@ -69,7 +69,13 @@ fn check(table: ServiceTable, rows: &[(u8, &str, &str)]) {
             host => DnsClient::Member(records.member(address(host).into()).unwrap()),
         };
         let (server, occupied_ports) = (NODE.parse().unwrap(), &BTreeSet::from([OCCUPIED_PORT]));
-        let found = match records.lookup(&DnsQuery { name, client, server, occupied_ports }) {
+        let found = match records.lookup(&DnsQuery {
+            name,
+            client,
+            server,
+            occupied_ports,
+            unreachable: &<_>::default(),
+        }) {
             None => FORWARDED.into(),
             Some(answer) if !answer.exists => NXDOMAIN.into(),
             Some(answer) => {
@@ -236,4 +242,29 @@ fn the_cluster_has_the_records_of_mesos_dns() {
         (REMOTE, "notmesos", FORWARDED),
     ];
     check(projects(), &rows);
+}
+
+#[test]
+fn a_service_address_stands_for_the_tasks_of_its_app() {
+    let service = |host, is_single, group| MemberGroup {
+        service: Some(crate::services::ServiceAddress { address: address(host), is_single }),
+        ..group
+    };
+    let replicas = [(3, Some(Ready)), (4, Some(Starting)), (5, None)];
+    let table = table(vec![
+        ("/web", service(102, true, group(&[("n", "web")], &[(2, Some(Ready))]))),
+        ("/api", service(103, false, group(&[("n", "api")], &replicas))),
+        ("/stopped", service(104, true, group(&[("n", "stopped")], &[]))),
+    ]);
+    check(
+        table,
+        &[
+            (2, "api", "10.64.0.103"),
+            (2, "stopped", "10.64.0.104"),
+            (2, "web", "10.64.0.2"),
+            (3, "web", "10.64.0.102"),
+            (3, "api.n", "10.64.0.103"),
+            (2, "tasks.api", "10.64.0.3 10.64.0.4"),
+        ],
+    );
 }
