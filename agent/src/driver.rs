@@ -199,7 +199,11 @@ impl Driver for ContainerDriver {
             return pod::create(self, assignment, images).await.map(TaskContainers::Pod);
         }
         let image = images.into_iter().next().flatten();
-        let container = self.create_one(assignment, image, PodContext::default()).await?;
+        let context = match &assignment.spec.network_of {
+            Some(owner) => self.namespace_of(owner).await?,
+            None => PodContext::default(),
+        };
+        let container = self.create_one(assignment, image, context).await?;
         let ip = match bridge_ports(assignment) {
             None => None,
             Some(ports) => match self.connect(assignment, &container.handle, ports).await {
@@ -337,13 +341,22 @@ impl ContainerDriver {
         let volumes = volumes.collect::<Result<_, _>>().map_err(|error| failed(&error))?;
         let devices = self.devices(assignment)?;
         let bridged = matches!(assignment.spec.network, TaskNetwork::Bridge(_));
+        let shared_hostname = pod
+            .owner_dir
+            .as_ref()
+            .and_then(|dir| std::fs::read_to_string(dir.join("hostname")).ok());
+        let hostname = match shared_hostname {
+            Some(hostname) => hostname.trim_end().into(),
+            None if bridged => assignment.instance_id.hostname(),
+            None => self.name.clone(),
+        };
         Ok(Launch {
             image: image.map(launch_image),
             sandbox,
             work_dir,
             volumes,
             external,
-            hostname: if bridged { assignment.instance_id.hostname() } else { self.name.clone() },
+            hostname,
             secrets,
             devices,
             allow_host_volumes: self.allow_host_volumes,
@@ -434,10 +447,11 @@ fn read_last_output(sandbox: &Path) -> Result<String, LogError> {
     Ok(String::from_utf8_lossy(&output).trim().to_string())
 }
 
-/// Returns the published ports of a bridge task, or `None` for host networking.
+/// Returns the published ports of a task that has its own network namespace.
 fn bridge_ports(assignment: &Assignment) -> Option<&[PublishedPort]> {
     match &assignment.spec.network {
         TaskNetwork::Host => None,
+        TaskNetwork::Bridge(_) if assignment.spec.network_of.is_some() => None,
         TaskNetwork::Bridge(ports) => Some(ports),
     }
 }

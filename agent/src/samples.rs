@@ -17,6 +17,7 @@ pub fn assignment(task_id: &str, run: bool) -> Assignment {
             docker_lifecycle: false,
             only_reports_health: false,
             secret_files: Vec::new(),
+            network_of: None,
             command: TaskCommand::Shell("sleep 100".into()),
             image: None,
             user: None,

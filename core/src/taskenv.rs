@@ -340,6 +340,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         docker_lifecycle: app.policy().has_docker_lifecycle(),
         only_reports_health: app.policy().only_reports_health(),
         secret_files: app.policy().secret_files(),
+        network_of: task.network_of.clone(),
     }
 }
 

@@ -73,6 +73,9 @@ pub struct ExecutorSpec {
     /// namespace instead of creating one.
     #[serde(default)]
     pub network_of: Option<ProcessKey>,
+    /// If set, the container is stopped with this grace period when `network_of` exits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stops_with_network_ms: Option<u64>,
     /// The agent sends [`ExecutorSecrets`] (CBOR) on standard input and closes it.
     #[serde(default)]
     pub secrets: bool,

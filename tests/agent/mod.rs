@@ -66,6 +66,7 @@ fn command_task(id: &str, line: &str) -> Assignment {
             docker_lifecycle: false,
             only_reports_health: false,
             secret_files: Vec::new(),
+            network_of: None,
             command: TaskCommand::Shell(line.into()),
             image: None,
             user: None,

@@ -2,7 +2,7 @@
 
 use crate::format::{exact_cores, size};
 use crate::texts::Language;
-use bramble_core::model::{ExitReason, VolumeConflict};
+use bramble_core::model::{AffinityConflict, ExitReason, VolumeConflict};
 use bramble_core::scheduler::Reason;
 use maud::{Markup, html};
 
@@ -75,8 +75,15 @@ pub fn pending(t: Language, reason: &Reason) -> String {
         Reason::Volume { conflict: VolumeConflict::NoBtrfs { .. }, .. } => t.no_btrfs().into(),
         Reason::Volume { conflict: VolumeConflict::Unsupported, .. }
         | Reason::JobsUnsupported { .. }
+        | Reason::Affinity { conflict: AffinityConflict::Unsupported, .. }
         | Reason::KvUnsupported { .. }
         | Reason::NetworksUnsupported { .. } => t.node_outdated().into(),
+        Reason::Affinity { conflict: AffinityConflict::Without(app), .. } => {
+            t.followed_app_absent(app)
+        }
+        Reason::Affinity { conflict: AffinityConflict::Beside(app), .. } => {
+            t.excluded_app_present(app)
+        }
         Reason::Forbidden { permission, .. } => t.setting_missing(permission.setting()),
         Reason::AgentMaintenance { .. } => t.node_draining().into(),
         Reason::TaskMigrating => t.task_migrating().into(),

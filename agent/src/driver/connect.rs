@@ -3,7 +3,7 @@
 use super::{ContainerDriver, ManagedContainer, chain};
 use crate::network::OverlayLink;
 use crate::reconciler::TerminalStatus;
-use crate::runtime::{RuntimeError, TaskHandle};
+use crate::runtime::{PodContext, RuntimeError, TaskHandle};
 use bramble_core::docker::HOST_GATEWAY;
 use bramble_core::model::{Assignment, PublishedPort, TaskId};
 use std::error::Error;
@@ -31,6 +31,19 @@ impl ContainerDriver {
         let ip = attached.map_err(|error| TerminalStatus::failed(chain(&error)))?.ip;
         self.kv.open(owner, pid).await.map_err(|error| TerminalStatus::failed(chain(&error)))?;
         Ok(ip)
+    }
+
+    /// Returns what a container needs to join the network namespace of a running task.
+    pub(super) async fn namespace_of(&self, owner: &TaskId) -> Result<PodContext, TerminalStatus> {
+        let dir = self.runtime.task_dir(owner.as_str()).ok();
+        match self.runtime.running_init(owner.as_str()).await {
+            Some(init) => {
+                Ok(PodContext { network_of: Some(init), shared: Vec::new(), owner_dir: dir })
+            }
+            None => Err(TerminalStatus::failed(format!(
+                "cannot join the network of {owner}, which is not running"
+            ))),
+        }
     }
 
     /// Returns the address at which the containers of `owner` reach the host.

@@ -56,7 +56,8 @@ async fn create_all(
     for (task, image) in pod.spec.pod.iter().zip(images) {
         let first = created.first().filter(|_| own_network);
         let network_of = first.map(|first| first.handle.init());
-        let context = PodContext { network_of, shared: shared_mounts(task, &directories) };
+        let context =
+            PodContext { network_of, shared: shared_mounts(task, &directories), owner_dir: None };
         let container = driver.create_one(&member(pod, task), image, context).await;
         created.push(container.map_err(|failure| failure.of_container(&task.name))?);
     }

@@ -10,13 +10,14 @@ use super::peers::Peers;
 use super::signals;
 use super::stop::{Stop, Target};
 use crate::runtime::cgroup::TaskCgroup;
+use crate::runtime::process;
 use bramble_protocol::executor::{
     ExecutorSpec, ExitRecord, FromExecutor, SHUTDOWN_GRACE, ToExecutor,
 };
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
@@ -38,6 +39,8 @@ pub struct Service<'a> {
     lease: Option<Lease>,
     /// Whether lease expiry was the only reason that the container stopped.
     lease_over: bool,
+    /// A pidfd of the process with which the container stops.
+    network_owner: Option<OwnedFd>,
     exit_code: Option<i32>,
     failure: Option<String>,
 }
@@ -67,6 +70,10 @@ impl<'a> Service<'a> {
             stop: None,
             lease,
             lease_over: false,
+            network_owner: spec
+                .stops_with_network_ms
+                .and(spec.network_of)
+                .and_then(process::open_pidfd),
             exit_code: None,
             failure: None,
         }
@@ -93,6 +100,7 @@ impl<'a> Service<'a> {
                 }
             }
             self.check_lease();
+            self.check_network();
             self.check_stop();
         }
         Ok(self.finish(output))
@@ -119,6 +127,8 @@ impl<'a> Service<'a> {
         // enforced until the container runs.
         let lease = self.lease.as_ref().filter(|_| self.running);
         poll_fds.extend(lease.iter().map(|l| PollFd::new(l.descriptor(), PollFlags::POLLIN)));
+        let owner = self.network_owner.as_ref().filter(|_| self.running && self.stop.is_none());
+        poll_fds.extend(owner.map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)));
         poll_fds.extend(self.peers.descriptors().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
         let timeout = match self.stop.as_ref().and_then(Stop::next_poll) {
             // Round up, or poll would spin during the last fraction of a millisecond.
@@ -209,6 +219,17 @@ impl<'a> Service<'a> {
                 let state = self.state();
                 self.peers.broadcast(&state);
             }
+        }
+    }
+
+    /// Stops a container whose network namespace has lost its owner, and so its connection.
+    fn check_network(&mut self) {
+        let Some((grace_ms, owner)) = self.spec.stops_with_network_ms.zip(self.spec.network_of)
+        else {
+            return;
+        };
+        if self.running && self.stop.is_none() && !process::is_alive(owner) {
+            self.handle_request(ToExecutor::Stop { grace_ms });
         }
     }
 

@@ -296,7 +296,7 @@ fn namespaces(launch: &Launch) -> Vec<Value> {
 
 fn sysctls(launch: &Launch, parameters: &Parameters) -> Value {
     let mut all = serde_json::Map::new();
-    if mounts::own_network(launch) {
+    if mounts::own_network(launch) && launch.pod.owner_dir.is_none() {
         // As in Docker, any user may bind port 80 and use ping in a private network namespace.
         all.insert("net.ipv4.ip_unprivileged_port_start".into(), "0".into());
         all.insert("net.ipv4.ping_group_range".into(), "0 2147483647".into());

@@ -49,13 +49,16 @@ pub enum ExternalMount {
     Share(ShareMount),
 }
 
-/// Resources that a container shares with the rest of its pod. Empty for an app.
+/// Resources that a container shares with the rest of its pod, or with another app's task.
 #[derive(Clone, Debug, Default)]
 pub struct PodContext {
     /// Init process of the container whose network namespace to join. If `None`, a bridge task gets
     /// a new namespace.
     pub network_of: Option<ProcessKey>,
     pub shared: Vec<SharedDirectory>,
+    /// The run directory of another app's task that owns that namespace. The container uses its
+    /// `/etc/hosts` and related files, and stops with it.
+    pub owner_dir: Option<PathBuf>,
 }
 
 /// A shared pod directory and its mount point in one container.

@@ -231,6 +231,12 @@ impl Runtime {
         }
     }
 
+    /// Returns the init process of a task's container, if it has been started and is not stopping.
+    pub async fn running_init(&self, task_id: &str) -> Option<ProcessKey> {
+        let Ok(Adopted::Live(handle)) = self.adopt(task_id).await else { return None };
+        (handle.phase() == Some(Phase::Running)).then(|| handle.init())
+    }
+
     /// Applies the limits from `spec` to a running container without disturbing its processes.
     /// Unchanged limits are a no-op.
     ///
@@ -458,6 +464,7 @@ impl Shared {
             groups: configured.groups,
             stop_signal: configured.stop_signal,
             network_of: launch.pod.network_of,
+            stops_with_network_ms: launch.pod.owner_dir.as_ref().map(|_| task.kill_grace_ms),
             secrets: !launch.secrets.is_empty(),
             seeds: configured.seeds.iter().map(|(dir, path)| (text(dir), path.clone())).collect(),
             owners: launch.image.iter().flat_map(|image| &image.owners).map(owner).collect(),

@@ -125,7 +125,8 @@ pub fn of_image(
         if may_write_name_resolution_files(launch, parameters) { "rw" } else { "ro" };
     let name_files_options = ["bind", name_files_access, "nosuid", "nodev", "noexec"];
     for name in NAME_RESOLUTION_FILES {
-        mounts.push(bind(&task_dir.join(name), &format!("/etc/{name}"), &name_files_options));
+        let directory = launch.pod.owner_dir.as_deref().unwrap_or(task_dir);
+        mounts.push(bind(&directory.join(name), &format!("/etc/{name}"), &name_files_options));
     }
     mounts.push(sandbox(launch));
     let mut task_mounts = volumes(launch, parameters, task_dir)?;

@@ -137,9 +137,11 @@ impl<'a> ClusterView<'a> {
             .iter()
             .map(|(id, total)| (*id, load(&used.get(id).copied().unwrap_or_default(), total)))
             .collect();
+        let affinities = state.affinities();
         let apps = state
             .apps
             .keys()
+            .filter(|id| !affinities.ties(id))
             .filter_map(|id| settled(state, InstanceSets::of(state, id)))
             .collect();
         ClusterView { targets, apps, loads, totals, plan }

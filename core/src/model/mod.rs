@@ -1,5 +1,6 @@
 //! The data types of the cluster, with the names that Mesos and Marathon use.
 
+mod affinity;
 mod backup;
 mod deployment;
 mod framework;
@@ -24,6 +25,7 @@ mod timestamp;
 mod user;
 mod volumes;
 
+pub use affinity::*;
 pub use backup::*;
 pub use deployment::*;
 pub use framework::*;

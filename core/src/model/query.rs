@@ -294,6 +294,7 @@ impl State {
             .iter()
             .filter_map(|id| Some((*id, self.places_across_versions(id, self.instances_of(id))?)))
             .collect();
+        let affinities = LazyCell::new(|| self.affinities());
         let ineligible: BTreeMap<&AppId, BTreeMap<AgentId, Ineligibility>> =
             apps.iter().map(|id| (*id, self.ineligible_agents(id))).collect();
         let avoided: BTreeMap<&AppId, BTreeMap<AgentId, u32>> =
@@ -307,6 +308,7 @@ impl State {
             if !self.attachments_of(app).is_empty() {
                 agents.extend(without_addresses.clone());
             }
+            agents.extend(affinities.conflicts(app));
             agents.extend(self.volume_conflicts(app, reservation));
             agents
         };
@@ -321,7 +323,9 @@ impl State {
                     .and_then(|held| self.reserved_node(held)),
                 missing_secrets: self.missing_secrets(app),
                 avoided: avoided.get(&instance.app_id).cloned().unwrap_or_default(),
-                preferred: self.previous_agent(instance, app).cloned(),
+                preferred: affinities
+                    .agent_of_followers(&app.id)
+                    .or_else(|| self.previous_agent(instance, app).cloned()),
                 ineligible: ineligible_for(app, instance.reservation.as_ref()),
                 placed: placements
                     .get(&instance.app_id)

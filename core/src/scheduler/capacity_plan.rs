@@ -177,6 +177,7 @@ fn extra_demand<'a>(state: &'a State, app: &'a App, excluded: Option<&InstanceId
     if !state.attachments_of(app).is_empty() {
         ineligible.extend(state.agents_without_addresses());
     }
+    ineligible.extend(state.affinities().conflicts(app));
     ineligible.extend(state.volume_conflicts(app, None));
     Demand {
         instance_id: InstanceId::compose(&app.id, "paper"),

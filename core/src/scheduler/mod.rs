@@ -322,6 +322,12 @@ fn rejection_reasons(
             let host = candidate.offer.hostname.clone();
             reasons.push(Reason::Volume { conflict: conflict.clone(), host });
         }
+        Some(Ineligibility::Affinity(conflict)) => {
+            reasons.push(Reason::Affinity {
+                conflict: conflict.clone(),
+                host: candidate.offer.hostname.clone(),
+            });
+        }
         Some(Ineligibility::Quota { role }) => reasons.push(Reason::Quota { role: role.clone() }),
         Some(Ineligibility::FairShare { role }) => {
             reasons.push(Reason::FairShare { role: role.clone() })

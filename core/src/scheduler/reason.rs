@@ -1,6 +1,9 @@
 //! The reasons for declining an offer, based on the list in Marathon's contract, section 2.5.
 
-use crate::model::{BYTES_PER_MIB, Ipv4Cidr, Permission, ROLE_ANY, VolumeConflict};
+use crate::model::{
+    AffinityConflict, BYTES_PER_MIB, Ipv4Cidr, LABEL_NETWORK_OF, LABEL_PLACE_APART, Permission,
+    ROLE_ANY, VolumeConflict,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
@@ -30,6 +33,11 @@ pub enum Reason {
     /// The task cannot use its volumes on the agent `host`.
     Volume {
         conflict: VolumeConflict,
+        host: String,
+    },
+    /// The agent `host` does not meet a rule that names another app.
+    Affinity {
+        conflict: AffinityConflict,
         host: String,
     },
     /// The agent `host` is draining.
@@ -117,6 +125,7 @@ impl Reason {
             }
             Reason::UnfulfilledConstraint { .. }
             | Reason::Forbidden { .. }
+            | Reason::Affinity { .. }
             | Reason::SecretMissing { .. }
             | Reason::DeviceMissing { .. }
             | Reason::JobsUnsupported { .. }
@@ -158,6 +167,15 @@ impl Reason {
                 format!("the instance's volumes are on {host}")
             }
             Reason::Volume { conflict, .. } => conflict.describe(),
+            Reason::Affinity { conflict, .. } => match conflict {
+                AffinityConflict::Without(app) => format!("{app} is not running on this node"),
+                AffinityConflict::Beside(app) => {
+                    format!("{app} runs on this node, and must be kept apart")
+                }
+                AffinityConflict::Unsupported => {
+                    format!("this version of bramble does not support {LABEL_NETWORK_OF}")
+                }
+            },
             Reason::AgentMaintenance { .. } => "node is draining".to_string(),
             Reason::TaskMigrating => "a task of the app is migrating off this node".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
@@ -236,6 +254,15 @@ impl Reason {
                 )
             }
             Reason::Volume { conflict, host } => conflict.suggested_fix(host),
+            Reason::Affinity { conflict, host } => match conflict {
+                AffinityConflict::Without(app) => {
+                    format!("run {app} on {host}; see `bramble why {app}`")
+                }
+                AffinityConflict::Beside(_) => {
+                    format!("add a node, or change the label {LABEL_PLACE_APART}")
+                }
+                AffinityConflict::Unsupported => format!("update bramble on {host}"),
+            },
             Reason::AgentMaintenance { host } => format!("bramble undrain {host}"),
             Reason::TaskMigrating => "wait for the migration to finish".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {

@@ -1,10 +1,11 @@
 //! Applies agent settings, and marks tasks that may no longer stay on their agent.
 
 use super::drain;
-use crate::command::Rejection;
+use crate::command::{Command, Rejection};
 use crate::event::Event;
 use crate::model::{AGENT_SETTINGS_MAX, AgentChange, AgentId, Goal, InstanceId, State};
 use crate::scheduler;
+use std::collections::BTreeSet;
 
 /// Changes an agent's settings.
 pub(super) fn change(
@@ -43,6 +44,24 @@ pub(super) fn change(
     Ok(vec![Event::AgentChanged { agent_id: agent_id.clone() }])
 }
 
+/// Marks the tasks whose followed app has moved to other agents, after a command that may have moved one.
+pub(super) fn mark_left_behind(state: &mut State, command: &Command) {
+    if !matches!(
+        command,
+        Command::Assign { .. }
+            | Command::Decommission { .. }
+            | Command::Deactivate { .. }
+            | Command::Expunge { .. }
+    ) {
+        return;
+    }
+    let affinities = state.affinities();
+    let instances = affinities.followers().flat_map(|app| state.instances_of(&app.id));
+    let agents: BTreeSet<AgentId> =
+        instances.filter_map(|i| Some(i.task.as_ref()?.agent_id.clone())).collect();
+    agents.iter().for_each(|agent_id| mark_misplaced(state, agent_id));
+}
+
 /// Marks each task on an agent as misplaced if the agent is draining or no longer meets the
 /// requirements of the task's own version. Constraints between tasks are not rechecked, because
 /// neither task is more at fault than the other.
@@ -64,7 +83,14 @@ pub(super) fn mark_misplaced(state: &mut State, agent_id: &AgentId) {
             let violation = || fit.first_violation(state.assigned_app(instance)?, &task.host);
             let drained = draining.then(|| "its agent is drained".to_string());
             let rebalanced = || task.rebalanced.map(|_| drain::REBALANCE_REASON.to_string());
-            Some((id, drained.or_else(violation).or_else(rebalanced)))
+            let departed = || {
+                Some(format!(
+                    "{} has moved to another node",
+                    state.departed_app(state.assigned_app(instance)?, agent_id)?
+                ))
+            };
+            let reason = drained.or_else(violation).or_else(departed).or_else(rebalanced);
+            Some((id, reason))
         })
         .collect();
     for (id, violation) in results {

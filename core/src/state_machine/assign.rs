@@ -19,10 +19,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) fn assign(state: &mut State, assignments: &[InstancePlacement]) -> Vec<Event> {
     let mut usage: BTreeMap<AgentId, Usage> = BTreeMap::new();
     let (mut events, mut addresses) = (Vec::new(), None);
+    let has_affinities = !state.affinities().is_empty();
     for placed in assignments {
         let agent_id = placed.agent_id.clone();
         let used = usage.entry(agent_id.clone()).or_insert_with(|| state.used_on(&agent_id));
-        let checked = check(state, placed, used);
+        let checked = check(state, placed, used, has_affinities);
         match checked.and_then(|task| Ok((task, address(state, placed, &mut addresses)?))) {
             Ok(((mut task, reservation), address)) => {
                 used.resources = used.resources.plus(&task.resources);
@@ -80,6 +81,7 @@ fn check(
     state: &State,
     placed: &InstancePlacement,
     used: &Usage,
+    has_affinities: bool,
 ) -> Result<(Task, Option<Reservation>), RefusedAssignment> {
     let instance =
         state.instances.get(&placed.instance_id).ok_or(RefusedAssignment::InstanceGone)?;
@@ -105,7 +107,12 @@ fn check(
     }
     let mut fit =
         scheduler::AgentFit::new(state.placement_attributes(&agent.id), state.roles_of(&agent.id));
-    if fit.first_violation(app, &agent.name).is_some() {
+    // The rules of jobs are not among the affinities of apps.
+    let breaks_affinity = || {
+        (has_affinities || !instance.owner.is_app())
+            && state.affinities().conflicts(app).contains_key(&agent.id)
+    };
+    if fit.first_violation(app, &agent.name).is_some() || breaks_affinity() {
         return Err(RefusedAssignment::Unsuitable);
     }
     let reservation =
@@ -151,6 +158,7 @@ fn task(state: &State, id: TaskId, agent: &Agent, app: &App, placed: &InstancePl
         resources: app.resources,
         containers: containers.map(|c| TaskContainer::staging(&c.name, state.now)).collect(),
         reach: agent.reach.clone(),
+        network_of: state.namespace_task(app, &agent.id),
         ..Task::staging(id, agent.id.clone(), &agent.name, state.now)
     }
 }

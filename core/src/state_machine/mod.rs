@@ -69,6 +69,7 @@ pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> 
     let definitions = deployed_definitions(state, &entry.command);
     networks::follow(state, &entry.command, &definitions);
     volumes::follow(state, &definitions);
+    agents::mark_left_behind(state, &entry.command);
     if let Some(requester) = &entry.requester {
         audit::record_request(state, &entry.command, requester, &events);
     }

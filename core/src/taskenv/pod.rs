@@ -65,6 +65,7 @@ fn blank() -> TaskSpec {
         docker_lifecycle: false,
         only_reports_health: false,
         secret_files: Vec::new(),
+        network_of: None,
         devices: Vec::new(),
         check_ports: Vec::new(),
         probe_early: false,

@@ -2,7 +2,8 @@
 
 use super::Violations;
 use crate::model::{
-    App, LABEL_AUTOSCALE_IDLE, LABEL_BLUE_GREEN, LABEL_DEVICES, Label, LabelTopic, OnInvalid,
+    App, LABEL_AUTOSCALE_IDLE, LABEL_BLUE_GREEN, LABEL_DEVICES, LABEL_NETWORK_OF, LABEL_PLACE_WITH,
+    Label, LabelTopic, OnInvalid,
 };
 use crate::services::can_be_woken;
 
@@ -38,6 +39,21 @@ pub(super) fn check(app: &App, violations: &mut Violations) {
         let message = "requires an enabled TCP service port or a route, so that a request can wake \
              the app";
         reject(LABEL_AUTOSCALE_IDLE, message);
+    }
+    if app.followed_app().as_ref() == Some(&app.id) {
+        let label = if policy.has(LABEL_NETWORK_OF) { LABEL_NETWORK_OF } else { LABEL_PLACE_WITH };
+        reject(label, "must name another app");
+    }
+    if policy.has(LABEL_NETWORK_OF) {
+        if app.is_pod() || app.is_host_network() || !app.port_mappings().is_empty() {
+            reject(
+                LABEL_NETWORK_OF,
+                "requires an app with a container network and no ports. Publish the ports in the app that it names",
+            );
+        }
+        if policy.has(LABEL_PLACE_WITH) || policy.has_kv_endpoint() {
+            reject(LABEL_NETWORK_OF, "cannot be combined with BRAMBLE_PLACE_WITH or BRAMBLE_KV");
+        }
     }
     if app.is_pod() && app.wants_devices() {
         reject(LABEL_DEVICES, "devices are not supported in pods; use an app");

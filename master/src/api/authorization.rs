@@ -320,7 +320,15 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
                 secrets(&job.app).into_iter().filter(|secret| !existing_secrets.contains(secret));
             let existing = state.jobs.get(&job.name).map(|record| &*record.job.app);
             let volumes = newly_mounted(state, existing, &job.app);
-            [job.name.path().to_string()].into_iter().chain(new_secrets).chain(volumes).collect()
+            [job.name.path().to_string()]
+                .into_iter()
+                .chain(new_secrets)
+                .chain(volumes)
+                .chain(job.app.restricted_paths())
+                .collect()
+        }
+        Command::RunJob { name, app: Some(app) } => {
+            [name.path().to_string()].into_iter().chain(app.restricted_paths()).collect()
         }
         Command::RemoveJob { name }
         | Command::RunJob { name, .. }
@@ -408,6 +416,7 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
     let existing = state.apps.get(change.app_id()).map(|record| &*record.app);
     let volumes = definition.map(|app| newly_mounted(state, existing, app)).unwrap_or_default();
     let keys = definition.map(|app| newly_shared_keys(state, existing, app)).unwrap_or_default();
+    let keys = keys.into_iter().chain(definition.into_iter().flat_map(App::restricted_paths));
     // A framework can run anything anywhere.
     let cluster = definition
         .into_iter()

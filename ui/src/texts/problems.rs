@@ -16,6 +16,7 @@ texts! {
     disk_full_remedy: "Remove unused images and volumes.", "필요 없는 이미지와 볼륨을 삭제하세요.", "请删除不需要的镜像和卷。", "不要なイメージとボリュームを削除してください。";
     down_with_node(app, node): "{app} is down because {node} is offline", "{node}이(가) 오프라인이어서 {app}이(가) 중단되었습니다", "{node} 离线，导致 {app} 不可用", "{node} がオフラインのため {app} は停止しています";
     edit_memory_limit: "Edit memory limit", "메모리 제한 편집", "编辑内存限制", "メモリ上限を編集";
+    excluded_app_present(app): "{app} runs on this node and must be kept apart", "분리해야 하는 {app}이(가) 이 노드에서 실행 중", "必须分开放置的 {app} 正在此节点上运行", "分離が必要な {app} がこのノードで実行中です";
     exit_code(code): "Exit code {code}", "종료 코드 {code}", "退出码 {code}", "終了コード {code}";
     exit_disconnected: "Node disconnected", "노드 연결 끊김", "节点连接中断", "ノード切断";
     exit_executor_died: "Executor died", "실행기 비정상 종료", "执行器异常退出", "エグゼキューターの異常終了";
@@ -31,6 +32,7 @@ texts! {
     exit_start_failed: "Failed to start", "시작 실패", "启动失败", "起動に失敗";
     exit_time_limit_exceeded: "Time limit exceeded", "시간 제한 초과", "超出时间限制", "制限時間超過";
     failure_count(count): "Recent failures: {count}.", "최근 실패 {count}회.", "最近失败 {count} 次。", "最近の失敗: {count} 回。";
+    followed_app_absent(app): "{app} is not running on this node", "{app}이(가) 이 노드에서 실행 중이 아님", "{app} 未在此节点上运行", "{app} はこのノードで実行されていません";
     has_certificate_problem(host): "The certificate of {host} needs attention", "{host}의 인증서를 확인해야 합니다", "{host} 的证书需要处理", "{host} の証明書への対応が必要です";
     has_damaged_data(node): "Data on {node} is missing or damaged", "{node}의 데이터가 없거나 손상되었습니다", "{node} 上的数据丢失或损坏", "{node} のデータが失われたか破損しています";
     has_full_disk(node): "The disk of {node} is almost full", "{node}의 디스크가 거의 가득 찼습니다", "{node} 的磁盘即将写满", "{node} のディスクがほぼ満杯です";

@@ -117,7 +117,9 @@ impl State {
     /// host's network or their node's bridge.
     pub fn attachments_of(&self, app: &App) -> Vec<Attachment> {
         let applies = |since: Time| app.id.owner().is_job() || app.tasks_since() >= since;
-        if !self.overlay.since.is_some_and(applies) {
+        let joins_namespace =
+            self.level >= crate::level::DOCKER_LIFECYCLE && app.policy().network_owner().is_some();
+        if joins_namespace || !self.overlay.since.is_some_and(applies) {
             return Vec::new();
         }
         let mut attachments = app.attachments();

@@ -26,6 +26,8 @@ pub enum Ineligibility {
     AddressesExhausted { subnet: Option<crate::model::Ipv4Cidr> },
     /// The app's volumes rule the agent out.
     Volume(VolumeConflict),
+    /// A placement rule that names another app rules the agent out.
+    Affinity(crate::model::AffinityConflict),
     /// The app's role has used up its quota.
     Quota { role: String },
     /// The app's role has its fair share, and a framework is waiting for the rest.

@@ -125,6 +125,30 @@ pub(super) fn endpoint_mode(text: &str) -> Parsed<bool> {
     one_of(text, &[("dnsrr", false), ("vip", true)])
 }
 
+pub(super) fn app_reference(text: &str) -> Parsed<&str> {
+    let is_segment = |part: &str| {
+        part.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && part
+                .chars()
+                .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-".contains(c))
+    };
+    let is_valid = text.strip_prefix('/').unwrap_or(text).split('/').all(is_segment);
+    is_valid.then_some(text).ok_or_else(|| "must be an app ID, such as db or /shop/db".into())
+}
+
+pub(super) fn app_patterns(text: &str) -> Parsed<Vec<&str>> {
+    let patterns = comma_list(text)?;
+    let is_valid = |pattern: &&str| match pattern.strip_suffix('*') {
+        Some(prefix) => app_reference(&format!("{prefix}a")).is_ok(),
+        None => app_reference(pattern).is_ok(),
+    };
+    patterns
+        .iter()
+        .all(is_valid)
+        .then_some(patterns)
+        .ok_or_else(|| "must list app IDs, such as db,/shop/cache-*".into())
+}
+
 pub(super) fn on_unhealthy(text: &str) -> Parsed<bool> {
     one_of(text, &[("replace", false), ("report", true)])
 }

@@ -137,6 +137,19 @@ labels! {
         backup_command() -> Option<&'a str> = parse::text, Warn, in_place(FULL_BACKUP);
     }
     Placement {
+        /// Runs the tasks only on nodes that run this app, and
+        /// [follows it](../guides/deployments.md#place-apps-together-or-apart) when it moves.
+        LABEL_PLACE_WITH = "BRAMBLE_PLACE_WITH", "An app ID, absolute or within the app's group";
+        placed_with() -> Option<&'a str> = parse::app_reference, Reject, NEW_TASKS;
+
+        /// Keeps the tasks and those of the listed apps on different nodes.
+        LABEL_PLACE_APART = "BRAMBLE_PLACE_APART", "Comma-separated app IDs, which may end with `*`";
+        placed_apart() -> Vec<&'a str> = parse::app_patterns, Reject, NEW_TASKS;
+
+        /// Runs the tasks in the network namespace of a task of this app, and restarts them with it.
+        LABEL_NETWORK_OF = "BRAMBLE_NETWORK_OF", "An app ID, absolute or within the app's group";
+        network_owner() -> Option<&'a str> = parse::app_reference, Reject, NEW_TASKS;
+
         /// Prevents tasks from moving to new or returning nodes.
         LABEL_REBALANCE = "BRAMBLE_REBALANCE", "`never`";
         never_rebalances() -> bool = parse::rebalance, Warn, in_place(ROUTING_LABELS);

@@ -102,6 +102,9 @@ pub struct TaskSpec {
     pub only_reports_health: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secret_files: Vec<FileAccess>,
+    /// The task on the same agent whose network namespace this task joins. `network` then has no ports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_of: Option<TaskId>,
 }
 
 impl Assignment {

@@ -124,6 +124,9 @@ pub struct Task {
     /// when its agent has been unreachable for this many milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fenced_after_ms: Option<u64>,
+    /// The task of another app whose network namespace this task joins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_of: Option<TaskId>,
 }
 
 impl Task {
@@ -152,6 +155,7 @@ impl Task {
             devices: Vec::new(),
             volumes: BTreeMap::new(),
             fenced_after_ms: None,
+            network_of: None,
         }
     }
 
