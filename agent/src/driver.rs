@@ -33,7 +33,7 @@ use crate::secrets::{SecretStore, SecretsError};
 use crate::volumes::Volumes;
 use bramble_core::model::{
     Assignment, ExitReason, HealthCheck, PublishedPort, TaskId, TaskImage, TaskNetwork, TaskSpec,
-    VolumeId,
+    VolumeId, qualified_name,
 };
 use bramble_portable::SealError;
 use bramble_protocol::message::AssignmentSet;
@@ -164,6 +164,16 @@ impl Driver for ContainerDriver {
     type Image = Vec<Option<ImageOnDisk>>;
     type Container = TaskContainers<ManagedContainer>;
 
+    fn image_digests(assignment: &Assignment, images: &Self::Image) -> BTreeMap<String, String> {
+        let containers = assignment.spec.pod.iter().map(|task| &task.spec);
+        let specs = containers.chain(assignment.spec.pod.is_empty().then_some(&assignment.spec));
+        let digest = |(spec, image): (&TaskSpec, &Option<ImageOnDisk>)| {
+            let name = &spec.image.as_ref().filter(|image| !image.is_pinned)?.reference;
+            Some((qualified_name(name), image.as_ref()?.registry_digest.clone()?))
+        };
+        specs.zip(images).filter_map(digest).collect()
+    }
+
     fn seal(
         &self,
         set: &mut AssignmentSet,
@@ -288,6 +298,9 @@ impl ContainerDriver {
         let ensuring =
             self.images.ensure(reference, digests, *force_pull, login.as_ref(), progress);
         let result = ensuring.await;
+        if image.is_pinned && result.is_ok() {
+            self.images.claim_tag(reference).await;
+        }
         Ok(Some(result.map_err(|error| image_failure(&image.reference, &error))?))
     }
 

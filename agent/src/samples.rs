@@ -60,6 +60,7 @@ pub fn image(reference: &str) -> TaskImage {
         parameters: vec![],
         in_sandbox: false,
         digests: vec![],
+        is_pinned: false,
     }
 }
 

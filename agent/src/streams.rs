@@ -14,7 +14,7 @@ use crate::sandboxes::{LogError, LogReader};
 use bramble_protocol::setting::turn_on;
 pub use os::{InitClient, runs_from_image, serve_masters};
 
-use crate::images::{Images, Login, Naming};
+use crate::images::{ImageError, Images, Login, Naming};
 use crate::reconciler::TaskStates;
 use crate::runtime::Runtime;
 use crate::sandboxes::Sandboxes;
@@ -22,6 +22,7 @@ use crate::usage::UsageMeter;
 use crate::volumes::{VolumeError, Volumes};
 use bramble_net::{Endpoint, FrameError, NodeProbeResult, probe, read_frame_within, write_frame};
 use bramble_protocol::message::{StreamReply, StreamRequest};
+use bramble_protocol::native::ResolvedImage;
 use quinn::{RecvStream, SendStream};
 use std::sync::{Arc, OnceLock};
 use thiserror::Error;
@@ -191,6 +192,18 @@ impl Streams {
                     _ = send.stopped() => return Ok(()),
                 };
                 Ok(write_frame(send, &reply).await?)
+            }
+            StreamRequest::InspectImage { reference, refresh } => {
+                write_frame(send, &StreamReply::Ready).await?;
+                let inspected = tokio::select! {
+                    inspected = Box::pin(self.images.inspect(&reference, refresh)) => inspected,
+                    _ = send.stopped() => return Ok(()),
+                };
+                let failed = |error: ImageError| ResolvedImage {
+                    error: Some(error.reason()),
+                    ..<_>::default()
+                };
+                Ok(write_frame(send, &inspected.unwrap_or_else(failed)).await?)
             }
             StreamRequest::ListImages => {
                 let images = crate::disk_bound::call(|| self.images.list());

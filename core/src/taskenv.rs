@@ -305,6 +305,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
             parameters: with_shared_memory(&d.parameters, app),
             in_sandbox: app.container.as_ref().is_some_and(|c| c.kind == ContainerKind::Mesos),
             digests: Vec::new(),
+            is_pinned: false,
         }),
         user: app.user.clone(),
         env: environment(app, instance, task),

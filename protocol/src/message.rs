@@ -443,6 +443,10 @@ pub enum StreamRequest {
     /// Exports, imports or lends a directory of the host. Without a request, the reply is followed by
     /// one `bool` frame, which says whether the directory is empty or missing.
     HostDirectory { path: String, request: Option<VolumeRequest> },
+    /// Reads an image's digest and configuration from the node or else, without its layers, from its
+    /// registry. With `refresh`, the registry decides what the tag means. The reply is followed by one
+    /// [`crate::native::ResolvedImage`] frame. Requires [`bramble_core::level::DOCKER_LIFECYCLE`].
+    InspectImage { reference: String, refresh: bool },
 }
 
 impl StreamRequest {

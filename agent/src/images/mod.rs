@@ -9,6 +9,7 @@ mod exchange;
 mod feed;
 mod fetch;
 mod gc;
+mod identity;
 mod peer_fetcher;
 mod pulls;
 mod source;
@@ -114,6 +115,8 @@ pub struct ImageOnDisk {
     /// `sha256:...` digests of the manifest (or of the config, for `docker save` archives) and of
     /// the index that lists the manifest.
     pub digests: Vec<String>,
+    /// `None` for an image from a `docker save` archive.
+    pub registry_digest: Option<String>,
     /// Directory owners and modes, which the overlaid layers do not preserve by themselves.
     pub owners: Vec<DirectoryOwner>,
 }
@@ -421,7 +424,8 @@ impl Images {
             let digests = [Some(&image.digest), image.index_digest.as_ref()].into_iter().flatten();
             let digests = digests.map(|digest| digest.to_string()).collect();
             let owners = store.directory_owners(&image);
-            Some(ImageOnDisk { layers, config: image.config, digests, owners })
+            let registry_digest = identity::registry_digest(&image);
+            Some(ImageOnDisk { layers, config: image.config, digests, registry_digest, owners })
         };
         let found = tokio::task::spawn_blocking(find).await.map_err(|_| ImageError::Stopped)?;
         if let Some(image) = &found {

@@ -59,6 +59,8 @@ pub struct TaskRecord {
     #[serde(default)]
     #[serde(rename = "last_end")]
     pub last_exit: String,
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub image_digests: std::collections::BTreeMap<String, String>,
 }
 
 /// A single ledger mutation.

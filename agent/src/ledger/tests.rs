@@ -27,6 +27,7 @@ fn task_record(sequence: u32) -> TaskRecord {
         ran: false,
         restarts: 0,
         last_exit: String::new(),
+        image_digests: <_>::default(),
     }
 }
 

@@ -106,6 +106,7 @@ mod tests {
             ran: false,
             restarts: 0,
             last_exit: String::new(),
+            image_digests: <_>::default(),
         }
     }
 

@@ -64,6 +64,11 @@ pub trait Driver: CommandRunner {
     type Image: Send;
     type Container: Container;
 
+    /// Returns the registry digests of a task's fetched images, by qualified name.
+    fn image_digests(_assignment: &Assignment, _image: &Self::Image) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
+
     /// Encrypts the secrets in a new assignment set before it is persisted. Tasks in `current` keep
     /// their existing values.
     fn seal(

@@ -76,6 +76,7 @@ pub(crate) enum TaskEvent {
         ip: Option<String>,
         version: Time,
         probes: Option<ProbeReport>,
+        image_digests: std::collections::BTreeMap<String, String>,
     },
     Resized(SizeReport),
     /// The result of a probe changed.

@@ -215,12 +215,12 @@ impl<P: Driver> Reconciler<P> {
                 self.report(id, TaskState::Staging, StatusUpdate { message, ..defaults }, || {});
             }
             TaskEvent::Starting => self.report(id, TaskState::Starting, defaults, || {}),
-            TaskEvent::Running { ip, version, probes } => {
+            TaskEvent::Running { ip, version, probes, image_digests } => {
                 let size = Some(SizeReport { version, refused: None });
                 self.report(
                     id,
                     TaskState::Running,
-                    StatusUpdate { probes, ..running_update(ip, size) },
+                    StatusUpdate { probes, image_digests, ..running_update(ip, size) },
                     || {},
                 );
                 if self.task_states.state_of(id) == Some(ObservedState::Starting) {

@@ -19,6 +19,7 @@ use crate::ledger::StopReason;
 use bramble_core::lease::may_start;
 use bramble_core::model::{Assignment, SizeReport, TaskId, TaskSpec, TaskState, Time};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,6 +180,7 @@ impl<P: Driver> TaskRunner<P> {
             permit = self.limits.acquire_start(self.id()) => permit,
         };
         self.send_event(TaskEvent::Starting).await;
+        let image_digests = P::image_digests(&self.assignment, &image);
         let container = match self.driver.create(&self.assignment, image).await {
             Ok(container) => container,
             Err(failure) if self.stop_request().is_none() => return failure,
@@ -193,7 +195,7 @@ impl<P: Driver> TaskRunner<P> {
             return self.failed_to_start(container, failure).await;
         }
         drop(permit);
-        self.running(container).await
+        self.running(container, image_digests).await
     }
 
     /// Starts a container that a previous agent process created.
@@ -201,7 +203,7 @@ impl<P: Driver> TaskRunner<P> {
         let started = self.start_container(&container).await;
         drop(permit);
         match started {
-            Ok(()) => self.running(container).await,
+            Ok(()) => self.running(container, BTreeMap::new()).await,
             Err(failure) => self.failed_to_start(container, failure).await,
         }
     }
@@ -219,13 +221,22 @@ impl<P: Driver> TaskRunner<P> {
         TerminalStatus { containers, ..failure }
     }
 
-    async fn running(&self, container: P::Container) -> TerminalStatus {
+    async fn running(
+        &self,
+        container: P::Container,
+        image_digests: BTreeMap<String, String>,
+    ) -> TerminalStatus {
         let version = self.assignment.app_version;
         let spec = &self.assignment.spec;
         let awaits_check = spec.docker_lifecycle && container.image_check().is_some();
         let probes = awaits_check.then(|| awaiting_image_check(spec));
-        self.send_event(TaskEvent::Running { ip: container.ip(), version, probes: probes.clone() })
-            .await;
+        self.send_event(TaskEvent::Running {
+            ip: container.ip(),
+            version,
+            probes: probes.clone(),
+            image_digests,
+        })
+        .await;
         let running_since_ms = crate::clock::uptime_ms();
         let resumed = InitialCheckState { healthy: None, probes, running_since_ms };
         self.run(container, resumed, Some(version), false).await

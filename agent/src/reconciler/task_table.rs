@@ -29,6 +29,7 @@ pub(super) struct StatusUpdate {
     pub containers: Vec<ContainerStatus>,
     pub size: Option<SizeReport>,
     pub last_output: String,
+    pub image_digests: BTreeMap<String, String>,
 }
 
 /// A numbered report, the older reports that it replaces, and the ledger changes for both.
@@ -163,6 +164,7 @@ impl TaskTable {
             ran: false,
             restarts: 0,
             last_exit: String::new(),
+            image_digests: <_>::default(),
         }
     }
 
@@ -186,6 +188,8 @@ impl TaskTable {
         record.healthy = update.healthy.or(record.healthy);
         record.probes = update.probes.or(record.probes.take());
         record.size = update.size.or(record.size.take());
+        // A later report may supersede this one before it is sent.
+        record.image_digests.extend(update.image_digests);
         record.ip = update.ip.or(record.ip.take());
         record.running_since_ms = update.running_since_ms.or(record.running_since_ms);
         let pod = self.assignments.get(id).map_or(&[][..], |task| &task.spec.pod);
@@ -216,6 +220,7 @@ impl TaskTable {
             restarts: record.restarts,
             last_output: update.last_output,
             reason: update.reason,
+            image_digests: record.image_digests.clone(),
         };
         let mut changes = vec![Change::PutRecord(id.clone(), record.clone())];
         let superseded = self.supersede(&status);

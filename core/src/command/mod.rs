@@ -170,6 +170,9 @@ pub enum Command {
     RaiseLevel { level: u32 },
     /// Bind the names of loaded images to their digests. An empty set unbinds the name.
     NameImages { images: BTreeMap<String, BTreeSet<String>> },
+    /// Records the digests that tags have at their registries, by qualified name. Requires
+    /// [`crate::level::DOCKER_LIFECYCLE`].
+    RecordTags { digests: BTreeMap<String, String> },
     /// Create, change or remove a user of the API.
     ChangeUser { name: String, change: UserChange },
     /// Create or replace a job, keeping its history.

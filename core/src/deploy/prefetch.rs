@@ -40,7 +40,10 @@ pub fn needs_prefetch<'a>(
         let pulls = image_pulls(state, app);
         let is_new_to = |old: &App| {
             let differs = |pull: &ImagePull| {
-                old.images().all(|image| image != qualified_name(&pull.reference))
+                old.images().all(|image| {
+                    qualified_name(&state.reference_to_run(old, &image))
+                        != qualified_name(&pull.reference)
+                })
             };
             pulls.iter().any(|pull| pull.force_pull || differs(pull))
         };
@@ -57,7 +60,7 @@ pub fn needs_prefetch<'a>(
 /// Returns the images of an app, or of a pod's containers.
 pub fn image_pulls(state: &State, app: &App) -> Vec<ImagePull> {
     let pull = |reference: &str, force_pull: bool, secret: &Option<String>| ImagePull {
-        reference: reference.into(),
+        reference: state.reference_to_run(app, reference),
         digests: state.image_digests(reference),
         force_pull,
         login_secret: secret.as_ref().map(|name| app.secret(name, SecretUse::PullConfig).source),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of image names retained. The oldest are evicted first.
 pub const IMAGE_NAMES_MAX: u32 = 2000;
 
-/// The image that was last loaded under a name. A node that was offline may have an older image
+/// The image that was last loaded or pulled under a name. A node that was offline may have an older image
 /// with that name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageName {
@@ -54,7 +54,54 @@ impl App {
     }
 }
 
+/// Returns the reference that selects `digest` in the repository of an image, and keeps its tag.
+pub fn pinned_reference(reference: &str, digest: &str) -> String {
+    format!("{}@{digest}", qualified_name(reference))
+}
+
+impl App {
+    /// Returns the qualified names of the images whose digest a version records: those with a tag that
+    /// is not resolved at every start.
+    pub fn tagged_images(&self) -> impl Iterator<Item = String> {
+        let docker = self.container.iter().filter_map(|container| container.docker.as_ref());
+        let in_pod = self
+            .pod
+            .iter()
+            .flat_map(|pod| &pod.containers)
+            .filter_map(|container| container.image.as_ref());
+        let docker = docker.filter(|docker| !docker.force_pull).map(|docker| &docker.image);
+        let in_pod = in_pod.filter(|image| image.force_pull != Some(true)).map(|image| &image.id);
+        docker.chain(in_pod).filter(|image| !image.contains('@')).map(|image| qualified_name(image))
+    }
+}
+
 impl State {
+    /// Returns the digest that a tag had when it was last pulled, unless a loaded image has its name.
+    pub fn pulled_digest(&self, reference: &str) -> Option<&str> {
+        let name = qualified_name(reference);
+        let tag = self.pulled_tags.get(&name).filter(|_| !self.image_names.contains_key(&name))?;
+        tag.digests.first().map(String::as_str)
+    }
+
+    /// Returns the digest with which the tasks of a definition run one of its images, if it has one.
+    pub fn recorded_digest<'a>(&'a self, app: &'a App, reference: &str) -> Option<&'a str> {
+        let name = qualified_name(reference);
+        if self.image_names.contains_key(&name) || app.tagged_images().all(|image| image != name) {
+            return None;
+        }
+        let Some(record) = self.record(&app.id) else {
+            // A one-off run of a service has the service's image.
+            return self.pulled_digest(reference).filter(|_| app.policy().has_docker_lifecycle());
+        };
+        app.image_digests.get(&name).or(record.first_pulls.get(&name)).map(String::as_str)
+    }
+
+    /// Returns the reference by which an agent gets one of a definition's images.
+    pub fn reference_to_run(&self, app: &App, reference: &str) -> String {
+        let digest = self.recorded_digest(app, reference);
+        digest.map_or_else(|| reference.into(), |digest| pinned_reference(reference, digest))
+    }
+
     /// Returns the fully qualified images that running apps and jobs need, each with one app that
     /// uses it.
     pub fn image_users(&self) -> BTreeMap<String, &App> {

@@ -77,6 +77,9 @@ pub struct State {
     /// Images that were loaded into the cluster, by full name.
     #[serde(default)]
     pub image_names: BTreeMap<String, ImageName>,
+    /// The digest that each tag had when it was last pulled, by full name. New app versions get it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pulled_tags: BTreeMap<String, ImageName>,
     /// The retained data of removed instances, below [`crate::level::VOLUME_RECORDS`].
     #[serde(default)]
     #[serde(rename = "kept")]
@@ -157,6 +160,9 @@ pub struct AppRecord {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "sleeps")]
     pub scaled_to_zero: bool,
+    /// The digest with which a task of the app first ran each image, by qualified name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub first_pulls: BTreeMap<String, String>,
 }
 
 /// A record in an app's audit log: a user action or an autoscaling event.

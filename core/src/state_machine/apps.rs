@@ -2,7 +2,7 @@
 
 use super::deployments::DEPLOYMENTS_MAX;
 use super::draft::{Draft, draft};
-use super::{groups, instances, retention, rollouts, scaling, scope, service_ports};
+use super::{groups, images, instances, retention, rollouts, scaling, scope, service_ports};
 use crate::command::{AppChange, GroupChange, Rejection};
 use crate::deploy;
 use crate::event::Event;
@@ -134,6 +134,7 @@ fn resolved_draft(
 ) -> Result<Draft, Rejection> {
     let mut draft = draft(state, groups, apps)?;
     service_ports::assign(state, &mut draft.apps)?;
+    draft.apps.values_mut().flatten().for_each(|app| images::assign_digests(state, app));
     draft
         .apps
         .values_mut()
@@ -344,6 +345,7 @@ fn prune_versions(state: &mut State, id: &AppId) {
             keep
         });
     }
+    images::prune_first_pulls(record);
     let AppRecord { app, versions, known_good, .. } = record;
     known_good.retain(|at| {
         app.last_config_change == *at || versions.iter().any(|v| v.last_config_change == *at)

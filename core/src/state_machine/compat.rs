@@ -114,7 +114,7 @@ pub(super) fn stored_status<'a>(state: &State, status: &'a TaskStatus) -> Cow<'a
     if state.level >= DOCKER_LIFECYCLE {
         return Cow::Borrowed(status);
     }
-    let mut status = status.clone();
+    let mut status = TaskStatus { image_digests: <_>::default(), ..status.clone() };
     if let Some(probes) = &mut status.probes {
         probes.awaits_image_check = false;
         probes

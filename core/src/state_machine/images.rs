@@ -1,22 +1,114 @@
-//! Image names. A name resolves to the image that was last loaded under it.
+//! Image names and digests. A name resolves to the image that was last loaded under it. Otherwise, each
+//! app version keeps the digest that the tag had when the version was created or first ran.
 
 use crate::event::Event;
-use crate::model::{IMAGE_NAMES_MAX, ImageName, State};
+use crate::level;
+use crate::model::{App, AppId, AppRecord, IMAGE_NAMES_MAX, ImageName, State, Time};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 pub(super) fn name(state: &mut State, images: &BTreeMap<String, BTreeSet<String>>) -> Vec<Event> {
     for (name, digests) in images {
+        state.pulled_tags.remove(name);
+        let is_same = state.image_names.get(name).is_some_and(|image| image.digests == *digests);
         if digests.is_empty() {
             drop(state.image_names.remove(name))
-        } else {
-            let image = ImageName { digests: digests.clone(), since: state.now };
-            state.image_names.insert(name.clone(), image);
+        } else if !is_same || state.level < level::DOCKER_LIFECYCLE {
+            insert(&mut state.image_names, name, digests.clone(), state.now);
         }
     }
-    while state.image_names.len() > IMAGE_NAMES_MAX as usize {
-        let oldest = state.image_names.iter().min_by_key(|(name, image)| (image.since, *name));
-        let Some(name) = oldest.map(|(name, _)| name.clone()) else { break };
-        state.image_names.remove(&name);
-    }
+    evict(&mut state.image_names);
     Vec::new()
+}
+
+pub(super) fn record_tags(state: &mut State, digests: &BTreeMap<String, String>) -> Vec<Event> {
+    for (name, digest) in digests {
+        insert(&mut state.pulled_tags, name, [digest.clone()].into(), state.now);
+    }
+    evict(&mut state.pulled_tags);
+    Vec::new()
+}
+
+fn insert(
+    names: &mut BTreeMap<String, ImageName>,
+    name: &str,
+    digests: BTreeSet<String>,
+    since: Time,
+) {
+    names.insert(name.into(), ImageName { digests, since });
+}
+
+fn evict(names: &mut BTreeMap<String, ImageName>) {
+    while names.len() > IMAGE_NAMES_MAX as usize {
+        let oldest = names.iter().min_by_key(|(name, image)| (image.since, *name));
+        let Some(name) = oldest.map(|(name, _)| name.clone()) else { break };
+        names.remove(&name);
+    }
+}
+
+/// Records the digests with which a task of an app's `version` has started, unless they are known.
+pub(super) fn record_first_pulls(
+    state: &mut State,
+    (id, version): (&AppId, Time),
+    digests: &BTreeMap<String, String>,
+) {
+    let Some(record) = state.apps.get_mut(id).filter(|_| !digests.is_empty()) else { return };
+    let Some(app) = record.at_version(version) else { return };
+    let is_unknown = |name: &String| {
+        !app.image_digests.contains_key(name) && !state.image_names.contains_key(name)
+    };
+    let names: Vec<String> = app.tagged_images().filter(is_unknown).collect();
+    let mut new_tags = BTreeMap::new();
+    for (name, digest) in digests.iter().filter(|(name, _)| names.contains(name)) {
+        record.first_pulls.entry(name.clone()).or_insert_with(|| digest.clone());
+        if !state.pulled_tags.contains_key(name) {
+            new_tags.insert(name.clone(), digest.clone());
+        }
+    }
+    record_tags(state, &new_tags);
+}
+
+/// Forgets the first pulls of images that no retained version has.
+pub(super) fn prune_first_pulls(AppRecord { app, versions, first_pulls, .. }: &mut AppRecord) {
+    first_pulls.retain(|name, _| {
+        versions.iter().chain([&*app]).any(|app| app.tagged_images().any(|image| image == *name))
+    });
+}
+
+/// Sets the digests of a submitted definition. It keeps those of the stored version that it equals
+/// apart from in-place changes, so that scaling, restarts and rollbacks never change the code.
+pub(super) fn assign_digests(state: &State, submitted: &mut Arc<App>) {
+    if state.level < level::DOCKER_LIFECYCLE
+        || (submitted.image_digests.is_empty() && submitted.tagged_images().next().is_none())
+    {
+        return;
+    }
+    let record = state.apps.get(&submitted.id);
+    let mut app = App::clone(submitted);
+    let requested = std::mem::take(&mut app.image_digests);
+    let mut continues = |stored: &&App| {
+        app.image_digests.clone_from(&stored.image_digests);
+        app.has_config_of(stored) || app.keeps_tasks_of(stored, state.level)
+    };
+    let own_version =
+        record.and_then(|record| record.at_version(submitted.version)).filter(&mut continues);
+    let digests =
+        match own_version.or_else(|| record.map(|record| &*record.app).filter(&mut continues)) {
+            // An image update, or a restored definition.
+            _ if !requested.is_empty() && (own_version.is_some() || record.is_none()) => requested,
+            Some(stored) => stored.image_digests.clone(),
+            None => {
+                let digest = |name: String| {
+                    let current = || record?.app.image_digests.get(&name).map(String::as_str);
+                    let digest = state.pulled_digest(&name).or_else(current)?.to_string();
+                    let is_first =
+                        record.is_some_and(|record| record.first_pulls.get(&name) == Some(&digest));
+                    (!is_first).then_some((name, digest))
+                };
+                submitted.tagged_images().filter_map(digest).collect()
+            }
+        };
+    if submitted.image_digests != digests {
+        Arc::make_mut(submitted).image_digests = digests;
+    }
 }

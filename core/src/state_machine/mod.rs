@@ -169,6 +169,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::AddStable { app_id, ids } => instances::add_stable(state, app_id, ids),
         Command::RaiseLevel { level } => compat::raise_level(state, *level),
         Command::NameImages { images } => Ok(images::name(state, images)),
+        Command::RecordTags { digests } => Ok(images::record_tags(state, digests)),
         Command::ChangeUser { name, change } => users::change(state, name, change),
         Command::PutJob { job, next, left: remaining, counts } => {
             jobs::put(state, job, (*next, *remaining), *counts)

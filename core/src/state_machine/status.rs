@@ -1,7 +1,7 @@
 //! Applies task status updates, and decides what happens to an instance when its task exits.
 
 use super::compat;
-use super::{backoff, framework_tasks, instances, resize, runs};
+use super::{backoff, framework_tasks, images, instances, resize, runs};
 use crate::event::Event;
 use crate::level;
 use crate::model::{
@@ -41,6 +41,11 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
         let exited = if new_state.is_terminal() { instance.task.take() } else { None };
         let failed_checks = newly_failing_checks(state, &changed, &was_failing);
         let id = changed.id.clone();
+        images::record_first_pulls(
+            state,
+            (&changed.app_id, changed.version),
+            &status.image_digests,
+        );
         framework_tasks::container_changed(state, &changed, (was, was_healthy));
         events.push(Event::TaskStatusChanged {
             task_id,

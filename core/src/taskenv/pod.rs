@@ -96,6 +96,7 @@ fn container(
             parameters: shared_memory(container.linux_info.as_ref()).into_iter().collect(),
             in_sandbox: true,
             digests: Vec::new(),
+            is_pinned: false,
         }),
         user: container.user.clone().or_else(|| app.user.clone()),
         env: environment(app, pod, container, task),

@@ -206,6 +206,16 @@ resources! {
         /// Remove an image
         DELETE Operate => |call, at, _| native::remove_image(call, at.text(0)).await,
     }
+    "/v1/bramble/pulls", Leader {
+        /// Resolve image tags, and read the images' volumes
+        POST Change => |call, _, content| native::image_updates::pull(call, content.body).await,
+    }
+    "/v1/bramble/updates", Leader {
+        /// List the image digests that apps run
+        GET View => |call, _, _| Ok(native::image_updates::list(call)),
+        /// Update apps to the digests that were pulled last
+        POST Change => |call, _, content| native::image_updates::update(call, content.body).await,
+    }
     "/v1/bramble/volumes", Leader {
         /// List volumes
         GET View Stream => |call, _, _| volumes::list(call).await,

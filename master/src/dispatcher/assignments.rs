@@ -1,7 +1,9 @@
 //! Tracks the assignments sent to an agent, and computes the diff to the current state.
 
 use crate::vault::Vault;
-use bramble_core::model::{AgentId, Assignment, Goal, State, TaskId, TaskNetwork, Time};
+use bramble_core::model::{
+    AgentId, Assignment, Goal, State, TaskId, TaskNetwork, Time, pinned_reference,
+};
 use bramble_core::taskenv;
 use bramble_protocol::message::AssignmentSet;
 use bramble_protocol::secret::Secret;
@@ -68,6 +70,13 @@ impl SentAssignments {
                 let images = containers.filter_map(|spec| spec.image.as_mut());
                 for image in images.chain(assignment.spec.image.as_mut()) {
                     image.digests = state.image_digests(&image.reference);
+                    if let Some(digest) = app
+                        .and_then(|app| state.recorded_digest(app, &image.reference))
+                        .filter(|_| !image.force_pull)
+                    {
+                        (image.reference, image.is_pinned) =
+                            (pinned_reference(&image.reference, digest), true);
+                    }
                 }
                 upserts.push(assignment);
                 if task.last_sequence > 0 {

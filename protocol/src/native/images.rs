@@ -51,3 +51,69 @@ mod tests {
         }
     }
 }
+
+/// The body of `POST /v1/bramble/pulls`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PullRequest {
+    pub images: Vec<String>,
+    pub policy: PullPolicy,
+}
+
+/// When a tag is looked up at its registry. A loaded image never is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum PullPolicy {
+    /// Only if the cluster does not know the tag.
+    Missing,
+    /// Always. New app versions then get its digest.
+    Always,
+    /// Always, without recording its digest.
+    Check,
+}
+
+/// One item of the response to `POST /v1/bramble/pulls`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ResolvedImage {
+    /// The name as requested.
+    pub image: String,
+    /// The digest at the registry; null for a loaded image.
+    pub digest: Option<String>,
+    /// The paths that the image declares as volumes.
+    pub volumes: Vec<String>,
+    /// Why the image could not be resolved.
+    pub error: Option<String>,
+}
+
+/// One item of `GET /v1/bramble/updates`: an image of an app's current version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AppImage {
+    pub app: String,
+    pub image: String,
+    /// The digest that the app runs; null for a loaded image, or before the first pull.
+    pub digest: Option<String>,
+    /// The digest that the tag had when it was last pulled.
+    pub pulled_digest: Option<String>,
+    /// Whether the name belongs to a loaded image.
+    pub loaded: bool,
+    /// Whether another image was loaded under the name after a task of the app had started.
+    pub reloaded: bool,
+}
+
+impl AppImage {
+    /// Returns whether the cluster has pulled a newer image than the app runs.
+    pub fn is_outdated(&self) -> bool {
+        self.digest
+            .as_ref()
+            .zip(self.pulled_digest.as_ref())
+            .is_some_and(|(own, pulled)| own != pulled)
+    }
+}
+
+/// The body of `POST /v1/bramble/updates`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UpdateRequest {
+    pub apps: Vec<String>,
+}

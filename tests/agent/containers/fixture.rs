@@ -75,6 +75,7 @@ impl Fixture {
             parameters: Vec::new(),
             in_sandbox: false,
             digests: vec![],
+            is_pinned: false,
         });
         Launch {
             external: <_>::default(),

@@ -121,6 +121,7 @@ pub fn bridge_task(id: &str, host_port: u16) -> Assignment {
         parameters: Vec::new(),
         in_sandbox: false,
         digests: vec![],
+        is_pinned: false,
     });
     task.spec.network = TaskNetwork::Bridge(vec![published]);
     task.spec.host_ports = vec![host_port];

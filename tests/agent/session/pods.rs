@@ -49,6 +49,7 @@ fn website(port: u16) -> Assignment {
         parameters: Vec::new(),
         in_sandbox: false,
         digests: vec![],
+        is_pinned: false,
     });
     let mount =
         |path: &str, mode| SharedMount { volume: "html".into(), container_path: path.into(), mode };
@@ -199,6 +200,7 @@ async fn failed_starts_are_reported(fixture: &Fixture, session: &mut LeaderSessi
         parameters: Vec::new(),
         in_sandbox: false,
         digests: vec![],
+        is_pinned: false,
     });
     let good = container("noimage.instance-2", "good", "echo ran");
     let image = pod_of("noimage.instance-2", vec![good, absent]);

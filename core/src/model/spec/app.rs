@@ -62,6 +62,10 @@ pub struct App {
     /// in apps that were stored before this field existed.
     #[serde(default)]
     pub last_restart: Time,
+    /// The digests that this version runs, by qualified image name. An image without an entry has the
+    /// digest in [`crate::model::AppRecord::first_pulls`]. Not part of Marathon's JSON.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub image_digests: BTreeMap<String, String>,
 }
 
 /// A value of `env`: text, or the name of an entry in `secrets`.
@@ -282,6 +286,7 @@ impl App {
             last_config_change: _,
             pod,
             last_restart: _,
+            image_digests,
         } = self;
         // The fields that change most often are compared first.
         *env == other.env
@@ -316,6 +321,7 @@ impl App {
             && *residency == other.residency
             && *tty == other.tty
             && *pod == other.pod
+            && *image_digests == other.image_digests
     }
 
     /// Returns the definition with the instance count and timestamps cleared. If two results are

@@ -65,6 +65,7 @@ impl App {
             last_config_change: Time(0),
             pod: None,
             last_restart: Time(0),
+            image_digests: <_>::default(),
         }
     }
 }

@@ -261,6 +261,10 @@ pub struct TaskImage {
     /// with that name is accepted.
     #[serde(default)]
     pub digests: Vec<String>,
+    /// Whether the digest at the end of `reference` is the one that the app's version has recorded for
+    /// its tag.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_pinned: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

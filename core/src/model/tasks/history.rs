@@ -71,6 +71,7 @@ impl AppRecord {
             last_rollback: None,
             notes: <_>::default(),
             scaled_to_zero: false,
+            first_pulls: BTreeMap::new(),
         }
     }
 

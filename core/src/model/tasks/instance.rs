@@ -277,6 +277,9 @@ pub struct TaskStatus {
     /// Set only in a terminal status, and only by agents that support it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<crate::model::ExitReason>,
+    /// The registry digests of the task's images, by qualified name; set when the task starts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub image_digests: BTreeMap<String, String>,
 }
 
 impl TaskStatus {
@@ -296,6 +299,7 @@ impl TaskStatus {
             restarts: 0,
             last_output: String::new(),
             reason: None,
+            image_digests: BTreeMap::new(),
         }
     }
 }

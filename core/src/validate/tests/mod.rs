@@ -50,6 +50,7 @@ fn app() -> App {
         last_config_change: Time(0),
         pod: None,
         last_restart: Time(0),
+        image_digests: <_>::default(),
     }
 }
 

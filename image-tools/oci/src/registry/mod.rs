@@ -15,7 +15,7 @@ use super::credentials::{self, Login};
 use super::digest::Digest;
 use super::model::{
     self, ConfigFile, DOCUMENT_BYTES_MAX, Descriptor, Document, DocumentError, INDEX_DEPTH_MAX,
-    Manifest,
+    Manifest, RunConfig,
 };
 use super::platform::Platform;
 use super::reference::ImageReference;
@@ -126,6 +126,30 @@ impl Registry {
         let digest = head_digest(&pull, &pull.version()).await;
         pull.session.close().await?;
         digest
+    }
+
+    /// Returns the digest and the configuration of an image at its registry, without its layers.
+    ///
+    /// # Errors
+    /// As [`Registry::pull`].
+    pub async fn inspect(
+        &self,
+        store: &Arc<Store>,
+        reference: &ImageReference,
+        login: Option<&Login>,
+    ) -> Result<(Digest, RunConfig), PullError> {
+        let pull = self.begin(store, reference, login).await?;
+        let read = async {
+            let resolved = pull.resolve(&Platform::host()).await?;
+            let staged = pull.blob(&resolved.manifest.config, "configuration").await?;
+            Ok((
+                resolved.index_digest.unwrap_or(resolved.digest),
+                pull.read_config(&staged).await?.config,
+            ))
+        };
+        let inspected = read.await;
+        pull.session.close().await?;
+        inspected
     }
 
     async fn begin(

@@ -27,6 +27,28 @@ impl Store {
         Ok(true)
     }
 
+    /// Gives an image that was pulled by its digest a tag as its name, unless another image has that tag.
+    ///
+    /// # Errors
+    /// The index cannot be written.
+    pub fn claim_tag(
+        &self,
+        by_digest: &ImageReference,
+        tag: &ImageReference,
+    ) -> Result<(), StoreError> {
+        let (mut state, reference) = (self.state(), tag.to_string());
+        if state.index.images.contains_key(&reference) {
+            return Ok(());
+        }
+        let mut images = state.index.images.clone();
+        let Some(image) = images.remove(&by_digest.to_string()) else { return Ok(()) };
+        images.insert(reference.clone(), super::Image { reference, ..image });
+        let next = Index { images };
+        next.write(&self.root.join(super::INDEX_FILE), &self.root.join("tmp/images.json"))?;
+        state.index = next;
+        Ok(())
+    }
+
     /// Removes the layer blobs of the pulled images in `redundant`, and keeps their unpacked layers.
     /// The blobs of a layer that any other image uses remain. Returns the number removed. Blocks.
     pub fn remove_layer_blobs(&self, redundant: &BTreeSet<Digest>) -> usize {

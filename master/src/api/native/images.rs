@@ -14,7 +14,7 @@ use crate::streams::AgentStream;
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::level;
-use bramble_core::model::{AgentId, State, qualified_name};
+use bramble_core::model::{AgentId, App, State, qualified_name};
 use bramble_net::read_frame;
 use bramble_protocol::message::{ImageSummary, LoadProgress, StreamRequest};
 use bramble_protocol::native::{ImageView, LoadLine};
@@ -166,7 +166,11 @@ pub(in crate::api) async fn prune(call: &RequestContext) -> Result<Reply, ApiErr
 fn referenced_images(state: &State) -> BTreeSet<String> {
     let records = state.apps.values().chain(state.terminating.values());
     let versions = records.flat_map(|record| record.versions.iter().chain([&record.app]));
-    versions.flat_map(|app| app.images()).chain(state.image_users().into_keys()).collect()
+    let pinned = |app: &App, image: &String| qualified_name(&state.reference_to_run(app, image));
+    versions
+        .flat_map(|app| app.images().flat_map(move |image| [pinned(app, &image), image]))
+        .chain(state.image_users().into_keys())
+        .collect()
 }
 
 /// Removes images from every connected agent. Returns the agents that had each image.

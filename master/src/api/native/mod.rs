@@ -10,6 +10,7 @@ mod exec;
 mod forecast;
 pub(super) mod frameworks;
 mod history;
+pub(super) mod image_updates;
 mod images;
 pub(super) mod kv;
 mod logs;

@@ -114,6 +114,9 @@ operations! {
     "POST /images" loadImage(name: String, agent: String), Binary => 200 Lines<LoadLine>;
     "DELETE /images" pruneImages => 200 RemovedImages;
     "DELETE /images/{image}" removeImage(force: Flag) => 200 RemovedImages;
+    "POST /pulls" resolveImages, PullRequest => 200 Vec<ResolvedImage>;
+    "GET /updates" listAppImages => 200 Vec<AppImage>;
+    "POST /updates" updateAppImages(force: Flag), UpdateRequest => 200 DeploymentResult;
 
     "GET /volumes" listVolumes(usage: Flag) => 200 Vec<VolumeView>;
     "POST /volumes" createVolume, VolumeSettings => 201 VolumeView;
