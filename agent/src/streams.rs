@@ -103,8 +103,8 @@ impl Streams {
                     _ = reader_closed => Ok(()),
                 }
             }
-            StreamRequest::Exec { task_id, command, tty, rows, columns, bulk } => {
-                let request = crate::runtime::ExecRequest { command, tty, rows, columns };
+            StreamRequest::Exec { task_id, command, tty, rows, columns, bulk, options } => {
+                let request = crate::runtime::ExecRequest { command, tty, rows, columns, options };
                 match self.runtime.exec(task_id.as_str(), request).await {
                     Ok(session) => {
                         write_frame(send, &StreamReply::Ready).await?;

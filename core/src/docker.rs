@@ -13,7 +13,7 @@ use thiserror::Error;
 use value::{bytes, device, flag, host, is_signal, pair, signed, ulimit, volume};
 
 /// Options that match bramble's default behavior or have no effect that an app could observe.
-const IGNORED: [&str; 26] = [
+const IGNORED: [&str; 24] = [
     "attach",
     "c",
     "cidfile",
@@ -22,8 +22,6 @@ const IGNORED: [&str; 26] = [
     "detach",
     "disable-content-trust",
     "expose",
-    "i",
-    "interactive",
     "log-driver",
     "log-opt",
     "lxc-conf",
@@ -134,6 +132,8 @@ pub struct Parameters {
     pub no_new_privileges: bool,
     /// Ignore the image's health check.
     pub no_healthcheck: bool,
+    /// Keep standard input open. Applies only with Docker's lifecycle.
+    pub interactive: bool,
     /// Disable the seccomp filter.
     pub unconfined: bool,
     /// The values of the `network` option.
@@ -315,6 +315,7 @@ impl Parameters {
                 let hint = "use net.*, fs.mqueue.*, kernel.shm*, kernel.msg* or kernel.sem";
                 self.sysctls.push(setting.ok_or_else(|| invalid(hint))?);
             }
+            "i" | "interactive" => self.interactive = flag(value).unwrap_or_default(),
             "no-healthcheck" => self.no_healthcheck = true,
             "stop-signal" => self.stop_signal = Some(value.to_string()),
             "oom-score-adj" => {

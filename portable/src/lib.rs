@@ -3,6 +3,7 @@
 
 pub mod backup;
 mod certificates;
+pub mod copy;
 mod frame;
 mod keepalive;
 mod resolver;

@@ -10,6 +10,7 @@
 //! ([`ExitRecord`], CBOR) and exits. If the socket closes and there is no `exit` file, the executor
 //! has died.
 
+use crate::message::ExecOptions;
 use crate::secret::Secret;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,7 @@ pub const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(1
 pub const SPEC_FILE: &str = "spec";
 pub const SOCKET_FILE: &str = "socket";
 pub const EXIT_FILE: &str = "exit";
+pub const ATTACH_FILE: &str = "attach";
 /// Pid and start time of the executor itself ([`ProcessKey`], CBOR), written first.
 pub const PID_FILE: &str = "pid";
 
@@ -98,6 +100,8 @@ pub struct ExecutorSpec {
     /// expires. The executor enforces this itself, because the agent may be dead or stopped.
     #[serde(default)]
     pub leased: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input: Option<Input>,
     /// Create `/.dockerenv`, by which programs recognise a container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub docker_env: bool,
@@ -112,6 +116,16 @@ pub struct ExecutorSpec {
 /// Returns where the executor mounts the share at `index` of [`ExecutorSpec::shares`].
 pub fn share_mount_point(task_dir: &std::path::Path, index: usize) -> std::path::PathBuf {
     task_dir.join(format!("share-{index}"))
+}
+
+/// A container's standard input, if it is not `/dev/null`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Input {
+    /// A pipe that is never written to or closed.
+    Open,
+    /// The first client of [`ATTACH_FILE`] gets the descriptors of the container's terminal, or of its
+    /// three pipes. That connection stays open until the executor exits.
+    Attached,
 }
 
 /// The arguments of `mount(2)` for an NFS or SMB share, without its password.
@@ -160,6 +174,8 @@ pub struct ExecSpec {
     pub task_dir: String,
     pub command: Vec<String>,
     pub tty: bool,
+    #[serde(default, skip_serializing_if = "ExecOptions::is_default")]
+    pub options: ExecOptions,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

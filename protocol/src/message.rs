@@ -5,8 +5,10 @@
 //! bidirectional streams on the same connection: one [`StreamRequest`] frame, one [`StreamReply`]
 //! frame back, then the data of each kind.
 
+mod exec;
 mod os;
 
+pub use exec::{Builtin, ExecInput, ExecOptions, ExecOutput};
 pub use os::{DiskChange, DiskUse, OsDisk, OsDisks, OsReply, OsRequest, OsSlots};
 
 use crate::heartbeat::Heartbeat;
@@ -393,6 +395,9 @@ pub enum StreamRequest {
         /// The master can read [`ExecOutput::Bulk`].
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         bulk: bool,
+        /// Requires [`bramble_core::level::DOCKER_LIFECYCLE`], unless it is the default.
+        #[serde(default, skip_serializing_if = "ExecOptions::is_default")]
+        options: ExecOptions,
     },
     /// After the reply, the master sends the raw archive and closes its side of the stream. The
     /// agent sends [`LoadProgress`] frames, ending with `Done` or `Failed`.
@@ -469,30 +474,6 @@ pub enum StreamReply {
     /// The task or image does not exist on this node.
     NotFound(String),
     Failed(String),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ExecInput {
-    Stdin(Vec<u8>),
-    StdinClosed,
-    Resize {
-        rows: u16,
-        columns: u16,
-    },
-    /// Like `Stdin`, but as a byte string, which is much faster than an array. Earlier versions cannot read it.
-    Bulk(#[serde(with = "crate::codec::octets")] Vec<u8>),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ExecOutput {
-    Stdout(Vec<u8>),
-    Stderr(Vec<u8>),
-    /// Last frame. The exit code, or 128 + signal.
-    Exited(i32),
-    /// Last frame: the command could not be started.
-    Failed(String),
-    /// Like `Stdout`, but as a byte string. An empty one comes first, and permits [`ExecInput::Bulk`].
-    Bulk(#[serde(with = "crate::codec::octets")] Vec<u8>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -26,7 +26,8 @@ impl CommandRunner for ContainerDriver {
 
 impl ContainerDriver {
     async fn run(&self, task_id: &TaskId, command: Vec<String>) -> Result<(i32, String), String> {
-        let request = ExecRequest { command, tty: false, rows: 0, columns: 0 };
+        let request =
+            ExecRequest { command, tty: false, rows: 0, columns: 0, options: <_>::default() };
         let session = self.runtime.exec(task_id.as_str(), request).await;
         let mut session = session.map_err(|error| runtime_failure(&error).message)?;
         let Some(ExecStreams::Pipes { mut stdin, mut stdout, mut stderr }) = session.take_streams()

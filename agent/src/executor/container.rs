@@ -35,6 +35,8 @@ pub const BUNDLE_DIR: &str = "bundle";
 pub struct Created {
     pub container: Container,
     pub init: ProcessKey,
+    /// The write end of standard input, if it is a pipe.
+    pub stdin: Option<OwnedFd>,
     /// Non-blocking read ends of stdout and stderr. With a terminal, `stdout` carries both.
     pub stdout: Option<OwnedFd>,
     pub stderr: Option<OwnedFd>,
@@ -90,7 +92,7 @@ pub fn create(
     let created = if spec.tty {
         create_with_terminal(builder, &bundle, task_dir)?
     } else {
-        create_with_pipes(builder, &bundle, &identity)?
+        create_with_pipes(builder, &bundle, &identity, spec.input.is_some())?
     };
     own_score.restore();
     if network.is_some() {
@@ -102,10 +104,16 @@ pub fn create(
 }
 
 fn create_with_pipes(
-    builder: ContainerBuilder,
+    mut builder: ContainerBuilder,
     bundle: &Path,
     identity: &Identity,
+    has_input: bool,
 ) -> Result<Created, ExecutorError> {
+    let mut stdin = None;
+    if has_input {
+        let (read, write) = pipe(identity)?;
+        (builder, stdin) = (builder.with_stdin(read), Some(write));
+    }
     let (stdout, stdout_write) = log_pipe(identity)?;
     let (stderr, stderr_write) = log_pipe(identity)?;
     let built = builder
@@ -117,7 +125,7 @@ fn create_with_pipes(
         .build();
     let container = built.map_err(|e| ExecutorError::Create(Box::new(e)))?;
     let init = init_key(&container)?;
-    Ok(Created { container, init, stdout: Some(stdout), stderr: Some(stderr) })
+    Ok(Created { container, init, stdin, stdout: Some(stdout), stderr: Some(stderr) })
 }
 
 fn create_with_terminal(
@@ -142,7 +150,7 @@ fn create_with_terminal(
     let master = receive_descriptor(sender.as_raw_fd())?.ok_or(ExecutorError::NoTerminal)?;
     set_nonblocking(&master)?;
     let _harmless = fs::remove_file(&console);
-    Ok(Created { container, init, stdout: Some(master), stderr: None })
+    Ok(Created { container, init, stdin: None, stdout: Some(master), stderr: None })
 }
 
 /// Binds a socket through a descriptor of its directory, because the full path may be too long for a
@@ -189,14 +197,18 @@ fn init_key(container: &Container) -> Result<ProcessKey, ExecutorError> {
         .ok_or(ExecutorError::OciPart("running init process"))
 }
 
-/// Creates a pipe with a non-blocking read end. The write end is owned by the container's user,
-/// because programs reopen it through `/dev/stdout`.
+/// Creates a pipe with a non-blocking read end.
 fn log_pipe(identity: &Identity) -> Result<(OwnedFd, OwnedFd), ExecutorError> {
-    let (read, write) =
-        pipe2(OFlag::O_CLOEXEC).map_err(process_step("failed to create a log pipe"))?;
+    let (read, write) = pipe(identity)?;
     set_nonblocking(&read)?;
+    Ok((read, write))
+}
+
+/// Creates a pipe that the container's user owns, because programs reopen it through `/dev/stdout`.
+fn pipe(identity: &Identity) -> Result<(OwnedFd, OwnedFd), ExecutorError> {
+    let (read, write) = pipe2(OFlag::O_CLOEXEC).map_err(process_step("failed to create a pipe"))?;
     nix::unistd::fchown(write.as_raw_fd(), Some(identity.uid.into()), Some(identity.gid.into()))
-        .map_err(process_step("failed to change the owner of a log pipe"))?;
+        .map_err(process_step("failed to change the owner of a pipe"))?;
     Ok((read, write))
 }
 

@@ -6,11 +6,12 @@ use super::container::{BUNDLE_DIR, CONTAINER_ID, STATE_DIR, read_filter};
 use super::error::{ExecutorError, chain};
 use super::secrets;
 use super::workload::{EXIT_NOT_FOUND, NO_SUCH_PROGRAM, Workload};
-use super::{session, signals};
+use super::{rootfs, session, signals, users};
 use bramble_protocol::codec;
 use bramble_protocol::executor::{
     CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, ExecutorSpec, SPEC_FILE,
 };
+use bramble_protocol::message::ExecOptions;
 use libcontainer::container::Container;
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
@@ -18,8 +19,10 @@ use nix::unistd::Pid;
 use rustix::io::Errno;
 use rustix::process::{WaitOptions, waitpid};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fs;
+use std::io;
+use std::os::fd::AsFd;
 use std::path::Path;
 
 /// Exit code when the command could not be run at all, the same as that of `docker exec`.
@@ -52,12 +55,23 @@ fn join(exec_dir: &Path) -> Result<Pid, ExecutorError> {
     let init = init.ok_or(ExecutorError::OciPart("running init process"))?;
     let cgroups = fs::read_to_string(format!("/proc/{init}/cgroup")).unwrap_or_default();
     let process = exec_dir.join("process.json");
-    let text = process_of(&task_dir.join(BUNDLE_DIR).join("config.json"), &exec)?;
-    session::write_atomically(&process, text.as_bytes())?;
-    let secret_env = if task.secrets { secrets::read_container_env(task_dir)? } else { Vec::new() };
+    let mut config = process_of(&task_dir.join(BUNDLE_DIR).join("config.json"), &exec)?;
+    apply_options(&mut config, &exec.options, &task, Path::new(&format!("/proc/{init}/root")))?;
+    session::write_atomically(&process, config.to_string().as_bytes())?;
+    if !exec.tty {
+        // Programs reopen these pipes through `/dev/stdout`.
+        let id = |key: &str| config["user"][key].as_u64().and_then(|id| u32::try_from(id).ok());
+        for pipe in [io::stdin().as_fd(), io::stdout().as_fd(), io::stderr().as_fd()] {
+            let _kept = std::os::unix::fs::fchown(pipe, id("uid"), id("gid"));
+        }
+    }
+    let mut secret_env =
+        if task.secrets { secrets::read_container_env(task_dir)? } else { Vec::new() };
+    secret_env
+        .retain(|(name, _)| !exec.options.env.iter().any(|entry| variable_name(entry) == name));
     let filter = read_filter(task.seccomp_bpf.as_deref())?;
     let mut builder = ContainerBuilder::new(CONTAINER_ID.to_string(), SyscallType::default())
-        .with_executor(Workload::new(filter, secret_env))
+        .with_executor(Workload::new(filter, secret_env).with_builtin(exec.options.builtin.clone()))
         .with_root_path(task_dir.join(STATE_DIR))
         .map_err(|e| ExecutorError::Exec(Box::new(e)))?;
     if exec.tty {
@@ -81,7 +95,7 @@ fn sub_cgroup(cgroups_of_init: &str, task_cgroup: &str) -> Option<String> {
 }
 
 /// Returns the container's OCI process config with the command line replaced.
-fn process_of(config: &Path, exec: &ExecSpec) -> Result<String, ExecutorError> {
+fn process_of(config: &Path, exec: &ExecSpec) -> Result<Value, ExecutorError> {
     let text = fs::read_to_string(config)
         .map_err(|source| ExecutorError::Read { path: config.to_path_buf(), source })?;
     let mut config: Value = serde_json::from_str(&text).map_err(ExecutorError::OciConfig)?;
@@ -96,7 +110,49 @@ fn process_of(config: &Path, exec: &ExecSpec) -> Result<String, ExecutorError> {
     {
         env.push("TERM=xterm".into());
     }
-    Ok(process.to_string())
+    Ok(process)
+}
+
+/// Applies the user, variables and working directory of a request. `root` is the container's.
+fn apply_options(
+    process: &mut Value,
+    options: &ExecOptions,
+    task: &ExecutorSpec,
+    root: &Path,
+) -> Result<(), ExecutorError> {
+    let mut variables = options.env.clone();
+    if options.builtin.is_some() {
+        process["args"] = json!(["bramble-cp"]);
+        process["user"] = json!({ "uid": 0, "gid": 0 });
+        process["cwd"] = "/".into();
+    } else if let Some(user) = &options.user {
+        let [passwd, group] =
+            ["/etc/passwd", "/etc/group"].map(|path| rootfs::read_account_file(root, path));
+        let identity = users::resolve(Some(user), &task.groups, &passwd, &group)?;
+        process["user"]["uid"] = identity.uid.into();
+        process["user"]["gid"] = identity.gid.into();
+        process["user"]["additionalGids"] = identity.groups.into();
+        let original: Value =
+            serde_json::from_str(&task.oci_config).map_err(ExecutorError::OciConfig)?;
+        let mut defined =
+            original["process"]["env"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        if !defined.any(|entry| variable_name(entry) == "HOME") {
+            variables.insert(0, format!("HOME={}", identity.home));
+        }
+    }
+    if let Some(directory) = &options.workdir {
+        process["cwd"] = directory.as_str().into();
+    }
+    let env = process["env"].as_array_mut().ok_or(ExecutorError::OciPart("process.env"))?;
+    for entry in variables {
+        env.retain(|other| other.as_str().map(variable_name) != Some(variable_name(&entry)));
+        env.push(entry.into());
+    }
+    Ok(())
+}
+
+fn variable_name(entry: &str) -> &str {
+    entry.split_once('=').map_or(entry, |(name, _)| name)
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> Result<T, ExecutorError> {

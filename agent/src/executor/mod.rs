@@ -3,6 +3,7 @@
 //! status. It must never start a thread or an async runtime, because libcontainer's clone is safe
 //! only in a single-threaded process.
 
+mod attach;
 mod container;
 mod error;
 mod exec;
@@ -123,7 +124,7 @@ fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
         cgroup.forbid_swap();
     }
     bramble_host::trim_memory();
-    match Service::new(spec, &cgroup, signals, peers, created, lease).run() {
+    match Service::new(spec, &cgroup, signals, peers, created, lease).run(task_dir) {
         Ok(LoopExit { record, mut peers }) => {
             clean(task_dir, &cgroup, spec);
             finish(task_dir, &mut peers, record)

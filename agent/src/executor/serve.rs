@@ -1,6 +1,7 @@
 //! The executor's event loop. A single poll covers agent connections, signals, the lease and a
 //! stop in progress. Owns the state that is reported to the agent.
 
+use super::attach::Attachment;
 use super::container::Created;
 use super::error::{ExecutorError, chain};
 use super::lease::Lease;
@@ -12,12 +13,13 @@ use super::stop::{Stop, Target};
 use crate::runtime::cgroup::TaskCgroup;
 use crate::runtime::process;
 use bramble_protocol::executor::{
-    ExecutorSpec, ExitRecord, FromExecutor, SHUTDOWN_GRACE, ToExecutor,
+    ExecutorSpec, ExitRecord, FromExecutor, Input, SHUTDOWN_GRACE, ToExecutor,
 };
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
@@ -41,6 +43,8 @@ pub struct Service<'a> {
     lease_over: bool,
     /// A pidfd of the process with which the container stops.
     network_owner: Option<OwnedFd>,
+    /// Set while an interactive run waits for its client, even if it has exited.
+    attachment: Option<Attachment>,
     exit_code: Option<i32>,
     failure: Option<String>,
 }
@@ -74,6 +78,7 @@ impl<'a> Service<'a> {
                 .stops_with_network_ms
                 .and(spec.network_of)
                 .and_then(process::open_pidfd),
+            attachment: None,
             exit_code: None,
             failure: None,
         }
@@ -83,11 +88,21 @@ impl<'a> Service<'a> {
     ///
     /// # Errors
     /// poll(2) fails, or no thread can be created. The caller then kills the container.
-    pub fn run(mut self) -> Result<LoopExit, ExecutorError> {
-        let output = self.copy_output()?;
+    pub fn run(mut self, task_dir: &Path) -> Result<LoopExit, ExecutorError> {
+        let is_attached = self.spec.input == Some(Input::Attached);
+        self.attachment = is_attached.then(|| Attachment::listen(task_dir)).transpose()?;
+        let (mut output, mut client) = (None, None);
         // Init may have exited, or the agent connected, before the first poll.
         self.reap();
-        while self.exit_code.is_none() {
+        loop {
+            client = client.or_else(|| self.check_attachment());
+            if self.attachment.is_none() {
+                let copying = output.take().map_or_else(|| self.copy_output(), Ok)?;
+                if self.exit_code.is_some() {
+                    return Ok(self.finish(copying));
+                }
+                output = Some(copying);
+            }
             let ready = self.wait()?;
             if ready.signal {
                 self.handle_signals();
@@ -103,7 +118,18 @@ impl<'a> Service<'a> {
             self.check_network();
             self.check_stop();
         }
-        Ok(self.finish(output))
+    }
+
+    /// Ends the wait for a client once it has connected or is no longer expected. Returns its connection.
+    fn check_attachment(&mut self) -> Option<UnixStream> {
+        let attachment = self.attachment.as_ref()?;
+        let client = attachment.hand_over(&mut self.created);
+        let never_ran = self.exit_code.is_some() && (!self.running || self.failure.is_some());
+        if client.is_some() || never_ran || self.stop.is_some() || attachment.remaining().is_zero()
+        {
+            (self.attachment, self.created.stdin) = (None, None);
+        }
+        client
     }
 
     fn copy_output(&mut self) -> Result<Output, ExecutorError> {
@@ -129,8 +155,18 @@ impl<'a> Service<'a> {
         poll_fds.extend(lease.iter().map(|l| PollFd::new(l.descriptor(), PollFlags::POLLIN)));
         let owner = self.network_owner.as_ref().filter(|_| self.running && self.stop.is_none());
         poll_fds.extend(owner.map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)));
+        poll_fds.extend(
+            self.attachment
+                .iter()
+                .map(|waiting| PollFd::new(waiting.descriptor(), PollFlags::POLLIN)),
+        );
         poll_fds.extend(self.peers.descriptors().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
-        let timeout = match self.stop.as_ref().and_then(Stop::next_poll) {
+        let timeout = match self
+            .stop
+            .as_ref()
+            .and_then(Stop::next_poll)
+            .or(self.attachment.as_ref().map(Attachment::remaining))
+        {
             // Round up, or poll would spin during the last fraction of a millisecond.
             Some(remaining) => {
                 PollTimeout::try_from(remaining.as_millis() as u32 + 1).unwrap_or(PollTimeout::MAX)

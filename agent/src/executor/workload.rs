@@ -3,6 +3,8 @@
 //! execve. Must keep allocations small, because it runs under the container's memory limit.
 
 use super::reaper;
+use bramble_portable::copy;
+use bramble_protocol::message::Builtin;
 use bramble_protocol::secret::Secret;
 use libcontainer::oci_spec::runtime::Spec;
 use libcontainer::workload::default::DefaultExecutor;
@@ -35,16 +37,47 @@ pub struct Workload {
     secrets: Rc<Vec<(String, Secret)>>,
     /// Whether the command runs as a child of a PID 1 that reaps orphans and forwards signals.
     init: bool,
+    /// Runs instead of the command.
+    builtin: Option<Builtin>,
 }
 
 impl Workload {
     pub fn new(filter: Vec<u8>, secrets: Vec<(String, Secret)>) -> Self {
-        Self { filter: Rc::new(filter), secrets: Rc::new(secrets), init: false }
+        Self { filter: Rc::new(filter), secrets: Rc::new(secrets), init: false, builtin: None }
+    }
+
+    pub fn with_builtin(self, builtin: Option<Builtin>) -> Self {
+        Self { builtin, ..self }
     }
 
     /// Sets whether the command runs under a PID 1 that reaps orphans and forwards signals.
     pub fn with_init(self, init: bool) -> Self {
         Self { init, ..self }
+    }
+}
+
+impl Workload {
+    /// Copies files with the container's own view and privileges, so that its symlinks cannot lead to
+    /// the host.
+    fn run_builtin(&self, builtin: &Builtin) -> std::io::Result<()> {
+        // Without an execve, the host's descriptors would stay reachable through `/proc/self/fd`.
+        // SAFETY: the call takes integers, and this process exits without using a closed descriptor.
+        #[allow(unsafe_code)]
+        if unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) } != 0 {
+            return Err(std::io::Error::last_os_error());
+        }
+        if !self.filter.is_empty() {
+            install_seccomp_filter(&self.filter)?;
+        }
+        match builtin {
+            Builtin::Pack { path, name } => {
+                copy::pack(Path::new(path), name, std::io::stdout().lock())
+            }
+            Builtin::Unpack { path, name } => {
+                copy::unpack(std::io::stdin().lock(), Path::new(path), name.as_deref())
+            }
+            Builtin::Attach => Err(std::io::ErrorKind::Unsupported.into()),
+        }
     }
 }
 
@@ -57,6 +90,9 @@ impl Executor for Workload {
         // Reset signals now instead of at execve. A stop in between would mistake the signals that
         // the executor blocks for signals that the command handles.
         reset_signals();
+        if self.builtin.is_some() {
+            return Ok(());
+        }
         let (args, path) = program(spec).ok_or_else(|| invalid("no command".to_string()))?;
         match find(&args[0], path) {
             ProgramLookup::Program(_) => Ok(()),
@@ -81,6 +117,10 @@ impl Executor for Workload {
     }
 
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
+        if let Some(builtin) = &self.builtin {
+            let result = self.run_builtin(builtin).inspect_err(|error| eprintln!("{error}"));
+            fail(result.is_err().into());
+        }
         let (args, path) = program(spec).ok_or(ExecutorError::InvalidArg)?;
         let ProgramLookup::Program(file) = find(&args[0], path) else { fail(EXIT_NOT_FOUND) };
         let file = CString::new(file.into_os_string().into_encoded_bytes())

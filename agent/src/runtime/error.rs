@@ -62,6 +62,8 @@ pub enum RuntimeError {
     Cancelled,
     #[error("the command has no arguments")]
     NoCommand,
+    #[error("the task does not accept a client: it is not an interactive run, or already had one")]
+    NotAttachable(#[source] io::Error),
     #[error("failed to set up the terminal")]
     Terminal(#[source] io::Error),
     #[error("the command could not be run: {0}")]

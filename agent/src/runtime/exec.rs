@@ -4,7 +4,10 @@
 use super::error::RuntimeError;
 use super::run_dir::make_private;
 use bramble_protocol::codec;
-use bramble_protocol::executor::{CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, LOG_FILE};
+use bramble_protocol::executor::{
+    ATTACH_FILE, CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, LOG_FILE,
+};
+use bramble_protocol::message::{Builtin, ExecOptions};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, UnixAddr, recvmsg};
 use std::fs::{self, File};
@@ -34,6 +37,7 @@ pub struct ExecRequest {
     /// Terminal size in characters. Ignored unless `tty` is set.
     pub rows: u16,
     pub columns: u16,
+    pub options: ExecOptions,
 }
 
 /// The command's input and output.
@@ -48,8 +52,17 @@ pub enum ExecStreams {
 pub struct ExecSession {
     streams: Option<ExecStreams>,
     terminal: Option<Terminal>,
-    child: Child,
-    dir: ExecDir,
+    process: Process,
+}
+
+#[derive(Debug)]
+enum Process {
+    Command {
+        child: Child,
+        dir: ExecDir,
+    },
+    /// The container's own process. Its executor closes this connection when it exits.
+    Attached(UnixStream),
 }
 
 impl ExecSession {
@@ -73,15 +86,22 @@ impl ExecSession {
     /// the message goes to the command's stderr instead.
     pub fn error_output(&self) -> Option<String> {
         self.terminal.as_ref()?;
-        Some(read_error_output(&self.dir.path.join(LOG_FILE))).filter(|output| !output.is_empty())
+        let Process::Command { dir, .. } = &self.process else { return None };
+        Some(read_error_output(&dir.path.join(LOG_FILE))).filter(|output| !output.is_empty())
     }
 
-    /// Waits for the command to exit. Returns its exit code, or 128 + the signal number.
+    /// Waits for the command to exit. Returns its exit code, or 128 + the signal number. The exit code
+    /// of an attached container is in its task's status, so it is 0 here.
     ///
     /// # Errors
     /// Waiting for the child process fails.
     pub async fn wait(&mut self) -> Result<i32, RuntimeError> {
-        let status = self.child.wait().await.map_err(RuntimeError::Receive)?;
+        let status = match &mut self.process {
+            Process::Command { child, .. } => child.wait().await.map_err(RuntimeError::Receive)?,
+            Process::Attached(executor) => {
+                return read_all(executor).await.map(|_| 0).map_err(RuntimeError::Receive);
+            }
+        };
         use std::os::unix::process::ExitStatusExt;
         Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()))
     }
@@ -98,6 +118,9 @@ impl ExecLauncher<'_> {
         task_dir: &Path,
         request: ExecRequest,
     ) -> Result<ExecSession, RuntimeError> {
+        if request.options.builtin == Some(Builtin::Attach) {
+            return attach(task_dir, &request).await.map_err(RuntimeError::NotAttachable);
+        }
         let dir = ExecDir::make(task_dir, &request)?;
         if request.tty { self.exec_terminal(dir, &request).await } else { self.exec_pipes(dir) }
     }
@@ -123,7 +146,7 @@ impl ExecLauncher<'_> {
             }
             _ => None,
         };
-        Ok(ExecSession { streams, terminal: None, child, dir })
+        Ok(ExecSession { streams, terminal: None, process: Process::Command { child, dir } })
     }
 
     async fn exec_terminal(
@@ -147,8 +170,34 @@ impl ExecLauncher<'_> {
         };
         terminal.resize(request.rows, request.columns).map_err(RuntimeError::Terminal)?;
         let streams = Some(ExecStreams::Terminal(terminal.clone()));
-        Ok(ExecSession { streams, terminal: Some(terminal), child, dir })
+        Ok(ExecSession {
+            streams,
+            terminal: Some(terminal),
+            process: Process::Command { child, dir },
+        })
     }
+}
+
+/// Takes over the standard streams of an interactive run from its executor.
+async fn attach(task_dir: &Path, request: &ExecRequest) -> io::Result<ExecSession> {
+    let handle = File::open(task_dir)?;
+    let executor =
+        UnixStream::connect(format!("/proc/self/fd/{}/{ATTACH_FILE}", handle.as_raw_fd())).await?;
+    let (streams, terminal) = match <[OwnedFd; 3]>::try_from(receive_descriptors(&executor).await?)
+    {
+        Ok([stdin, stdout, stderr]) => {
+            let stdin = ChildStdin::from_std(stdin.into())?;
+            let (stdout, stderr) =
+                (ChildStdout::from_std(stdout.into())?, ChildStderr::from_std(stderr.into())?);
+            (ExecStreams::Pipes { stdin, stdout, stderr }, None)
+        }
+        Err(mut descriptors) => {
+            let terminal = Terminal::new(descriptors.pop().ok_or(io::ErrorKind::UnexpectedEof)?)?;
+            terminal.resize(request.rows, request.columns)?;
+            (ExecStreams::Terminal(terminal.clone()), Some(terminal))
+        }
+    };
+    Ok(ExecSession { streams: Some(streams), terminal, process: Process::Attached(executor) })
 }
 
 fn read_error_output(log: &Path) -> String {
@@ -162,32 +211,33 @@ fn read_error_output(log: &Path) -> String {
 async fn receive_terminal(listener: &UnixListener) -> io::Result<Terminal> {
     loop {
         let (sender, _) = listener.accept().await?;
-        if let Some(fd) = receive_descriptor(&sender).await? {
+        if let Some(fd) = receive_descriptors(&sender).await?.pop() {
             return Terminal::new(fd);
         }
     }
 }
 
-async fn receive_descriptor(sender: &UnixStream) -> io::Result<Option<OwnedFd>> {
+async fn receive_descriptors(sender: &UnixStream) -> io::Result<Vec<OwnedFd>> {
     loop {
         sender.readable().await?;
         let received = sender.try_io(tokio::io::Interest::READABLE, || {
             let mut bytes = [0u8; 64];
             let mut parts = [IoSliceMut::new(&mut bytes)];
-            let mut space = nix::cmsg_space!([RawFd; 1]);
+            let mut space = nix::cmsg_space!([RawFd; 3]);
             let flags = MsgFlags::MSG_CMSG_CLOEXEC;
             let fd = sender.as_raw_fd();
             let message = recvmsg::<UnixAddr>(fd, &mut parts, Some(&mut space), flags)?;
             for control in message.cmsgs()? {
-                if let ControlMessageOwned::ScmRights(descriptors) = control
-                    && let Some(&fd) = descriptors.first()
-                {
-                    // SAFETY: the kernel has just installed this descriptor for us.
+                if let ControlMessageOwned::ScmRights(descriptors) = control {
+                    // SAFETY: the kernel has just installed these descriptors for us.
                     #[allow(unsafe_code)]
-                    return Ok(Some(unsafe { OwnedFd::from_raw_fd(fd) }));
+                    return Ok(descriptors
+                        .into_iter()
+                        .map(|fd| unsafe { OwnedFd::from_raw_fd(fd) })
+                        .collect());
                 }
             }
-            Ok(None)
+            Ok(Vec::new())
         });
         match received {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
@@ -214,6 +264,7 @@ impl ExecDir {
             task_dir: task_dir.to_string_lossy().into_owned(),
             command: request.command.clone(),
             tty: request.tty,
+            options: request.options.clone(),
         };
         let bytes = codec::to_bytes(&spec).map_err(RuntimeError::Frame)?;
         let path = dir.path.join(EXEC_FILE);

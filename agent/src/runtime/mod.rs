@@ -40,7 +40,8 @@ use bramble_core::model::TaskSpec;
 use bramble_oci::DirectoryOwner;
 use bramble_protocol::codec;
 use bramble_protocol::executor::{
-    EXECUTOR_PROTOCOL, EXIT_FILE, ExecutorSpec, ExitRecord, PID_FILE, ProcessKey, RootFs, SPEC_FILE,
+    EXECUTOR_PROTOCOL, EXIT_FILE, ExecutorSpec, ExitRecord, Input, PID_FILE, ProcessKey, RootFs,
+    SPEC_FILE,
 };
 use handle::{InitialState, read_file};
 use run_dir::{TASKS_DIR, dir_name, make_private};
@@ -258,7 +259,9 @@ impl Runtime {
         task_id: &str,
         request: ExecRequest,
     ) -> Result<ExecSession, RuntimeError> {
-        if request.command.first().is_none_or(|program| program.is_empty()) {
+        if request.options.builtin.is_none()
+            && request.command.first().is_none_or(|program| program.is_empty())
+        {
             return Err(RuntimeError::NoCommand);
         }
         let task_dir = self.task_dir(task_id)?;
@@ -447,6 +450,8 @@ impl Shared {
             Some(granted) => Some(text(&seccomp::compiled(&self.config.run_dir, granted)?)),
         };
         let task = &launch.assignment.spec;
+        let input =
+            if launch.assignment.app_id.owner().is_job() { Input::Attached } else { Input::Open };
         let spec = ExecutorSpec {
             protocol: EXECUTOR_PROTOCOL,
             task_id: launch.assignment.task_id.as_str().to_string(),
@@ -471,6 +476,7 @@ impl Shared {
             init: configured.parameters.init,
             swaps: config::may_swap(task.mem_limit_bytes, &configured.parameters),
             volumes: mounts::owned_by_user(&launch).map(|directory| text(directory)).collect(),
+            input: (task.docker_lifecycle && configured.parameters.interactive).then_some(input),
             docker_env: task.docker_lifecycle && launch.image.is_some(),
             shares: mounts::shares(&launch).cloned().collect(),
             mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),

@@ -36,6 +36,7 @@ pub async fn exec(
     command: Vec<String>,
 ) -> Outcome<(Input, Output)> {
     let request = StreamRequest::Exec {
+        options: <_>::default(),
         task_id: task_id.clone(),
         command,
         tty: false,

@@ -214,7 +214,7 @@ fn host_volumes_follow_their_mode(fixture: Fixture) -> Outcome {
 
 fn request(command: &[&str], tty: bool) -> ExecRequest {
     let command = command.iter().map(|s| s.to_string()).collect();
-    ExecRequest { command, tty, rows: 33, columns: 77 }
+    ExecRequest { command, tty, rows: 33, columns: 77, options: <_>::default() }
 }
 
 #[e2e(with = Fixture::run_test)]

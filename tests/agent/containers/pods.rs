@@ -31,7 +31,7 @@ fn network_of(pid: i32) -> Outcome<String> {
 
 fn exec(fixture: &Fixture, id: &str, line: &str) -> Outcome<String> {
     let command = ["sh", "-c", line].map(str::to_string).to_vec();
-    let request = ExecRequest { command, tty: false, rows: 0, columns: 0 };
+    let request = ExecRequest { command, tty: false, rows: 0, columns: 0, options: <_>::default() };
     fixture.block(async {
         let mut session = fixture.runtime.exec(id, request).await.map_err(text)?;
         let Some(ExecStreams::Pipes { mut stdout, mut stderr, .. }) = session.take_streams() else {

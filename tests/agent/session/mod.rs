@@ -98,6 +98,7 @@ async fn logs_and_exec(session: &LeaderSession, status: &TaskStatus) -> Outcome<
     let command =
         ["/bin/sh", "-c", "echo inside; cat /proc/1/comm; readlink /proc/1/ns/pid; exit 7"];
     let request = StreamRequest::Exec {
+        options: <_>::default(),
         task_id: status.task_id.clone(),
         command: command.map(str::to_string).to_vec(),
         tty: false,

@@ -156,6 +156,7 @@ async fn inspect_containers(session: &LeaderSession, pod: &Assignment) -> Outcom
 
 async fn run(session: &LeaderSession, task_id: &TaskId, command: &[&str]) -> Outcome<String> {
     let request = StreamRequest::Exec {
+        options: <_>::default(),
         task_id: task_id.clone(),
         command: command.iter().map(|arg| arg.to_string()).collect(),
         tty: false,

@@ -9,7 +9,9 @@ use crate::api::error::ApiError;
 use crate::api::limits::LINGER_TIMEOUT;
 use crate::api::transport::reply::{self, Reply};
 use crate::streams::AgentStream;
-use bramble_protocol::message::StreamRequest;
+use bramble_core::level;
+use bramble_core::model::State;
+use bramble_protocol::message::{Builtin, ExecOptions, StreamRequest};
 use bramble_protocol::native::EXEC_UPGRADE;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use hyper::upgrade::OnUpgrade;
@@ -25,7 +27,7 @@ const COLUMNS: u16 = 80;
 /// Size of the input buffer in bytes.
 const INPUT_BYTES: usize = 16 * 1024;
 
-/// `POST tasks/{name}/exec?arg=...&tty=&rows=&columns=`.
+/// `POST tasks/{name}/exec?arg=...&tty=&rows=&columns=&user=&env=&workdir=&builtin=`.
 pub(in crate::api) async fn exec(
     call: &RequestContext,
     name: &str,
@@ -66,7 +68,8 @@ pub(super) async fn begin(
     tty: bool,
 ) -> Result<(OwnedSemaphorePermit, AgentStream), ApiError> {
     let command: Vec<String> = call.query.all("arg").map(str::to_string).collect();
-    if command.is_empty() {
+    let options = options(call)?;
+    if command.is_empty() && options.builtin.is_none() {
         return Err(ApiError::Argument(
             "no command given. Pass it as one or more arg= parameters".into(),
         ));
@@ -77,15 +80,47 @@ pub(super) async fn begin(
     if !target.running {
         return Err(ApiError::NotRunning(target.task_id.to_string()));
     }
+    let is_supported = |state: &State| {
+        state
+            .agents
+            .get(&target.agent_id)
+            .is_some_and(|agent| agent.level >= level::DOCKER_LIFECYCLE)
+    };
+    if !options.is_default() && !call.api().store.read(is_supported) {
+        return Err(ApiError::Argument(
+            "this needs a newer version of bramble on the masters and on the task's node".into(),
+        ));
+    }
     let request = StreamRequest::Exec {
         task_id: target.task_id.clone(),
         command,
         tty,
         rows: call.query.number("rows").unwrap_or(ROWS),
         columns: call.query.number("columns").unwrap_or(COLUMNS),
-        bulk: false,
+        bulk: options.builtin.is_some(),
+        options,
     };
     Ok((permit, open(call.api(), &target.agent_id, request).await?))
+}
+
+fn options(call: &RequestContext) -> Result<ExecOptions, ApiError> {
+    let text = |key| call.query.get(key).filter(|text| !text.is_empty()).map(str::to_string);
+    let invalid = |message: &str| Err(ApiError::Argument(message.into()));
+    let builtin = match (call.query.get("builtin"), text("path"), text("name")) {
+        (None, ..) => None,
+        (Some("attach"), ..) => Some(Builtin::Attach),
+        (Some("pack"), Some(path), Some(name)) => Some(Builtin::Pack { path, name }),
+        (Some("unpack"), Some(path), name) => Some(Builtin::Unpack { path, name }),
+        _ => return invalid("builtin: use attach, pack with path and name, or unpack with path"),
+    };
+    let env: Vec<String> = call.query.all("env").map(str::to_string).collect();
+    if env.iter().any(|entry| entry.find('=').is_none_or(|at| at == 0) || entry.contains('\0')) {
+        return invalid("env: use NAME=VALUE");
+    }
+    if text("workdir").is_some_and(|path| !path.starts_with('/')) {
+        return invalid("workdir: use an absolute path");
+    }
+    Ok(ExecOptions { user: text("user"), env, workdir: text("workdir"), builtin })
 }
 
 fn is_exec_upgrade(headers: &HeaderMap) -> bool {

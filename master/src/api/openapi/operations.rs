@@ -107,7 +107,7 @@ operations! {
     "GET /logs/{app}" getAppLogs(follow: Flag, tail: Number, since: String, timestamps: Flag) => 200 Text;
     "GET /tasks/{task}/logs" getTaskLogs(follow: Flag, tail: Number, since: String, timestamps: Flag, stderr: Flag)
         => 200 Text;
-    "POST /tasks/{task}/exec" execInTask(arg: List, tty: Flag, rows: Number, columns: Number) => 101 Empty;
+    "POST /tasks/{task}/exec" execInTask(arg: List, tty: Flag, rows: Number, columns: Number, user: String, env: List, workdir: String, builtin: String, path: String, name: String) => 101 Empty;
     "GET /tasks/{task}/terminal" openTerminal(arg: List, rows: Number, columns: Number) => 101 Empty;
 
     "GET /images" listImages => 200 Vec<ImageView>;

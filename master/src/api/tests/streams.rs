@@ -127,6 +127,7 @@ async fn exec_relays_frames_both_ways() {
     }
     let requests = node.agents.requests.lock().clone();
     let expected = StreamRequest::Exec {
+        options: <_>::default(),
         task_id: bramble_core::model::TaskId::new(TASK),
         command: ["sh", "-c", "echo hi"].map(str::to_string).to_vec(),
         tty: true,
