@@ -6,6 +6,7 @@ use crate::driver::{ContainerDriver, KvSockets};
 use crate::fetch::{Fetcher, OpenError};
 use crate::gateway::{Gateway, HostState};
 use crate::hardware::{Claims, Hardware, HardwareWatcher};
+use crate::host_access::HostAccess;
 use crate::host_monitor::HostMonitor;
 use crate::images::{ImageError, Images, ImagesConfig, InUse};
 use crate::inventory::{self, ATTRIBUTE_NO_MEMORY_CGROUP, InventoryError};
@@ -21,6 +22,7 @@ use crate::session::{self, SessionContext};
 use crate::streams::{InitClient, Streams};
 use crate::usage::UsageMeter;
 use crate::volumes::{HostDisk, VolumeError, Volumes};
+use bramble_core::model::NodeSettings;
 use bramble_core::model::{AdvertisedAddress, Agent as AgentRecord, KvSupport, NodeId, Permission};
 use bramble_host::{DurableError, write_private};
 use bramble_net::{Endpoint, Link, Links, NodeKey};
@@ -102,9 +104,14 @@ pub struct AgentHandle {
     gateway: Gateway,
     meter: UsageMeter,
     volumes: Volumes,
+    access: HostAccess,
 }
 
 impl AgentHandle {
+    pub fn host_access(&self) -> &HostAccess {
+        &self.access
+    }
+
     /// Returns the resource usage of this node and its tasks so far.
     pub async fn measure(&self) -> UsageReport {
         self.meter.measure().await
@@ -180,7 +187,14 @@ impl Agent {
         let boot_id = clock::boot_id()?;
         let (record, memory_limits) = record(&config, node_id)?;
         let advertised = config.advertise_host.clone();
-        let withheld = withheld(&config);
+        let (allow_host_volumes, allow_privileged) =
+            (config.allow_host_volumes, config.allow_privileged);
+        let access = HostAccess::open(
+            &data,
+            NodeSettings { allow_host_volumes, allow_privileged, api_port: None },
+        );
+        let withheld = withheld(&config, access.clone());
+        let fetch_access = access.clone();
         let gateway = Gateway::open(&config, &data, key);
         let watcher = HardwareWatcher::new(&config.sysfs, &config.data_dir, memory_limits);
         let (ledger, contents) = Ledger::open(&data, &config.run_dir)?;
@@ -189,8 +203,8 @@ impl Agent {
             run_dir: config.run_dir.clone(),
             executable: config.executable.clone(),
             cgroup_parent: config.cgroup_parent,
-            allow_host_volumes: config.allow_host_volumes,
-            allow_privileged: config.allow_privileged,
+            allow_host_volumes: allow_host_volumes != Some(false),
+            allow_privileged: allow_privileged != Some(false),
             log_bytes_max: config.log_bytes_max,
             memory_bytes: crate::runtime::tasks_limit(record.total.mem_bytes),
         })?;
@@ -218,7 +232,9 @@ impl Agent {
             runtime: runtime.clone(),
             network: Arc::clone(&network),
             images: Arc::clone(&images),
-            fetcher: Fetcher::open(&config.data_dir.join("fetch"), config.allow_host_volumes)?,
+            fetcher: Fetcher::open(&config.data_dir.join("fetch"), move || {
+                fetch_access.allows(Permission::HostVolumes)
+            })?,
             sandboxes: sandboxes.clone(),
             secret_store: SecretStore::new(key),
             volumes: volumes.clone(),
@@ -226,8 +242,7 @@ impl Agent {
             claims: Claims::default(),
             kv: KvSockets::new(config.kv_server),
             name: config.name,
-            allow_host_volumes: config.allow_host_volumes,
-            allow_privileged: config.allow_privileged,
+            access: access.clone(),
         });
         let (reconciler, reconciling) =
             Reconciler::recover(driver, ledger, contents, boot_id).await;
@@ -253,7 +268,7 @@ impl Agent {
             images,
             sandboxes,
             volumes,
-            allow_host_volumes: config.allow_host_volumes,
+            access,
             task_states,
             system: InitClient::new(&config.data_dir),
             endpoint: OnceLock::new(),
@@ -286,6 +301,7 @@ impl Agent {
             gateway: self.gateway.clone(),
             meter: self.streams.meter.clone(),
             volumes: self.streams.volumes.clone(),
+            access: self.streams.access.clone(),
         }
     }
 
@@ -453,18 +469,14 @@ fn claim(run_dir: &Path, node_id: &NodeId) -> Result<(), AgentError> {
 }
 
 /// Returns the ports and permissions that this node does not offer to tasks.
-fn withheld(config: &AgentConfig) -> Withheld {
-    let allowed = [
-        (Permission::Privileged, config.allow_privileged),
-        (Permission::HostVolumes, config.allow_host_volumes),
-    ];
-    let denied = allowed
-        .into_iter()
-        .filter(|(_, allowed)| !allowed)
-        .map(|(permission, _)| permission)
-        .collect();
+fn withheld(config: &AgentConfig, access: HostAccess) -> Withheld {
     let kv = if config.host_kv { KvSupport::Host } else { KvSupport::Tasks };
-    Withheld { ports: config.own_ports.clone(), denied, api_port: config.api_port, kv }
+    Withheld {
+        ports: config.own_ports.clone(),
+        access: Some(access),
+        api_port: config.api_port,
+        kv,
+    }
 }
 
 /// Returns the record that this agent registers with, and whether memory limits are enforced.

@@ -68,8 +68,9 @@ pub struct AgentConfig {
     pub resources: ResourceOverrides,
     /// Absolute path of the parent cgroup, under which each task gets its own cgroup.
     pub cgroup_parent: String,
-    pub allow_host_volumes: bool,
-    pub allow_privileged: bool,
+    /// `None` follows the cluster's setting, as for the next field.
+    pub allow_host_volumes: Option<bool>,
+    pub allow_privileged: Option<bool>,
     /// Receives the sockets on which the node must serve the key-value endpoint.
     pub kv_server: Option<UnboundedSender<KvListeners>>,
     /// Whether the node serves that endpoint on the host's loopback interface.

@@ -31,6 +31,7 @@ use crate::runtime::{
 use crate::sandboxes::{LogError, LogReader, Sandboxes};
 use crate::secrets::{SecretStore, SecretsError};
 use crate::volumes::Volumes;
+use bramble_core::model::Permission;
 use bramble_core::model::{
     Assignment, ExitReason, HealthCheck, PublishedPort, TaskId, TaskImage, TaskNetwork, TaskSpec,
     VolumeId, qualified_name,
@@ -64,8 +65,7 @@ pub struct ContainerDriver {
     pub kv: KvSockets,
     /// The node's name, which is the host name of tasks on the host's network.
     pub name: String,
-    pub allow_host_volumes: bool,
-    pub allow_privileged: bool,
+    pub access: crate::host_access::HostAccess,
     /// Serves DNS to containers.
     pub gateway: Gateway,
 }
@@ -346,7 +346,7 @@ impl ContainerDriver {
         self.sandboxes.remove_work(task_id).map_err(|error| failed(&error))?;
         let (sandbox, work_dir) = self.sandboxes.create(task_id).map_err(|error| failed(&error))?;
         self.volumes.users().add(task_id, &assignment.spec);
-        let external = Box::pin(external::resolve(self, &assignment.spec, &work_dir)).await?;
+        let external = Box::pin(external::resolve(self, assignment, &work_dir)).await?;
         let volumes = assignment.spec.local_volumes.iter().map(|volume| {
             let directory = self.volumes.ensure(&volume.id);
             directory.map(|directory| (volume.container_path.clone(), directory))
@@ -372,8 +372,8 @@ impl ContainerDriver {
             hostname,
             secrets,
             devices,
-            allow_host_volumes: self.allow_host_volumes,
-            allow_privileged: self.allow_privileged,
+            allow_host_volumes: self.access.allows(Permission::HostVolumes),
+            allow_privileged: self.access.allows(Permission::Privileged),
             pod,
             assignment: assignment.clone(),
         })
@@ -531,7 +531,7 @@ mod tests {
     fn forbidden_config_is_task_error_and_the_rest_is_task_failed() {
         let status = runtime_failure(&RuntimeError::Config(ConfigError::Privileged));
         assert_eq!(status.state, TaskState::Error);
-        assert!(status.message.contains("--allow-privileged"), "{}", status.message);
+        assert!(status.message.contains("allow-privileged=true"), "{}", status.message);
         let status = runtime_failure(&RuntimeError::NotCreated("no space left".into()));
         assert_eq!(status.state, TaskState::Failed);
     }

@@ -4,6 +4,8 @@
 //! reconciler starts and stops tasks to match the assignments. Status updates stay in the ledger
 //! until the master has committed them. Tasks keep running when no master is reachable.
 
+pub use bramble_image_format::layout::API_PORT_FILE;
+
 mod agent;
 pub mod checks;
 pub mod clock;
@@ -16,6 +18,7 @@ pub mod executor;
 pub mod fetch;
 mod gateway;
 pub mod hardware;
+pub mod host_access;
 mod host_monitor;
 pub mod images;
 pub mod inventory;

@@ -4,8 +4,9 @@
 //! An offer is sent only when it differs from the previous offer.
 
 use crate::hardware::Hardware;
+use crate::host_access::HostAccess;
 use crate::reconciler::Allocated;
-use bramble_core::model::{Agent, Offer, Permission, PortRange, TunnelReport, without_ports};
+use bramble_core::model::{Agent, Offer, PortRange, TunnelReport, without_ports};
 use bramble_net::ports_in_use;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use std::sync::Arc;
 pub struct Withheld {
     /// Ports that the node itself listens on.
     pub ports: Vec<u16>,
-    /// Permissions that the node's owner has not granted.
-    pub denied: BTreeSet<Permission>,
+    /// Has the permissions that are not granted. `None` in tests.
+    pub access: Option<HostAccess>,
     /// The one of `ports` at which the API listens on loopback.
     pub api_port: Option<u16>,
     pub kv: bramble_core::model::KvSupport,
@@ -100,7 +101,7 @@ impl Offers {
             vitals: self.hardware.vitals.clone(),
             own_ports: self.withheld.ports.clone(),
             occupied_ports: self.occupied_services.clone(),
-            denied: self.withheld.denied.clone(),
+            denied: self.withheld.access.as_ref().map(HostAccess::denied).unwrap_or_default(),
             supports_jobs: true,
             kv: self.withheld.kv,
             api_port: self.withheld.api_port,

@@ -11,7 +11,7 @@ mod logs;
 mod os;
 
 use crate::sandboxes::{LogError, LogReader};
-use bramble_protocol::setting::turn_on;
+use bramble_protocol::setting::how_to_allow;
 pub use os::{InitClient, runs_from_image, serve_masters};
 
 use crate::images::{ImageError, Images, Login, Naming};
@@ -52,7 +52,7 @@ pub struct Streams {
     pub images: Arc<Images>,
     pub sandboxes: Sandboxes,
     pub volumes: Volumes,
-    pub allow_host_volumes: bool,
+    pub access: crate::host_access::HostAccess,
     pub task_states: Arc<TaskStates>,
     pub system: InitClient,
     pub meter: UsageMeter,
@@ -224,10 +224,10 @@ impl Streams {
                 write_frame(send, &StreamReply::Ready).await?;
                 images::save(&self.images, &reference, send).await
             }
-            StreamRequest::HostDirectory { .. } if !self.allow_host_volumes => {
+            StreamRequest::HostDirectory { path, .. } if !self.access.may_copy(&path) => {
                 let reason = format!(
                     "the node does not allow access to host directories: {}",
-                    turn_on("allow-host-volumes")
+                    how_to_allow("allow-host-volumes")
                 );
                 Ok(write_frame(send, &StreamReply::Failed(reason)).await?)
             }

@@ -108,8 +108,9 @@ pub struct NodeConfig {
     pub resources: ResourceOverrides,
     pub open_api: bool,
     pub setup_code: Option<Secret>,
-    pub allow_host_volumes: bool,
-    pub allow_privileged: bool,
+    /// `None` if the node's configuration has no value, as for the next field.
+    pub allow_host_volumes: Option<bool>,
+    pub allow_privileged: Option<bool>,
     pub host_kv: bool,
     pub kv_write_rate: u32,
     pub insecure_registries: Vec<String>,
@@ -187,6 +188,10 @@ impl Settings {
         self.values.get(key).is_some_and(|(_, origin)| origin == DEFAULT_ORIGIN)
     }
 
+    fn own_flag(&self, key: &'static str) -> Result<Option<bool>> {
+        (!self.is_default(key)).then(|| self.parsed(key, "true or false")).transpose()
+    }
+
     fn parsed<T: std::str::FromStr>(&self, key: &'static str, expected_format: &str) -> Result<T> {
         let Some((value, origin)) = self.values.get(key) else { bail!("{key} has no value") };
         value
@@ -255,8 +260,8 @@ impl Settings {
             resources: self.read("resources", parse_resources)?,
             open_api: self.parsed("open-api", "true or false")?,
             setup_code: self.setup_code()?,
-            allow_host_volumes: self.parsed("allow-host-volumes", "true or false")?,
-            allow_privileged: self.parsed("allow-privileged", "true or false")?,
+            allow_host_volumes: self.own_flag("allow-host-volumes")?,
+            allow_privileged: self.own_flag("allow-privileged")?,
             host_kv: self.parsed("host-kv", "true or false")?,
             kv_write_rate: self
                 .parsed("kv-write-rate", "a number of writes per second, or 0 for no limit")?,

@@ -10,6 +10,7 @@ mod exec;
 mod full;
 mod leader;
 pub(crate) mod offsite;
+mod pause;
 mod restore;
 mod saved;
 

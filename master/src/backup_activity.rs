@@ -1,4 +1,5 @@
-//! The full backup that this leader is taking. There is at most one at a time.
+//! The full backup that this leader is taking, of which there is at most one, and the volumes whose apps
+//! it keeps stopped.
 
 use bramble_core::model::VolumeId;
 use tokio::sync::watch;
@@ -9,8 +10,6 @@ pub struct BackupActivity(watch::Sender<Option<RunningBackup>>);
 #[derive(Clone, Debug, Default)]
 pub struct RunningBackup {
     pub progress: String,
-    /// The volume whose apps the backup keeps stopped.
-    pub paused: Option<VolumeId>,
 }
 
 /// Marks a backup as running until it is dropped.
@@ -45,5 +44,31 @@ impl ActivityGuard<'_> {
 impl Drop for ActivityGuard<'_> {
     fn drop(&mut self) {
         self.0.0.send_replace(None);
+    }
+}
+
+/// The volumes that a backup or an update of files needs without tasks.
+#[derive(Debug, Default)]
+pub struct Pauses(watch::Sender<Vec<VolumeId>>);
+
+/// Keeps a pause from ending until it is dropped.
+pub struct PauseGuard<'a>(&'a Pauses, VolumeId);
+
+impl Pauses {
+    pub fn hold(&self, id: &VolumeId) -> PauseGuard<'_> {
+        self.0.send_modify(|held| held.push(id.clone()));
+        PauseGuard(self, id.clone())
+    }
+
+    pub fn watch(&self) -> watch::Receiver<Vec<VolumeId>> {
+        self.0.subscribe()
+    }
+}
+
+impl Drop for PauseGuard<'_> {
+    fn drop(&mut self) {
+        self.0.0.send_modify(|held| {
+            drop(held.iter().position(|id| *id == self.1).map(|at| held.swap_remove(at)))
+        });
     }
 }

@@ -4,7 +4,7 @@
 //! placed later are subtracted here until the agent's next offer includes them, so that the same
 //! resources are not used twice. `core::state_machine` checks again when it applies the assignment.
 
-use crate::backup_activity::BackupActivity;
+use crate::backup_activity::{BackupActivity, Pauses};
 use crate::volume_reports::VolumeReportBook;
 use bramble_core::model::{AgentId, HeldDevice, Offer, Resources, without_ports};
 use parking_lot::Mutex;
@@ -40,6 +40,7 @@ pub struct OfferBook {
     /// The agents' volume reports, which also last for one session.
     pub volumes: VolumeReportBook,
     pub(crate) backup: BackupActivity,
+    pub(crate) pauses: Pauses,
     #[cfg(feature = "simulation")]
     trusting: bool,
 }
@@ -49,6 +50,7 @@ impl Default for OfferBook {
         Self {
             agents: Mutex::default(),
             backup: BackupActivity::default(),
+            pauses: Pauses::default(),
             changed: watch::Sender::new(0),
             unread: Mutex::default(),
             volumes: VolumeReportBook::default(),

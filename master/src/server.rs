@@ -7,10 +7,11 @@ use crate::api::{self, Api, ApiConfig, Listeners, LocalStateSource, ServeError};
 use crate::backup::{AutomaticBackups, BackupSource, Backups};
 use crate::callers::Callers;
 use crate::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
-use crate::control::{self, Control, LoopDiagnostics};
+use crate::control::{Control, LoopDiagnostics};
 use crate::dispatcher::Dispatcher;
 use crate::events::{self, Hub};
 use crate::kv::{Replica, Router};
+use crate::leader_loops::LeaderLoops;
 use crate::log_levels::LogLevels;
 use crate::masters::{self, LeaderRoute, Masters, PeerMasters, Relayed};
 use crate::membership::administration::Administration;
@@ -36,7 +37,6 @@ use bramble_core::command::{Command, Rejection};
 use bramble_core::level::LEVEL;
 use bramble_core::model::{NodeId, NodeRole, State};
 use bramble_net::{Alpn, Endpoint, JoinToken, Link, Links, serve_join};
-use bramble_protocol::rest::event::EventBody;
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -100,6 +100,7 @@ pub struct MasterConfig {
 
 /// A running master.
 pub struct Master {
+    store: Arc<Store>,
     consensus: Arc<Consensus>,
     dispatcher: Arc<Dispatcher>,
     ca: Arc<Authority>,
@@ -299,7 +300,7 @@ impl Master {
             node_id: local_id,
             name: config.api.hostname.clone(),
             alert_board,
-            store,
+            store: store.clone(),
             propose,
             streams: dispatcher.clone(),
             queue: diagnostics,
@@ -334,6 +335,7 @@ impl Master {
         let running = Mutex::new(Some(Running { api, tasks }));
         let member_links = MemberLinks::new(peer_server.store.clone(), consensus.clone());
         Ok(Master {
+            store,
             consensus,
             dispatcher,
             ca: authority,
@@ -414,6 +416,14 @@ impl Master {
     /// Returns the join token, if this master has it yet.
     pub fn token(&self) -> Option<JoinToken> {
         self.ca.token().ok()
+    }
+
+    /// Returns the cluster's settings for a node, once this master has them.
+    pub fn node_settings(&self, name: &str) -> Option<bramble_core::model::NodeSettings> {
+        self.store.read(|state| {
+            (state.level >= bramble_core::level::DOCKER_LIFECYCLE)
+                .then(|| state.settings.of_node(name))
+        })
     }
 
     /// Returns the state that tracks whether this cluster can still be abandoned for another one.
@@ -525,76 +535,4 @@ async fn run_peer_tasks(
         peers.greet(endpoint, leadership.clone(), stop.clone()),
         peers.sync_data_key(&server.store, &server.vault, consensus, leadership, stop.clone()),
     );
-}
-
-/// The loops that a master runs while it is the leader.
-struct LeaderLoops {
-    consensus: Arc<Consensus>,
-    control: Control,
-    dispatcher: Arc<Dispatcher>,
-    ca: Arc<Authority>,
-    acme: Arc<Acme>,
-    alert_board: Arc<AlertBoard>,
-    agent_timeout: Duration,
-    hub: Arc<Hub>,
-    /// The `host:port` of this master's API, for the event that announces the leader.
-    address: String,
-}
-
-impl LeaderLoops {
-    /// Runs the loops whenever this master is the leader.
-    async fn run(self, stop: CancellationToken) {
-        let mut leadership = self.consensus.leadership();
-        loop {
-            let leader_term = tokio::select! {
-                () = stop.cancelled() => return,
-                elected = leadership.wait_for(|current| current.is_leader) => match elected {
-                    Ok(current) => current.term,
-                    Err(_) => return,
-                },
-            };
-            let term = stop.child_token();
-            let loops = self.begin(&term);
-            events::announce_leader(&self.hub, &self.control.store, &self.address);
-            tokio::select! {
-                () = stop.cancelled() => {}
-                // A new term means that this master briefly lost leadership.
-                _ = leadership.wait_for(|current| !current.is_leader || current.term != leader_term) => {}
-            }
-            term.cancel();
-            self.dispatcher.close_all_sessions();
-            for (task, running) in loops {
-                if let Err(error) = running.await {
-                    tracing::error!(%error, task, "leader task panicked");
-                }
-            }
-            self.alert_board.clear();
-            self.hub.publish(EventBody::SchedulerDisconnected {});
-        }
-    }
-
-    fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 6] {
-        let (dispatcher, timeout, liveness_stop) =
-            (self.dispatcher.clone(), self.agent_timeout, term.clone());
-        let replication =
-            self.dispatcher.clone().copy_images(self.alert_board.clone(), term.clone());
-        let (authority, keys_stop) = (self.ca.clone(), term.clone());
-        let (hub, store) = (self.hub.clone(), self.control.store.clone());
-        let (acme, acme_stop) = (self.acme.clone(), term.clone());
-        let board = self.alert_board.clone();
-        [
-            ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
-            (
-                "dispatcher",
-                tokio::spawn(async move { dispatcher.lead(timeout, liveness_stop).await }),
-            ),
-            ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
-            (
-                "CA maintenance",
-                tokio::spawn(async move { authority.maintain_keys(keys_stop).await }),
-            ),
-            ("image replication", tokio::spawn(replication)),
-            ("ACME orders", tokio::spawn(async move { acme.run(&board, acme_stop).await })),
-        ]
-    }
 }

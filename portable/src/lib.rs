@@ -4,6 +4,7 @@
 pub mod backup;
 mod certificates;
 pub mod copy;
+pub mod file_list;
 mod frame;
 mod keepalive;
 mod resolver;

@@ -147,6 +147,8 @@ pub enum ToAgent {
         #[serde(default)]
         heartbeat: Heartbeat,
     },
+    /// The cluster's settings for this node. Sent only to agents with feature level 11.
+    Settings(bramble_core::model::NodeSettings),
     /// A service table update. The first message of a session has the full table.
     Services(ServiceUpdate),
     /// Changes to the HTTPS certificates.

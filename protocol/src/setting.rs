@@ -8,3 +8,8 @@ pub fn turn_on(flag: &str) -> String {
          `bramble-image configure CARD --set {flag}=true`)"
     )
 }
+
+/// Explains how to enable a setting that the cluster can set for its nodes.
+pub fn how_to_allow(setting: &str) -> String {
+    format!("run `bramble settings {setting}=true`, unless the node's own configuration sets it")
+}

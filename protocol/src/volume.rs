@@ -50,6 +50,11 @@ pub enum VolumeRequest {
     Lend {
         writable: bool,
     },
+    /// The master sends a list of paths, and receives a `Result<VolumeFiles, String>`, both in chunked frames.
+    InspectFiles,
+    /// The master sends a tar archive with changed files, and empty data once no task uses the volume. The
+    /// agent then applies the changes, and sends a [`VolumeOutcome`] frame.
+    UpdateFiles,
 }
 
 /// The snapshot that a request has created, if any, or the reason why it failed.

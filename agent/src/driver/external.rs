@@ -8,7 +8,8 @@ use crate::reconciler::{Progress, TerminalStatus};
 use crate::runtime::ExternalMount;
 use crate::volumes::copy_files;
 use bramble_core::model::{
-    ExternalSource, FILES_IMAGE_ENTRY, NetworkShare, ShareProtocol, TaskSpec, Volume, VolumeMode,
+    Assignment, ExternalSource, FILE_VOLUME_ENTRY, FILE_VOLUME_SUFFIX, FILES_IMAGE_ENTRY,
+    NetworkShare, ShareProtocol, TaskSpec, Volume, VolumeMode,
 };
 use bramble_protocol::executor::ShareMount;
 use std::collections::BTreeMap;
@@ -98,7 +99,7 @@ pub(super) async fn fetch_files_images(
 /// Returns the mounts by container path. Writable files are copied into `work_dir`.
 pub(super) async fn resolve(
     driver: &ContainerDriver,
-    spec: &TaskSpec,
+    Assignment { app_id, spec, .. }: &Assignment,
     work_dir: &Path,
 ) -> Result<BTreeMap<String, ExternalMount>, TerminalStatus> {
     let failed = |error: crate::volumes::VolumeError| TerminalStatus::failed(error.describe());
@@ -108,7 +109,41 @@ pub(super) async fn resolve(
             ExternalSource::Named(named) => {
                 let Some(id) = spec.named_volumes.get(named.name) else { continue };
                 let directory = driver.volumes.ensure(id).map_err(failed)?;
-                ExternalMount::Volume { directory, populate: !named.no_copy }
+                match named
+                    .name
+                    .ends_with(FILE_VOLUME_SUFFIX)
+                    .then(|| directory.join(FILE_VOLUME_ENTRY))
+                {
+                    None => ExternalMount::Volume { directory, populate: !named.no_copy },
+                    Some(file) if file.symlink_metadata().is_ok_and(|found| found.is_file()) => {
+                        ExternalMount::Volume { directory: file, populate: false }
+                    }
+                    Some(_) => {
+                        let message = format!(
+                            "the volume {} has no regular file named {FILE_VOLUME_ENTRY}",
+                            named.name
+                        );
+                        return Err(TerminalStatus::failed(message));
+                    }
+                }
+            }
+            ExternalSource::Bind(path) => {
+                let bound = driver.access.bound_path(app_id, path, mode == VolumeMode::ReadWrite);
+                let problem = match bound {
+                    Some(directory) if directory.exists() => {
+                        mounts.insert(
+                            container_path.clone(),
+                            ExternalMount::Volume { directory, populate: false },
+                        );
+                        continue;
+                    }
+                    Some(_) => "does not exist",
+                    None => "is not bound for this app",
+                };
+                return Err(TerminalStatus::failed(format!(
+                    "{path} {problem}. Run `bramble compose up -d` as root on {}, in the project's directory",
+                    driver.name
+                )));
             }
             ExternalSource::Files(reference) => {
                 let mut root = files_layer(driver, reference, &|_| {}).await?;

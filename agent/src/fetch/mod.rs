@@ -12,7 +12,7 @@ mod staging;
 
 use bramble_core::model::Fetch;
 use bramble_oci::extract::{self, ArchiveFormat, ExtractError, Source as Disposition};
-use bramble_protocol::setting::turn_on;
+use bramble_protocol::setting::how_to_allow;
 use cache::Cache;
 use http::HttpError;
 use source::{Source, SourceError};
@@ -49,7 +49,7 @@ pub enum FetchFailure {
     Source(#[from] SourceError),
     #[error(
         "this node does not allow tasks to fetch host files. Serve the file over HTTP, or {}",
-        turn_on("allow-host-volumes")
+        how_to_allow("allow-host-volumes")
     )]
     FilesNotAllowed,
     #[error("{} is not a regular file", .0.display())]
@@ -86,7 +86,7 @@ pub struct OpenError {
 pub struct Fetcher {
     staging: Staging,
     cache: Cache,
-    allow_files: bool,
+    allow_files: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// Checks that `stdout` and `stderr` in the sandbox are regular files, if they exist. A directory
@@ -106,7 +106,10 @@ impl Fetcher {
     ///
     /// # Errors
     /// An I/O error occurs.
-    pub fn open(dir: &Path, allow_files: bool) -> Result<Self, OpenError> {
+    pub fn open(
+        dir: &Path,
+        allow_files: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Result<Self, OpenError> {
         let failed = |path: &Path| {
             let path = path.to_path_buf();
             move |source| OpenError { path, source }
@@ -115,7 +118,7 @@ impl Fetcher {
         Ok(Self {
             staging: Staging::open(&staging).map_err(failed(&staging))?,
             cache: Cache::open(&cache).map_err(failed(&cache))?,
-            allow_files,
+            allow_files: Box::new(allow_files),
         })
     }
 
@@ -183,7 +186,7 @@ impl Fetcher {
     /// Returns whether a host file is executable. Fails if the node does not allow fetching host
     /// files.
     fn check_host_file(&self, path: &Path) -> Result<bool, FetchFailure> {
-        if !self.allow_files {
+        if !(self.allow_files)() {
             return Err(FetchFailure::FilesNotAllowed);
         }
         let metadata = std::fs::metadata(path)

@@ -76,7 +76,7 @@ impl Fixture {
     fn new(allow_files: bool) -> Fixture {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("sandbox")).unwrap();
-        let fetcher = Fetcher::open(&dir.path().join("fetch"), allow_files).unwrap();
+        let fetcher = Fetcher::open(&dir.path().join("fetch"), move || allow_files).unwrap();
         Fixture { dir, fetcher }
     }
 
@@ -170,8 +170,8 @@ async fn a_failed_fetch_reports_the_reason() {
         (format!("http://{address}/huge"), "larger than"),
         (format!("http://{address}/"), "destPath"),
         ("hdfs://h/x".into(), "not supported"),
-        (host_path.into(), "--allow-host-volumes"),
-        (format!("file://{host_path}"), "--allow-host-volumes"),
+        (host_path.into(), "allow-host-volumes=true"),
+        (format!("file://{host_path}"), "allow-host-volumes=true"),
     ] {
         let message = fixture.fetch(artifact(uri.clone())).await.unwrap_err();
         assert!(message.contains(part) && message.contains(&uri), "{uri}: {message}");
@@ -204,6 +204,6 @@ async fn opening_removes_stale_staged_files() {
     let fixture = Fixture::new(false);
     let staging = fixture.dir.path().join("fetch/staging");
     std::fs::write(staging.join("half"), "x").unwrap();
-    Fetcher::open(&fixture.dir.path().join("fetch"), false).unwrap();
+    Fetcher::open(&fixture.dir.path().join("fetch"), || false).unwrap();
     assert_eq!(std::fs::read_dir(staging).unwrap().count(), 0);
 }

@@ -307,15 +307,6 @@ fn sysctls(launch: &Launch, parameters: &Parameters) -> Value {
     Value::Object(all)
 }
 
-/// Returns whether a container may use swap: without a memory limit, or with a higher limit for memory
-/// and swap together.
-pub fn may_swap(mem_limit_bytes: Option<u64>, parameters: &Parameters) -> bool {
-    let exceeds = |limit| {
-        parameters.memory_swap.is_some_and(|total| u64::try_from(total).unwrap_or(u64::MAX) > limit)
-    };
-    mem_limit_bytes.is_none_or(exceeds)
-}
-
 /// Returns the limits that apply from the first instruction. Omits the CPU quota, which would slow
 /// down startup; the executor sets it afterwards.
 fn resources(

@@ -3,7 +3,7 @@
 use super::error::ConfigError;
 use super::launch::{Launch, LaunchDevice};
 use bramble_core::docker::{HostDevice, Parameters};
-use bramble_protocol::setting::turn_on;
+use bramble_protocol::setting::how_to_allow;
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -56,7 +56,7 @@ pub fn device_config(
     for device in &parameters.devices {
         if !launch.allow_host_volumes {
             let path = device.host_path.clone();
-            return Err(ConfigError::HostDevice { path, way: turn_on("allow-host-volumes") });
+            return Err(ConfigError::HostDevice { path, way: how_to_allow("allow-host-volumes") });
         }
         mappings.extend(parameter_devices(device)?);
     }

@@ -4,7 +4,7 @@ use super::cgroup::CgroupError;
 use super::seccomp::SeccompProfileError;
 use bramble_core::docker::ParameterError;
 use bramble_protocol::codec::CodecError;
-use bramble_protocol::setting::turn_on;
+use bramble_protocol::setting::how_to_allow;
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
@@ -81,7 +81,10 @@ impl RuntimeError {
 pub enum ConfigError {
     #[error(transparent)]
     Parameter(#[from] ParameterError),
-    #[error("this node does not allow apps to mount {path}: {}", turn_on("allow-host-volumes"))]
+    #[error(
+        "this node does not allow apps to mount {path}: {}",
+        how_to_allow("allow-host-volumes")
+    )]
     HostVolume { path: String },
     #[error(
         "the app requests {asked} open files (ulimit nofile), but this node allows {most}. \
@@ -111,7 +114,7 @@ pub enum ConfigError {
          schedule the app on the node that has the device"
     )]
     DeviceAbsent { path: String },
-    #[error("this node does not allow privileged containers: {}", turn_on("allow-privileged"))]
+    #[error("this node does not allow privileged containers: {}", how_to_allow("allow-privileged"))]
     Privileged,
     #[error("the app has no command. Set cmd or args, or use an image with a default command")]
     NoCommand,

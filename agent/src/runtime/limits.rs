@@ -3,7 +3,7 @@
 
 use super::cgroup::{CPU_PERIOD_US, CgroupError, TaskCgroup};
 use super::error::ConfigError;
-use bramble_core::docker::Ulimit;
+use bramble_core::docker::{Parameters, Ulimit};
 use bramble_core::model::TaskSpec;
 use std::fs;
 use std::io;
@@ -53,7 +53,7 @@ impl TaskCgroup<'_> {
         let parameters = spec.docker_parameters();
         if spec.mem_limit_bytes.is_none() {
             self.set_swap_max("max");
-        } else if !super::config::may_swap(spec.mem_limit_bytes, &parameters) {
+        } else if !may_swap(spec.mem_limit_bytes, &parameters) {
             self.forbid_swap();
         }
         let shares = shares(spec.resources.cpus_milli);
@@ -163,6 +163,15 @@ pub fn check_files(limits: &[Ulimit]) -> Result<(), ConfigError> {
         Some(limit) => Err(ConfigError::OpenFiles { asked: limit.hard, most: nr_open }),
         None => Ok(()),
     }
+}
+
+/// Returns whether a container may use swap: without a memory limit, or with a higher limit for memory
+/// and swap together.
+pub fn may_swap(mem_limit_bytes: Option<u64>, parameters: &Parameters) -> bool {
+    let exceeds = |limit| {
+        parameters.memory_swap.is_some_and(|total| u64::try_from(total).unwrap_or(u64::MAX) > limit)
+    };
+    mem_limit_bytes.is_none_or(exceeds)
 }
 
 #[cfg(test)]

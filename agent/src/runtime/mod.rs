@@ -474,7 +474,7 @@ impl Shared {
             seeds: configured.seeds.iter().map(|(dir, path)| (text(dir), path.clone())).collect(),
             owners: launch.image.iter().flat_map(|image| &image.owners).map(owner).collect(),
             init: configured.parameters.init,
-            swaps: config::may_swap(task.mem_limit_bytes, &configured.parameters),
+            swaps: limits::may_swap(task.mem_limit_bytes, &configured.parameters),
             volumes: mounts::owned_by_user(&launch).map(|directory| text(directory)).collect(),
             input: (task.docker_lifecycle && configured.parameters.interactive).then_some(input),
             docker_env: task.docker_lifecycle && launch.image.is_some(),

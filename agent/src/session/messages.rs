@@ -5,6 +5,7 @@ use super::volume_reporter::VolumeReporter;
 use crate::clock::uptime_ms;
 use crate::gateway::Gateway;
 use crate::hardware::Hardware;
+use crate::host_access::HostAccess;
 use crate::images::{Exchange, HolderQuery, Holders, QuerySession};
 use crate::offers::{Offers, Withheld};
 use crate::reconciler::{ApplyOutcome, ReconcilerHandle};
@@ -175,6 +176,11 @@ async fn receive_loop(
                     tracing::error!(error, "failed to renew this node's certificate");
                 }
             }
+            ToAgent::Settings(settings) => {
+                if let Some(access) = &context.withheld.access {
+                    access.set_cluster_settings(settings).await;
+                }
+            }
             ToAgent::Services(update) => {
                 if let Some(gateway) = gateway {
                     gateway.update_services(update);
@@ -241,6 +247,8 @@ async fn send_loop(
     };
     let mut overlay =
         context.gateway.map_or_else(|| watch::channel(<_>::default()).1, Gateway::overlay_status);
+    let access = context.withheld.access.as_ref();
+    let mut settings = access.map_or_else(|| watch::channel(None).1, HostAccess::cluster_settings);
     let mut reported_table = 0;
     let mut offers = Offers::new(agent.clone(), context.withheld);
     let mut sent = BTreeSet::new();
@@ -313,6 +321,7 @@ async fn send_loop(
             Ok(()) = removed.changed() => {}
             Ok(()) = occupied.changed() => {}
             Ok(()) = overlay.changed() => {}
+            Ok(()) = settings.changed() => {}
             Ok(()) = table_number.changed() => {}
             Ok(()) = is_table_numbered.changed() => {}
             Ok(()) = hardware.changed() => {}

@@ -51,6 +51,8 @@ pub enum VolumeError {
     NestedSubvolumes,
     #[error("{} is not empty. Move its files away first", .0.display())]
     Occupied(PathBuf),
+    #[error("the app has changed {0} in the meantime. No file was updated; deploy again")]
+    FileChanged(String),
     #[error("the tar archive is incomplete")]
     ArchiveTruncated,
     #[error("the transfer was interrupted")]

@@ -1,4 +1,4 @@
-//! Backs up and restores a directory of the host, with the same requests as for a volume.
+//! Backs up and restores a directory or file of the host, with the same requests as for a volume.
 
 use super::VolumeError;
 use super::layout::{self, remove_path};
@@ -16,11 +16,13 @@ use std::path::{Path, PathBuf};
 /// subdirectory gets the second name once it is complete, and its entries then move up.
 const RECEIVING: &str = ".bramble-restoring";
 const RECEIVED: &str = ".bramble-restored";
+/// A file is saved as a directory with this single entry.
+const SINGLE_FILE: &str = ".bramble-single-file";
 const MODE_DIRECTORY: u32 = 0o755;
 
 pub(super) async fn serve(
-    loans: &Loans,
-    path: PathBuf,
+    (loans, scratch): (&Loans, &Path),
+    mut path: PathBuf,
     request: Option<VolumeRequest>,
     send: &mut impl Outgoing,
     receive: &mut impl Incoming,
@@ -30,8 +32,15 @@ pub(super) async fn serve(
         let is_vacant = blocking(move || Ok(is_vacant(&path))).await?;
         return unless_stalled(write_frame(send, &is_vacant)).await;
     };
+    let mut wrapper = None;
     let work = async {
         if !matches!(request, VolumeRequest::Import | VolumeRequest::Lend { writable: true }) {
+            if path.is_file() {
+                let (file, scratch) = (path.clone(), scratch.to_path_buf());
+                let wrapped =
+                    blocking(move || wrap(&file, &scratch).map_err(VolumeError::io("read", &file)));
+                path = wrapper.insert(wrapped.await?).path().into();
+            }
             std::fs::read_dir(&path).map_err(VolumeError::io("read", &path))?;
         }
         match request {
@@ -54,6 +63,24 @@ pub(super) async fn serve(
     let result = work.await;
     receive.refuse_rest();
     finish(send, result.map(|()| None), matches!(request, VolumeRequest::Export { .. })).await
+}
+
+fn wrap(file: &Path, scratch: &Path) -> std::io::Result<tempfile::TempDir> {
+    let (directory, metadata) = (tempfile::tempdir_in(scratch)?, file.metadata()?);
+    let copy = directory.path().join(SINGLE_FILE);
+    std::fs::copy(file, &copy)?;
+    chown(copy, Some(metadata.uid()), Some(metadata.gid())).map(|()| directory)
+}
+
+/// Replaces a restored directory by the file that it wraps, if it does.
+fn unwrap(directory: &Path) -> std::io::Result<()> {
+    let (file, aside) = (directory.join(SINGLE_FILE), directory.with_file_name(SINGLE_FILE));
+    if !file.symlink_metadata().is_ok_and(|metadata| metadata.is_file()) {
+        return Ok(());
+    }
+    std::fs::rename(file, &aside)?;
+    std::fs::remove_dir(directory)?;
+    std::fs::rename(aside, directory)
 }
 
 /// Whether a directory is missing, is empty, or holds an interrupted restore.
@@ -86,6 +113,7 @@ async fn restore(
     }
     move_up(&received, path).map_err(VolumeError::io("move files into", path))?;
     remove_path(&received)?;
+    unwrap(path).map_err(VolumeError::io("restore", path))?;
     sync(path).await
 }
 

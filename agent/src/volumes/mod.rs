@@ -11,6 +11,7 @@ mod host_directory;
 mod host_disk;
 mod layout;
 mod loans;
+mod local_files;
 mod loop_device;
 mod owner;
 mod programs;
@@ -72,6 +73,8 @@ struct Node {
     peers: OnceLock<Arc<dyn Peers>>,
     users: Users,
     loans: loans::Loans,
+    /// Where a host file is copied for a backup.
+    scratch: PathBuf,
     reports: watch::Sender<Reports>,
 }
 
@@ -107,6 +110,7 @@ impl Volumes {
             peers: OnceLock::new(),
             users: Users::default(),
             loans: loans::Loans::default(),
+            scratch: data_dir.into(),
             reports: watch::Sender::default(),
         };
         let volumes =
@@ -141,7 +145,14 @@ impl Volumes {
         send: &mut impl Outgoing,
         receive: &mut impl Incoming,
     ) -> Result<(), VolumeError> {
-        disk_bound::run(host_directory::serve(&self.node.loans, path, request, send, receive)).await
+        disk_bound::run(host_directory::serve(
+            (&self.node.loans, &self.node.scratch),
+            path,
+            request,
+            send,
+            receive,
+        ))
+        .await
     }
 
     pub fn users(&self) -> &Users {

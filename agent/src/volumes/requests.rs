@@ -2,13 +2,13 @@
 
 use super::disk::Source;
 use super::headroom::{self, Headroom};
-use super::programs::unless_stalled;
+use super::programs::{blocking, unless_stalled};
 use super::store::Store;
 use super::streams::{Incoming, Outgoing};
 use super::volume::Volume;
-use super::{VolumeError, roles};
+use super::{VolumeError, local_files, roles};
 use bramble_core::model::{Snapshot, SnapshotId, SnapshotKind, VolumeFormat, VolumeRole};
-use bramble_net::{end_data, write_frame};
+use bramble_net::{end_data, read_chunked, read_data, write_chunked, write_frame};
 use bramble_protocol::message::StreamReply;
 use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
 use std::path::{Path, PathBuf};
@@ -48,6 +48,28 @@ pub(super) async fn serve(
                 .lend(&current_data(volume, &mut temporary).await?, send, receive)
                 .await
                 .map(|()| None),
+            VolumeRequest::InspectFiles => {
+                let paths = unless_stalled(read_chunked(receive)).await?.unwrap_or_default();
+                let live = volume.owned_epoch().map(|_| volume.store.live());
+                let found = blocking(move || local_files::inspect(&live?, paths)).await;
+                unless_stalled(write_chunked(send, &found.map_err(|error| error.describe())))
+                    .await
+                    .map(|()| None)
+            }
+            VolumeRequest::UpdateFiles => {
+                let staging = new_directory(volume, &mut temporary).await?;
+                let (disk, live) = (&volume.store.disk, volume.store.live());
+                disk.receive(
+                    VolumeFormat::Directory,
+                    &staging,
+                    receive,
+                    Some(Headroom::new(volume)),
+                )
+                .await?;
+                read_data(receive, &mut Vec::new()).await.map_err(VolumeError::transfer)?;
+                blocking(move || local_files::update(&staging, &live)).await?;
+                disk.sync(&volume.store.live()).await.map(|()| None)
+            }
             VolumeRequest::TakeSnapshot => take_snapshot(volume).await.map(Some),
             VolumeRequest::RemoveSnapshot(id) => remove_snapshot(volume, *id).await.map(|()| None),
             VolumeRequest::Grow { size_bytes, dry_run } => {

@@ -25,7 +25,6 @@ use bramble_net::{
     cluster_id_of,
 };
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -212,11 +211,7 @@ pub async fn superseded(master: &Master, finder: &PeerFinder, local_id: &NodeId)
 }
 
 /// Re-executes the process with the same arguments, which closes all open files.
-///
-/// Removes `peer_cache`: it lists this node and possibly another node that abandoned its bootstrap,
-/// and trying those addresses would delay the next bootstrap.
-pub fn reexec(peer_cache: &Path) -> anyhow::Error {
-    let _ = std::fs::remove_file(peer_cache);
+pub fn reexec() -> anyhow::Error {
     let arguments = std::env::args_os().skip(1);
     let error = Command::new("/proc/self/exe").args(arguments).exec();
     anyhow::Error::new(error).context("failed to restart the node")

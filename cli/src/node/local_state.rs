@@ -7,7 +7,7 @@ use bramble_core::model::{
     AdvertisedAddress, AgentId, App, AppRecord, Instance, Pod, State, Task, TaskContainer,
     TaskState, Time,
 };
-use bramble_master::api::{LocalStateSource, TlsSource, UsageSource};
+use bramble_master::api::{BindSink, LocalStateSource, TlsSource, UsageSource};
 use bramble_net::web_server_with;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::usage::UsageReport;
@@ -48,6 +48,17 @@ pub fn usage_source(
                 Some(agent) => agent.measure().await,
                 None => UsageReport { host: measure_host(&data, &sysfs), ..UsageReport::default() },
             }
+        })
+    })
+}
+
+/// Returns the function that lets a project's apps mount paths of this node.
+pub fn bind_sink(agent: Arc<OnceLock<AgentHandle>>) -> BindSink {
+    Arc::new(move |group, request| {
+        let agent = agent.get().cloned();
+        Box::pin(async move {
+            let agent = agent.ok_or("this node runs no tasks")?;
+            agent.host_access().bind(group, request).await.map_err(|error| error.to_string())
         })
     })
 }

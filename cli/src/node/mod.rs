@@ -1,6 +1,7 @@
 //! Runs a node: starts its components in order, prints the banner, and shuts down on a signal.
 
 mod agent;
+mod api_port;
 mod banner;
 mod bootstrap;
 mod check_kernel;
@@ -92,6 +93,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let _claim = directories::claim(&config)?;
     reset_identity::check(&config.data_dir)?;
     key_files::repair(&config.data_dir);
+    api_port::restore(&mut config);
     // Bind the ports first, so that a conflict is detected before anything is written.
     let agents = Arc::new(OnceLock::new());
     let mut api = api_config(&config, agents.clone())?;
@@ -234,6 +236,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         }
     };
     let mut should_reexec = false;
+    let port_moved = api_port::moved(&config, agents.get(), master.as_deref());
     let result = tokio::select! {
         () = signals.received() => Ok(()),
         reason = failed => Err(anyhow::anyhow!("the replicated log stopped: {reason}")),
@@ -241,6 +244,13 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         other = superseded => {
             tracing::warn!(%other, "cluster already exists and no node has joined this node's bootstrap; \
                  restarting to join");
+            // The cache lists this node, and possibly another that abandoned its bootstrap. Trying
+            // those addresses would delay the next bootstrap.
+            let _ = std::fs::remove_file(&peer_cache);
+            should_reexec = true;
+            Ok(())
+        }
+        () = port_moved => {
             should_reexec = true;
             Ok(())
         }
@@ -259,7 +269,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     }
     endpoint.close().await;
     if should_reexec {
-        return Err(bootstrap::reexec(&peer_cache));
+        return Err(bootstrap::reexec());
     }
     result.map(|()| 0)
 }
@@ -352,6 +362,7 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
         allow_origins: config.allow_origins.clone(),
         artifacts: artifacts(config)?,
         settings: config.settings.clone(),
+        bind_paths: local_state::bind_sink(agents.clone()),
         measured: local_state::usage_source(agents, config.data_dir.clone(), config.sysfs.clone()),
     })
 }

@@ -14,6 +14,7 @@ fn state_with_nodes() -> State {
             reachable: name != "pi-1",
             reach: Default::default(),
             tunnel: None,
+            level: 0,
         };
         state.agents.insert(agent.id.clone(), agent);
     }

@@ -28,6 +28,7 @@ pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
         let problems = [main].into_iter().chain(other);
         alerts.extend(problems.map(|problem| app_alert(state, health.record, problem)));
     }
+    alerts.extend(state.apps.values().filter_map(|record| undone_update(state, record)));
     for (name, record) in state.jobs.iter().filter(|(_, record)| has_failed(record)) {
         let message = record.runs.back().map_or("", |run| &run.message);
         let separator = if message.is_empty() { "" } else { ": " };
@@ -50,6 +51,15 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
     let name = record.app.id.as_str().trim_start_matches('/');
     let mut remedy = format!("bramble why {name}");
     let (kind, what) = match (problem, record.failures.len()) {
+        (Problem::Crashing | Problem::Unhealthy(_), _) if record.unproven_update().is_some() => {
+            let data = record.updates.last.iter().flat_map(|update| update.data_commands());
+            remedy = format!("bramble rollback {name}");
+            let data = data.collect::<Vec<_>>().join("; ");
+            if !data.is_empty() {
+                remedy += &format!(". If the old image fails with the migrated data: {data}");
+            }
+            (Kind::UpdateFailed, "the updated image does not work".into())
+        }
         (Problem::Crashing, 0 | 1) => (Kind::AppFails, "tasks are failing".into()),
         (Problem::Crashing, nodes) => {
             (Kind::AppFails, format!("tasks are failing on {nodes} nodes"))
@@ -71,6 +81,22 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
         }
     };
     AlertSubject::App(record.app.id.clone()).alert(kind, what, remedy)
+}
+
+/// Nobody watches a scheduled update, so its rollback is reported until the tag moves again.
+fn undone_update(state: &State, record: &AppRecord) -> Option<Alert> {
+    let (tried, app) = (record.updates.last.as_ref()?, &record.app);
+    let is_undone = record.last_rollback.as_ref()?.version > tried.previous
+        && state.updated_app(app)?.image_digests == tried.digests;
+    (is_undone && app.policy().update_schedule().is_some()).then(|| {
+        let remedy =
+            format!("bramble update {} tries it again", app.id.as_str().trim_start_matches('/'));
+        AlertSubject::App(app.id.clone()).alert(
+            Kind::UpdateFailed,
+            "the scheduled update was rolled back",
+            remedy,
+        )
+    })
 }
 
 /// Describes why a volume lacks current copies. A first copy in progress raises no alert.

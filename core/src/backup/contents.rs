@@ -77,13 +77,15 @@ impl VolumeRecord {
 /// The options name something that does not exist, a choice is missing, or data is out of reach.
 pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan, String> {
     let mut plan = BackupPlan { volumes: volume_sets(state, options)?, ..BackupPlan::default() };
-    for directory in &options.host_directories {
+    for directory in &host_directories(state, options, &mut plan.omitted) {
         let HostDirectory { node, path } = directory;
         let agent = state.agents.values().find(|agent| agent.name == *node);
         let agent = agent
             .ok_or_else(|| format!("cannot back up {node}:{path}: no agent is named {node}"))?;
         if !agent.reachable {
-            return Err(format!("cannot back up {node}:{path}: {node} is unreachable"));
+            return Err(format!(
+                "cannot back up {node}:{path}: {node} is unreachable. Start that node, or leave the path out"
+            ));
         }
         plan.host_directories.push((agent.id.clone(), directory.clone()));
     }
@@ -97,6 +99,36 @@ pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan,
         plan.omitted.extend(outside_data(state, app, options));
     }
     Ok(plan)
+}
+
+/// Returns the directories that the options name, and the bound paths of projects that are not excluded.
+fn host_directories(
+    state: &State,
+    options: &BackupOptions,
+    omitted: &mut Vec<String>,
+) -> BTreeSet<HostDirectory> {
+    let bound = state.apps.values().flat_map(|record| {
+        let node = record.app.pinned_node();
+        record
+            .app
+            .bound_paths()
+            .filter_map(move |path| Some(HostDirectory { node: node?.into(), path: path.into() }))
+    });
+    let mut all = options.host_directories.clone();
+    // A parent sorts before its children.
+    for directory in bound.collect::<BTreeSet<_>>() {
+        let (HostDirectory { node, path }, is_below) =
+            (&directory, |parent: &String| Path::new(&directory.path).starts_with(parent));
+        if all.iter().any(|parent| parent.node == *node && is_below(&parent.path)) {
+            continue;
+        }
+        if options.exclude.iter().any(is_below) {
+            omitted.push(format!("the bound path {node}:{path}, which was excluded"));
+        } else {
+            all.insert(directory.clone());
+        }
+    }
+    all
 }
 
 fn volume_sets(state: &State, options: &BackupOptions) -> Result<Vec<VolumeSet>, String> {

@@ -6,6 +6,7 @@ use crate::model::{
     Agent, AgentId, AppRecord, Goal, Instance, Reservation, RetainedData, State, Time,
     VolumeFormat, VolumeId, VolumeRecord, VolumeRetention,
 };
+use crate::model::{ClusterSettings, NodeSettings};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -60,6 +61,7 @@ pub fn plan_restore(
     requested.retain(|old, _| saved.agents.values().any(|agent| agent.name == *old));
     requested.extend(request.nodes.clone());
     let successors = placement::successors(state, &saved, &requested)?;
+    saved.settings = restored_settings(&state.settings, &saved.settings, &successors);
     let mut records = cluster_records(&saved, &successors);
     for record in &records {
         if let RestoredRecord::Agent(id, settings) = record {
@@ -91,6 +93,25 @@ pub fn plan_restore(
     }
     let nodes = successors.into_iter().map(|(old, new)| (old, new.id.clone())).collect();
     Ok(RestorePlan { nodes, records, pending_volumes, warnings })
+}
+
+/// Permissions that the restore itself needed stay, and the API keeps the port at which the client reaches it.
+fn restored_settings(
+    current: &ClusterSettings,
+    saved: &ClusterSettings,
+    successors: &Successors<'_>,
+) -> ClusterSettings {
+    let merge = |current: NodeSettings, saved: NodeSettings| {
+        current.or(NodeSettings { api_port: None, ..saved })
+    };
+    let mut nodes = current.nodes.clone();
+    for (old, settings) in &saved.nodes {
+        let Some(new) = successors.get(old) else { continue };
+        let own = nodes.entry(new.name.clone()).or_default();
+        *own = merge(*own, *settings);
+    }
+    nodes.retain(|_, own| !own.is_empty());
+    ClusterSettings { all_nodes: merge(current.all_nodes, saved.all_nodes), nodes, ..saved.clone() }
 }
 
 /// Returns the records that do not depend on the placement of volumes.

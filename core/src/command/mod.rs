@@ -173,6 +173,8 @@ pub enum Command {
     /// Records the digests that tags have at their registries, by qualified name. Requires
     /// [`crate::level::DOCKER_LIFECYCLE`].
     RecordTags { digests: BTreeMap<String, String> },
+    /// Sets those parts of an app's update state that `updates` has. Requires the same level.
+    RecordUpdates { app_id: AppId, updates: crate::model::ImageUpdates },
     /// Create, change or remove a user of the API.
     ChangeUser { name: String, change: UserChange },
     /// Create or replace a job, keeping its history.

@@ -1,9 +1,7 @@
 //! Computes which job runs are due. This is a pure function of the state and the time, so a new
 //! leader needs no handover.
 
-mod calendar;
-
-pub use calendar::{ScheduleError, parse, period_ms};
+pub use crate::model::calendar::{ScheduleError, parse, period_ms};
 
 use crate::command::{Command, DueAction, DueRun};
 use crate::model::{

@@ -1,4 +1,4 @@
-use super::calendar::{ScheduleError, parse};
+use super::{ScheduleError, parse};
 use crate::model::{Schedule, Time};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;

@@ -1,6 +1,6 @@
 //! The cluster-wide mapping from image names to digests.
 
-use super::{App, State, Time};
+use super::{App, SnapshotId, State, Time, Volume, VolumeMode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,71 @@ pub struct ImageName {
     /// One digest per platform.
     pub digests: BTreeSet<String>,
     pub since: Time,
+}
+
+/// How long an updated image may take to become healthy before it is rolled back, in milliseconds.
+pub const UPDATE_ROLLBACK_MS: u64 = 300_000;
+
+/// The state of an app's image updates.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageUpdates {
+    /// The date up to which the schedule has been handled.
+    pub handled_until: Option<Time>,
+    pub last: Option<ImageUpdate>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageUpdate {
+    /// The version before the update.
+    pub previous: Time,
+    /// The `image_digests` of the new version.
+    pub digests: BTreeMap<String, String>,
+    /// The snapshots from before the update, by volume name. The next update deletes them.
+    pub snapshots: BTreeMap<String, SnapshotId>,
+}
+
+impl ImageUpdates {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl ImageUpdate {
+    /// Returns the commands that restore the data.
+    pub fn data_commands(&self) -> impl Iterator<Item = String> {
+        self.snapshots.iter().map(|(volume, id)| format!("bramble volume rollback {volume} {id}"))
+    }
+}
+
+impl App {
+    /// Whether a new image may have migrated data, so that the old one might not work with it.
+    pub fn may_migrate_data(&self) -> bool {
+        let mut volumes = self.container.iter().flat_map(|container| &container.volumes);
+        self.is_resident()
+            || self.writes_shared_data()
+            || volumes
+                .any(|volume| matches!(volume, Volume::Host { mode: VolumeMode::ReadWrite, .. }))
+    }
+}
+
+impl State {
+    /// Returns an app with the digests that were pulled last, if it has others.
+    pub fn updated_app(&self, app: &App) -> Option<App> {
+        let newer = |image: String| {
+            let pulled = self.pulled_digest(&image)?.to_string();
+            (self.recorded_digest(app, &image)? != pulled).then_some((image, pulled))
+        };
+        let newer: Vec<_> = app.tagged_images().filter_map(newer).collect();
+        let mut updated = (!newer.is_empty()).then(|| app.clone())?;
+        updated.image_digests.extend(newer);
+        Some(updated)
+    }
+
+    /// Returns the deadline for a change that only updates images, if it can be undone safely.
+    pub(crate) fn update_rollback_ms(&self, old: &App, new: &App) -> Option<u64> {
+        let is_update = self.updated_app(old).is_some_and(|updated| updated.has_config_of(new));
+        (is_update && !new.may_migrate_data()).then_some(UPDATE_ROLLBACK_MS)
+    }
 }
 
 /// Expands an image name with Docker's defaults: `nginx` becomes `docker.io/library/nginx:latest`.

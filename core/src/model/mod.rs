@@ -2,6 +2,7 @@
 
 mod affinity;
 mod backup;
+pub(crate) mod calendar;
 mod deployment;
 mod framework;
 mod group;

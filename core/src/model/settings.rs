@@ -3,9 +3,13 @@
 use super::{AgentId, Ipv4Cidr, OverlayTransport, State, Time};
 use ::core::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The attribute name and value that an agent reports if its only uplink is Wi-Fi.
 pub const WIFI_ATTRIBUTE: (&str, &str) = ("uplink", "wifi");
+pub const DEFAULT_API_PORT: u16 = 8080;
+/// The port that errors suggest for the API. Clients that find nothing at their port try it.
+pub const ALTERNATIVE_API_PORT: u16 = 8880;
 /// The automatic tolerance of nodes whose network is known to be unreliable, in milliseconds. It
 /// covers roaming to another access point, or a switch port that renegotiates.
 const UNRELIABLE_TOLERANCE_MS: u64 = 20_000;
@@ -29,9 +33,43 @@ pub struct ClusterSettings {
     /// The networks, in CIDR notation, of proxies whose `X-Forwarded-*` headers gateways accept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<String>,
+    #[serde(skip_serializing_if = "NodeSettings::is_empty")]
+    pub all_nodes: NodeSettings,
+    /// The exceptions to `all_nodes`, by node name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub nodes: BTreeMap<String, NodeSettings>,
+}
+
+/// The settings of a node that the cluster can set. A value in the node's own configuration wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeSettings {
+    pub allow_host_volumes: Option<bool>,
+    pub allow_privileged: Option<bool>,
+    pub api_port: Option<u16>,
+}
+
+impl NodeSettings {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Takes the values that are not set from `fallback`.
+    #[must_use]
+    pub fn or(self, fallback: Self) -> Self {
+        Self {
+            allow_host_volumes: self.allow_host_volumes.or(fallback.allow_host_volumes),
+            allow_privileged: self.allow_privileged.or(fallback.allow_privileged),
+            api_port: self.api_port.or(fallback.api_port),
+        }
+    }
 }
 
 impl ClusterSettings {
+    pub fn of_node(&self, name: &str) -> NodeSettings {
+        self.nodes.get(name).copied().unwrap_or_default().or(self.all_nodes)
+    }
+
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }

@@ -163,6 +163,8 @@ pub struct AppRecord {
     /// The digest with which a task of the app first ran each image, by qualified name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub first_pulls: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "super::ImageUpdates::is_empty")]
+    pub updates: super::ImageUpdates,
 }
 
 /// A record in an app's audit log: a user action or an autoscaling event.

@@ -239,6 +239,9 @@ impl Reason {
             Reason::UnfulfilledConstraint { rule } => {
                 format!("change or remove the constraint [{rule}]")
             }
+            Reason::Forbidden { permission, host } if *permission != Permission::HostKv => {
+                format!("bramble settings {}=true --node {host}", permission.setting())
+            }
             Reason::Forbidden { permission, host } => {
                 let setting = permission.setting();
                 format!(

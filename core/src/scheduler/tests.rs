@@ -305,7 +305,7 @@ fn an_app_is_placed_only_on_agents_that_grant_its_permissions() {
         reason.describe(),
         "apps that use host files or devices are not allowed on this node"
     );
-    assert!(reason.suggested_fix().contains("--allow-host-volumes"), "{reason:?}");
+    assert!(reason.suggested_fix().contains("allow-host-volumes=true"), "{reason:?}");
 }
 
 #[test]
@@ -388,6 +388,7 @@ fn fixed_ports_outside_the_range_are_available_unless_a_task_holds_them() {
         reachable: true,
         reach: <_>::default(),
         tunnel: None,
+        level: 0,
     };
     state.agents.insert(agent.id.clone(), agent);
     let demands = demands(&[out_of_range]);

@@ -3,7 +3,7 @@
 
 use crate::event::Event;
 use crate::level;
-use crate::model::{App, AppId, AppRecord, IMAGE_NAMES_MAX, ImageName, State, Time};
+use crate::model::{App, AppId, AppRecord, IMAGE_NAMES_MAX, ImageName, ImageUpdates, State, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -26,6 +26,14 @@ pub(super) fn record_tags(state: &mut State, digests: &BTreeMap<String, String>)
         insert(&mut state.pulled_tags, name, [digest.clone()].into(), state.now);
     }
     evict(&mut state.pulled_tags);
+    Vec::new()
+}
+
+pub(super) fn record_updates(state: &mut State, id: &AppId, new: &ImageUpdates) -> Vec<Event> {
+    if let Some(AppRecord { updates, .. }) = state.apps.get_mut(id) {
+        updates.handled_until = new.handled_until.or(updates.handled_until);
+        updates.last = new.last.clone().or(updates.last.take());
+    }
     Vec::new()
 }
 

@@ -169,6 +169,9 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejectio
         Command::AddStable { app_id, ids } => instances::add_stable(state, app_id, ids),
         Command::RaiseLevel { level } => compat::raise_level(state, *level),
         Command::NameImages { images } => Ok(images::name(state, images)),
+        Command::RecordUpdates { app_id, updates } => {
+            Ok(images::record_updates(state, app_id, updates))
+        }
         Command::RecordTags { digests } => Ok(images::record_tags(state, digests)),
         Command::ChangeUser { name, change } => users::change(state, name, change),
         Command::PutJob { job, next, left: remaining, counts } => {

@@ -49,7 +49,8 @@ fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
     // With no stable instances to keep running, a staged rollout is unnecessary.
     let is_staged = stable_instances > 0 && !changes_only_labels;
     let kind = if is_staged { new.rollout_kind() } else { RolloutKind::Rolling };
-    let rollback_after_ms = new.policy().rollback_after_ms();
+    let rollback_after_ms =
+        new.policy().rollback_after_ms().or_else(|| state.update_rollback_ms(old, new));
     let needs_rollout = kind != RolloutKind::Rolling || rollback_after_ms.is_some();
     needs_rollout.then(|| Rollout {
         kind,

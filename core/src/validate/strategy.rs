@@ -79,7 +79,14 @@ pub(super) fn change(old: &App, new: &App, violations: &mut Violations) {
     let is_kept = |(path, size): (&str, u64)| {
         let mut volumes = new.container.iter().flat_map(|container| &container.volumes);
         new.local_volumes().any(|(new_path, new_size)| new_path == path && new_size >= size)
-            || volumes.any(|volume| matches!(volume, Volume::External { container_path, .. } if container_path == path))
+            || volumes.any(|volume| match volume {
+                Volume::External { container_path, .. } => container_path == path,
+                // The volume may be one that only the image declared.
+                Volume::Host { container_path, .. } => {
+                    container_path == path && new.policy().has_docker_lifecycle()
+                }
+                _ => false,
+            })
     };
     violations.require(
         old.local_volumes().all(is_kept),

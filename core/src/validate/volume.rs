@@ -107,6 +107,12 @@ pub(super) fn external(app: &App, volume: &Volume, path: &str, violations: &mut 
     if let Some(Err((field, message))) = volume.external_source() {
         violations.add(format!("{path}/external/{field}"), message);
     }
+    let is_bind = matches!(volume.external_source(), Some(Ok(ExternalSource::Bind(_))));
+    violations.require(
+        !is_bind || app.pinned_node().is_some(),
+        format!("{path}/external/provider"),
+        "bind requires the constraint hostname IS NODE",
+    );
     let is_loan = matches!(volume.external_source(), Some(Ok(ExternalSource::Loan(_))));
     violations.require(!is_loan, format!("{path}/external/provider"), "is reserved for backups");
     violations.require(

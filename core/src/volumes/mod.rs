@@ -41,7 +41,7 @@ pub struct Observations<'a> {
     /// time since its last request for a lease.
     pub failing_ms: &'a BTreeMap<(VolumeId, AgentId), u64>,
     /// The volume whose pause this leader's backup needs. Any other pause has lost its backup.
-    pub paused: Option<&'a VolumeId>,
+    pub paused: &'a [VolumeId],
 }
 
 impl Observations<'_> {
@@ -223,7 +223,7 @@ fn advance(
     let mut tasks = members.iter().flat_map(|(id, _)| state.tasks_mounting(id));
     let has_job_runs = tasks.any(|(instance, _)| !instance.owner.is_app());
     if *kind == OperationKind::Pause {
-        if members.iter().all(|(id, _)| seen.paused != Some(id)) {
+        if members.iter().all(|(id, _)| !seen.paused.contains(id)) {
             return end(None);
         }
         return (!stops_tasks && !has_job_runs).then_some(VolumeChange::StopTasks { operation });

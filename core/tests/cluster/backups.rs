@@ -101,7 +101,7 @@ fn a_pause_lasts_only_while_the_leaders_backup_needs_it() {
     let mut cluster = old_cluster();
     let id = cluster.state.volumes.keys().next().unwrap().clone();
     change(&mut cluster, VolumeChange::Begin { id: id.clone(), kind: OperationKind::Pause });
-    for (paused, running) in [(Some(&id), 1), (Some(&id), 1), (None, 2)] {
+    for (paused, running) in [(&[id.clone()][..], 1), (&[id], 1), (&[], 2)] {
         let (reports, unreachable_ms, failing_ms) =
             (&BTreeMap::new(), &BTreeMap::new(), &BTreeMap::new());
         let seen = Observations {

@@ -90,7 +90,7 @@ fn next_change(
     };
     let (state, reports) = (&cluster.state, &reports.iter().map(entry).collect());
     let seen = Observations {
-        paused: None,
+        paused: &[],
         reports,
         voters,
         now: Time(cluster.clock),
@@ -394,7 +394,7 @@ fn a_move_fails_if_the_owner_cannot_set_the_volume_up() {
         let progress = OperationReport { id: operation, stage, copied_bytes: 0, total_bytes: 0 };
         let report = VolumeReport { applied_epoch: 0, operation: Some(progress), ..<_>::default() };
         let seen = Observations {
-            paused: None,
+            paused: &[],
             reports: &[(AgentId::new("n1"), [(id.clone(), report)].into())].into(),
             voters: 3,
             now: Time(cluster.clock),

@@ -54,6 +54,8 @@ pub const NOTICES_FILE: &str = "notices.txt";
 pub const BOOT_DIR: &str = "/boot";
 pub const SLOT_DIR: &str = "/run/slot";
 pub const DATA_DIR: &str = "/var/lib/bramble";
+/// The file in a node's data directory with the API port that the cluster has set.
+pub const API_PORT_FILE: &str = "api-port";
 /// The data partition of the system disk. It holds the data directory unless a data disk does.
 pub const SYSTEM_DATA_DIR: &str = "/run/system-data";
 /// Further disks are mounted in this directory.

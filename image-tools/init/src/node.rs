@@ -21,7 +21,7 @@ use super::watchdog::Watchdog;
 use super::{bramble, devices, journal, power, self_update};
 use bramble_image_format::Slot;
 use bramble_image_format::config::{Role, Token};
-use bramble_image_format::layout::{DATA_DIR, MODULES_FILE};
+use bramble_image_format::layout::{API_PORT_FILE, DATA_DIR, MODULES_FILE};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::signalfd::SignalFd;
@@ -411,7 +411,7 @@ impl Node {
             slot: self.slots.running().to_string(),
             trial_boot: self.slots.trial_seconds_left().is_some(),
             addresses: net::addresses(),
-            api_port: self.settings.config.api_port(),
+            api_port: api_port(&self.settings.config),
             state,
             starting,
             cluster: self.cluster_poll.cluster.clone(),
@@ -420,6 +420,13 @@ impl Node {
             ignored_imager_settings: self.settings.ignored_imager_settings.clone(),
         }
     }
+}
+
+/// Returns the API's port: the one in the configuration, or else the one that the cluster has set.
+fn api_port(config: &bramble_image_format::config::NodeConfig) -> u16 {
+    let stored = fs::read_to_string(Path::new(DATA_DIR).join(API_PORT_FILE)).ok();
+    let port = stored.and_then(|text| text.trim().parse().ok());
+    port.filter(|_| !config.bramble.contains_key("http")).unwrap_or(config.api_port())
 }
 
 #[cfg(test)]

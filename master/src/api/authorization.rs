@@ -334,8 +334,6 @@ fn affected_paths(state: &State, command: &Command) -> Vec<String> {
         | Command::RunJob { name, .. }
         | Command::ReportRun { name, .. }
         | Command::SucceedJob { name } => vec![name.path().to_string()],
-        // Anyone who may deploy could have the tag pulled.
-        Command::RecordTags { .. } => Vec::new(),
         // A network belongs to no group. Its members decide who may change it.
         Command::CreateNetwork { .. } | Command::RemoveNetwork { .. } | Command::CheckTunnels => {
             Vec::new()

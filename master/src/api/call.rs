@@ -37,6 +37,7 @@ pub(crate) struct Shared {
     pub(crate) settings: serde_json::Value,
     /// Measures the resource usage of this host and its tasks.
     pub(crate) usage_source: UsageSource,
+    pub(crate) bind_paths: super::BindSink,
     pub(crate) web_ui: WebUi,
     /// The node's name.
     pub(crate) hostname: String,

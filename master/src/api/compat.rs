@@ -28,6 +28,8 @@ pub(super) fn check_definition(state: &State, app: &App) -> Result<(), ApiError>
         Err(ApiError::UpgradeFirst("networks"))
     } else if state.level < level::VOLUMES && needs_volumes(state, app) {
         Err(ApiError::UpgradeFirst("these volume settings"))
+    } else if state.level < level::DOCKER_LIFECYCLE && app.bound_paths().next().is_some() {
+        Err(ApiError::UpgradeFirst("bound paths"))
     } else {
         Ok(())
     }

@@ -49,6 +49,7 @@ pub(crate) fn router(
         artifacts: config.artifacts.clone(),
         settings: config.settings.clone(),
         usage_source: config.measured.clone(),
+        bind_paths: config.bind_paths.clone(),
         web_ui,
         hostname: config.hostname.clone(),
         default_network_name: config.default_network_name.clone(),

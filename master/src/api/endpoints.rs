@@ -2,6 +2,7 @@
 //! each method. The first matching path wins. The doc comments of `/v1/bramble` become the
 //! summaries in `docs/reference/openapi.json`.
 
+mod schedulers;
 mod web_ui;
 
 use super::endpoint::{
@@ -11,12 +12,11 @@ use super::marathon::{
     apps, artifacts, deployments, events, groups, logging, pods, queue, system, tasks,
 };
 use super::native::{backups, frameworks, kv, volumes};
-use super::transport::reply;
-use super::{jobs, mesos, metrics, native, static_pages};
-use http::{Method, StatusCode};
+use super::{jobs, metrics, native, static_pages};
+use http::Method;
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Resource> {
-    web_ui::RESOURCES.iter().chain(RESOURCES)
+    web_ui::RESOURCES.iter().chain(RESOURCES).chain(schedulers::RESOURCES)
 }
 
 resources! {
@@ -152,6 +152,10 @@ resources! {
         /// Get the node that received the request
         GET View => |call, _, _| native::own_node(call),
     }
+    "/v1/bramble/node/binds/{group*}", Node {
+        /// Let a project's apps mount paths of this node
+        PUT Root => |call, at, content| native::bind_paths(call, at.text(0), content.body).await,
+    }
     "/v1/bramble/why/{app+}", Leader {
         /// Explain why an app's instances are not running
         GET View => |call, at, _| native::why(call, &at.app()).await,
@@ -213,8 +217,10 @@ resources! {
     "/v1/bramble/updates", Leader {
         /// List the image digests that apps run
         GET View => |call, _, _| Ok(native::image_updates::list(call)),
-        /// Update apps to the digests that were pulled last
-        POST Change => |call, _, content| native::image_updates::update(call, content.body).await,
+    }
+    "/v1/bramble/updates/{app+}", Leader {
+        /// Update an app to the images that were pulled or loaded last
+        POST Operate => |call, at, _| native::image_updates::update(call, &at.app()).await,
     }
     "/v1/bramble/volumes", Leader {
         /// List volumes
@@ -243,6 +249,12 @@ resources! {
         GET Change Any => |call, at, _| volumes::export(call, at.text(0)).await,
         /// Replace a volume's data with a tar archive
         PUT Change Stream => |call, at, content| volumes::import(call, at.text(0), content.body).await,
+    }
+    "/v1/bramble/volumes/{volume}/files", Leader, Streamed {
+        /// Get the list of files that were last sent, and the content of the given paths
+        POST Change => |call, at, content| volumes::inspect_files(call, at.text(0), content.body).await,
+        /// Stop a volume's apps, and apply a tar archive of changed files
+        PUT Change Stream => |call, at, content| volumes::update_files(call, at.text(0), content.body).await,
     }
     "/v1/bramble/volumes/{volume}/snapshots", Leader, OwnMethodsOnly {
         /// Take a snapshot of a replicated volume
@@ -536,56 +548,4 @@ resources! {
         /// Run a command once
         POST Change => |call, _, content| jobs::run_once(call, content.body).await,
     }
-
-    "/v1/scheduler/leader", Leader { GET View Any => |call, _, _| jobs::leader(call) }
-    "/v1/scheduler/jobs", Leader { GET View Any => |call, _, _| Ok(jobs::list(call)) }
-    "/v1/scheduler/jobs/search", Leader { GET View Any => |call, _, _| Ok(jobs::search(call)) }
-    "/v1/scheduler/jobs/summary", Leader { GET View Any => |call, _, _| Ok(jobs::summary(call)) }
-    "/v1/scheduler/iso8601", Leader {
-        POST Change Any => |call, _, content| jobs::put_scheduled(call, content.body).await,
-        PUT Change Any => |call, _, content| jobs::put_scheduled(call, content.body).await,
-    }
-    "/v1/scheduler/dependency", Leader {
-        POST Change Any => |call, _, content| jobs::put_dependent(call, content.body).await,
-        PUT Change Any => |call, _, content| jobs::put_dependent(call, content.body).await,
-    }
-    "/v1/scheduler/job/stat/{job}", Leader { GET View Any => |call, at, _| jobs::stat(call, at.text(0)) }
-    "/v1/scheduler/job/success/{job}", Leader {
-        PUT Operate Any => |call, at, _| jobs::succeed(call, at.text(0)).await,
-    }
-    "/v1/scheduler/job/{job}", Leader {
-        GET View Any => |call, at, _| jobs::get(call, at.text(0)),
-        PUT Operate Any => |call, at, _| jobs::run_now(call, at.text(0)).await,
-        DELETE Operate Any => |call, at, _| jobs::remove(call, at.text(0)).await,
-    }
-    "/v1/scheduler/task/kill/{job}", Leader {
-        DELETE Operate Any => |call, at, _| jobs::kill(call, at.text(0)).await,
-    }
-    "/v1/scheduler/task/{id}", Leader {
-        PUT Operate Any => |call, at, content| jobs::report_end(call, at.text(0), content.body).await,
-    }
-    "/v1/scheduler/job/{job}/task/{id}/progress", Leader {
-        POST Operate Any => |call, at, content| jobs::progress(call, at.text(0), at.text(1), content.body).await,
-    }
-    "/v1/scheduler/stats/{percentile}", Leader {
-        GET View Any => |call, at, _| Ok(jobs::percentile(call, at.text(0))),
-    }
-    "/v1/scheduler/graph/dot", Leader { GET View Any => |call, _, _| Ok(jobs::dot(call)) }
-    "/v1/scheduler/graph/csv", Leader { GET View Any => |call, _, _| Ok(jobs::csv(call)) }
-
-    "/api/v1/scheduler", LeaderOnly, Guests { POST Own => |call, _, content| mesos::scheduler(call, content.body).await }
-    "/api/v1/executor", LeaderOnly, TasksOnly { POST Own => |call, _, content| mesos::executor(call, content.body).await }
-    "/version", Node, Public { GET View => |_, _, _| Ok(mesos::version()) }
-    "/health", Node, Public { GET View Any => |_, _, _| Ok(reply::empty(StatusCode::OK)) }
-    "/redirect", Leader { GET View Any => |call, _, _| Ok(mesos::redirect(call)) }
-    "/teardown", Leader { POST Operate Any => |call, _, content| mesos::teardown(call, content.body).await }
-    "/roles", Leader { GET ViewAll => |call, _, _| Ok(mesos::roles(call)) }
-    "/metrics/snapshot", Leader { GET ViewAll => |call, _, _| Ok(mesos::metrics(call)) }
-    "/files/{action}", Leader { GET Operate Any => |call, at, _| mesos::files(call, at.text(0)).await }
-    "/state", Leader, Guests { GET View => |call, _, _| mesos::state(call) }
-    "/master/{what}", Leader { GET View => |call, at, _| mesos::get(call, at.text(0)) }
-    "/mesos/master/{what}", Leader { GET View => |call, at, _| mesos::get(call, at.text(0)) }
-    "/mesos/{what}", Leader { GET View => |call, at, _| mesos::get(call, at.text(0)) }
-    "/mesos_dns/v1/{what}", Leader { GET View => |call, at, _| mesos::dns(call, at.text(0), "") }
-    "/mesos_dns/v1/{what}/{name}", Leader { GET View => |call, at, _| mesos::dns(call, at.text(0), at.text(1)) }
 }

@@ -103,7 +103,25 @@ pub struct ApiConfig {
     pub settings: serde_json::Value,
     /// Measures the resource usage of this host and its tasks, for `/metrics`.
     pub measured: UsageSource,
+    pub bind_paths: BindSink,
 }
+
+impl Api {
+    pub(crate) fn leader(&self) -> crate::backup::Leader {
+        let Api { store, propose, streams, offers, .. } = self.clone();
+        crate::backup::Leader { store, propose, streams, offers }
+    }
+}
+
+/// Lets a group's apps mount paths of this node. The error is a message for the user.
+pub type BindSink = Arc<
+    dyn Fn(
+            String,
+            bramble_protocol::native::BindRequest,
+        ) -> futures_util::future::BoxFuture<'static, Result<(), String>>
+        + Send
+        + Sync,
+>;
 
 /// Measures the resource usage of this host and its tasks.
 pub type UsageSource = Arc<dyn Fn() -> MeasureFuture + Send + Sync>;

@@ -23,7 +23,7 @@ const PREFIX: &str = "/v1/bramble/";
 
 /// Converts a pattern of the endpoint table to an OpenAPI path.
 fn template(pattern: &str) -> String {
-    pattern.replace('+', "")
+    pattern.replace(['+', '*'], "")
 }
 
 fn permission(endpoint: &Endpoint) -> &'static str {
@@ -86,7 +86,7 @@ fn query_parameter((name, kind): &(&str, Query)) -> Value {
 
 fn path_parameter(segment: &str) -> Option<Value> {
     let pattern = segment.strip_prefix('{')?.strip_suffix('}')?;
-    let name = pattern.trim_end_matches('+');
+    let name = pattern.trim_end_matches(['+', '*']);
     let mut parameter =
         json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}});
     if name != pattern {

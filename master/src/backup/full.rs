@@ -6,18 +6,13 @@ use super::leader::{Directory, DirectorySource, Leader, Outcome};
 use crate::backup_activity::ActivityGuard;
 use crate::streams::AgentStream;
 use bramble_core::backup::{BackupPlan, CopyMethod, Hook, VolumeSet};
-use bramble_core::command::{Command, VolumeChange};
-use bramble_core::model::{AgentId, OperationKind, State, VolumeId};
+use bramble_core::model::{AgentId, State};
 use bramble_protocol::backup::{BackupItem, ItemKind};
 use bramble_protocol::message::{ImageSummary, StreamRequest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60 * 60);
-/// How long a pause waits for job runs to finish and for tasks to exit.
-const PAUSE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// How long the apps of a volume may take to be scheduled again before the next ones stop.
-const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where a backup is stored.
 pub trait Destination {
@@ -137,7 +132,7 @@ impl<D: Destination> FullBackup<'_, D> {
         let mut pause = None;
         if let Some(first) = first {
             self.step(format!("stopping the apps of the volume {}", first.name)).await?;
-            let paused = self.pause(&first.id).await;
+            let paused = self.leader.pause(&first.id).await;
             pause = Some((
                 first,
                 paused.map_err(|error| {
@@ -159,44 +154,13 @@ impl<D: Destination> FullBackup<'_, D> {
             )
             .await?;
         }
-        let Some((first, operation)) = pause else { return Ok(()) };
-        let is_paused = |state: &State| pause_of(state, &first.id) == Some(operation);
-        if !self.leader.store.read(is_paused) {
-            return Err(format!(
-                "the apps of the volume {} started again during the copy",
-                first.name
-            ));
+        let Some((first, pause)) = pause else { return Ok(()) };
+        if pause.end().await {
+            Ok(())
+        } else {
+            Err(format!("the apps of the volume {} started again during the copy", first.name))
         }
-        self.activity.update(|running| running.paused = None);
-        self.leader.wait_for(RESUME_TIMEOUT, |state| (!is_paused(state)).then_some(())).await;
-        Ok(())
     }
-
-    /// Stops the tasks of a volume and of those that are mounted with it, and returns the operation.
-    /// The volume loop ends that operation as soon as no backup on this leader needs it.
-    async fn pause(&self, id: &VolumeId) -> Outcome<u64> {
-        self.activity.update(|running| running.paused = Some(id.clone()));
-        let begin = VolumeChange::Begin { id: id.clone(), kind: OperationKind::Pause };
-        let operation = self.leader.commit(Command::ChangeVolume(begin)).await?.index;
-        let stopped = self.leader.wait_for(PAUSE_TIMEOUT, |state| {
-            let current = state.volumes.get(id).and_then(|volume| volume.operation.as_ref());
-            let Some(current) = current.filter(|current| current.id == operation) else {
-                return Some(
-                    Err("its node is unreachable, or the pause was cancelled".to_string()),
-                );
-            };
-            let is_unused = |id| state.tasks_mounting(id).next().is_none();
-            (current.stops_tasks && state.moves_with(id).into_iter().all(is_unused))
-                .then_some(Ok(operation))
-        });
-        stopped
-            .await
-            .unwrap_or_else(|| Err("a task or job run still uses it after 15 minutes".into()))
-    }
-}
-
-fn pause_of(state: &State, id: &VolumeId) -> Option<u64> {
-    Some(state.volumes.get(id)?.operation.as_ref()?.id)
 }
 
 /// Describes the loaded images that apps or jobs name, and that no connected agent has.

@@ -1,4 +1,4 @@
-//! The leader's access to the state and the agents, for backups and restores.
+//! The leader's access to the state and the agents, for work that spans several of them.
 
 use crate::offers::OfferBook;
 use crate::propose::{Committed, Propose};

@@ -8,6 +8,7 @@ mod backups;
 mod deployer;
 mod findings;
 mod frameworks;
+mod image_updates;
 mod jobs;
 mod key_expiry;
 mod level;
@@ -75,6 +76,7 @@ pub async fn run(control: Control, stop: CancellationToken) {
         key_expiry::run(&control, &stop),
         volumes::run(&control, &stop),
         backups::run(&control, &stop),
+        image_updates::run(&control, &stop),
     );
 }
 

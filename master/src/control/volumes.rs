@@ -47,7 +47,7 @@ impl FailingSince {
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let book = &control.offers.volumes;
     let (mut changes, mut reports) = (control.store.watch(), book.watch());
-    let mut backup = control.offers.backup.watch();
+    let mut held = control.offers.pauses.watch();
     let mut unreachable = UnreachableSince::default();
     let mut failing = FailingSince::default();
     loop {
@@ -58,8 +58,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         book.set_voters(voters);
         let (commands, mut pause) = control.store.read(|state| {
             // A backup names its volume before the state has the pause, so the state is read first.
-            let paused =
-                backup.borrow_and_update().as_ref().and_then(|running| running.paused.clone());
+            let paused = held.borrow_and_update().clone();
             unreachable.update(state);
             let (now, unreachable_ms) = (control.store.now(), &unreachable.elapsed_ms());
             let (commands, failing_ms) = book.read(|reports| {
@@ -70,7 +69,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                     now,
                     unreachable_ms,
                     failing_ms: &failing_ms,
-                    paused: paused.as_ref(),
+                    paused: &paused,
                 };
                 (reconcile(state, &seen), failing_ms)
             });
@@ -102,7 +101,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             () = stop.cancelled() => return,
             changed = changes.changed() => if changed.is_err() { return },
             Ok(()) = reports.changed() => {}
-            Ok(()) = backup.changed() => {}
+            Ok(()) = held.changed() => {}
             () = sleep_or_never(pause) => {}
         }
     }

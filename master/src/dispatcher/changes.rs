@@ -17,6 +17,7 @@ pub(super) struct ClusterFacts {
     pub ca: Option<Vec<u8>>,
     pub level: u32,
     pub heartbeat: Heartbeat,
+    pub settings: bramble_core::model::ClusterSettings,
 }
 
 impl ClusterFacts {
@@ -98,6 +99,7 @@ impl Dispatcher {
                 ca: state.cluster.as_ref().map(|cluster| cluster.ca_certificate.clone()),
                 level: state.level,
                 heartbeat: Heartbeat::for_cluster(state.nodes.len()),
+                settings: state.settings.clone(),
             }
         });
         if self.facts.borrow().as_deref() != Some(&facts) {

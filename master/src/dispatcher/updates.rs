@@ -4,6 +4,8 @@ use super::assignments::SentAssignments;
 use super::changes::ClusterFacts;
 use super::services::CertificateSet;
 use super::{DispatchError, Dispatcher, gateways, volumes};
+use bramble_core::level;
+use bramble_core::model::NodeSettings;
 use bramble_core::model::{AgentId, NodeId, State, TaskId, VolumeId};
 use bramble_net::{FrameError, write_chunked};
 use bramble_protocol::message::{CertificateUpdate, NodeObservation, ToAgent};
@@ -48,6 +50,7 @@ struct Sent {
     released: Vec<VolumeId>,
     masters: Vec<NodeObservation>,
     facts: Option<Arc<ClusterFacts>>,
+    settings: Option<NodeSettings>,
     has_table: bool,
     certificates: Option<CertificateSet>,
 }
@@ -142,6 +145,17 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
         let members = facts.members();
         if sent.is_none_or(|sent| sent.members() != members) {
             self.send(&members).await?;
+        }
+        let settings = dispatcher.store.read(|state| {
+            let agent = state
+                .agents
+                .get(agent_id)
+                .filter(|agent| agent.level >= level::DOCKER_LIFECYCLE)?;
+            Some(facts.settings.of_node(&agent.name))
+        });
+        if let Some(settings) = settings.filter(|_| settings != self.sent.settings) {
+            self.send(&ToAgent::Settings(settings)).await?;
+            self.sent.settings = Some(settings);
         }
         if dispatcher.current_ca().is_none_or(|ca| ca == self.issuer) {
             return Ok(None);

@@ -47,6 +47,9 @@ pub struct AgentView {
     /// Whether the agent is connected and has the setting `allow-host-volumes`.
     #[serde(default, rename = "hostVolumes")]
     pub host_volumes: bool,
+    /// Whether the agent is connected and has the setting `allow-privileged`.
+    #[serde(default)]
+    pub privileged: bool,
     /// The highest feature level that the agent and all masters support; 0 for levels below 11.
     #[serde(default)]
     pub feature_level: u32,

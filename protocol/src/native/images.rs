@@ -111,9 +111,16 @@ impl AppImage {
     }
 }
 
-/// The body of `POST /v1/bramble/updates`.
+/// The response to `POST /v1/bramble/updates/{app}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct UpdateRequest {
-    pub apps: Vec<String>,
+#[serde(rename_all = "camelCase")]
+pub struct StartedUpdate {
+    pub deployment_id: String,
+    pub version: String,
+    /// The version with the old image; null for a loaded image, which the new one has replaced.
+    pub previous_version: Option<String>,
+    /// Whether the app has writable volumes, so that a failed update is not rolled back by default.
+    pub may_migrate_data: bool,
+    /// The commands that roll the app's replicated volumes back to the snapshots from before the update.
+    pub restore_commands: Vec<String>,
 }

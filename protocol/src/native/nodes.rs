@@ -111,3 +111,19 @@ pub struct OsView {
 pub struct OsLog {
     pub text: String,
 }
+
+/// The body of `PUT /v1/bramble/node/binds/{group}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BindRequest {
+    /// The paths of this node that the group's apps may mount.
+    pub paths: Vec<BoundPath>,
+    /// Paths that stay permitted if they are.
+    pub keep: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BoundPath {
+    pub path: String,
+    pub writable: bool,
+}

@@ -181,3 +181,27 @@ pub enum VolumeState {
     /// No instance uses the volume.
     LeftOver,
 }
+
+/// The file in a volume's root that has the [`FileList`] that was last sent. Only root can read it.
+pub const SENT_FILES_NAME: &str = ".bramble-sent";
+/// The file in an update's archive that maps each path to change to the content that it must still have.
+pub const EXPECTED_FILES_NAME: &str = "expected";
+
+/// The local files of a project, by their path in a volume.
+pub type FileList = BTreeMap<String, ListedFile>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ListedFile {
+    /// `directory`, `link:TARGET`, or a hash of a file's content.
+    pub content: String,
+    pub mode: u32,
+}
+
+/// The response to `POST /v1/bramble/volumes/{volume}/files`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct VolumeFiles {
+    /// The files that were last sent. Null if the volume has data but no such list.
+    pub sent: Option<FileList>,
+    /// The content of the requested paths that exist.
+    pub current: BTreeMap<String, String>,
+}

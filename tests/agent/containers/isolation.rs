@@ -209,7 +209,7 @@ fn host_volumes_follow_their_mode(fixture: Fixture) -> Outcome {
     forbidden.allow_host_volumes = false;
     let forbidden = fixture.block(fixture.runtime.create(forbidden))?;
     let message = forbidden.err().map(text).unwrap_or_default();
-    expect(message.contains("--allow-host-volumes"), message)
+    expect(message.contains("allow-host-volumes=true"), message)
 }
 
 fn request(command: &[&str], tty: bool) -> ExecRequest {

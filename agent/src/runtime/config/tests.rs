@@ -253,7 +253,10 @@ fn forbidden_options_are_rejected_by_name() {
     let mut with_volume = launch(true);
     with_volume.assignment.spec.volumes = vec![volume];
     let message = configure(&with_volume, &v1_host()).expect_err("refused").to_string();
-    assert!(message.contains("--allow-host-volumes") && message.contains("/srv/data"), "{message}");
+    assert!(
+        message.contains("allow-host-volumes=true") && message.contains("/srv/data"),
+        "{message}"
+    );
     with_volume.allow_host_volumes = true;
     let config = json_of(&with_volume, &v1_host());
     let last = config["mounts"].as_array().and_then(|m| m.last()).expect("mounts").clone();
@@ -402,6 +405,6 @@ fn swap_is_forbidden_only_by_a_limit() {
         (Some(256), Some(-1), true),
     ] {
         let parameters = Parameters { memory_swap: total, ..Parameters::default() };
-        assert_eq!(may_swap(limit, &parameters), expected, "{limit:?} {total:?}");
+        assert_eq!(limits::may_swap(limit, &parameters), expected, "{limit:?} {total:?}");
     }
 }

@@ -1,6 +1,7 @@
 use super::*;
 use crate::config::{NodeArgs, Settings};
 use clap::Parser;
+use std::path::Path;
 
 #[derive(Parser)]
 struct TestCommandLine {

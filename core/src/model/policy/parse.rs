@@ -121,6 +121,13 @@ pub(super) fn lifecycle(text: &str) -> Parsed<bool> {
     one_of(text, &[("marathon", false), ("docker", true)])
 }
 
+pub(super) fn cron(text: &str) -> Parsed<crate::model::Schedule> {
+    let schedule = crate::model::calendar::parse(text, "", crate::model::Time(0)).ok();
+    schedule
+        .filter(|_| !text.starts_with(['R', 'r']))
+        .ok_or_else(|| "must be a cron expression, such as 0 4 * * SUN".into())
+}
+
 pub(super) fn endpoint_mode(text: &str) -> Parsed<bool> {
     one_of(text, &[("dnsrr", false), ("vip", true)])
 }

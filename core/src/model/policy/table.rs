@@ -5,7 +5,10 @@ use super::parse::{
 };
 use super::rollout::{CanarySize, canary_size};
 use super::{AppPolicy, Label, LabelTopic, OnInvalid, replication};
-use crate::level::{FULL_BACKUP, JOBS, PROJECT_LABEL, ROUTING_LABELS, VOLUMES, WORKING_DIR_LABEL};
+use crate::level::{
+    DOCKER_LIFECYCLE, FULL_BACKUP, JOBS, PROJECT_LABEL, ROUTING_LABELS, VOLUMES, WORKING_DIR_LABEL,
+};
+use crate::model::Schedule;
 use crate::model::{DeviceRequest, Replication, device_requests};
 use OnInvalid::{Reject, RejectNew, Warn};
 
@@ -57,6 +60,11 @@ labels! {
         /// Rolls back a new version that is not ready within this time.
         LABEL_ROLLBACK_AFTER = "BRAMBLE_ROLLBACK_AFTER", "`1s` to `7d`";
         rollback_after_ms() -> Option<u64> = parse::duration, Reject, in_place(ROUTING_LABELS);
+
+        /// Looks up the app's image tags on this schedule, and [updates](../guides/images.md#update-images)
+        /// the app if one has moved.
+        LABEL_UPDATE_SCHEDULE = "BRAMBLE_UPDATE_SCHEDULE", "A cron expression in UTC, such as `0 4 * * SUN`";
+        update_schedule() -> Option<Schedule> = parse::cron, Reject, in_place(DOCKER_LIFECYCLE);
 
         /// Starts this many instances of a new version, and waits for `promote` or `withdraw`.
         LABEL_CANARY = "BRAMBLE_CANARY", "`1%` to `100%`, or a count";

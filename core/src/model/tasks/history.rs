@@ -72,7 +72,15 @@ impl AppRecord {
             notes: <_>::default(),
             scaled_to_zero: false,
             first_pulls: BTreeMap::new(),
+            updates: <_>::default(),
         }
+    }
+
+    /// Returns the last image update, if its version is current and has never worked.
+    pub fn unproven_update(&self) -> Option<&crate::model::ImageUpdate> {
+        let update =
+            self.updates.last.as_ref().filter(|update| update.digests == self.app.image_digests);
+        update.filter(|_| !self.known_good.contains(&self.app.last_config_change))
     }
 
     /// Records the exit of a task that should have kept running.

@@ -1,7 +1,7 @@
 //! Interprets Marathon's `external` volumes: named volumes, NFS and SMB shares, and files images.
 
 use crate::model::{
-    App, BYTES_PER_MIB, UnreachableStrategy, Volume, VolumeMode, volume_name_error,
+    App, BYTES_PER_MIB, Operator, UnreachableStrategy, Volume, VolumeMode, volume_name_error,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -12,6 +12,15 @@ pub const PROVIDER_NAMED: &str = "bramble";
 pub const PROVIDER_FILES: &str = "files";
 /// The provider of the directories that an agent lends to backup tasks. Users cannot name it.
 pub const PROVIDER_LOAN: &str = "bramble-loan";
+/// The provider of a project's local paths. The node permits them without `allow-host-volumes` if root has
+/// bound them there.
+pub const PROVIDER_BIND: &str = "bind";
+/// A named volume with this suffix holds one file, [`FILE_VOLUME_ENTRY`], which is mounted instead of the
+/// volume. No task can then replace the file by a symlink.
+pub const FILE_VOLUME_SUFFIX: &str = ".bramble-file";
+pub const FILE_VOLUME_ENTRY: &str = "file";
+/// The label of a volume that copies a local path of a project, with that path.
+pub const VOLUME_LABEL_LOCAL_PATH: &str = "local-path";
 /// The file or directory at the root of a files image.
 pub const FILES_IMAGE_ENTRY: &str = "content";
 /// The option that names the app's secret with the password of an SMB share.
@@ -27,6 +36,8 @@ pub enum ExternalSource<'a> {
     Files(&'a str),
     /// A path on the node.
     Loan(&'a str),
+    /// A path on the node.
+    Bind(&'a str),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +90,10 @@ impl Volume {
             },
             PROVIDER_FILES if name.is_empty() => Err(("name", "must name a files image".into())),
             PROVIDER_FILES => Ok(ExternalSource::Files(name)),
+            PROVIDER_BIND if !name.starts_with('/') || name.split('/').any(|part| part == "..") => {
+                Err(("name", "must be an absolute path without '..' segments".into()))
+            }
+            PROVIDER_BIND => Ok(ExternalSource::Bind(name)),
             PROVIDER_LOAN => Ok(ExternalSource::Loan(name)),
             _ => NetworkShare::parse(kind, name, options).map(ExternalSource::Share),
         })
@@ -224,6 +239,22 @@ impl App {
         })
     }
 
+    pub fn bound_paths(&self) -> impl Iterator<Item = &str> {
+        self.external_sources().filter_map(|(_, source)| match source {
+            ExternalSource::Bind(path) => Some(path),
+            _ => None,
+        })
+    }
+
+    /// Returns the node that a `hostname IS` constraint names.
+    pub fn pinned_node(&self) -> Option<&str> {
+        let mut pins = self
+            .constraints
+            .iter()
+            .filter(|rule| rule.field == "hostname" && rule.operator == Operator::Is);
+        pins.next()?.value.as_deref()
+    }
+
     pub fn has_external_volumes(&self) -> bool {
         self.external_sources().next().is_some()
     }
@@ -249,7 +280,8 @@ impl App {
     /// Whether a task on an unreachable node may be replaced only after its lease has expired.
     pub fn is_fenced(&self) -> bool {
         let may_move = self.unreachable != UnreachableStrategy::Disabled && !self.has_local_data();
-        self.is_singleton() || (may_move && self.writes_shared_data())
+        self.is_singleton()
+            || (may_move && self.writes_shared_data() && self.bound_paths().next().is_none())
     }
 }
 

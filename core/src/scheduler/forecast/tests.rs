@@ -16,6 +16,7 @@ fn state(agents: &[&str]) -> State {
             reachable: true,
             reach: <_>::default(),
             tunnel: None,
+            level: 0,
         };
         state.agents.insert(agent.id.clone(), agent);
     }

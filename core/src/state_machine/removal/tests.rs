@@ -99,6 +99,7 @@ fn removing_a_node_deletes_its_agent_state() {
         reachable: false,
         reach: <_>::default(),
         tunnel: None,
+        level: 0,
     };
     state.agents.insert(agent_id.clone(), agent);
     state.unreachable_since.insert(agent_id.clone(), Time(1));

@@ -157,6 +157,9 @@ fn view(state: &State, agent: &Agent, live: &LiveAgents) -> AgentView {
         occupied_ports: offer.map(|offer| offer.occupied_ports.clone()).unwrap_or_default(),
         named_volumes: agent.storage.is_some(),
         feature_level: agent.level.min(state.level),
+        privileged: offer.is_some_and(|offer| {
+            !offer.denied.contains(&bramble_core::model::Permission::Privileged)
+        }),
         host_volumes: offer.is_some_and(|offer| {
             !offer.denied.contains(&bramble_core::model::Permission::HostVolumes)
         }),

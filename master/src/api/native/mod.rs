@@ -3,6 +3,7 @@
 mod agents;
 pub(super) mod app_logs;
 pub(super) mod backups;
+mod binds;
 mod certificates;
 mod deployments;
 mod drain;
@@ -34,6 +35,7 @@ mod why;
 
 pub(super) use agents::{LiveAgents, change as change_agent, list as agents, one as agent};
 pub(super) use app_logs::logs_of_app;
+pub(super) use binds::bind_paths;
 pub(super) use certificates::certificates;
 pub(super) use deployments::{deployments, promote, withdraw};
 pub(super) use drain::{change as set_drain, one as drain};

@@ -5,17 +5,19 @@ use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::body;
 use crate::api::transport::reply::{self, Reply};
+use crate::image_updates::resolve_all;
 use axum::body::Body;
 use bramble_compose::{
     Cluster, ExistingVolume, Input, Plan, Project, Sources, Storage, TranslateError, Translation,
-    looks_like_run, plan,
+    add_image_volumes, looks_like_run, plan,
 };
 use bramble_core::level;
-use bramble_core::model::{App, GroupId, LABEL_PROJECT, State};
-use bramble_protocol::native::{TranslatedDefinition, Tunnels};
+use bramble_core::model::{App, GroupId, LABEL_PROJECT, Offer, Permission, Role, State};
+use bramble_protocol::native::{PullPolicy, TranslatedDefinition, Tunnels};
 use bramble_protocol::rest::app::canonical;
 use http::StatusCode;
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// `POST translate?project=`: the body is a `docker run` line or a compose file.
@@ -30,6 +32,7 @@ pub(in crate::api) async fn translate(
     let project = call.query.get("project").unwrap_or_default().to_string();
     let is_project = !looks_like_run(&text);
     let (apps, cluster) = cluster(call);
+    let is_current = cluster.is_current;
     let work = move || {
         let cluster =
             Cluster { apps: apps.iter().map(|app| json!(canonical(app))).collect(), ..cluster };
@@ -44,16 +47,17 @@ pub(in crate::api) async fn translate(
     let invalid = |error: TranslateError| ApiError::Argument(error.to_string());
     // Translating a large file is slow enough to block the async runtime.
     let result = tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::TooManyRequests)?;
-    let Translation { mut apps, mut notes, resources, .. } = match result.map_err(invalid)? {
-        Plan::Ready(translation) => translation,
-        Plan::Migration(migration) => {
-            let problems = match tunnels::check(call).await {
-                Ok(tunnels) => problems(&tunnels),
-                Err(error) => vec![format!("the test failed: {error}")],
-            };
-            migration.decide(&problems).map_err(invalid)?
-        }
-    };
+    let Translation { mut apps, mut notes, resources, always_pulled, .. } =
+        match result.map_err(invalid)? {
+            Plan::Ready(translation) => translation,
+            Plan::Migration(migration) => {
+                let problems = match tunnels::check(call).await {
+                    Ok(tunnels) => problems(&tunnels),
+                    Err(error) => vec![format!("the test failed: {error}")],
+                };
+                migration.decide(&problems).map_err(invalid)?
+            }
+        };
     for (name, volume) in resources.volumes.iter().filter(|(_, volume)| !volume.settings.is_empty())
     {
         let verb = if volume.exists { "update" } else { "create" };
@@ -65,6 +69,9 @@ pub(in crate::api) async fn translate(
              `bramble volume {verb} {name}{flags}`"
         ));
     }
+    if is_current {
+        complete_from_images(call, &mut apps, always_pulled).await?;
+    }
     if is_project {
         apps.iter_mut().for_each(label_with_project);
     }
@@ -74,7 +81,7 @@ pub(in crate::api) async fn translate(
 
 /// Returns the apps that the client may see, and the other facts that a translation depends on.
 fn cluster(call: &RequestContext) -> (Vec<Arc<App>>, Cluster) {
-    let tunnels = tunnels::status(call);
+    let (tunnels, offers) = (tunnels::status(call), call.api().offers.current());
     let read = |state: &State| {
         let networks = state.overlay.networks.iter();
         let cluster = Cluster {
@@ -84,6 +91,8 @@ fn cluster(call: &RequestContext) -> (Vec<Arc<App>>, Cluster) {
             networks: networks.map(|(name, record)| (name.clone(), record.internal)).collect(),
             tunnel_problems: problems(&tunnels),
             storage: storage(state),
+            is_current: state.all_nodes_support(level::DOCKER_LIFECYCLE),
+            permissions: permissions(state, &offers),
         };
         (state.apps.values().map(|record| record.app.clone()).collect(), cluster)
     };
@@ -93,6 +102,49 @@ fn cluster(call: &RequestContext) -> (Vec<Arc<App>>, Cluster) {
         Some(login) => read(&state.filtered_for_user(&login.name, &login.permissions)),
         None => read(state),
     })
+}
+
+/// Returns the permissions that some node has, if all nodes have reported theirs.
+fn permissions(state: &State, offers: &[Offer]) -> Option<BTreeSet<Permission>> {
+    let is_granted =
+        |permission: &Permission| offers.iter().any(|offer| !offer.denied.contains(permission));
+    let granted = [Permission::HostVolumes, Permission::Privileged].into_iter().filter(is_granted);
+    (!offers.is_empty() && offers.len() >= state.agents.len()).then(|| granted.collect())
+}
+
+/// Adds the volumes that the images declare. Only a user who may deploy can have tags looked up.
+async fn complete_from_images(
+    call: &RequestContext,
+    apps: &mut [Value],
+    always_pulled: Vec<String>,
+) -> Result<(), ApiError> {
+    if call
+        .principal
+        .user()
+        .is_some_and(|login| login.permissions.values().max() < Some(&Role::Operate))
+    {
+        return Ok(());
+    }
+    let images: BTreeSet<&str> =
+        apps.iter().filter_map(|app| app["container"]["docker"]["image"].as_str()).collect();
+    let others = images
+        .into_iter()
+        .map(str::to_string)
+        .filter(|image| !always_pulled.contains(image))
+        .collect();
+    let (leader, mut declared) = (call.api().leader(), BTreeMap::new());
+    for (images, policy) in [(others, PullPolicy::Missing), (always_pulled, PullPolicy::Always)] {
+        let resolved = resolve_all(&leader, images, policy).await.map_err(ApiError::Volume)?;
+        declared.extend(resolved.into_iter().map(|image| (image.image, image.volumes)));
+    }
+    let deployed: Vec<Value> = cluster(call)
+        .0
+        .iter()
+        .filter(|app| app.is_resident())
+        .map(|app| json!(canonical(app)))
+        .collect();
+    add_image_volumes(apps, &declared, &deployed);
+    Ok(())
 }
 
 fn storage(state: &State) -> Option<Storage> {

@@ -57,11 +57,12 @@ macro_rules! operations {
 operations! {
     "GET /status" getStatus => 200 Status;
     "GET /node" getLocalNode => 200 LocalNode;
+    "PUT /node/binds/{group}" bindPaths, BindRequest => 200 BindRequest;
     "GET /masters" listMasters => 200 Vec<MasterView>;
     "DELETE /nodes/{node}" removeNode(force: Flag) => 200 RemovedNode;
     "GET /usage" getUsage => 200 Vec<NodeUsageView>;
-    "GET /settings" getSettings => 200 Settings;
-    "PATCH /settings" changeSettings(force: Flag), Settings => 200 Settings;
+    "GET /settings" getSettings(node: String) => 200 Settings;
+    "PATCH /settings" changeSettings(force: Flag, node: String), Settings => 200 Settings;
     "GET /token" getJoinToken => 200 Token;
     "POST /token/rotate" rotateJoinToken => 200 Token;
     "GET /backup" downloadBackup => 200 Binary;
@@ -116,7 +117,7 @@ operations! {
     "DELETE /images/{image}" removeImage(force: Flag) => 200 RemovedImages;
     "POST /pulls" resolveImages, PullRequest => 200 Vec<ResolvedImage>;
     "GET /updates" listAppImages => 200 Vec<AppImage>;
-    "POST /updates" updateAppImages(force: Flag), UpdateRequest => 200 DeploymentResult;
+    "POST /updates/{app}" updateAppImages(force: Flag) => 200 StartedUpdate;
 
     "GET /volumes" listVolumes(usage: Flag) => 200 Vec<VolumeView>;
     "POST /volumes" createVolume, VolumeSettings => 201 VolumeView;
@@ -129,6 +130,8 @@ operations! {
     "DELETE /volumes/{volume}/operation" cancelVolumeOperation => 200 VolumeView;
     "GET /volumes/{volume}/archive" exportVolume(snapshot: String) => 200 Tar;
     "PUT /volumes/{volume}/archive" importVolume(node: String), Binary => 202 VolumeView;
+    "POST /volumes/{volume}/files" inspectVolumeFiles, Vec<String> => 200 VolumeFiles;
+    "PUT /volumes/{volume}/files" updateVolumeFiles(pause: Flag), Binary => 200 VolumeView;
     "POST /volumes/{volume}/snapshots" takeSnapshot => 201 SnapshotView;
     "DELETE /volumes/{volume}/snapshots/{snapshot}" removeSnapshot => 200 VolumeView;
 

@@ -197,6 +197,7 @@ async fn handle_stream(
         | StreamRequest::FetchImage { .. }
         | StreamRequest::PullImage { .. }
         | StreamRequest::SaveImage { .. }
+        | StreamRequest::InspectImage { .. }
         | StreamRequest::HostDirectory { .. }
         | StreamRequest::Volume { .. } => {
             unreachable!("only the leader's loops send these")

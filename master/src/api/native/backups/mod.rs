@@ -13,7 +13,6 @@ pub(in crate::api) use schedule::{change_schedule, get_schedule, remove_schedule
 pub(in crate::api) use state::{backup, encrypted_backup, sealed_backup};
 
 use super::stream_permit;
-use crate::api::Api;
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
@@ -71,13 +70,16 @@ fn respond_with_frames<F: Future<Output = Outcome<BackupContents>> + Send + 'sta
 
 fn leader(call: &RequestContext) -> Result<Leader, ApiError> {
     call.require_level(level::FULL_BACKUP, "full backups")?;
-    let Api { store, propose, streams, offers, .. } = call.api().clone();
-    Ok(Leader { store, propose, streams, offers })
+    Ok(call.api().leader())
 }
 
 /// Checks the options that a user has just entered. Stored ones may name volumes that are gone.
 fn check_options(state: &State, options: &BackupOptions) -> Result<(), ApiError> {
-    if let Some(name) = options.exclude.iter().find(|name| state.volume_named(name).is_none()) {
+    if let Some(name) = options
+        .exclude
+        .iter()
+        .find(|name| !name.starts_with('/') && state.volume_named(name).is_none())
+    {
         return Err(ApiError::VolumeUnknown(name.clone()));
     }
     options.host_directories.iter().try_for_each(|directory| check_host_path(&directory.path))

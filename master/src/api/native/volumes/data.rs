@@ -11,11 +11,12 @@ use crate::api::transport::reply::{self, Reply};
 use crate::streams::AgentStream;
 use axum::body::Body;
 use bramble_core::command::{Rejection, VolumeChange, VolumeRejection};
+use bramble_core::level;
 use bramble_core::model::{AgentId, OperationKind, Snapshot, SnapshotId, VolumeId, VolumeRecord};
 use bramble_core::volumes::{copies, report_of, snapshot_holder};
-use bramble_net::{end_data, write_data};
+use bramble_net::{end_data, read_chunked, write_chunked, write_data};
 use bramble_protocol::message::StreamRequest;
-use bramble_protocol::native::{VolumeAction, VolumeView};
+use bramble_protocol::native::{VolumeAction, VolumeFiles, VolumeView};
 use bramble_protocol::timestamp;
 use bramble_protocol::volume::VolumeRequest;
 use bytes::Bytes;
@@ -44,15 +45,22 @@ pub(in crate::api) async fn upload(
     mut stream: AgentStream,
     archive: impl Stream<Item = Result<Bytes, ApiError>>,
 ) -> Result<Option<Snapshot>, ApiError> {
+    send_archive(&mut stream, archive).await?;
+    stream.outcome().await.map_err(ApiError::Volume)
+}
+
+/// Returns false if the node has stopped reading. Its outcome then has the reason.
+async fn send_archive(
+    stream: &mut AgentStream,
+    archive: impl Stream<Item = Result<Bytes, ApiError>>,
+) -> Result<bool, ApiError> {
     let mut archive = std::pin::pin!(archive);
-    // If the node stops reading, its outcome has the reason.
     while let Some(chunk) = archive.try_next().await? {
         if write_data(&mut stream.send, &chunk).await.is_err() {
             break;
         }
     }
-    let _stopped = end_data(&mut stream.send).await;
-    stream.outcome().await.map_err(ApiError::Volume)
+    Ok(end_data(&mut stream.send).await.is_ok())
 }
 
 pub(in crate::api) async fn begin_rollback(
@@ -156,6 +164,18 @@ impl<'a> Target<'a> {
         open(self.call.api(), node, StreamRequest::Volume { id: self.id.clone(), request }).await
     }
 
+    async fn open_files(&self, request: VolumeRequest) -> Result<AgentStream, ApiError> {
+        let owner = self.owner()?;
+        if !self.call.api().store.read(|state| {
+            state.agents.get(owner).is_some_and(|agent| agent.level >= level::DOCKER_LIFECYCLE)
+        }) {
+            return Err(ApiError::Volume(
+                "update bramble on the masters and on the volume's node first".into(),
+            ));
+        }
+        self.open(owner, request).await
+    }
+
     /// Returns an archive. An error before its first byte is returned here, and a later one ends
     /// the stream.
     async fn archive(
@@ -218,6 +238,46 @@ pub(in crate::api) async fn import(
     let snapshot =
         target.upload(body.into_data_stream().map_err(|_| ApiError::BodyTruncated)).await?;
     target.begin_rollback(snapshot).await
+}
+
+/// `POST volumes/{volume}/files`.
+pub(in crate::api) async fn inspect_files(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let (paths, target): (Vec<String>, _) = (parse(call, body).await?, Target::find(call, name)?);
+    let mut stream = target.open_files(VolumeRequest::InspectFiles).await?;
+    let _failure_ends_the_response = write_chunked(&mut stream.send, &paths).await;
+    let found: Option<Result<VolumeFiles, String>> =
+        read_chunked(&mut stream.receive).await.ok().flatten();
+    let found = found.unwrap_or_else(|| Err("the connection to the node was lost".into()));
+    Ok(reply::json(StatusCode::OK, &found.map_err(ApiError::Volume)?))
+}
+
+/// `PUT volumes/{volume}/files?pause=`. The apps keep running until the node has the whole archive.
+pub(in crate::api) async fn update_files(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let (target, leader) = (Target::find(call, name)?, call.api().leader());
+    target.volume.check_idle().map_err(rejected)?;
+    let _permit = stream_permit(&call.shared)?;
+    let mut stream = target.open_files(VolumeRequest::UpdateFiles).await?;
+    let is_sent =
+        send_archive(&mut stream, body.into_data_stream().map_err(|_| ApiError::BodyTruncated))
+            .await?;
+    let mut pause = None;
+    if is_sent && call.query.flag("pause", true) {
+        pause = Some(leader.pause(&target.id).await.map_err(ApiError::Volume)?);
+    }
+    let _stopped = end_data(&mut stream.send).await;
+    stream.outcome().await.map_err(ApiError::Volume)?;
+    if let Some(pause) = pause {
+        pause.end().await;
+    }
+    respond(call, StatusCode::OK, &target.id)
 }
 
 /// `POST volumes/{volume}/rollback`. A snapshot on another node is copied to the owner first.

@@ -7,8 +7,8 @@ mod settings;
 mod views;
 
 pub(in crate::api) use data::{
-    begin_rollback, export, import, prepare_import, remove_snapshot, roll_back, take_snapshot,
-    upload,
+    begin_rollback, export, import, inspect_files, prepare_import, remove_snapshot, roll_back,
+    take_snapshot, update_files, upload,
 };
 pub(in crate::api) use ownership::{cancel, fail_over, move_to, take_from};
 pub(in crate::api) use settings::{create, remove, update};

@@ -1,0 +1,113 @@
+//! Tests of Docker's lifecycle, of rules that name other apps, and of image digests.
+
+use crate::harness::{TestCluster, app};
+use crate::networks::{cluster_of, deploy, on};
+use bramble_core::command::{AppChange, Command};
+use bramble_core::model::*;
+
+fn labelled(id: &str, instances: u32, label: (&str, &str)) -> App {
+    let mut app = on("net", app(id, instances));
+    app.labels.insert(label.0.into(), label.1.into());
+    app
+}
+
+fn nodes(cluster: &TestCluster, id: &str) -> Vec<AgentId> {
+    cluster
+        .instances(id)
+        .iter()
+        .filter_map(|instance| Some(instance.task.as_ref()?.agent_id.clone()))
+        .collect()
+}
+
+#[test]
+fn a_single_instance_keeps_its_identity_and_never_runs_twice() {
+    let mut cluster = cluster_of(3);
+    let mut web = labelled("/web", 1, (LABEL_LIFECYCLE, "docker"));
+    web.upgrade.max_over_ppm = 0;
+    deploy(&mut cluster, web.clone());
+    let identity = |cluster: &TestCluster| {
+        let [instance] = cluster.instances("/web")[..] else { panic!("one instance") };
+        (instance.id.clone(), instance.task_address().expect("an address"))
+    };
+    let before = identity(&cluster);
+    cluster.change(vec![AppChange::Restart(web.id.clone())], false).unwrap();
+    cluster.settle();
+    assert_eq!(cluster.instances("/web").len(), 1);
+    cluster.finish();
+    assert_eq!(identity(&cluster), before);
+    for instances in [0, 1] {
+        deploy(&mut cluster, App { instances, cmd: Some("new".into()), ..web.clone() });
+    }
+    assert_eq!(identity(&cluster), before);
+}
+
+#[test]
+fn apps_follow_and_avoid_each_other() {
+    let mut cluster = cluster_of(3);
+    deploy(&mut cluster, on("net", app("/shop/db", 1)));
+    deploy(&mut cluster, labelled("/shop/with", 2, (LABEL_PLACE_WITH, "db")));
+    deploy(&mut cluster, labelled("/shop/member", 1, (LABEL_NETWORK_OF, "db")));
+    deploy(&mut cluster, labelled("/apart", 1, (LABEL_PLACE_APART, "/shop/d*")));
+    let first = nodes(&cluster, "/shop/db").remove(0);
+    let value = Some(first.to_string());
+    let constraints =
+        vec![Constraint { field: "hostname".into(), operator: Operator::Unlike, value }];
+    for moves in [false, true] {
+        if moves {
+            deploy(
+                &mut cluster,
+                App { constraints: constraints.clone(), ..on("net", app("/shop/db", 1)) },
+            );
+            cluster.finish();
+        }
+        let db = nodes(&cluster, "/shop/db").remove(0);
+        assert_eq!(db != first, moves);
+        assert_eq!(
+            [nodes(&cluster, "/shop/with"), nodes(&cluster, "/shop/member")].concat(),
+            vec![db.clone(); 3]
+        );
+        assert_ne!(nodes(&cluster, "/apart"), [db]);
+    }
+}
+
+#[test]
+fn only_an_update_changes_the_digest_and_it_can_be_rolled_back() {
+    let (mut cluster, name) = (cluster_of(1), qualified_name("web"));
+    let record = |cluster: &mut TestCluster, digest: &str| {
+        cluster.must(Command::RecordTags { digests: [(name.clone(), digest.to_string())].into() });
+    };
+    let digest = |cluster: &TestCluster| {
+        cluster.state.recorded_digest(&cluster.stored("/web").app, "web").map(str::to_string)
+    };
+    let docker = Some(DockerImage {
+        image: "web".into(),
+        privileged: false,
+        force_pull: false,
+        parameters: vec![],
+        pull_config_secret: None,
+    });
+    let container = Container {
+        kind: ContainerKind::Docker,
+        docker,
+        port_mappings: None,
+        volumes: vec![],
+        linux_info: None,
+    };
+    let web = App { container: Some(container), ..app("/web", 1) };
+    record(&mut cluster, "one");
+    deploy(&mut cluster, web.clone());
+    record(&mut cluster, "two");
+    deploy(&mut cluster, App { instances: 2, ..web });
+    assert_eq!(digest(&cluster).as_deref(), Some("one"));
+
+    let updated =
+        cluster.state.updated_app(&cluster.stored("/web").app).expect("the tag has moved");
+    let id = cluster.update(updated);
+    assert_eq!(digest(&cluster).as_deref(), Some("two"));
+    // The new tasks never start.
+    cluster.settle();
+    cluster.clock += 2 * UPDATE_ROLLBACK_MS;
+    cluster.settle();
+    assert!(!cluster.state.deployments.contains_key(&id));
+    assert_eq!(digest(&cluster).as_deref(), Some("one"));
+}

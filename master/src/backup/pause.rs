@@ -1,0 +1,62 @@
+//! Stops the tasks of a volume, and of those that are mounted with it, while its files are copied or changed.
+
+use super::{Leader, Outcome};
+use crate::backup_activity::PauseGuard;
+use bramble_core::command::{Command, VolumeChange};
+use bramble_core::model::{OperationKind, State, VolumeId};
+use std::time::Duration;
+
+/// How long a pause waits for job runs to finish and for tasks to exit.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// How long the apps of a volume may take to be scheduled again before the next ones stop.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The volume loop ends the operation as soon as this is dropped, or another master leads.
+pub struct Pause<'a> {
+    leader: &'a Leader,
+    id: VolumeId,
+    operation: u64,
+    guard: PauseGuard<'a>,
+}
+
+impl Leader {
+    /// Returns once no task uses the volume.
+    pub async fn pause(&self, id: &VolumeId) -> Outcome<Pause<'_>> {
+        let guard = self.offers.pauses.hold(id);
+        let begin = VolumeChange::Begin { id: id.clone(), kind: OperationKind::Pause };
+        let operation = self.commit(Command::ChangeVolume(begin)).await?.index;
+        let stopped = self.wait_for(PAUSE_TIMEOUT, |state| {
+            let current = state.volumes.get(id).and_then(|volume| volume.operation.as_ref());
+            let Some(current) = current.filter(|current| current.id == operation) else {
+                return Some(
+                    Err("its node is unreachable, or the pause was cancelled".to_string()),
+                );
+            };
+            let is_unused = |id| state.tasks_mounting(id).next().is_none();
+            (current.stops_tasks && state.moves_with(id).into_iter().all(is_unused))
+                .then_some(Ok(()))
+        });
+        stopped
+            .await
+            .unwrap_or_else(|| Err("a task or job run still uses it after 15 minutes".into()))?;
+        Ok(Pause { leader: self, id: id.clone(), operation, guard })
+    }
+}
+
+impl Pause<'_> {
+    /// Lets the tasks start again. Returns whether the pause has lasted until now.
+    pub async fn end(self) -> bool {
+        let Self { leader, id, operation, guard } = self;
+        let is_paused = |state: &State| {
+            state
+                .volumes
+                .get(&id)
+                .and_then(|volume| volume.operation.as_ref())
+                .is_some_and(|current| current.id == operation)
+        };
+        let has_lasted = leader.store.read(is_paused);
+        drop(guard);
+        leader.wait_for(RESUME_TIMEOUT, |state| (!is_paused(state)).then_some(())).await;
+        has_lasted
+    }
+}

@@ -1,0 +1,84 @@
+//! Updates the images of apps that have a schedule, one app at a time.
+
+use super::Control;
+use crate::backup::{Leader, Outcome};
+use crate::image_updates::{prepare, record, resolve_all};
+use bramble_core::command::Command;
+use bramble_core::level;
+use bramble_core::model::{AppId, AppRecord, DeploymentId, ImageUpdates, State, Time};
+use bramble_protocol::native::PullPolicy;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// Schedules have a resolution of one minute.
+const POLL_INTERVAL: Duration = Duration::from_secs(20);
+/// How long one app's deployment may delay the next app's.
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+pub(super) async fn run(control: &Control, stop: &CancellationToken) {
+    let Control { store, propose, streams, offers, .. } = control.clone();
+    let leader = Leader { store, propose, streams, offers };
+    stop.run_until_cancelled(async {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let date = leader.store.date();
+            for id in leader.store.read(|state| due_apps(state, date)) {
+                if let Err(error) = Box::pin(update(&leader, &id, date)).await {
+                    tracing::warn!(app_id = %id, error, "scheduled image update failed");
+                }
+            }
+        }
+    })
+    .await;
+}
+
+/// An app that is being deployed stays due.
+fn due_apps(state: &State, date: Time) -> Vec<AppId> {
+    let is_due = |record: &&AppRecord| {
+        record.app.policy().update_schedule().is_some_and(|schedule| {
+            let next = record
+                .updates
+                .handled_until
+                .filter(|handled| *handled <= date)
+                .map(|handled| schedule.next_after(handled));
+            next.is_none_or(|next| next.is_some_and(|next| next <= date))
+                && state.locked_by([&record.app.id]).is_empty()
+        })
+    };
+    let apps = state.apps.values().filter(|_| state.level >= level::DOCKER_LIFECYCLE);
+    apps.filter(is_due).map(|record| record.app.id.clone()).collect()
+}
+
+async fn update(leader: &Leader, id: &AppId, date: Time) -> Outcome<()> {
+    let Some((app, updates)) = leader.store.read(|state| {
+        state.apps.get(id).map(|record| (record.app.clone(), record.updates.clone()))
+    }) else {
+        return Ok(());
+    };
+    record(leader, id, ImageUpdates { handled_until: Some(date), last: None }).await?;
+    // A new schedule counts from now.
+    if updates.handled_until.is_none() {
+        return Ok(());
+    }
+    let resolved = resolve_all(leader, app.tagged_images().collect(), PullPolicy::Always).await?;
+    resolved.into_iter().find_map(|image| image.error).map_or(Ok(()), Err)?;
+    let is_current =
+        |state: &State| state.apps.get(id).is_some_and(|record| record.app.version == app.version);
+    // An image that was rolled back is not tried again.
+    let updated = leader.store.read(|state| state.updated_app(&app));
+    let Some(updated) = updated
+        .filter(|updated| updates.last.is_none_or(|last| last.digests != updated.image_digests))
+    else {
+        return Ok(());
+    };
+    let (change, _) = prepare(leader, updated).await?;
+    if !leader.store.read(is_current) {
+        return Err("the app was changed during the update".into());
+    }
+    let deployment_id = DeploymentId::new(uuid::Uuid::new_v4().to_string());
+    leader
+        .commit(Command::ChangeApps { deployment_id, changes: vec![change], force: false })
+        .await?;
+    leader.wait_for(ROLLOUT_TIMEOUT, |state| state.locked_by([id]).is_empty().then_some(())).await;
+    Ok(())
+}

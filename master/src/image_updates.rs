@@ -1,0 +1,162 @@
+//! Resolves image tags at their registries, and prepares an app's update to a new digest.
+
+use crate::backup::{Leader, Outcome};
+use bramble_core::command::{AppChange, Command};
+use bramble_core::level;
+use bramble_core::model::{
+    AgentId, App, AppId, ImageUpdate, ImageUpdates, SnapshotId, State, VolumeFormat, VolumeId,
+    pinned_reference, qualified_name,
+};
+use bramble_protocol::message::StreamRequest;
+use bramble_protocol::native::{PullPolicy, ResolvedImage};
+use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
+use futures_util::StreamExt;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const CONCURRENT_IMAGES_MAX: usize = 8;
+/// Nodes may differ in their registry credentials and in the images that were loaded onto them.
+const AGENTS_PER_IMAGE_MAX: usize = 3;
+/// How long all agents together may take for one image.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Resolves images, and records their digests unless the policy only checks.
+pub async fn resolve_all(
+    leader: &Leader,
+    images: Vec<String>,
+    policy: PullPolicy,
+) -> Outcome<Vec<ResolvedImage>> {
+    let lookups: Vec<_> = images.into_iter().map(|image| resolve(leader, image, policy)).collect();
+    let resolved: Vec<ResolvedImage> =
+        futures_util::stream::iter(lookups).buffered(CONCURRENT_IMAGES_MAX).collect().await;
+    let digests: BTreeMap<String, String> = leader.store.read(|state| {
+        let tags = resolved
+            .iter()
+            .filter(|found| !found.image.contains('@') && policy != PullPolicy::Check);
+        let changed =
+            tags.filter(|found| state.pulled_digest(&found.image) != found.digest.as_deref());
+        changed
+            .filter_map(|found| Some((qualified_name(&found.image), found.digest.clone()?)))
+            .collect()
+    });
+    if !digests.is_empty() {
+        leader.commit(Command::RecordTags { digests }).await?;
+    }
+    Ok(resolved)
+}
+
+async fn resolve(leader: &Leader, image: String, policy: PullPolicy) -> ResolvedImage {
+    let connected = leader.streams.connected();
+    let (agents, known, is_loaded) = leader.store.read(|state| {
+        let known = state.pulled_digest(&image).map(|digest| pinned_reference(&image, digest));
+        (likely_holders(state, &image, connected), known, !state.image_digests(&image).is_empty())
+    });
+    let refresh = policy != PullPolicy::Missing && !is_loaded;
+    let reference = known.filter(|_| !refresh).unwrap_or_else(|| image.clone());
+    let request = StreamRequest::InspectImage { reference, refresh };
+    let failed = |error: String| ResolvedImage { error: Some(error), ..ResolvedImage::default() };
+    let mut found = failed("no connected node can look up images".into());
+    let ask = async {
+        for agent in agents.iter().take(AGENTS_PER_IMAGE_MAX) {
+            let response = async {
+                leader
+                    .open(agent, request.clone())
+                    .await?
+                    .read_response()
+                    .await
+                    .map_err(|error| error.to_string())
+            };
+            found = response.await.unwrap_or_else(failed);
+            if found.error.is_none() {
+                break;
+            }
+        }
+    };
+    if tokio::time::timeout(RESOLVE_TIMEOUT, ask).await.is_err() {
+        found = failed(format!(
+            "the registry did not respond within {} seconds",
+            RESOLVE_TIMEOUT.as_secs()
+        ));
+    }
+    ResolvedImage { image, digest: found.digest.take().filter(|_| !is_loaded), ..found }
+}
+
+/// Returns the agents that can inspect images, first those that run this one.
+fn likely_holders(state: &State, image: &str, mut agents: Vec<AgentId>) -> Vec<AgentId> {
+    let name = qualified_name(image);
+    let users = state.apps.values().filter(|record| record.app.images().any(|used| used == name));
+    let tasks =
+        users.flat_map(|record| state.instances_of(&record.app.id)).filter_map(|i| i.task.as_ref());
+    let running: Vec<&AgentId> = tasks.map(|task| &task.agent_id).collect();
+    agents.retain(|id| {
+        state.agents.get(id).is_some_and(|agent| agent.level >= level::DOCKER_LIFECYCLE)
+    });
+    agents.sort_by_cached_key(|id| !running.contains(&id));
+    agents
+}
+
+/// Snapshots the replicated volumes of an app, records the update, and returns the change that starts it.
+/// `updated` is from [`State::updated_app`].
+pub async fn prepare(leader: &Leader, updated: App) -> Outcome<(AppChange, ImageUpdate)> {
+    let (volumes, earlier) = leader.store.read(|state| {
+        let earlier = state.apps.get(&updated.id).and_then(|record| {
+            // The snapshots of an update that has not worked yet have the only data that is known to be good.
+            record.updates.last.clone().map(|last| (last, record.unproven_update().is_some()))
+        });
+        (replicated_volumes(state, &updated), earlier)
+    });
+    let (mut snapshots, mut expired) = match earlier {
+        Some((last, true)) => (last.snapshots, BTreeMap::new()),
+        Some((last, false)) => (BTreeMap::new(), last.snapshots),
+        None => Default::default(),
+    };
+    for (name, id, owner) in volumes {
+        if snapshots.contains_key(&name) {
+            continue;
+        }
+        let taken = request(leader, (&id, &owner), VolumeRequest::TakeSnapshot).await;
+        let taken = taken.map_err(|error| {
+            format!("cannot take a snapshot of {name}, so {} was not updated: {error}", updated.id)
+        })?;
+        if let Some(old) = expired.remove(&name) {
+            let _removed_by_the_user =
+                request(leader, (&id, &owner), VolumeRequest::RemoveSnapshot(old)).await;
+        }
+        snapshots.extend(taken.map(|snapshot| -> (String, SnapshotId) { (name, snapshot.id) }));
+    }
+    let update = ImageUpdate {
+        previous: updated.version,
+        digests: updated.image_digests.clone(),
+        snapshots,
+    };
+    record(leader, &updated.id, ImageUpdates { last: Some(update.clone()), ..<_>::default() })
+        .await?;
+    Ok((AppChange::Update(updated), update))
+}
+
+pub async fn record(leader: &Leader, id: &AppId, updates: ImageUpdates) -> Outcome<()> {
+    leader.commit(Command::RecordUpdates { app_id: id.clone(), updates }).await.map(drop)
+}
+
+/// Returns the name, ID and owner of each volume with snapshots that the app writes.
+fn replicated_volumes(state: &State, app: &App) -> Vec<(String, VolumeId, AgentId)> {
+    let named = app.written_volumes().filter_map(|name| state.volume_named(name));
+    let persistent =
+        state.volumes.iter().filter(|(_, volume)| volume.instance_of.as_ref() == Some(&app.id));
+    let all = named
+        .chain(persistent)
+        .filter(|(_, volume)| volume.format == VolumeFormat::Btrfs && volume.provisioned);
+    all.filter_map(|(id, volume)| {
+        let name = if volume.instance_of.is_some() { id.to_string() } else { volume.name.clone() };
+        Some((name, id.clone(), volume.node.clone()?))
+    })
+    .collect()
+}
+
+async fn request(
+    leader: &Leader,
+    (id, owner): (&VolumeId, &AgentId),
+    request: VolumeRequest,
+) -> VolumeOutcome {
+    leader.open(owner, StreamRequest::Volume { id: id.clone(), request }).await?.outcome().await
+}

@@ -1,0 +1,85 @@
+//! The loops that a master runs while it is the leader.
+
+use crate::acme::Acme;
+use crate::alert_board::AlertBoard;
+use crate::consensus::Consensus;
+use crate::control::{self, Control};
+use crate::dispatcher::Dispatcher;
+use crate::events::{self, Hub};
+use crate::membership::authority::Authority;
+use bramble_protocol::rest::event::EventBody;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+pub(crate) struct LeaderLoops {
+    pub consensus: Arc<Consensus>,
+    pub control: Control,
+    pub dispatcher: Arc<Dispatcher>,
+    pub ca: Arc<Authority>,
+    pub acme: Arc<Acme>,
+    pub alert_board: Arc<AlertBoard>,
+    pub agent_timeout: Duration,
+    pub hub: Arc<Hub>,
+    /// The `host:port` of this master's API, for the event that announces the leader.
+    pub address: String,
+}
+
+impl LeaderLoops {
+    /// Runs the loops whenever this master is the leader.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let mut leadership = self.consensus.leadership();
+        loop {
+            let leader_term = tokio::select! {
+                () = stop.cancelled() => return,
+                elected = leadership.wait_for(|current| current.is_leader) => match elected {
+                    Ok(current) => current.term,
+                    Err(_) => return,
+                },
+            };
+            let term = stop.child_token();
+            let loops = self.begin(&term);
+            events::announce_leader(&self.hub, &self.control.store, &self.address);
+            tokio::select! {
+                () = stop.cancelled() => {}
+                // A new term means that this master briefly lost leadership.
+                _ = leadership.wait_for(|current| !current.is_leader || current.term != leader_term) => {}
+            }
+            term.cancel();
+            self.dispatcher.close_all_sessions();
+            for (task, running) in loops {
+                if let Err(error) = running.await {
+                    tracing::error!(%error, task, "leader task panicked");
+                }
+            }
+            self.alert_board.clear();
+            self.hub.publish(EventBody::SchedulerDisconnected {});
+        }
+    }
+
+    fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 6] {
+        let (dispatcher, timeout, liveness_stop) =
+            (self.dispatcher.clone(), self.agent_timeout, term.clone());
+        let replication =
+            self.dispatcher.clone().copy_images(self.alert_board.clone(), term.clone());
+        let (authority, keys_stop) = (self.ca.clone(), term.clone());
+        let (hub, store) = (self.hub.clone(), self.control.store.clone());
+        let (acme, acme_stop) = (self.acme.clone(), term.clone());
+        let board = self.alert_board.clone();
+        [
+            ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
+            (
+                "dispatcher",
+                tokio::spawn(async move { dispatcher.lead(timeout, liveness_stop).await }),
+            ),
+            ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
+            (
+                "CA maintenance",
+                tokio::spawn(async move { authority.maintain_keys(keys_stop).await }),
+            ),
+            ("image replication", tokio::spawn(replication)),
+            ("ACME orders", tokio::spawn(async move { acme.run(&board, acme_stop).await })),
+        ]
+    }
+}
