@@ -16,6 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Default reservation for an app without resource settings, in cores and MiB.
 const CPUS: f64 = 0.1;
 const MEM: u64 = 128;
+/// The same with Docker's lifecycle, under which idle services must not fill a node.
+const SMALL_CPUS: f64 = 0.01;
+const SMALL_MEM: u64 = 16;
 /// Reserved size of a persistent volume in MiB. An app may write more.
 const VOLUME_SIZE: u64 = 1024;
 
@@ -82,6 +85,11 @@ pub(crate) struct AppDraft {
     pub parameters: Vec<(String, String)>,
     pub privileged: bool,
     pub tty: bool,
+    pub interactive: bool,
+    /// The owner and mode that the input gives each secret file, and the local file, by container path.
+    pub secret_files: BTreeMap<String, SecretFile>,
+    /// The container whose network namespace the app joins, as written.
+    pub network_of: Option<String>,
     /// Volumes, keyed by their path in the container.
     pub volumes: BTreeMap<String, Volume>,
     /// The Docker volume names and local directories that the volumes replace, used to detect
@@ -128,6 +136,22 @@ pub(crate) struct Lifecycle {
     pub global: Option<String>,
     /// The `depends_on` conditions, by the id of each dependency.
     pub conditions: Vec<(String, ReadyWhen)>,
+    /// From `endpoint_mode`.
+    pub has_service_address: Option<bool>,
+    /// Whether a new task starts before the old one stops.
+    pub starts_first: bool,
+    /// Whether the only task stops before its replacement starts.
+    pub stops_first: bool,
+    /// Whether the app reserves almost nothing by default.
+    pub is_small: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SecretFile {
+    pub source: Option<String>,
+    pub uid: Option<u64>,
+    pub gid: Option<u64>,
+    pub mode: Option<u32>,
 }
 
 impl AppDraft {
@@ -193,6 +217,12 @@ impl AppDraft {
         if self.needs_stop_before_start() {
             let stop_before_start = json!({ "minimumHealthCapacity": 0, "maximumOverCapacity": 0 });
             app.insert("upgradeStrategy".into(), stop_before_start);
+        } else if self.lifecycle.stops_first {
+            // After `scale`, this replaces the tasks without a gap.
+            app.insert(
+                "upgradeStrategy".into(),
+                json!({ "minimumHealthCapacity": 1, "maximumOverCapacity": 0 }),
+            );
         }
         patch(&mut app, &self.overrides);
         Value::Object(app)
@@ -205,7 +235,10 @@ impl AppDraft {
         // Earlier versions reserved the limit, and cannot change the reservation of an app with
         // persistent volumes.
         let stays_resident = self.volumes.values().any(|volume| *volume == Volume::Persistent);
-        if stays_resident && volumes.into_iter().any(|volume| volume["persistent"].is_object()) {
+        if stays_resident
+            && !self.lifecycle.is_small
+            && volumes.into_iter().any(|volume| volume["persistent"].is_object())
+        {
             let mem = (self.mem.limit.map(|mib| mib as f64), self.mem.reserved.is_some());
             let cpus = (self.cpus.limit, self.cpus.reserved.is_some());
             for (key, (limit, is_explicit)) in [("mem", mem), ("cpus", cpus)] {
@@ -314,8 +347,10 @@ impl AppDraft {
     }
 
     fn sizes(&self, app: &mut Map<String, Value>) {
-        let (cpus, cpus_limit) = self.cpus.split(CPUS);
-        let (mem, mem_limit) = self.mem.split(MEM);
+        let (cpus, mem) =
+            if self.lifecycle.is_small { (SMALL_CPUS, SMALL_MEM) } else { (CPUS, MEM) };
+        let (cpus, cpus_limit) = self.cpus.split(cpus);
+        let (mem, mem_limit) = self.mem.split(mem);
         app.insert("cpus".into(), cpus.into());
         app.insert("mem".into(), mem.into());
         let limits = [("cpus", cpus_limit), ("mem", mem_limit)];

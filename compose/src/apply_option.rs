@@ -44,7 +44,12 @@ impl AppDraft {
             "publish" => {
                 let ports = self.ports(ports::published(value), &format!("{location} {value}"))?;
                 for port in ports {
-                    if !self.published.contains(&port) {
+                    // A published port has both address families.
+                    let is_same = |other: &Port| {
+                        *other == Port { address: other.address, ..port.clone() }
+                            && other.is_local() == port.is_local()
+                    };
+                    if !self.published.iter().any(is_same) {
                         self.published.push(port);
                     }
                 }
@@ -126,7 +131,8 @@ impl AppDraft {
                 "--publish-all: an image's ports are not known before it runs. Publish each \
                  port with --publish",
             ),
-            "no-healthcheck" if on => self.health.command = None,
+            "no-healthcheck" if on => self.health.disable(),
+            "interactive" => self.interactive = on,
             "privileged" => {
                 self.privileged = on;
                 if on {
@@ -148,7 +154,8 @@ impl AppDraft {
             Some((name, value)) => {
                 self.env.insert(name.into(), EnvValue::Text(value.into()));
             }
-            None => self.notes.list(Topic::Unset, text),
+            None if location.starts_with("--") => self.notes.list(Topic::Unset, text),
+            None => self.notes.list(Topic::Optional, text),
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! The facts about a cluster that a translation depends on.
 
-use bramble_core::model::LABEL_SERVICE;
+use bramble_core::model::{LABEL_SERVICE, Permission};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The cluster that an input is deployed to.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +19,10 @@ pub struct Cluster {
     pub tunnel_problems: Vec<String>,
     /// `None` unless all nodes support named volumes. Each instance then gets its own volumes.
     pub storage: Option<Storage>,
+    /// Whether all nodes support Docker's lifecycle, service addresses, digests and updates of files.
+    pub is_current: bool,
+    /// The permissions that the nodes have. `None` unless it is known for all of them.
+    pub permissions: Option<BTreeSet<Permission>>,
 }
 
 /// The data in the cluster, and the files on the client.
@@ -31,6 +35,17 @@ pub struct Storage {
     pub relative_sources: BTreeMap<String, String>,
     /// Set if the caller cannot create volumes, so existing persistent volumes stay in use.
     pub keeps_persistent_volumes: bool,
+    /// The user ID, group ID and mode of the files of secrets.
+    pub file_access: BTreeMap<String, (u64, u64, u32)>,
+    /// Set if local paths are bound instead of copied.
+    pub binding: Option<Binding>,
+}
+
+/// The node on which the client runs, and the absolute form there of each local path.
+#[derive(Clone, Debug, Default)]
+pub struct Binding {
+    pub node: String,
+    pub paths: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -61,6 +76,10 @@ pub enum PathKind {
 impl Cluster {
     pub(crate) fn deployed(&self) -> impl Iterator<Item = DeployedApp<'_>> {
         self.apps.iter().map(DeployedApp)
+    }
+
+    pub(crate) fn app(&self, id: &str) -> Option<&Value> {
+        self.apps.iter().find(|app| app["id"] == id)
     }
 }
 

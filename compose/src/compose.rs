@@ -15,6 +15,7 @@ pub(crate) fn translate(
     name: &str,
     addressing: Addressing<'_>,
 ) -> Result<(Vec<AppDraft>, Notes), TranslateError> {
+    project.local_paths()?;
     let (root, mut notes) = (&project.root, project.notes.clone());
     let project_name = if name.is_empty() { project.name().unwrap_or("compose") } else { name };
     let (group, prefix) = (format!("/{}", ids::part(project_name)), name_prefix(project_name));

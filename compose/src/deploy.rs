@@ -18,6 +18,18 @@ impl AppDraft {
             }
             Some(mode) => self.lifecycle.finishes = Some(format!("{location}.mode {mode}")),
         }
+        self.lifecycle.has_service_address = match value.get("endpoint_mode").and_then(Node::text) {
+            Some(mode @ ("vip" | "dnsrr")) => Some(mode == "vip"),
+            Some(_) => {
+                return Err(TranslateError::at(
+                    &format!("{location}.endpoint_mode"),
+                    "expected vip or dnsrr",
+                ));
+            }
+            None => None,
+        };
+        let order = value.get("update_config").and_then(|config| config.get("order")?.text());
+        self.lifecycle.starts_first = order == Some("start-first");
         if let Some(placement) = value.get("placement") {
             self.placement(placement, &format!("{location}.placement"))?;
         }

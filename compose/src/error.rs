@@ -19,6 +19,10 @@ pub enum TranslateError {
     TooLong,
     #[error("line {line}: {problem}")]
     Line { line: usize, problem: String },
+    #[error(
+        "{problems}. Nothing was changed. An administrator can run `bramble settings {settings}`"
+    )]
+    Obstacles { problems: String, settings: String },
     /// An option or a key, such as `services.web.ports`.
     #[error("{place}: {problem}")]
     At { place: String, problem: String },

@@ -3,7 +3,6 @@
 use crate::app::AppDraft;
 use crate::error::TranslateError;
 use crate::yaml::{self, Node, pairs};
-use serde_json::{Map, Value};
 
 /// The fields whose values are strings, even if they look like numbers or booleans.
 const TEXT_FIELDS: [&str; 16] = [
@@ -52,25 +51,13 @@ impl AppDraft {
                     }
                 }
                 ("instances", Some(count)) => self.set_replicas(count, &location)?,
-                _ => _ = self.overrides.insert(field.clone(), json(field, node, false)),
+                _ => {
+                    _ = self
+                        .overrides
+                        .insert(field.clone(), node.json(field, &|key| TEXT_FIELDS.contains(&key)))
+                }
             }
         }
         Ok(())
-    }
-}
-
-fn json(field: &str, node: &Node, is_text: bool) -> Value {
-    let is_text = is_text || TEXT_FIELDS.contains(&field);
-    match &node.value {
-        yaml::Value::Null => Value::Null,
-        yaml::Value::Text(text) => match serde_json::from_str(text) {
-            Ok(value @ (Value::Number(_) | Value::Bool(_))) if !is_text => value,
-            _ => text.as_str().into(),
-        },
-        yaml::Value::List(items) => items.iter().map(|item| json("", item, is_text)).collect(),
-        yaml::Value::Mapping(entries) => {
-            let entries = entries.iter().map(|(key, node)| (key.clone(), json(key, node, is_text)));
-            Value::Object(entries.collect::<Map<_, _>>())
-        }
     }
 }

@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 /// Docker's defaults, in seconds.
 const INTERVAL: u64 = 30;
 const TIMEOUT: u64 = 30;
+const START_INTERVAL: u64 = 5;
+const RETRIES: u32 = 3;
 /// Marathon's defaults, in seconds.
 const GRACE: u64 = 300;
 const DELAY: u64 = 15;
@@ -17,9 +19,17 @@ pub(crate) struct Health {
     pub timeout: Option<u64>,
     pub start_period: Option<u64>,
     pub retries: Option<u32>,
+    /// Whether the image's check is disabled too.
+    pub is_disabled: bool,
+    /// Whether an unhealthy task keeps running, as in Docker.
+    pub only_reports: bool,
 }
 
 impl Health {
+    pub(crate) fn disable(&mut self) {
+        (self.command, self.is_disabled) = (None, true);
+    }
+
     pub(crate) fn json(&self) -> Option<Value> {
         let command = self.command.as_ref()?;
         let interval = self.interval.filter(|interval| *interval > 0).unwrap_or(INTERVAL);
@@ -36,6 +46,15 @@ impl Health {
         }
         if let Some(retries) = self.retries.filter(|retries| *retries > 0) {
             check["maxConsecutiveFailures"] = retries.into();
+        }
+        if self.only_reports {
+            check["maxConsecutiveFailures"] =
+                self.retries.filter(|retries| *retries > 0).unwrap_or(RETRIES).into();
+            check["gracePeriodSeconds"] = self.start_period.unwrap_or_default().into();
+            // Docker's first check comes after one interval, or earlier within a start period.
+            check["delaySeconds"] =
+                self.start_period.map_or(interval, |_| interval.min(START_INTERVAL)).into();
+            return Some(check);
         }
         // Never shorten the default grace period: Docker leaves a slow-starting container running,
         // but bramble would kill it.

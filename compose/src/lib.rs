@@ -16,13 +16,16 @@ mod compose;
 mod declaration;
 mod declared_networks;
 mod deploy;
+mod docker_lifecycle;
 mod error;
 mod extension;
 mod file;
 mod health;
 mod ids;
+mod image_volumes;
 mod lifecycle;
 mod load;
+mod local_paths;
 mod long_syntax;
 mod membership;
 mod mentions;
@@ -30,6 +33,7 @@ mod migration;
 mod mount;
 mod networks;
 mod notes;
+mod obstacles;
 mod options;
 mod parameters;
 mod plan;
@@ -39,6 +43,7 @@ mod published;
 mod routes;
 mod run;
 mod service;
+mod shared_network;
 mod storage;
 mod support;
 mod traefik;
@@ -46,17 +51,21 @@ mod volumes;
 mod words;
 mod yaml;
 mod yaml_limits;
+mod yaml_repair;
 
 pub use build::Build;
-pub use cluster::{Cluster, ExistingVolume, PathKind, PathUse, Storage};
+pub use cluster::{Binding, Cluster, ExistingVolume, PathKind, PathUse, Storage};
 pub use declaration::{SecretUpload, Source};
 pub use error::TranslateError;
+pub use image_volumes::add_image_volumes;
 pub use load::{Lookup, Project, ReadFile, Sources, parse_env_file};
+pub use local_paths::LocalPaths;
 pub use migration::Migration;
 pub use plan::{Input, Plan, plan};
 pub use storage::{Files, PlannedVolume, Resources};
 
 use app::AppDraft;
+use bramble_core::model::Permission;
 use notes::{Notes, Topic};
 use serde_json::{Value, json};
 
@@ -69,6 +78,10 @@ pub struct Translation {
     /// One sentence for each ignored or changed option: the option and service, the reason, and the
     /// alternative.
     pub notes: Vec<String>,
+    /// Those of `notes` that concern data which may be lost, or a port that is more open than requested.
+    pub warnings: Vec<String>,
+    /// The images whose tags are resolved at every deployment.
+    pub always_pulled: Vec<String>,
     /// The images that the services build from source.
     pub builds: Vec<Build>,
     /// The volumes, files and secrets to create before the apps are deployed.
@@ -125,7 +138,7 @@ pub fn project_id(name: &str) -> String {
 /// The file cannot be parsed or is invalid. The message gives the location.
 pub fn services(project: &Project, name: &str) -> Result<Vec<Value>, TranslateError> {
     let input = Input::Compose { project, name };
-    Ok(input.translate(Addressing::ServicePorts, None)?.translation.apps)
+    Ok(input.translate(Addressing::ServicePorts, &Cluster::default())?.translation.apps)
 }
 
 /// Returns the paths that the services of a project mount, or that its secrets and configs name.
@@ -160,16 +173,24 @@ enum Addressing<'a> {
 struct Translated {
     translation: Translation,
     drafts: Vec<AppDraft>,
+    /// The permissions that no node has, each with the settings that need it.
+    obstacles: Vec<(Permission, String)>,
 }
 
 /// Runs the steps that need all apps at once, and builds the result.
 fn finish(
     (mut drafts, mut notes): (Vec<AppDraft>, Notes),
-    storage: Option<&Storage>,
-    is_project: bool,
+    cluster: &Cluster,
+    input: Input<'_>,
 ) -> Result<Translated, TranslateError> {
-    let resources = storage::resolve(&mut drafts, storage)?;
-    lifecycle::apply(&mut drafts, storage.is_some(), is_project);
+    shared_network::resolve(&mut drafts, cluster)?;
+    let resources = storage::resolve(&mut drafts, cluster)?;
+    lifecycle::apply(&mut drafts, cluster.storage.is_some(), input.is_project());
+    let always_pulled = drafts.iter().filter(|draft| draft.pull && cluster.is_current);
+    let always_pulled = always_pulled.map(|draft| draft.image.clone()).collect();
+    if cluster.is_current {
+        drafts.iter_mut().for_each(|draft| docker_lifecycle::apply(draft, cluster, input));
+    }
     let mut used_ports = published::PortSet::new();
     drafts.iter_mut().for_each(|draft| draft.add_published_mappings(&mut used_ports));
     networks::connect(&mut drafts)?;
@@ -178,16 +199,20 @@ fn finish(
     drafts.iter_mut().for_each(AppDraft::add_routes);
     let apps = drafts.iter().map(AppDraft::json).collect();
     for draft in &mut drafts {
-        if draft.health.command.is_some() {
+        if draft.health.command.is_some() && !cluster.is_current {
             notes.list(Topic::HealthChecks, format!("health check of {}", draft.name));
         }
         notes.append(std::mem::take(&mut draft.notes));
     }
     let builds = drafts.iter().filter_map(|draft| draft.build.clone()).collect();
-    Ok(Translated {
-        translation: Translation { apps, notes: notes.sentences(), builds, resources },
-        drafts,
-    })
+    let obstacles = obstacles::take_from(&mut notes, cluster);
+    if cluster.is_current {
+        notes.remove_routine();
+    }
+    let warnings = notes.warnings();
+    let translation =
+        Translation { apps, notes: notes.sentences(), warnings, always_pulled, builds, resources };
+    Ok(Translated { translation, drafts, obstacles })
 }
 
 #[cfg(test)]

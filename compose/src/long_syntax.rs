@@ -1,7 +1,7 @@
 //! Service keys that have both a short syntax, as in `docker run`, and a long syntax.
 
 use crate::amounts::flag;
-use crate::app::{AppDraft, EnvValue, Volume};
+use crate::app::{AppDraft, EnvValue, SecretFile, Volume};
 use crate::declaration::{Declaration, PendingMount, SecretUpload, Source};
 use crate::error::TranslateError;
 use crate::file::ComposeFile;
@@ -82,7 +82,27 @@ impl AppDraft {
                 let pending = PendingMount { mount, declaration, location: location.into() };
                 self.volumes.insert(target, Volume::Pending(Box::new(pending)));
             }
-            value => self.mount_secret(source, target, value),
+            value => {
+                let invalid = |key: &str| {
+                    TranslateError::at(
+                        &format!("{location}.{key}"),
+                        "expected a number, such as 1000 or 0440",
+                    )
+                };
+                let id = |key: &str| {
+                    get(key)
+                        .map(|text| text.parse::<u32>().map(u64::from).map_err(|_| invalid(key)))
+                        .transpose()
+                };
+                let mode = get("mode")
+                    .map(|text| file_mode(text).ok_or_else(|| invalid("mode")))
+                    .transpose()?;
+                self.secret_files.insert(
+                    target.clone(),
+                    SecretFile { source: setting("file"), uid: id("uid")?, gid: id("gid")?, mode },
+                );
+                self.mount_secret(source, target, value);
+            }
         }
         Ok(())
     }
@@ -108,8 +128,8 @@ impl AppDraft {
     }
 
     /// Replaces variables such as `PASSWORD_FILE=/run/secrets/x` with `PASSWORD`, set to the
-    /// secret's value. Many images accept both forms. The variable is more reliable here, because
-    /// only the task's initial user can read the file, and these images switch to another user.
+    /// secret's value. Many images accept both forms. On nodes without Docker's lifecycle, only the
+    /// task's initial user can read the file, and these images switch to another user.
     pub(crate) fn secrets_as_variables(&mut self) {
         for (name, setting) in std::mem::take(&mut self.env) {
             let path = match &setting {
@@ -137,6 +157,14 @@ impl AppDraft {
     }
 }
 
+/// Parses a mode as YAML 1.1 does: it is octal if it starts with 0.
+fn file_mode(text: &str) -> Option<u32> {
+    match text.strip_prefix('0').filter(|digits| !digits.is_empty()) {
+        Some(digits) => u32::from_str_radix(digits.trim_start_matches('o'), 8).ok(),
+        None => text.parse().ok(),
+    }
+}
+
 fn long_mount(volume: &Node, location: &str) -> Result<Mount, TranslateError> {
     let get = |key: &str| volume.get(key).and_then(Node::text);
     let source = get("source").unwrap_or_default();
@@ -159,5 +187,6 @@ fn long_mount(volume: &Node, location: &str) -> Result<Mount, TranslateError> {
         no_copy: volume.get("volume").and_then(|options| flag(options.get("nocopy")?.text()?))
             == Some(true),
         tmpfs: (get("type") == Some("tmpfs")).then(|| option("size").unwrap_or_default()),
+        propagation: None,
     })
 }

@@ -13,6 +13,8 @@ pub(crate) struct Mount {
     pub no_copy: bool,
     /// Set for a tmpfs mount, with options such as `size=64m`.
     pub tmpfs: Option<String>,
+    /// A propagation mode other than the default.
+    pub propagation: Option<String>,
 }
 
 /// The kind of a mount's source.
@@ -35,7 +37,18 @@ impl Mount {
         let (target, options) = rest.split_once(':').unwrap_or((rest, ""));
         let has = |name: &str| options.split(',').any(|option| option == name);
         let (read_only, no_copy) = (has("ro"), has("nocopy"));
-        Mount { source: source.into(), target: target.into(), read_only, no_copy, tmpfs: None }
+        let propagation = ["shared", "rshared", "slave", "rslave"]
+            .into_iter()
+            .find(|mode| has(mode))
+            .map(str::to_string);
+        Mount {
+            source: source.into(),
+            target: target.into(),
+            read_only,
+            no_copy,
+            tmpfs: None,
+            propagation,
+        }
     }
 
     /// Parses the `--mount` syntax, such as `type=bind,source=/a,target=/b,readonly`.
@@ -49,6 +62,9 @@ impl Mount {
                 "source" | "src" => mount.source = value.into(),
                 "target" | "dst" | "destination" => mount.target = value.into(),
                 "readonly" | "ro" => mount.read_only = flag(value).unwrap_or(true),
+                "bind-propagation" if !value.ends_with("private") => {
+                    mount.propagation = Some(value.into())
+                }
                 "volume-nocopy" => mount.no_copy = flag(value).unwrap_or(true),
                 _ => {}
             }

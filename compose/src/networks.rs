@@ -40,14 +40,8 @@ impl AppDraft {
             "default" | "" => {}
             "none" => self.network_mode = NetworkMode::None,
             _ if name.starts_with("container:") || name.starts_with("service:") => {
-                // This is often a VPN container, and traffic must not bypass it.
                 self.network_mode = NetworkMode::Container;
-                self.instances = Some(0);
-                self.notes.add(format!(
-                    "network {name} of {}: apps cannot share a network namespace, so \
-                     instances is set to 0. Use a pod for containers that share one",
-                    self.name
-                ));
+                self.network_of = Some(name.into());
             }
             _ if self.named_networks.len() >= ATTACHMENTS_MAX as usize => {
                 return Err(too_many_networks(location));

@@ -9,6 +9,8 @@ pub(crate) enum Topic {
     DataNotPersisted,
     /// Variables without a value.
     Unset,
+    /// Variables that are passed on only if the shell has them.
+    Optional,
     /// Other files that the input refers to.
     ExternalFiles,
     /// Commands that upload files as secrets.
@@ -17,6 +19,8 @@ pub(crate) enum Topic {
     ReplacedByVolume,
     /// Writable local directories, which populate a named volume.
     Seeded,
+    /// Local paths that are named like files, but do not exist.
+    MissingFiles,
     /// Local directories that do not exist.
     MissingDirectories,
     /// Local paths of different services, one inside the other.
@@ -55,7 +59,30 @@ pub(crate) enum Topic {
     HealthChecks,
 }
 
+/// The topics that describe normal use, on a cluster that has Docker's lifecycle.
+const ROUTINE: [Topic; 5] = [
+    Topic::DataNotPersisted,
+    Topic::Optional,
+    Topic::MissingDirectories,
+    Topic::LocalPorts,
+    Topic::Seeded,
+];
+const WARNINGS: [Topic; 8] = [
+    Topic::DataNotPersisted,
+    Topic::ReplacedByVolume,
+    Topic::MissingFiles,
+    Topic::NestedPaths,
+    Topic::WritableFiles,
+    Topic::BoundPorts,
+    Topic::Shared,
+    Topic::InternalPorts,
+];
+
 impl Topic {
+    fn describe(self, items: Vec<String>) -> String {
+        format!("{}: {}", joined(items), self.sentence())
+    }
+
     /// Returns the explanation that follows the list of items.
     fn sentence(self) -> &'static str {
         match self {
@@ -63,7 +90,9 @@ impl Topic {
                 "data is lost when the task stops, including on reboot; Docker would keep \
                  it until the container is removed. Add a volume for the data"
             }
-            Topic::Unset => "these variables are not set: set them or use literal values",
+            Topic::Unset | Topic::Optional => {
+                "these variables are not set: set them or use literal values"
+            }
             Topic::ExternalFiles => {
                 "not read, because only `bramble deploy` has access to the project's other files"
             }
@@ -80,6 +109,7 @@ impl Topic {
                 "a writable directory is copied into a volume once, and later edits are not sent. \
                  To send them with each deployment, mount it read-only (:ro)"
             }
+            Topic::MissingFiles => "not found, so an empty directory is mounted, as in Docker",
             Topic::MissingDirectories => "not found, so the volume starts empty",
             Topic::NestedPaths => {
                 "nested local paths do not share data. To share it, mount the same path or a \
@@ -179,10 +209,26 @@ impl Notes {
         }
     }
 
+    /// Removes a topic, and returns its items.
+    pub(crate) fn take(&mut self, topic: Topic) -> Option<String> {
+        self.lists.remove(&topic).map(joined)
+    }
+
+    pub(crate) fn remove_routine(&mut self) {
+        self.lists.retain(|topic, _| !ROUTINE.contains(topic));
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        WARNINGS
+            .iter()
+            .filter_map(|topic| Some(topic.describe(self.lists.get(topic)?.clone())))
+            .collect()
+    }
+
     /// Returns all notes, without duplicates.
     pub(crate) fn sentences(self) -> Vec<String> {
         let lists = self.lists.into_iter();
-        let lists = lists.map(|(topic, items)| format!("{}: {}", joined(items), topic.sentence()));
+        let lists = lists.map(|(topic, items)| topic.describe(items));
         let mut seen = BTreeSet::new();
         let ignored = self.ignored.into_iter();
         let ignored = ignored.map(|(reason, all)| format!("{}: ignored. {reason}", joined(all)));

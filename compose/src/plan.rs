@@ -1,13 +1,16 @@
 //! Decides whether an input uses networks on a given cluster, and checks the result against it.
 
 use crate::app::AppDraft;
-use crate::cluster::{Cluster, DeployedApp, Storage};
+use crate::cluster::{Cluster, DeployedApp};
 use crate::error::TranslateError;
 use crate::load::Project;
+use crate::local_paths::LocalPaths;
 use crate::membership::NetworkMode;
 use crate::migration::{self, Migration};
 use crate::yaml::checked_input;
-use crate::{Addressing, Translated, Translation, compose, finish, ids, port_checks, run};
+use crate::{
+    Addressing, Translated, Translation, compose, finish, ids, obstacles, port_checks, run,
+};
 use std::collections::BTreeSet;
 
 /// Why a cluster has no networks or named volumes, and the fix.
@@ -27,6 +30,7 @@ pub enum Input<'a> {
 }
 
 /// The outcome of [`plan`].
+#[expect(clippy::large_enum_variant, reason = "a command has one value")]
 pub enum Plan {
     Ready(Translation),
     /// The apps are deployed without networks. The caller must test the tunnels between nodes.
@@ -38,17 +42,31 @@ pub enum Plan {
 /// # Errors
 /// The input is invalid, or cannot work on this cluster. The message gives the location.
 pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError> {
-    let storage = cluster.storage.as_ref();
-    let on_bridge = input.translate(Addressing::ServicePorts, storage)?;
+    if let Input::Compose { project, .. } = input
+        && project.local_paths()? == Some(LocalPaths::Bind)
+        && cluster.storage.as_ref().is_none_or(|storage| storage.paths.is_none())
+    {
+        return Err(TranslateError::at(
+            "x-bramble.local_paths",
+            "to bind them, run `bramble compose up -d` as root on a node",
+        ));
+    }
+    let on_bridge = input.translate(Addressing::ServicePorts, cluster)?;
     if let Some(location) =
         on_bridge.drafts.iter().find_map(|draft| draft.unsupported_volume.as_ref())
     {
         let problem = format!("its settings need named volumes, but {UNSUPPORTED}");
         return Err(TranslateError::at(location, problem));
     }
+    if let Some(draft) =
+        on_bridge.drafts.iter().find(|draft| draft.network_of.is_some() && !cluster.is_current)
+    {
+        let problem = format!("it needs shared network namespaces, but {UNSUPPORTED}");
+        return Err(TranslateError::at(&format!("the network mode of {}", draft.name), problem));
+    }
     if !on_bridge.drafts.iter().any(|draft| input.wants_networks(draft)) {
         let translated = match input {
-            Input::Compose { .. } => input.translate(Addressing::Networks(cluster), storage)?,
+            Input::Compose { .. } => input.translate(Addressing::Networks(cluster), cluster)?,
             _ => on_bridge,
         };
         return input.checked(translated, cluster).map(Plan::Ready);
@@ -60,7 +78,7 @@ pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError>
         let staying = input.checked(on_bridge, cluster)?;
         return Ok(Plan::Ready(migration::without_networks(staying, UNSUPPORTED)));
     }
-    let on_networks = input.translate(Addressing::Networks(cluster), storage);
+    let on_networks = input.translate(Addressing::Networks(cluster), cluster);
     if has_moved || !deployed.iter().any(|app| app.is_on_bridge()) {
         let mut translation = input.checked(on_networks?, cluster)?;
         if !cluster.tunnel_problems.is_empty() {
@@ -91,7 +109,7 @@ impl Input<'_> {
     pub(crate) fn translate(
         self,
         addressing: Addressing<'_>,
-        storage: Option<&Storage>,
+        cluster: &Cluster,
     ) -> Result<Translated, TranslateError> {
         let drafts = match self {
             Input::Compose { project, name } => compose::translate(project, name, addressing),
@@ -99,10 +117,10 @@ impl Input<'_> {
             Input::RunArgs(words) => run::words(words, false, addressing),
             Input::OneOff(words) => run::words(words, true, addressing),
         };
-        finish(drafts?, storage, self.is_project())
+        finish(drafts?, cluster, self)
     }
 
-    fn is_project(self) -> bool {
+    pub(crate) fn is_project(self) -> bool {
         matches!(self, Input::Compose { .. })
     }
 
@@ -125,9 +143,10 @@ impl Input<'_> {
 
     fn checked(
         self,
-        Translated { mut translation, drafts }: Translated,
+        Translated { mut translation, drafts, obstacles }: Translated,
         cluster: &Cluster,
     ) -> Result<Translation, TranslateError> {
+        obstacles::check(&drafts, &obstacles, cluster)?;
         let notes = match self {
             Input::OneOff(_) => {
                 let without_apps = Cluster { api_port: cluster.api_port, ..Cluster::default() };

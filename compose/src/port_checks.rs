@@ -94,7 +94,7 @@ fn app_conflict(number: u16, other: &str) -> String {
 
 impl AppDraft {
     /// Returns the port that a mapping takes on the nodes, unless bramble chooses it.
-    fn fixed_port(&self, mapping: &PortMapping) -> Option<u16> {
+    pub(crate) fn fixed_port(&self, mapping: &PortMapping) -> Option<u16> {
         if self.is_host_network() {
             Some(mapping.container_port)
         } else {

@@ -349,7 +349,7 @@ impl AppDraft {
         }
         if has("interactive") {
             self.notes.add(format!(
-                "--interactive: apps have no standard input. Use `bramble exec -t {} -- sh` \
+                "--interactive: nothing is attached to an app's standard input. Use `bramble exec -t {} -- sh` \
                  to open a shell",
                 self.id()
             ));

@@ -11,7 +11,7 @@ use crate::yaml::{Node, Value, pairs, text};
 use bramble_core::model::ReadyWhen;
 
 /// Compose keys whose `docker run` option has a different name.
-const RENAMED: [(&str, &str); 9] = [
+const RENAMED: [(&str, &str); 10] = [
     ("external_links", "link"),
     ("links", "link"),
     ("mem_limit", "memory"),
@@ -19,6 +19,7 @@ const RENAMED: [(&str, &str); 9] = [
     ("memswap_limit", "memory-swap"),
     ("network_mode", "network"),
     ("pull_policy", "pull"),
+    ("stdin_open", "interactive"),
     ("stop_grace_period", "stop-timeout"),
     ("working_dir", "workdir"),
 ];
@@ -70,7 +71,6 @@ pub(crate) fn draft(
             draft.dependencies.push(id);
         }
     }
-    draft.secrets_as_variables();
     Ok(draft)
 }
 
@@ -267,7 +267,7 @@ impl AppDraft {
                     self.apply_option(&option, text(value, &location)?, &location)?;
                 }
                 "disable" if flag(text(value, &location)?) == Some(true) => {
-                    self.health.command = None;
+                    self.health.disable();
                     return Ok(());
                 }
                 _ => {}
@@ -282,7 +282,9 @@ impl AppDraft {
             _ => {
                 let words = strings(value, location)?;
                 match words.split_first() {
-                    Some((kind, _)) if kind == "NONE" => return Ok(()),
+                    Some((kind, _)) if kind == "NONE" => {
+                        return self.apply_option("no-healthcheck", "true", location);
+                    }
                     Some((kind, rest)) if kind == "CMD-SHELL" => rest.join(" "),
                     Some((kind, rest)) if kind == "CMD" => health::line(rest),
                     _ => {

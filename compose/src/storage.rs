@@ -2,15 +2,17 @@
 //! client must create before it deploys the apps.
 
 use crate::app::{AppDraft, Volume};
-use crate::cluster::{ExistingVolume, PathKind, PathUse, Storage};
+use crate::cluster::{Cluster, ExistingVolume, PathKind, PathUse, Storage};
 use crate::declaration::{Declaration, PendingMount, SecretUpload, Source};
 use crate::error::TranslateError;
-use crate::mount::{Mount, SourceKind};
+use crate::local_paths::{local_mounts, local_name, note_nested_paths, pending};
+use crate::mount::SourceKind;
 use crate::notes::Topic;
 use crate::volumes::{WRITABLE_EXTENSIONS, known_extension};
 use bramble_core::model::{
-    NetworkShare, OPTION_NO_COPY, OPTION_PASSWORD_SECRET, PROVIDER_FILES, PROVIDER_NAMED,
-    password_option, split_mount_options, volume_name_error,
+    FILE_VOLUME_SUFFIX, LABEL_NETWORK_OF, NetworkShare, OPTION_NO_COPY, OPTION_PASSWORD_SECRET,
+    PROVIDER_BIND, PROVIDER_FILES, PROVIDER_NAMED, is_time_zone_path, password_option,
+    split_mount_options, volume_name_error,
 };
 use percent_encoding::percent_decode_str;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +29,8 @@ pub struct Resources {
     pub secrets: Vec<SecretUpload>,
     /// The apps that keep data in host directories and have no constraints of their own.
     pub apps_with_host_data: Vec<String>,
+    /// The absolute paths that the apps bind, and whether any app writes to each.
+    pub binds: BTreeMap<String, bool>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -36,8 +40,10 @@ pub struct PlannedVolume {
     pub settings: BTreeMap<String, String>,
     /// The id of the persistent volume whose data the new volume takes over.
     pub from: Option<String>,
-    /// The local directory that populates the new volume.
+    /// The local path whose files the volume gets.
     pub seed: Option<String>,
+    /// The local path that the volume stands for, whether or not it exists.
+    pub local_path: Option<String>,
 }
 
 /// Local files that an app mounts. The client sets the mount's `name` to their image.
@@ -46,13 +52,6 @@ pub struct Files {
     pub app: String,
     pub container_path: String,
     pub source: Source,
-}
-
-fn pending(draft: &AppDraft) -> impl Iterator<Item = &PendingMount> {
-    draft.volumes.values().filter_map(|volume| match volume {
-        Volume::Pending(pending) => Some(&**pending),
-        _ => None,
-    })
 }
 
 /// Returns the paths that a draft may read from the client.
@@ -68,47 +67,12 @@ pub(crate) fn paths(draft: &AppDraft) -> impl Iterator<Item = (String, PathUse)>
     files.chain(mounts.map(|entry| (entry.mount.source.clone(), PathUse::Mount)))
 }
 
-fn local_mounts(draft: &AppDraft) -> impl Iterator<Item = &Mount> {
-    let mounts =
-        pending(draft).filter(|entry| entry.declaration.config.is_none()).map(|entry| &entry.mount);
-    mounts.filter(|mount| mount.source_kind() == SourceKind::Local)
-}
-
-/// Warns of nested local paths through which services share data in Docker. Here, each path
-/// becomes a separate volume or copy.
-fn note_nested_paths(drafts: &mut [AppDraft]) {
-    let mounts: Vec<(String, Mount)> = drafts
-        .iter()
-        .flat_map(|draft| local_mounts(draft).map(|mount| (draft.name.clone(), mount.clone())))
-        .collect();
-    for draft in drafts {
-        for (_, inner) in mounts.iter().filter(|(service, _)| *service == draft.name) {
-            let path = components(&inner.source);
-            let contains_it = |(service, outer): &&(String, Mount)| {
-                let parent = components(&outer.source);
-                let is_below = path.strip_prefix(&parent[..]).and_then(<[_]>::first);
-                *service != draft.name
-                    && !(inner.read_only && outer.read_only)
-                    && is_below.is_some_and(|next| !matches!(*next, ".." | "~"))
-            };
-            if let Some((service, outer)) = mounts.iter().find(contains_it) {
-                let pair =
-                    format!("{} of {} and {} of {service}", inner.source, draft.name, outer.source);
-                draft.notes.list(Topic::NestedPaths, pair);
-            }
-        }
-    }
-}
-
-fn components(path: &str) -> Vec<&str> {
-    path.split(['/', '\\']).filter(|part| !matches!(*part, "" | ".")).collect()
-}
-
 /// Translates all pending mounts.
 pub(crate) fn resolve(
     drafts: &mut [AppDraft],
-    storage: Option<&Storage>,
+    cluster: &Cluster,
 ) -> Result<Resources, TranslateError> {
+    let storage = cluster.storage.as_ref();
     for volume in drafts.iter_mut().flat_map(|draft| draft.volumes.values_mut()) {
         if let (Volume::Pending(pending), Some(storage)) = (volume, storage)
             && let Some(relative) = storage.relative_sources.get(&pending.mount.source)
@@ -116,14 +80,17 @@ pub(crate) fn resolve(
             pending.mount.source.clone_from(relative);
         }
     }
-    if storage.is_some_and(|storage| storage.paths.is_some()) {
+    if storage.is_some_and(|storage| storage.paths.is_some() && storage.binding.is_none()) {
         note_nested_paths(drafts);
     }
     let writable = drafts.iter().flat_map(local_mounts).filter(|mount| !mount.read_only);
     let written = writable.map(|mount| local_name(&mount.source)).collect();
     let mut resolver =
-        Resolver { storage, written, resources: <_>::default(), previous: <_>::default() };
+        Resolver { cluster, storage, written, resources: <_>::default(), previous: <_>::default() };
     for draft in drafts.iter_mut() {
+        if !cluster.is_current {
+            draft.secrets_as_variables();
+        }
         for mount in pending(draft).cloned().collect::<Vec<_>>() {
             draft.volumes.remove(&mount.mount.target);
             resolver.mount(draft, &mount)?;
@@ -138,36 +105,47 @@ pub(crate) fn resolve(
         let holds_data = |volume: &Volume| match volume {
             Volume::Host { path, .. } => {
                 let is_below = |system: &&str| std::path::Path::new(path).starts_with(system);
-                path != "/" && !SYSTEM_PATHS.iter().any(is_below)
+                path != "/" && !is_time_zone_path(path) && !SYSTEM_PATHS.iter().any(is_below)
             }
             _ => false,
         };
+        let is_bound = |volume: &Volume| matches!(volume, Volume::External { provider, .. } if provider == PROVIDER_BIND);
+        if let Some(binding) = storage.and_then(|storage| storage.binding.as_ref())
+            && draft.volumes.values().any(is_bound)
+        {
+            draft.constraints.insert(0, vec!["hostname".into(), "IS".into(), binding.node.clone()]);
+        }
         let is_placed =
             !draft.constraints.is_empty() || draft.overrides.contains_key("constraints");
         if draft.volumes.values().any(holds_data) && !is_placed {
             resolver.resources.apps_with_host_data.push(draft.id());
         }
     }
+    pin_owners(drafts, &mut resolver.resources.apps_with_host_data);
     resolver.adopt_previous_volumes()
 }
 
-/// Converts a local path to the end of a volume name, such as `local-data--db`. If the encoding is
-/// ambiguous, a checksum is appended, so that two paths never share a volume.
-fn local_name(path: &str) -> String {
-    let parts = components(path);
-    let is_invalid = |c: char| !c.is_ascii_alphanumeric() && !"_.-".contains(c);
-    let is_ambiguous =
-        |part: &&str| part.contains(is_invalid) || part.split('-').any(str::is_empty);
-    let name = parts.join("--").replace(is_invalid, "");
-    if parts.iter().any(is_ambiguous) {
-        // FNV-1a. The value must never change, because it names stored data.
-        let step = |sum: u32, byte: u8| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-        return format!("local-{name}-{:08x}", parts.join("/").bytes().fold(0x811c_9dc5, step));
+/// The owner of a network namespace must run on the node to which one of its members is pinned.
+fn pin_owners(drafts: &mut [AppDraft], with_host_data: &mut Vec<String>) {
+    let members = drafts.iter().filter_map(|draft| {
+        Some((draft.labels.get(LABEL_NETWORK_OF)?.clone(), draft.id(), draft.constraints.clone()))
+    });
+    for (id, member, constraints) in members.collect::<Vec<_>>() {
+        let Some(owner) =
+            drafts.iter_mut().find(|draft| draft.id() == id && draft.constraints.is_empty())
+        else {
+            continue;
+        };
+        with_host_data.retain(|other| *other != id || constraints.is_empty());
+        if with_host_data.contains(&member) && !with_host_data.contains(&id) {
+            with_host_data.push(id);
+        }
+        owner.constraints = constraints;
     }
-    if name.is_empty() { "local".into() } else { format!("local-{name}") }
 }
 
 struct Resolver<'a> {
+    cluster: &'a Cluster,
     storage: Option<&'a Storage>,
     /// The local names of the paths that any app mounts writable.
     written: BTreeSet<String>,
@@ -203,6 +181,16 @@ impl Resolver<'_> {
         own.filter(|volume| volume.id.contains(&marker)).map(|volume| volume.id.clone()).collect()
     }
 
+    /// Earlier versions mounted a secret in place of a missing file.
+    fn has_secret_at(&self, draft: &AppDraft, target: &str) -> bool {
+        let volumes =
+            self.cluster.app(&draft.id()).and_then(|app| app["container"]["volumes"].as_array());
+        volumes
+            .into_iter()
+            .flatten()
+            .any(|volume| volume["containerPath"] == target && volume["secret"].is_string())
+    }
+
     fn can_upload(&self, source: &Source) -> bool {
         match source {
             Source::Path(path) => self.kind_of(path) == Some(PathKind::File),
@@ -232,9 +220,37 @@ impl Resolver<'_> {
             }
             return Ok(());
         }
+        if is_time_zone_path(source) {
+            if self.cluster.is_current {
+                draft.volumes.insert(
+                    mount.target.clone(),
+                    Volume::Host { path: source.into(), read_only: true },
+                );
+            } else {
+                draft.notes.list(Topic::TimeZone, format!("{source} of {}", draft.name));
+            }
+            return Ok(());
+        }
+        if let Some(path) =
+            self.storage.and_then(|storage| storage.binding.as_ref()?.paths.get(source))
+        {
+            *self.resources.binds.entry(path.clone()).or_default() |= !mount.read_only;
+            let (provider, name) = (PROVIDER_BIND.into(), path.clone());
+            let volume = Volume::External {
+                provider,
+                name,
+                read_only: mount.read_only,
+                options: BTreeMap::new(),
+            };
+            draft.volumes.insert(mount.target.clone(), volume);
+            return Ok(());
+        }
         let extension = known_extension(&mount.target).or_else(|| known_extension(source));
         let local_volume = format!("{}{}", declaration.prefix, local_name(source));
         let is_written = self.written.contains(&local_name(source));
+        let file_volume = format!("{local_volume}{FILE_VOLUME_SUFFIX}");
+        // A volume would keep all replicas on one node.
+        let is_spread = draft.instances > Some(1) || draft.lifecycle.global.is_some();
         match (mount.source_kind(), self.kind_of(source)) {
             (SourceKind::Named, _) if source.is_empty() => {
                 draft.mount_per_instance(mount, location)
@@ -260,6 +276,12 @@ impl Resolver<'_> {
                 draft.notes.list(Topic::Seeded, format!("{source} (volume {local_volume})"));
                 self.named(draft, pending, local_volume)?.seed = Some(source.into());
             }
+            (_, Some(PathKind::File)) if is_written && self.cluster.is_current && !is_spread => {
+                self.named(draft, pending, file_volume)?.seed = Some(source.into());
+            }
+            (SourceKind::Local, None) if self.exists(&file_volume) => {
+                self.named(draft, pending, file_volume)?;
+            }
             (_, Some(PathKind::File))
                 if !mount.read_only
                     && extension
@@ -283,6 +305,14 @@ impl Resolver<'_> {
                 draft
                     .notes
                     .list(Topic::MissingDirectories, format!("{source} (volume {local_volume})"));
+                self.named(draft, pending, local_volume)?;
+            }
+            (SourceKind::Local, None)
+                if self.has_files()
+                    && self.cluster.is_current
+                    && !self.has_secret_at(draft, &mount.target) =>
+            {
+                draft.notes.list(Topic::MissingFiles, source);
                 self.named(draft, pending, local_volume)?;
             }
             _ => draft.mount_per_instance(mount, location),
@@ -337,6 +367,8 @@ impl Resolver<'_> {
         draft.volumes.insert(mount.target.clone(), volume);
         let planned = self.resources.volumes.entry(name).or_default();
         (planned.exists, planned.settings) = (exists, declaration.settings.clone());
+        planned.local_path =
+            (mount.source_kind() != SourceKind::Named).then(|| mount.source.clone());
         Ok(planned)
     }
 
@@ -444,15 +476,4 @@ fn unsupported(draft: &mut AppDraft, PendingMount { mount, declaration, location
         draft.unsupported_volume.get_or_insert(format!("volumes.{}", mount.source));
     }
     draft.mount_per_instance(mount, location);
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn different_local_paths_get_different_names() {
-        let paths = [".", "./a/b/", "a_b", "a--b", "a b", "ab", "./설정", "./자료"];
-        let names = paths.map(super::local_name);
-        assert_eq!(names[..3], ["local", "local-a--b", "local-a_b"]);
-        assert_eq!(std::collections::BTreeSet::from(names).len(), paths.len());
-    }
 }

@@ -29,7 +29,7 @@ fn run_line(line: &str) -> Result<Translation, TranslateError> {
 }
 
 fn without_networks(input: Input<'_>) -> Result<Translation, TranslateError> {
-    Ok(input.translate(Addressing::ServicePorts, None)?.translation)
+    Ok(input.translate(Addressing::ServicePorts, &Cluster::default())?.translation)
 }
 
 /// Returns an empty cluster that supports networks.

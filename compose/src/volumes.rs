@@ -65,6 +65,10 @@ impl AppDraft {
         if self.skip_irrelevant_mount(source, location) {
             return Ok(());
         }
+        if let Some(mode) = &mount.propagation {
+            let reason = "Mounts made later in the container or on the host do not propagate.";
+            self.notes.ignore(format!("{location} {source}:{mode}"), reason);
+        }
         let mount = Mount { source: source.into(), target: target.clone(), ..mount.clone() };
         let pending = PendingMount { mount, declaration, location: location.into() };
         self.volumes.insert(target, Volume::Pending(Box::new(pending)));
@@ -117,10 +121,6 @@ impl AppDraft {
 
     /// Returns whether a host path is meaningless in bramble, and adds a note if so.
     fn skip_irrelevant_mount(&mut self, source: &str, location: &str) -> bool {
-        if ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"].contains(&source) {
-            self.notes.list(Topic::TimeZone, format!("{source} of {}", self.name));
-            return true;
-        }
         let socket = source.ends_with("/docker.sock") || source.ends_with("/podman.sock");
         if socket {
             self.notes.add(format!(
@@ -174,6 +174,9 @@ fn absolute(path: &str) -> Option<String> {
 /// Returns a known file extension, or `None` for a directory.
 pub(crate) fn known_extension(path: &str) -> Option<String> {
     let name = path.rsplit(['/', '\\']).next().unwrap_or(path);
+    if name == ".config" {
+        return None;
+    }
     // Matches names such as Caddyfile and Dockerfile.
     if name.ends_with("file") && name.starts_with(char::is_uppercase) {
         return Some("file".into());

@@ -37,6 +37,24 @@ impl Node {
         Node { line, value, replaces: false }
     }
 
+    /// Converts the value of `key`. Scalars that look like numbers or booleans become such, except
+    /// below the keys for which `is_text` is true.
+    pub(crate) fn json(&self, key: &str, is_text: &dyn Fn(&str) -> bool) -> serde_json::Value {
+        use serde_json::Value as Json;
+        let is_text: &dyn Fn(&str) -> bool = if is_text(key) { &|_| true } else { is_text };
+        match &self.value {
+            Value::Null => Json::Null,
+            Value::Text(text) => match serde_json::from_str(text) {
+                Ok(value @ (Json::Number(_) | Json::Bool(_))) if !is_text(key) => value,
+                _ => text.as_str().into(),
+            },
+            Value::List(items) => items.iter().map(|item| item.json("", is_text)).collect(),
+            Value::Mapping(entries) => {
+                entries.iter().map(|(key, node)| (key.clone(), node.json(key, is_text))).collect()
+            }
+        }
+    }
+
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.value {
             Value::Text(text) => Some(text),
@@ -157,8 +175,7 @@ pub(crate) fn checked_input(text: &str) -> Result<&str, TranslateError> {
 
 /// Parses the first YAML document in a text.
 pub(crate) fn read(text: &str) -> Result<Node, TranslateError> {
-    let text = checked_input(text)?;
-    yaml_limits::check(text)?;
+    let text = &*yaml_limits::check(checked_input(text)?)?;
     let documents = MarkedYaml::load_from_str(text).map_err(|error| syntax_error(text, &error))?;
     let lines: Vec<&str> = text.lines().collect();
     let first = documents.into_iter().next();

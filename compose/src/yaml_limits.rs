@@ -16,13 +16,15 @@ const NODE_BYTES: u64 = 32;
 /// Maximum nesting depth. Compose files have about eight levels.
 const DEPTH_MAX: usize = 64;
 
-/// Rejects a document that would be too large or too deeply nested once expanded.
-pub(crate) fn check(text: &str) -> Result<(), TranslateError> {
+/// Rejects a document that would be too large or too deeply nested once expanded. Returns the text to
+/// parse.
+pub(crate) fn check(text: &str) -> Result<Cow<'_, str>, TranslateError> {
     let too_deep = || TranslateError::at("the file", "nested too deeply");
     if indentation_depth(text) > DEPTH_MAX {
         return Err(too_deep());
     }
-    let documents = SizedNode::load_from_str(text).map_err(|error| syntax_error(text, &error))?;
+    let (text, documents) = crate::yaml_repair::parse(text, SizedNode::load_from_str)
+        .map_err(|error| syntax_error(text, &error))?;
     let bytes = documents.iter().fold(0_u64, |sum, document| sum.saturating_add(document.bytes));
     let depth = documents.iter().map(|document| document.depth).max().unwrap_or_default();
     if bytes > BYTES_MAX {
@@ -31,7 +33,7 @@ pub(crate) fn check(text: &str) -> Result<(), TranslateError> {
             "its aliases (*name) expand to more than 4 MiB",
         ));
     }
-    if depth > DEPTH_MAX { Err(too_deep()) } else { Ok(()) }
+    if depth > DEPTH_MAX { Err(too_deep()) } else { Ok(text) }
 }
 
 /// Returns the indentation depth. The library recurses for each level and could overflow the stack;

@@ -38,6 +38,8 @@ pub struct Sources<'a> {
     pub env_files: &'a [String],
     /// The profiles that replace `COMPOSE_PROFILES`.
     pub profiles: &'a [String],
+    /// The services that the command names.
+    pub services: &'a [String],
     /// The name that overrides the project's own.
     pub name: Option<&'a str>,
     /// The last component of the project directory.
@@ -54,6 +56,7 @@ impl<'a> Sources<'a> {
             files,
             env_files: &[],
             profiles: &[],
+            services: &[],
             name: None,
             directory_name: "compose",
             variable: &|_| None,
@@ -99,7 +102,14 @@ impl Project {
             [] => environment.get("COMPOSE_PROFILES").unwrap_or_default(),
             profiles => profiles.join(","),
         };
-        let inactive = remove_inactive(&mut root, &profiles, &mut loader.notes)?;
+        // Naming a service activates its profiles.
+        let named = sources
+            .services
+            .iter()
+            .filter_map(|name| root.get("services")?.get(name)?.get("profiles"));
+        let profiles =
+            named.flat_map(Node::texts).fold(profiles, |all, profile| format!("{all},{profile}"));
+        let inactive = remove_inactive(&mut root, &profiles)?;
         for (name, service) in root.children_mut("services") {
             loader.read_env_files(name, service, &environment)?;
         }
@@ -123,6 +133,22 @@ impl Project {
     /// Returns the name from `COMPOSE_PROJECT_NAME` or from the files.
     pub fn name(&self) -> Option<&str> {
         self.name.as_deref()
+    }
+
+    /// Returns the merged model, with variables replaced. All scalars are strings.
+    pub fn model(&self) -> serde_json::Value {
+        self.root.json("", &|_| true)
+    }
+
+    /// Returns the number of words in a service's entrypoint after its program.
+    pub fn entrypoint_arguments(&self, service: &str) -> usize {
+        let entrypoint =
+            self.root.get("services").and_then(|services| services.get(service)?.get("entrypoint"));
+        let words = |node: &Node| match node.text() {
+            Some(line) => crate::words::split(line).map_or(0, |(words, _)| words.len()),
+            None => node.items().len(),
+        };
+        entrypoint.map_or(0, words).saturating_sub(1)
     }
 
     /// Returns whether an app's name is that of a service whose profile is not active.
@@ -156,11 +182,7 @@ fn declared_name(
 }
 
 /// Removes the services that Compose would not start, and returns their names.
-fn remove_inactive(
-    root: &mut Node,
-    profiles: &str,
-    notes: &mut Notes,
-) -> Result<BTreeSet<String>, TranslateError> {
+fn remove_inactive(root: &mut Node, profiles: &str) -> Result<BTreeSet<String>, TranslateError> {
     let count = root.get("services").and_then(Node::mapping).map_or(0, <[_]>::len);
     let (1..=SERVICES_MAX, Some(Value::Mapping(services))) =
         (count, root.get_mut("services").map(|services| &mut services.value))
@@ -177,13 +199,9 @@ fn remove_inactive(
     let mut inactive = BTreeSet::new();
     services.retain(|(name, service)| {
         let profiles = service.get("profiles").map(Node::texts).unwrap_or_default();
-        let Some(first) = profiles.first().filter(|_| !profiles.iter().any(is_enabled)) else {
+        if profiles.is_empty() || profiles.iter().any(is_enabled) {
             return true;
-        };
-        notes.add(format!(
-            "services.{name}: not deployed, because its profile is not active. To deploy it, add \
-             `--profile {first}`"
-        ));
+        }
         inactive.insert(name.clone());
         false
     });

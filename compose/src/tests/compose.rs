@@ -215,7 +215,6 @@ fn differences_from_docker_are_noted_with_their_location() {
             vec!["placement.constraints node.role==manager", "ignored"],
         ),
         ("command: a && b", vec!["services.a.command", "sh"]),
-        ("network_mode: 'service:vpn'", vec!["service:vpn", "instances is set to 0"]),
         ("volumes: [./data:/data]", vec!["./data of a", "hostPath"]),
         ("volumes: [./a.log:/a.log]", vec!["./a.log", "ignored"]),
         ("healthcheck: {test: x}", vec!["health check of a"]),

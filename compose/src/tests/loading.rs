@@ -20,7 +20,7 @@ pub(super) fn with_storage(
     let networks = [("outer".to_string(), false)].into();
     planned(
         Input::Compose { project: &project, name: "" },
-        &Cluster { networks, storage, ..cluster() },
+        &Cluster { networks, is_current: storage.is_some(), storage, ..cluster() },
     )
 }
 

@@ -78,7 +78,7 @@ fn networks_and_aliases_are_named_as_in_docker() {
 #[test]
 fn network_modes_keep_their_meaning() {
     let translation = on(
-        &Cluster { networks: [("lan".to_string(), false)].into(), ..cluster() },
+        &Cluster { networks: [("lan".to_string(), false)].into(), is_current: true, ..cluster() },
         "services:\n  a: {image: x, network_mode: host, environment: [DB=b:5432]}\n  \
          b: {image: x, network_mode: bridge}\n  c: {image: x, network_mode: none, ports: [81]}\n  \
          d: {image: x, network_mode: 'service:b'}\n  \
@@ -88,7 +88,7 @@ fn network_modes_keep_their_meaning() {
         networks(&translation),
         ["host", "shop.bridge", "none.shop.c!", "none.shop.d!", "lan"]
     );
-    assert_eq!(translation.apps[3]["instances"], 0);
+    assert_eq!(translation.apps[3]["labels"]["BRAMBLE_NETWORK_OF"], "/shop/b");
     noted(&translation, &["a cannot resolve b, as in Docker", "127.0.0.1"]);
     noted(&translation, &["e cannot resolve a", "address of its node"]);
     noted(&translation, &["e and b share no network"]);

@@ -201,7 +201,6 @@ fn differences_from_docker_are_noted() {
         ("docker run -d --link pg:db x", vec!["--link pg", "db"]),
         ("docker run -d postgres", vec!["postgres.marathon.mesos:5432"]),
         ("docker run -d postgres", vec!["postgres", "data is lost"]),
-        ("docker run -d --network container:vpn x", vec!["instances is set to 0", "pod"]),
     ] {
         noted(&one(line).1, &fragments);
     }
