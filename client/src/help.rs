@@ -25,8 +25,8 @@ pub const NODE_COMMANDS: [&str; 10] = [
 pub const GROUPS: [(&str, &str); 6] = [
     (
         "Apps",
-        "deploy run apps ps logs exec inspect scale stop start restart rm pods deployments \
-         rollback promote withdraw versions history",
+        "deploy compose run apps ps logs exec cp inspect scale stop start restart rm pods \
+         deployments outdated update rollback promote withdraw versions history",
     ),
     ("Jobs and frameworks", "jobs job frameworks roles"),
     (

@@ -1,5 +1,6 @@
-//! Writes files that contain keys or tokens.
+//! Creates files that only their owner can read.
 
+use anyhow::Context;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
@@ -14,4 +15,11 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.as_file().sync_all()?;
     file.persist(path)?;
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
+}
+
+/// Creates a file without a name. It can be larger than a /tmp in memory.
+pub fn temporary_file() -> anyhow::Result<File> {
+    tempfile::tempfile_in("/var/tmp")
+        .or_else(|_| tempfile::tempfile())
+        .context("failed to create a temporary file")
 }

@@ -58,20 +58,23 @@ fn a_project_gets_its_files_and_volumes_and_waits_for_its_migration() {
     assert_eq!(node.shell("shop/web", read), "migrated\nonefirstsecretfrom the fileran\n");
     assert!(node.succeeds(&["why", "shop/migrate"]).contains("1 completed"));
     let task = node.tasks("shop/web")[0]["id"].clone();
-    project(&node, &[("site/index.html", "one"), ("state/seed", "second")]);
+    project(&node, &[("site/index.html", "one"), ("state/seed", "first")]);
     deploy(&node, &directory, &["--wait"]);
     assert_eq!(node.tasks("shop/web")[0]["id"], task, "unchanged files restart nothing");
 
     // Adding a volume and a limit keeps the data, and so does removing the project.
     let changed =
         PROJECT.replace("'./state:/state']", "'./state:/state', 'extra:/e']\n    mem_limit: 64m");
-    project(&node, &[("site/index.html", "two"), ("compose.yaml", &changed)]);
+    project(
+        &node,
+        &[("site/index.html", "two"), ("state/seed", "second"), ("compose.yaml", &changed)],
+    );
     deploy(&node, &directory, &["--wait"]);
     let read = "cat /d/log /site/index.html /state/seed";
-    assert_eq!(node.shell("shop/web", read), "migrated\ntwofirst");
+    assert_eq!(node.shell("shop/web", read), "migrated\ntwosecond");
     node.succeeds(&["rm", "--group", "shop", "--wait"]);
     deploy(&node, &directory, &["--wait"]);
-    assert_eq!(node.shell("shop/web", read), "migrated\nmigrated\ntwofirst");
+    assert_eq!(node.shell("shop/web", read), "migrated\nmigrated\ntwosecond");
     // Nothing is deployed after this, because a second node on this host cannot attach to networks.
     let _second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
     node.running_during_deployment("shop/everywhere", 2);

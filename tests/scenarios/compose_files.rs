@@ -90,7 +90,7 @@ fn a_dry_run_reports_the_changes_and_makes_none() {
         json!(["/shop/more", "scale", [], []]),
         json!(["/shop/new", "create", [], []]),
         json!(["/shop/same", "unchanged", [], []]),
-        json!(["/shop/smaller", "update", ["mem"], []]),
+        json!(["/shop/smaller", "update", ["resourceLimits.mem"], []]),
     ];
     assert_eq!(plan(&second), expected);
     assert_eq!(node.get("/v2/apps"), before);

@@ -93,7 +93,9 @@ fn a_failed_fetch_is_reported() {
         deploy_with_uri(id, uri);
         eventually("why it waits", || {
             let output = node.bramble(&["why", id]);
-            String::from_utf8_lossy(&output.stdout).contains("--allow-host-volumes").then_some(())
+            String::from_utf8_lossy(&output.stdout)
+                .contains("allow-host-volumes=true")
+                .then_some(())
         });
         assert!(node.tasks(id).is_empty());
     }

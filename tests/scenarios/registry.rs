@@ -2,6 +2,7 @@
 
 mod access;
 mod formats;
+mod updates;
 
 use crate::scenarios::full_disk::Disk;
 use bramble_tests::{

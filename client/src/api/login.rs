@@ -44,6 +44,18 @@ pub struct KnownNodes {
     pub refreshed_at: u64,
 }
 
+impl Login {
+    /// Returns this login for a cluster whose API has moved to another port.
+    pub(super) fn at_port(&self, port: u16) -> Self {
+        let mut moved = self.clone();
+        for address in moved.nodes.addresses.iter_mut().chain([&mut moved.address]) {
+            *address =
+                format!("{}:{port}", address.rsplit_once(':').map_or(&**address, |(host, _)| host));
+        }
+        moved
+    }
+}
+
 impl KnownNodes {
     /// Returns whether `host:port` is a known address, or a node's name with the API port.
     pub fn contains(&self, address: &str) -> bool {

@@ -31,6 +31,8 @@ pub struct App {
     pub port_definitions: Vec<PortDefinition>,
     pub health_checks: Vec<IgnoredAny>,
     pub labels: BTreeMap<String, String>,
+    pub dependencies: Vec<String>,
+    pub networks: Vec<Network>,
     pub version: String,
     pub version_info: VersionInfo,
     pub tasks_running: u64,
@@ -139,9 +141,16 @@ pub struct Task {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub struct HealthCheckResult {
     pub alive: bool,
+    pub last_failure_cause: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Network {
+    pub labels: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Default, Deserialize)]

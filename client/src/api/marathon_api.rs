@@ -79,6 +79,11 @@ impl Client {
         self.marathon(Method::PUT, &path, Some(apps)).await
     }
 
+    /// Like [`Client::update_app`], for an array of apps.
+    pub async fn update_apps(&self, updates: &Value, force: bool) -> ApiResult<DeploymentResult> {
+        self.marathon(Method::PUT, &format!("/v2/apps?force={force}"), Some(updates)).await
+    }
+
     pub async fn restart_app(&self, id: &str, force: bool) -> ApiResult<DeploymentResult> {
         let path = format!("{}/restart?force={force}", paths::app(id));
         self.marathon(Method::POST, &path, None).await

@@ -219,6 +219,20 @@ impl Client {
         matches!(self.target, Target::Socket(_))
     }
 
+    /// Returns a client for the same node after its API has moved, and updates the saved login.
+    pub fn at_port(&self, port: u16) -> Self {
+        let mut moved = self.clone();
+        self.session.move_to(port);
+        if let Target::Tcp(address)
+        | Target::Node { address, .. }
+        | Target::Fingerprint { address, .. } = &mut moved.target
+        {
+            *address =
+                format!("{}:{port}", address.rsplit_once(':').map_or(&**address, |(host, _)| host));
+        }
+        moved
+    }
+
     async fn connect(&self) -> Result<Connection, ClientError> {
         let unreachable = |source| ClientError::Unreachable { target: self.target.name(), source };
         match &self.target {

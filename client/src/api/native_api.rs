@@ -6,11 +6,12 @@ use super::paths::{self, encode};
 use super::response::{ApiResponse, ApiResult};
 use bramble_protocol::message::{DiskChange, OsDisks};
 use bramble_protocol::native::{
-    AgentPatch, AgentView, AppHistory, DeploymentPlan, DeploymentView, DrainView, FrameworkView,
-    HostCertificates, HttpsCaResponse, ImageView, JobDetails, JobSummary, LocalNode, MasterView,
-    NetworkView, Networks, NewNetwork, NewToken, NodeUsageView, OsLog, OsView, PlanRequest,
-    RemovedNode, RoleUpdate, RoleView, RunStarted, SecretView, Secrets, Status, TaskExitView,
-    Token, Tunnels, UserView, Users, WhoAmI, Why,
+    AgentPatch, AgentView, AppHistory, AppImage, BindRequest, DeploymentPlan, DeploymentView,
+    DrainView, FrameworkView, HostCertificates, HttpsCaResponse, ImageView, JobDetails, JobSummary,
+    LocalNode, MasterView, NetworkView, Networks, NewNetwork, NewToken, NodeUsageView, OsLog,
+    OsView, PlanRequest, PullPolicy, PullRequest, RemovedNode, ResolvedImage, RoleUpdate, RoleView,
+    RunStarted, SecretView, Secrets, StartedUpdate, Status, TaskExitView, Token, Tunnels, UserView,
+    Users, WhoAmI, Why,
 };
 use http::Method;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -148,16 +149,19 @@ impl Client {
         Ok(self.native(Method::POST, "/v1/bramble/token/rotate", None).await?.with_subject("token"))
     }
 
-    pub async fn settings(&self) -> ApiResult<Map<String, Value>> {
-        self.native(Method::GET, "/v1/bramble/settings", None).await
+    pub async fn settings(&self, node: Option<&str>) -> ApiResult<Map<String, Value>> {
+        let query = node.map(|node| format!("?node={}", encode(node))).unwrap_or_default();
+        self.native(Method::GET, &format!("/v1/bramble/settings{query}"), None).await
     }
 
     pub async fn update_settings(
         &self,
         changes: &Value,
+        node: Option<&str>,
         force: bool,
     ) -> ApiResult<Map<String, Value>> {
-        let path = format!("/v1/bramble/settings?force={force}");
+        let node = node.map(|node| format!("&node={}", encode(node))).unwrap_or_default();
+        let path = format!("/v1/bramble/settings?force={force}{node}");
         self.native(Method::PATCH, &path, Some(changes)).await
     }
 
@@ -316,6 +320,30 @@ impl Client {
     /// Like [`Client::remove_image`], for all unused images.
     pub async fn prune_images(&self) -> ApiResult<BTreeMap<String, Vec<String>>> {
         self.native(Method::DELETE, "/v1/bramble/images", None).await
+    }
+
+    pub async fn resolve_images(
+        &self,
+        images: Vec<String>,
+        policy: PullPolicy,
+    ) -> ApiResult<Vec<ResolvedImage>> {
+        self.native(Method::POST, "/v1/bramble/pulls", Some(&json!(PullRequest { images, policy })))
+            .await
+    }
+
+    pub async fn app_images(&self) -> ApiResult<Vec<AppImage>> {
+        self.native(Method::GET, "/v1/bramble/updates", None).await
+    }
+
+    pub async fn update_images(&self, app: &str, force: bool) -> ApiResult<StartedUpdate> {
+        let path = format!("/v1/bramble/updates/{}?force={force}", app.trim_matches('/'));
+        self.native(Method::POST, &path, None).await
+    }
+
+    /// Lets a group's apps mount paths of the local node.
+    pub async fn bind_paths(&self, group: &str, request: &BindRequest) -> ApiResult<IgnoredAny> {
+        self.native(Method::PUT, &format!("/v1/bramble/node/binds/{group}"), Some(&json!(request)))
+            .await
     }
 
     pub async fn https_ca(&self) -> ApiResult<HttpsCaResponse> {

@@ -1,14 +1,21 @@
 //! The use of a login during one command: which node serves it, and when its node list is refreshed.
 
+use super::discovery::find_clusters;
 use super::error::ClientError;
 use super::failover::{self, NodeConnection};
 use super::login::{KnownNodes, Login, Logins};
 use super::nodes;
 use crate::output::note;
+use bramble_core::model::{ALTERNATIVE_API_PORT, DEFAULT_API_PORT};
 use http::Method;
 use parking_lot::Mutex;
 use serde_json::Value;
-use std::io::{IsTerminal, stderr};
+use std::io::{ErrorKind, IsTerminal, stderr};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long the search for a moved API delays the error about a node that is not running.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Shared by the clones of a client.
 #[derive(Debug, Default)]
@@ -27,7 +34,15 @@ impl Session {
         let current = self.0.lock().clone();
         let login = current.as_ref().map_or(login, |current| &current.login);
         let last_used = current.as_ref().map(|current| current.address.as_str());
-        let connection = failover::connect_any(login, last_used).await?;
+        let connection = match failover::connect_any(login, last_used).await {
+            Err(error) if is_vacated(&error) => {
+                let (moved, connection) = Box::pin(find_moved(login)).await.ok_or(error)?;
+                *self.0.lock() =
+                    Some(Current { login: moved, address: connection.address.clone() });
+                return Ok(connection);
+            }
+            connection => connection?,
+        };
         let expected = last_used.unwrap_or(&login.address);
         if connection.address != expected && stderr().is_terminal() {
             note!("{expected} is unavailable; using {}", connection.address);
@@ -35,6 +50,14 @@ impl Session {
         *self.0.lock() =
             Some(Current { login: login.clone(), address: connection.address.clone() });
         Ok(connection)
+    }
+
+    /// Uses another port from now on, because this client has moved the API there.
+    pub fn move_to(&self, port: u16) {
+        if let Some(current) = self.0.lock().as_mut() {
+            current.login = save_port(&current.login, port);
+            current.address.clone_from(&current.login.address);
+        }
     }
 
     /// Connects to one node, and returns the token of the login whose cluster it belongs to.
@@ -94,6 +117,45 @@ impl Session {
             current.login.nodes = nodes;
         }
     }
+}
+
+/// Returns whether the host is up, but the port is closed or belongs to something else.
+fn is_vacated(error: &ClientError) -> bool {
+    match error {
+        ClientError::Unreachable { source, .. }
+        | ClientError::ClusterUnreachable { source, .. } => {
+            matches!(source.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset)
+        }
+        other => matches!(other, ClientError::CaMismatch { .. }),
+    }
+}
+
+/// Looks for the API on the usual ports, and then on those that nodes announce. The login's CA verifies it.
+async fn find_moved(login: &Login) -> Option<(Login, NodeConnection)> {
+    let connect = async |port| {
+        let moved = login.at_port(port);
+        let connection = failover::connect(&moved, &moved.address).await.ok()?;
+        note!("note: the API has moved to {}", connection.address);
+        Some((save_port(login, port), connection))
+    };
+    for port in [ALTERNATIVE_API_PORT, DEFAULT_API_PORT] {
+        if let Some(found) = connect(port).await {
+            return Some(found);
+        }
+    }
+    let is_on_lan = !login.nodes.addresses.is_empty();
+    let clusters = timeout(SEARCH_TIMEOUT, is_on_lan.then(find_clusters)?).await.ok()?.ok()?;
+    let is_own = |name: &String| login.nodes.names.contains(&name.to_ascii_lowercase());
+    connect(
+        clusters.iter().find(|cluster| cluster.names.iter().any(is_own))?.addresses.first()?.port(),
+    )
+    .await
+}
+
+fn save_port(login: &Login, port: u16) -> Login {
+    // If saving fails, the next command searches again.
+    let _save_result = Logins::update(login, |saved| *saved = saved.at_port(port));
+    login.at_port(port)
 }
 
 /// Returns the `Authorization` header for a token.

@@ -1,7 +1,9 @@
 //! The volume endpoints of the native API.
 
 use super::{ApiResult, Body, Client, ClientError, encode, full_body, response_error};
-use bramble_protocol::native::{SnapshotView, VolumeAction, VolumeSettings, VolumeView};
+use bramble_protocol::native::{
+    SnapshotView, VolumeAction, VolumeFiles, VolumeSettings, VolumeView,
+};
 use http::{Method, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -75,6 +77,24 @@ impl Client {
         let query = snapshot.map(|id| format!("?snapshot={}", encode(id))).unwrap_or_default();
         let path = path(volume, &format!("/archive{query}"));
         successful(self.open(Method::GET, &path, &[], full_body(&[])).await?).await
+    }
+
+    pub async fn volume_files(&self, volume: &str, paths: &[&String]) -> ApiResult<VolumeFiles> {
+        self.native(Method::POST, &path(volume, "/files"), Some(&json!(paths))).await
+    }
+
+    /// Returns once the changes are applied. With `pause`, the volume's apps are stopped meanwhile.
+    pub async fn update_volume_files(
+        &self,
+        volume: &str,
+        archive: Body,
+        pause: bool,
+    ) -> Result<(), ClientError> {
+        let (path, headers) = (
+            path(volume, &format!("/files?pause={pause}")),
+            [("Content-Type", "application/x-tar")],
+        );
+        successful(self.open(Method::PUT, &path, &headers, archive).await?).await.map(drop)
     }
 
     /// Returns the volume, whose operation replaces its data with the archive.

@@ -19,6 +19,7 @@ pub use backups::{passphrase, restore};
 use crate::api::Client;
 use anyhow::Result;
 use clap::Subcommand;
+use workloads::groups::Action;
 
 #[derive(Subcommand, Debug)]
 pub enum ClientCommand {
@@ -31,6 +32,11 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble deploy web.json --wait\n  curl -s HOST:8080/v2/apps/web | bramble deploy -\n  bramble deploy compose.yaml --wait\n  bramble deploy -f compose.yaml -f production.yaml --dry-run"
     )]
     Deploy(deployment::deploy::DeployArgs),
+    /// Manage a Compose project, like `docker compose`
+    #[command(
+        after_help = "Examples:\n  bramble compose up -d\n  bramble compose logs -f web\n  bramble compose pull && bramble compose up -d"
+    )]
+    Compose(Box<deployment::compose::ComposeArgs>),
     /// Run a container, like `docker run`
     ///
     /// Runs the command once, prints its output and exits with its exit code. With -d, starts a
@@ -55,7 +61,7 @@ pub enum ClientCommand {
     Pods,
     /// List tasks
     Ps(workloads::ps::PsArgs),
-    /// Print the logs of a task or app
+    /// Print the logs of a task, app or project
     #[command(
         after_help = "Examples:\n  bramble logs web -f\n  bramble logs web --stderr -n 100\n  bramble logs web --since 10m --timestamps"
     )]
@@ -65,16 +71,31 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble exec -it web sh\n  bramble exec web -- cat /etc/hosts"
     )]
     Exec(workloads::exec::ExecArgs),
+    /// Copy files to or from a running task
+    #[command(
+        after_help = "Examples:\n  bramble cp web:/etc/nginx/nginx.conf .\n  bramble cp dump.sql shop/db:/tmp"
+    )]
+    Cp(workloads::cp::CpArgs),
+    /// List the apps whose image tag has moved
+    ///
+    /// Queries the registries, and changes nothing.
+    Outdated(deployment::updates::OutdatedArgs),
+    /// Update apps to the current image of their tag
+    ///
+    /// Takes snapshots of replicated volumes, and updates one app at a time. An image that does not
+    /// become healthy is rolled back, unless the app has writable volumes.
+    #[command(after_help = "Examples:\n  bramble update shop\n  bramble update shop/db --rollback")]
+    Update(deployment::updates::UpdateArgs),
     /// Set the instance count of an app or pod
     #[command(after_help = "Examples:\n  bramble scale web=3 --wait")]
     Scale(workloads::apps::ScaleArgs),
     /// Print the JSON of an app, pod, job, node or network
     Inspect(workloads::inspect::InspectArgs),
-    /// Stop an app or pod by scaling it to 0
+    /// Stop an app, pod or project by scaling it to 0
     Stop(workloads::apps::AppArgs),
-    /// Start a stopped app or pod with its previous instance count
+    /// Start a stopped app, pod or project with its previous instance count
     Start(workloads::apps::AppArgs),
-    /// Restart an app's tasks using its upgrade strategy
+    /// Restart the tasks of an app or project
     Restart(workloads::apps::AppArgs),
     /// List an app's versions
     Versions(workloads::versions::VersionsArgs),
@@ -196,6 +217,14 @@ pub enum ClientCommand {
     ///
     /// trusted-proxies: the addresses or networks of proxies whose X-Forwarded-* headers are
     /// accepted, separated by commas, or `none`.
+    ///
+    /// allow-host-volumes, allow-privileged: `true` lets every user who can deploy take control of the
+    /// nodes, through host paths and devices or through privileged containers.
+    ///
+    /// api-port: the port of the API and the web UI. Nodes restart to change it, and tasks keep running.
+    ///
+    /// The last three can be set for one node, and `default` removes a value. A value in a node's own
+    /// configuration wins.
     #[command(
         after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s\n  bramble settings cluster-address=192.168.1.250"
     )]
@@ -279,7 +308,15 @@ impl ClientCommand {
 
 async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) -> Result<u8> {
     match command {
-        ClientCommand::Deploy(args) => deployment::deploy::run(client, global, args).await,
+        ClientCommand::Deploy(args) => {
+            Box::pin(deployment::deploy::run(client, global, args)).await
+        }
+        ClientCommand::Compose(args) => {
+            Box::pin(deployment::compose::run(client, global, *args)).await
+        }
+        ClientCommand::Cp(args) => Box::pin(workloads::cp::run(client, args)).await,
+        ClientCommand::Outdated(args) => deployment::updates::outdated(client, global, args).await,
+        ClientCommand::Update(args) => deployment::updates::update(client, global, args).await,
         ClientCommand::Run(args) => deployment::docker::run(client, global, args).await,
         ClientCommand::Jobs(args) => batch::jobs::list(client, global, args).await,
         ClientCommand::Job(command) => batch::jobs::run(client, global, command).await,
@@ -295,7 +332,9 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Logs(args) => workloads::logs::run(client, args).await,
         ClientCommand::Exec(args) => workloads::exec::run(client, args).await,
         ClientCommand::Scale(args) => workloads::apps::scale(client, global, args).await,
-        ClientCommand::Restart(args) => workloads::apps::restart(client, global, args).await,
+        ClientCommand::Restart(args) => {
+            workloads::apps::control(client, global, Action::Restart, args).await
+        }
         ClientCommand::Rollback(args) => deployment::rollback::run(client, global, args).await,
         ClientCommand::Versions(args) => workloads::versions::run(client, global, args).await,
         ClientCommand::Deployments(args) => {
@@ -327,8 +366,12 @@ async fn dispatch(client: &Client, global: &GlobalArgs, command: ClientCommand) 
         ClientCommand::Volume(args) => data::volumes::run(client, global, args).await,
         ClientCommand::Kv(args) => data::kv::run(client, global, args).await,
         ClientCommand::Inspect(args) => workloads::inspect::run(client, args).await,
-        ClientCommand::Stop(args) => workloads::apps::stop(client, global, args).await,
-        ClientCommand::Start(args) => workloads::apps::start(client, global, args).await,
+        ClientCommand::Stop(args) => {
+            workloads::apps::control(client, global, Action::Stop, args).await
+        }
+        ClientCommand::Start(args) => {
+            workloads::apps::control(client, global, Action::Start, args).await
+        }
         ClientCommand::Nodes => cluster::nodes::list(client, global).await,
         ClientCommand::Masters => cluster::members::masters(client, global).await,
         ClientCommand::RmNode(args) => cluster::members::remove(client, global, args).await,

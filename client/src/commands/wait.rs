@@ -5,10 +5,11 @@ use crate::api::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::output::{escape_line, print, print_json};
 use anyhow::{Result, bail};
-use bramble_core::model::LABEL_RESTART;
+use bramble_core::model::{LABEL_ON_UNHEALTHY, LABEL_READY_WHEN, LABEL_RESTART};
 use bramble_protocol::native::{DeploymentView, ObstacleView, RollbackView, RolloutView};
 use bramble_protocol::timestamp;
 use clap::Args;
+use futures_util::StreamExt;
 use http::StatusCode;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::time::{Duration, Instant};
@@ -22,15 +23,40 @@ pub(crate) const UNSCHEDULABLE_TIMEOUT_S: u64 = 5;
 /// milliseconds. Most broken commands fail within the first second.
 pub(crate) const SETTLE_MS: u128 = 1_000;
 
-#[derive(Args, Debug)]
+/// The time during which a deployment is polled more often.
+const EARLY: Duration = Duration::from_secs(1);
+const CONCURRENT_REQUESTS_MAX: usize = 4;
+const TIMEOUT_S: u64 = 300;
+
+#[derive(Args, Clone, Copy, Debug)]
 pub struct WaitArgs {
     /// Wait until the deployment finishes and any new tasks are healthy. Exits with 5 if a canary
     /// or blue/green deployment is waiting for `promote` or `withdraw`
     #[arg(long)]
     pub(crate) wait: bool,
     /// Maximum time to wait, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_S)]
     pub(crate) timeout: u64,
+    #[arg(skip)]
+    pub(crate) until: Until,
+}
+
+/// The state of the apps at which waiting ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Until {
+    /// Healthy, or else running for [`SETTLE_MS`].
+    #[default]
+    Settled,
+    /// Healthy, or else running.
+    Healthy,
+    /// Running.
+    Started,
+}
+
+impl WaitArgs {
+    pub(crate) fn until(until: Until) -> Self {
+        Self { wait: true, timeout: TIMEOUT_S, until }
+    }
 }
 
 /// Prints the deployment that was started, or waits for it if `--wait` is set.
@@ -49,7 +75,7 @@ pub async fn report(
         deployment = running_deployment(client, apps).await?;
     }
     if wait.wait {
-        wait_for_deployment(client, &deployment, &result.version, apps, wait.timeout).await?;
+        wait_for_deployment(client, &deployment, &result.version, apps, wait).await?;
     }
     if global.json {
         print_json(&response.json)?;
@@ -63,7 +89,7 @@ pub async fn report(
     Ok(0)
 }
 
-fn deployment_of(result: &DeploymentResult) -> String {
+pub(crate) fn deployment_of(result: &DeploymentResult) -> String {
     match result.deployments.first() {
         Some(deployment) if result.deployment_id.is_empty() => deployment.id.clone(),
         _ => result.deployment_id.clone(),
@@ -80,12 +106,12 @@ async fn running_deployment(client: &Client, apps: &[&str]) -> Result<String> {
 ///
 /// # Errors
 /// A task of the new version failed, no node has capacity, or the timeout expired.
-async fn wait_for_deployment(
+pub(crate) async fn wait_for_deployment(
     client: &Client,
     deployment: &str,
     version: &str,
     apps: &[&str],
-    timeout_s: u64,
+    &WaitArgs { timeout: timeout_s, until, .. }: &WaitArgs,
 ) -> Result<(), anyhow::Error> {
     let started = Instant::now();
     let is_rollback = |rollback: &&RollbackView| rollback.deployment_id == deployment;
@@ -109,8 +135,17 @@ async fn wait_for_deployment(
         finished_since = finished_since.or(finished.then(Instant::now));
         let mut settling = false;
         let mut reasons = Vec::new();
-        for app in apps {
-            let Some(status) = fetch_app(client, app).await? else { continue };
+        let mut have_started = true;
+        let statuses = futures_util::stream::iter(apps)
+            .map(|app| fetch_app(client, app))
+            .buffered(CONCURRENT_REQUESTS_MAX);
+        for (app, status) in apps.iter().zip(statuses.collect::<Vec<_>>().await) {
+            let Some(status) = status? else { continue };
+            if let Some(cause) =
+                unhealthy_cause(&status).filter(|_| until != Until::Started || is_awaited(&status))
+            {
+                bail!("{app} is unhealthy: {cause}");
+            }
             let shortfall = match missing(&status, app) {
                 Some(_) if is_completed(client, &status).await? => None,
                 shortfall => shortfall,
@@ -124,15 +159,22 @@ async fn wait_for_deployment(
             if just_finished && is_superseded(&status, version) {
                 bail!("{app}: the deployment was rolled back or superseded");
             }
-            settling |= has_new_unchecked_tasks(&status, version);
+            settling |= until == Until::Settled && has_new_unchecked_tasks(&status, version);
+            have_started &=
+                has_started(&status) || (shortfall.is_none() && status.deployments.is_empty());
             reasons.extend(shortfall);
         }
         let is_running = finished && reasons.is_empty();
         let settled = |at: Instant| !settling || at.elapsed().as_millis() >= SETTLE_MS;
-        if is_running && finished_since.is_some_and(settled) {
+        if (is_running && finished_since.is_some_and(settled))
+            || (until == Until::Started && have_started)
+        {
             return Ok(());
         }
-        let failures = if is_running { vec![] } else { scheduling_failures(client, apps).await? };
+        // Most deployments of images that the nodes have are over before this matters.
+        let is_early = started.elapsed() < EARLY && started.elapsed().as_secs() < timeout_s;
+        let failures =
+            if is_running || is_early { vec![] } else { scheduling_failures(client, apps).await? };
         if !spinner.is_hidden() {
             spinner.set_message(escape_line(&progress(client, apps, current).await));
         }
@@ -146,8 +188,37 @@ async fn wait_for_deployment(
                 if reasons.is_empty() { "still deploying".into() } else { reasons.join("; ") };
             return Err(ClientError::TimedOut { seconds: timeout_s, message }.into());
         }
-        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS / if is_early { 4 } else { 1 }))
+            .await;
     }
+}
+
+/// Returns whether all instances run the app's current configuration.
+fn has_started(app: &App) -> bool {
+    app.tasks.len() as u64 == app.instances
+        && app.tasks.iter().all(|task| task.state == "TASK_RUNNING" && is_current(app, task))
+}
+
+fn is_current(app: &App, task: &Task) -> bool {
+    timestamp::parse(&task.version) >= timestamp::parse(&app.version_info.last_config_change_at)
+}
+
+/// Returns whether the deployment cannot continue until the app is healthy.
+fn is_awaited(app: &App) -> bool {
+    !app.deployments.is_empty() && !app.labels.contains_key(LABEL_READY_WHEN)
+}
+
+/// Returns why a task is unhealthy, if nothing is going to replace it.
+fn unhealthy_cause(app: &App) -> Option<&str> {
+    let is_final = app.tasks_unhealthy > 0
+        && app.labels.get(LABEL_ON_UNHEALTHY).is_some_and(|action| action == "report");
+    let tasks = app.tasks.iter().filter(|task| is_final && is_current(app, task));
+    let failed = tasks.flat_map(|task| &task.health_check_results).find(|result| !result.alive)?;
+    Some(
+        Some(&*failed.last_failure_cause)
+            .filter(|cause| !cause.is_empty())
+            .unwrap_or("its health check fails"),
+    )
 }
 
 /// Returns a one-line summary of the deployment's current step and its unfinished apps, including

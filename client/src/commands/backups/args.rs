@@ -16,8 +16,8 @@ pub struct ContentArgs {
     /// Copy volumes without snapshots while their apps write, which can corrupt the copy of a database
     #[arg(long)]
     live: bool,
-    /// Leave out a volume (repeatable)
-    #[arg(long, value_name = "VOLUME", value_parser = crate::commands::args::name)]
+    /// Leave out a volume, or the bound paths of projects below an absolute path (repeatable)
+    #[arg(long, value_name = "VOLUME|PATH", value_parser = crate::commands::args::name)]
     exclude: Vec<String>,
     /// Include a directory of a node, which is copied live (repeatable)
     #[arg(long, value_name = "NODE:PATH", value_parser = host_directory)]

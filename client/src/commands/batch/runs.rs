@@ -2,7 +2,7 @@
 
 use crate::api::{ApiResponse, Client, ClientError, compat, encode, with_retries};
 use crate::commands::args::GlobalArgs;
-use crate::commands::workloads::logs;
+use crate::commands::workloads::{exec, logs};
 use crate::output::{note, print_json};
 use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, ensure};
@@ -51,7 +51,7 @@ pub async fn start(
     if global.json {
         print_json(&response.json)?;
     }
-    Ok(Attachment { started: response.parse()?, signals, is_interrupted })
+    Ok(Attachment { started: response.parse()?, signals, is_interrupted, input: None })
 }
 
 /// A run that this process has started.
@@ -59,6 +59,14 @@ pub struct Attachment {
     pub started: RunStarted,
     signals: ShutdownSignals,
     is_interrupted: bool,
+    pub input: Option<RunInput>,
+}
+
+/// How this process's standard input reaches an interactive run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RunInput {
+    Pipe,
+    Terminal,
 }
 
 impl Attachment {
@@ -67,7 +75,7 @@ impl Attachment {
         let started = &self.started;
         if !self.is_interrupted {
             tokio::select! {
-                code = follow(client, started) => return code,
+                code = follow(client, started, self.input) => return code,
                 () = self.signals.received() => {}
             }
         }
@@ -78,7 +86,7 @@ impl Attachment {
     }
 }
 
-async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
+async fn follow(client: &Client, started: &RunStarted, mut input: Option<RunInput>) -> Result<u8> {
     let mut printed: Option<String> = None;
     let mut last_reported = (0, String::new());
     let path = path(&started.job);
@@ -99,7 +107,12 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
         {
             // A task that never started has no output.
             if run.started.is_some() {
-                logs::of_task(client, &task).await?;
+                match input.take().filter(|_| !finished) {
+                    Some(input) => drop(
+                        Box::pin(exec::attach(client, &task, input == RunInput::Terminal)).await?,
+                    ),
+                    None => logs::of_task(client, &task).await?,
+                }
             }
             printed = Some(task);
             continue;

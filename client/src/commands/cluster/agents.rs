@@ -189,6 +189,7 @@ mod tests {
         let agent = AgentView {
             named_volumes: true,
             host_volumes: false,
+            privileged: false,
             feature_level: 0,
             id: "0123456789abcdef".into(),
             name: "pi-1".into(),

@@ -5,15 +5,25 @@ use crate::commands::args::GlobalArgs;
 use crate::output::{note, print};
 use crate::table::Table;
 use anyhow::Result;
-use bramble_core::model::Ipv4Cidr;
+use bramble_core::model::{DEFAULT_API_PORT, Ipv4Cidr};
+use bramble_protocol::native::LocalNode;
 use clap::Args;
 use serde_json::Value;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long nodes may take to apply a permission, and to restart on another port.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
 pub struct SettingsArgs {
     /// Settings to change
     #[arg(value_name = "NAME=VALUE", value_parser = assignment)]
     changes: Vec<(String, String)>,
+    /// Show or change the settings of one node: allow-host-volumes, allow-privileged and api-port
+    #[arg(long, value_name = "NAME", value_parser = crate::commands::args::name)]
+    node: Option<String>,
     /// Change network-range even though this restarts all tasks on networks
     #[arg(long)]
     force: bool,
@@ -32,6 +42,51 @@ fn is_public(range: Ipv4Cidr) -> bool {
     !private.into_iter().filter_map(Ipv4Cidr::parse).any(|private| private.covers(range))
 }
 
+/// Returns whether the node that the client talks to is affected by `api-port`.
+async fn follows_cluster_port(client: &Client, node: Option<&str>) -> bool {
+    let (config, own) = tokio::join!(client.get("/config"), client.local_node());
+    let is_named = |own: LocalNode| node.is_none_or(|name| name == own.name);
+    let has_own_address = config.is_ok_and(|config| {
+        config["http"]["origin"].as_str().is_some_and(|origin| origin != "default")
+    });
+    !has_own_address && own.is_ok_and(|own| own.parse().is_ok_and(is_named))
+}
+
+/// Waits until the nodes have a change, so that the next command can rely on it.
+async fn wait_until_applied(
+    client: &Client,
+    node: Option<&str>,
+    [volumes, privileged]: [bool; 2],
+    port: Option<u16>,
+) {
+    let deadline = Instant::now() + if port.is_some() { RESTART_TIMEOUT } else { APPLY_TIMEOUT };
+    let lacking = async || {
+        let info = client.get("/v2/info").await.ok()?;
+        port.is_none_or(|port| info["http_config"]["http_port"] == port).then_some(())?;
+        let mut agents = client.agents().await.ok()?.parse().ok()?;
+        agents.retain(|agent| agent.reachable && node.is_none_or(|name| name == agent.name));
+        agents.retain(|agent| {
+            agent.hardware.is_none()
+                || (volumes && !agent.host_volumes)
+                || (privileged && !agent.privileged)
+        });
+        Some(agents.into_iter().map(|agent| agent.name).collect::<Vec<_>>())
+    };
+    let mut is_pending = volumes || privileged || port.is_some();
+    while is_pending {
+        match lacking().await {
+            Some(names) if names.is_empty() => is_pending = false,
+            _ if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
+            names => {
+                let names = names.map_or("the API's node".into(), |names| names.join(", "));
+                return note!(
+                    "warning: not in effect on {names}. A node's own configuration wins, and its log has other causes"
+                );
+            }
+        }
+    }
+}
+
 pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Result<u8> {
     let is_plain =
         |(name, value): &(String, String)| name == "network-transport" && value.trim() == "plain";
@@ -39,11 +94,29 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Re
     let public_range = args.changes.iter().find_map(|(name, value)| {
         Ipv4Cidr::parse(value).filter(|range| name == "network-range" && is_public(*range))
     });
-    let response = if args.changes.is_empty() {
-        client.settings().await?
-    } else {
-        client.update_settings(&Value::from_iter(args.changes), args.force).await?
+    let (node, new_port) =
+        (args.node.as_deref(), args.changes.iter().rfind(|(name, _)| name == "api-port"));
+    let new_port = new_port.map(|(_, port)| port.trim().parse().unwrap_or(DEFAULT_API_PORT));
+    let moves_api = match new_port {
+        Some(_) => follows_cluster_port(client, node).await,
+        None => false,
     };
+    let allows = ["allow-host-volumes", "allow-privileged"].map(|setting| {
+        args.changes.iter().any(|(name, value)| name == setting && value.trim() == "true")
+    });
+    let response = if args.changes.is_empty() {
+        client.settings(node).await?
+    } else {
+        client.update_settings(&Value::from_iter(args.changes), node, args.force).await?
+    };
+    let moved = new_port.filter(|_| moves_api).map(|port| client.at_port(port));
+    wait_until_applied(
+        moved.as_ref().unwrap_or(client),
+        node,
+        allows,
+        new_port.filter(|_| moves_api),
+    )
+    .await;
     if disables_encryption {
         note!(
             "warning: traffic between tasks on different nodes is now not encrypted. Any host on the \

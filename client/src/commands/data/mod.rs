@@ -2,4 +2,5 @@
 
 pub(super) mod images;
 pub(super) mod kv;
+pub(super) mod project_files;
 pub(super) mod volumes;

@@ -52,10 +52,7 @@ impl Builder<'_> {
             let is_missing = digests(&loaded, build, build.platform.as_deref()).is_empty();
             !self.args.no_build && (self.args.build || build.is_forced || is_missing)
         };
-        let (due, others): (Vec<&Build>, Vec<&Build>) = builds.iter().partition(is_due);
-        for Build { image, .. } in others.into_iter().filter(|_| !self.args.no_build) {
-            note!("note: the cluster already has {image}. To build it again, add --build");
-        }
+        let due: Vec<&Build> = builds.iter().filter(is_due).collect();
         let tool = TOOLS.into_iter().find(|tool| !due.is_empty() && is_usable(tool));
         if tool.is_some() {
             self.validate(client, &due, apps).await?;

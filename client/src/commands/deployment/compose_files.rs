@@ -1,7 +1,6 @@
 //! Finds and loads the files of a Compose project.
 
-use crate::output::note;
-use crate::platform::{NULL_DEVICE, PATH_SEPARATOR};
+use crate::platform::{NULL_DEVICE, PATH_SEPARATOR, ownership};
 use anyhow::{Context, Result};
 use bramble_compose::{PathKind, PathUse, Project, Sources, Storage};
 use bramble_core::text;
@@ -25,7 +24,7 @@ const READ_BYTES_MAX: u64 = 16 << 20;
 #[derive(Args, Debug, Default)]
 pub struct FileArgs {
     /// Compose file (repeatable); later files override earlier ones. No override file is added
-    #[arg(short = 'f', long = "file", value_name = "FILE", conflicts_with = "file")]
+    #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub files: Vec<String>,
     /// File with the variables for interpolation (repeatable) [default: .env in the project
     /// directory]
@@ -40,6 +39,19 @@ pub struct FileArgs {
 }
 
 impl FileArgs {
+    /// Uses the nearest directory that has a Compose file, as Docker Compose does.
+    pub fn search_parents(&mut self) {
+        let directory = std::env::current_dir().unwrap_or_default();
+        let found =
+            directory.ancestors().find(|directory| find(directory, &DEFAULT_NAMES).is_some());
+        let is_unset = self.files.is_empty()
+            && self.project_directory.is_none()
+            && file_list(self, &directory).is_ok_and(|list| list.is_none());
+        if let Some(found) = found.filter(|found| is_unset && *found != directory) {
+            self.project_directory = Some(found.into());
+        }
+    }
+
     /// Returns the files that replace `.env`, if any do.
     fn env_files(&self) -> Vec<PathBuf> {
         let is_disabled = variable("COMPOSE_DISABLE_ENV_FILE")
@@ -104,10 +116,6 @@ pub fn select(path: Option<&str>, args: &FileArgs) -> Result<Vec<String>> {
     let has_default_name = DEFAULT_NAMES.iter().any(|name| main.file_name() == Some(name.as_ref()));
     let directory = main.parent().filter(|_| has_default_name);
     let overrides = directory.and_then(|directory| find(directory, &OVERRIDE_NAMES));
-    if let Some(overrides) = &overrides {
-        let (main, overrides) = (main.display(), overrides.display());
-        note!("note: also using {overrides}. To deploy without it, use `-f {main}`");
-    }
     Ok([main].into_iter().chain(overrides).map(|path| path.to_string_lossy().into()).collect())
 }
 
@@ -185,7 +193,11 @@ pub fn find_local_paths(
         }
         match std::fs::metadata(locate(directory, &path)) {
             Ok(found) if found.is_dir() => kinds.insert(path, PathKind::Directory),
-            Ok(found) if found.is_file() => kinds.insert(path, PathKind::File),
+            Ok(found) if found.is_file() => {
+                let access = ownership(&found);
+                storage.file_access.insert(path.clone(), (access.uid, access.gid, access.mode));
+                kinds.insert(path, PathKind::File)
+            }
             _ => None,
         };
     }
@@ -211,7 +223,7 @@ fn relative_to(directory: &Path, pwd: &str, path: &str) -> Option<String> {
 pub fn load(
     files: &[InputFile],
     args: &FileArgs,
-    name: Option<&str>,
+    (name, services): (Option<&str>, &[String]),
 ) -> Result<(Project, PathBuf)> {
     let first = files.first().map_or("-", |file| &file.name);
     let directory = match &args.project_directory {
@@ -226,6 +238,7 @@ pub fn load(
         files: &files.iter().map(|file| (file.source(), &*file.text)).collect::<Vec<_>>(),
         env_files: &args.env_files().iter().map(absolute).collect::<Result<Vec<String>>>()?,
         profiles: &args.profiles,
+        services,
         name,
         directory_name: &directory.file_name().unwrap_or_default().to_string_lossy(),
         variable: &variable,

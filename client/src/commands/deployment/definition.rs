@@ -5,9 +5,10 @@ use super::compose_files::{self, InputFile};
 use super::docker;
 use super::project::ProjectArgs;
 use crate::api::Client;
+use crate::commands::workloads::groups::previous_count;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
-use bramble_core::model::label_warning;
+use bramble_core::model::{LABEL_AUTOSCALE_IDLE, LABEL_GLOBAL, LABEL_PROJECT, label_warning};
 use bramble_core::services::Vip;
 use bramble_protocol::json;
 use bramble_protocol::rest::parse::{Kind, unread_keys};
@@ -32,8 +33,12 @@ pub enum Definition {
 /// # Errors
 /// A file cannot be read or parsed, or defines nothing. The error names the file and suggests a
 /// fix.
-pub async fn read(client: &Client, file: Option<&str>, args: &ProjectArgs) -> Result<Definition> {
-    let names = compose_files::select(file, &args.files)?;
+pub async fn read(
+    client: &Client,
+    file: Option<&str>,
+    args: &mut ProjectArgs,
+) -> Result<Definition> {
+    let names = compose_files::select(file, &args.source.files)?;
     let files = names.iter().map(|name| InputFile::read(name)).collect::<Result<Vec<_>>>()?;
     let source = &files.iter().map(InputFile::source).collect::<Vec<_>>().join(", ");
     let value = match &files[..] {
@@ -165,17 +170,22 @@ impl Definition {
     }
 
     /// Fills in the current instance count for apps without `instances`, because `scale` may have
-    /// changed it after the file was written.
+    /// changed it after the file was written. A stopped service of a project starts again.
     ///
     /// # Errors
     /// The API request fails.
     pub async fn preserve_instance_counts(&mut self, client: &Client) -> Result<()> {
-        for (id, app) in self.apps() {
-            if app.get("instances").is_some_and(|count| !count.is_null()) {
-                continue;
-            }
-            if let Some(count) = desired_instance_count(client, &id).await? {
-                app["instances"] = count.into();
+        for (id, app) in self.apps().into_iter().filter(|(_, app)| app["instances"].is_null()) {
+            let labels = &app["labels"];
+            let is_service = labels[LABEL_PROJECT].is_string()
+                && labels[LABEL_AUTOSCALE_IDLE].is_null()
+                && labels[LABEL_GLOBAL].is_null();
+            match desired_instance_count(client, &id).await? {
+                Some(0) if is_service => {
+                    app["instances"] = previous_count(client, &id).await?.into()
+                }
+                Some(count) => app["instances"] = count.into(),
+                None => {}
             }
         }
         Ok(())

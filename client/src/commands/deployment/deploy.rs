@@ -1,17 +1,19 @@
 //! `deploy`: creates or updates apps, and optionally waits until they are running or have failed.
 
 use super::definition::{self, Definition};
-use super::dry_run;
 use super::project::ProjectArgs;
 use super::resources::written_volumes;
+use super::{dry_run, updates};
 use crate::api::marathon::DeploymentResult;
-use crate::api::{ApiResponse, Client};
+use crate::api::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::commands::batch::job_files;
+use crate::commands::data::project_files::{SEEDS, remove_unused_files};
 use crate::commands::wait::{self, WaitArgs};
 use crate::commands::workloads::pods;
 use crate::output::note;
 use anyhow::{Result, bail};
+use bramble_core::model::{LABEL_LIFECYCLE, LABEL_PROJECT};
 use bramble_protocol::rest::parse::Kind;
 use clap::Args;
 use http::StatusCode;
@@ -20,6 +22,7 @@ use http::StatusCode;
 pub struct DeployArgs {
     /// Marathon JSON (app, pod, group or array of apps), Chronos JSON, a Compose file or `docker
     /// run` commands. Use `-` for standard input [default: compose.yaml]
+    #[arg(conflicts_with = "files")]
     file: Option<String>,
     #[command(flatten)]
     project: ProjectArgs,
@@ -27,38 +30,100 @@ pub struct DeployArgs {
     wait: WaitArgs,
 }
 
-pub async fn run(client: &Client, global: &GlobalArgs, args: DeployArgs) -> Result<u8> {
-    let mut definition = definition::read(client, args.file.as_deref(), &args.project).await?;
-    if args.project.dry_run {
+pub async fn run(client: &Client, global: &GlobalArgs, mut args: DeployArgs) -> Result<u8> {
+    let definition = definition::read(client, args.file.as_deref(), &mut args.project).await?;
+    if args.project.options.dry_run {
         return dry_run::run(client, global, definition).await;
     }
-    let force = args.project.force;
-    let created = match &definition {
+    match &definition {
         Definition::One { kind: Kind::Pod, id, body } => {
-            return pods::deploy(client, global, (id, body), force, &args.wait).await;
+            pods::deploy(client, global, (id, body), args.project.force, &args.wait).await
         }
-        Definition::Jobs(jobs) => return job_files::deploy(client, global, jobs).await,
-        // Try POST first, because only POST distinguishes a create from an update without a race.
+        Definition::Jobs(jobs) => job_files::deploy(client, global, jobs).await,
+        _ => {
+            let submitted = submit(client, definition, &args.project).await?;
+            let code =
+                wait::report(client, global, &submitted.response, &submitted.pending(), &args.wait)
+                    .await?;
+            submitted.finish(client).await;
+            Ok(code)
+        }
+    }
+}
+
+/// A deployment that has started.
+pub(super) struct Submitted {
+    pub response: ApiResponse<DeploymentResult>,
+    pub ids: Vec<String>,
+    /// Those of `ids` that a later deployment has restarted.
+    pub restarted: Vec<String>,
+    writes_volumes: bool,
+    /// The group of a Compose project, without its leading slash.
+    group: Option<String>,
+}
+
+/// Deploys apps. The services of a project also get the images that were pulled since they were deployed.
+pub(super) async fn submit(
+    client: &Client,
+    mut definition: Definition,
+    args: &ProjectArgs,
+) -> Result<Submitted> {
+    // Try POST first, because only POST distinguishes a create from an update without a race.
+    let created = match &definition {
         Definition::One { kind: Kind::App, body, .. } => match client.create_app(body).await {
             Err(error) if error.status() == Some(StatusCode::CONFLICT) => None,
             created => Some(created?),
         },
-        Definition::One { kind: Kind::Group, .. } | Definition::Apps(_) => None,
+        _ => None,
     };
     let response = match created {
         Some(response) => response,
         None => {
             definition.preserve_instance_counts(client).await?;
-            replace(client, &definition, force).await?
+            let is_locked = |error: &anyhow::Error| {
+                error.downcast_ref::<ClientError>().and_then(ClientError::status)
+                    == Some(StatusCode::CONFLICT)
+            };
+            // Forcing a deployment that changes nothing would only cancel the one in progress.
+            match replace(client, &definition, args.force).await {
+                Err(error) if args.overrides_own_deployment && is_locked(&error) => {
+                    replace(client, &definition, true).await?
+                }
+                response => response?,
+            }
         }
     };
-    let ids: Vec<String> = definition.apps().into_iter().map(|(id, _)| id).collect();
-    let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
-    let code = wait::report(client, global, &response, &ids, &args.wait).await?;
-    if definition.apps().iter().any(|(_, app)| !written_volumes(app).is_empty()) {
-        warn_about_volumes(client, &ids).await;
+    let apps = definition.apps();
+    let service = apps.iter().find(|(_, app)| {
+        app["labels"][LABEL_PROJECT].is_string() && app["labels"][LABEL_LIFECYCLE].is_string()
+    });
+    let group = service.and_then(|(id, _)| id.split('/').nth(1)).map(str::to_string);
+    let writes_volumes = apps.iter().any(|(_, app)| !written_volumes(app).is_empty());
+    let ids: Vec<String> = apps.into_iter().map(|(id, _)| id).collect();
+    let restarted = match group {
+        Some(_) => {
+            Box::pin(updates::update_unchanged(client, &ids, args.selection.is_some())).await?
+        }
+        None => Vec::new(),
+    };
+    Ok(Submitted { response, ids, restarted, writes_volumes, group })
+}
+
+impl Submitted {
+    /// Returns the apps to wait for.
+    pub fn pending(&self) -> Vec<&str> {
+        self.ids.iter().filter(|id| !self.restarted.contains(id)).map(String::as_str).collect()
     }
-    Ok(code)
+
+    /// Reports the problems of the apps' volumes, and frees the space of their initial files.
+    pub async fn finish(&self, client: &Client) {
+        if self.writes_volumes {
+            warn_about_volumes(client, &self.pending()).await;
+        }
+        if let Some(group) = self.group.as_ref().filter(|_| self.writes_volumes) {
+            remove_unused_files(client, group, SEEDS).await;
+        }
+    }
 }
 
 /// Prints the problems of the apps' volumes, such as an automatic failover that is not possible.

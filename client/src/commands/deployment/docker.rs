@@ -3,18 +3,19 @@
 use super::compose_files::InputFile;
 use super::project::{self, ProjectArgs};
 use super::resources::Provisioner;
-use super::translation::{cluster, storage, translate};
+use super::translation::{cluster, complete_from_images, translate, with_nodes};
 use crate::api::Client;
 use crate::api::marathon::Task;
 use crate::commands::args::GlobalArgs;
-use crate::commands::batch::runs;
+use crate::commands::batch::runs::{self, RunInput};
 use crate::commands::wait::{self, WaitArgs};
 use crate::output::{note, print};
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use bramble_compose::{Cluster, Input, ParsedRunArgs, Translation};
 use clap::Args;
 use http::StatusCode;
 use serde_json::Value;
+use std::io::{IsTerminal, stdin};
 use std::path::Path;
 
 /// The names of the option that selects a network.
@@ -51,14 +52,14 @@ pub fn is_docker_format(file: &str, content: &str) -> bool {
 ///
 /// # Errors
 /// The text cannot be translated.
-pub async fn read(client: &Client, files: &[InputFile], args: &ProjectArgs) -> Result<Value> {
+pub async fn read(client: &Client, files: &[InputFile], args: &mut ProjectArgs) -> Result<Value> {
     match files {
         [file] if bramble_compose::looks_like_run(&file.text) => {
             let cluster = cluster(client, client.apps().await?.json, true).await?;
-            let cluster = Cluster { storage: storage(client).await?, ..cluster };
-            definition(client, Input::RunLines(&file.text), &cluster, args.dry_run).await
+            let cluster = with_nodes(client, cluster, true).await?;
+            definition(client, Input::RunLines(&file.text), &cluster, args.options.dry_run).await
         }
-        _ => project::translate(client, files, args).await,
+        _ => Box::pin(project::translate(client, files, args)).await,
     }
 }
 
@@ -69,9 +70,17 @@ async fn definition(
     cluster: &Cluster,
     dry_run: bool,
 ) -> Result<Value> {
-    let Translation { mut apps, resources, .. } = translate(client, input, cluster).await?;
-    if !matches!(input, Input::OneOff(_)) {
-        let provisioner = Provisioner { client, project: None, directory: Path::new(""), dry_run };
+    let Translation { mut apps, resources, always_pulled, .. } =
+        translate(client, input, cluster).await?;
+    if matches!(input, Input::OneOff(_)) {
+        // A run has no volumes of its own, so only the tag matters.
+        if !always_pulled.is_empty() {
+            complete_from_images(client, cluster, &mut apps.clone(), &always_pulled, false).await?;
+        }
+    } else {
+        complete_from_images(client, cluster, &mut apps, &always_pulled, dry_run).await?;
+        let provisioner =
+            Provisioner { client, project: None, directory: Path::new(""), dry_run, files: None };
         let prepared = provisioner.prepare(&resources, &mut apps, true).await?;
         Box::pin(provisioner.apply(prepared)).await?;
     }
@@ -96,24 +105,18 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
         };
     let has = |name: &str| options.iter().any(|(option, value)| option == name && value == "true");
     if !has("detach") {
-        if has("interactive") || has("tty") {
-            note!(
-                "note: one-off runs are not interactive. For a shell, start the container \
-                 with -d, then use `bramble exec -t`"
-            );
-        }
-        return run_once(client, global, (&arguments, &options), has("rm")).await.or_else(
-            |error| {
+        return Box::pin(run_once(client, global, (&arguments, &options), has("rm")))
+            .await
+            .or_else(|error| {
                 // Use `EXIT_NO_RUN`, because any other code could be mistaken for the command's exit
                 // code.
                 note!("bramble: {error:#}");
                 Ok(runs::EXIT_NO_RUN)
-            },
-        );
+            });
     }
     let has_network = option(&options, &NETWORK).is_some();
     let cluster = cluster(client, client.apps().await?.json, has_network).await?;
-    let cluster = Cluster { storage: storage(client).await?, ..cluster };
+    let cluster = with_nodes(client, cluster, true).await?;
     let app = definition(client, Input::RunArgs(&arguments), &cluster, false).await?;
     let id = app["id"].as_str().unwrap_or_default();
     let response = match client.create_app(&app).await {
@@ -125,7 +128,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: RunArgs) -> Result<
         }
         response => response?,
     };
-    let wait = WaitArgs { wait: true, timeout: 300 };
+    let wait = WaitArgs::until(<_>::default());
     let code = wait::report(client, global, &response, &[id], &wait).await?;
     if !global.json {
         for Task { host, ports, .. } in client.app(id).await?.parse()?.app.unwrap_or_default().tasks
@@ -147,17 +150,41 @@ async fn run_once(
     // Add `-d`, because the notes on differences between apps and containers do not apply here.
     let arguments: Vec<String> = ["-d".to_string()].iter().chain(arguments).cloned().collect();
     let has_network = option(options, &NETWORK).is_some();
-    let mut cluster = if has_network || option(options, &["publish"]).is_some() {
+    let cluster = if has_network || option(options, &["publish"]).is_some() {
         cluster(client, Value::Null, has_network).await?
     } else {
         Cluster::default()
     };
-    if option(options, &["volume", "mount"]).is_some() {
-        // A run has no earlier persistent volumes, and may mount any volume by its name.
-        cluster.storage = storage(client).await?.map(|_| <_>::default());
+    // A run has no earlier persistent volumes, and may mount any volume by its name.
+    let mut cluster = with_nodes(client, cluster, false).await?;
+    if option(options, &NETWORK).is_some_and(|mode| mode.starts_with("container:")) {
+        cluster.apps = client.apps().await?.json["apps"].as_array().cloned().unwrap_or_default();
     }
+    let is_interactive = option(options, &["interactive"]) == Some("true");
+    ensure!(
+        cluster.is_current || !is_interactive,
+        "run -i needs a newer version of bramble on all nodes"
+    );
     let app = definition(client, Input::OneOff(&arguments), &cluster, false).await?;
-    let mut run = runs::start(global, client.start_one_off_run(&app)).await?;
+    follow_run(client, global, &app, is_interactive, remove).await
+}
+
+/// Starts a one-off run of a definition, and returns its exit code.
+pub(super) async fn follow_run(
+    client: &Client,
+    global: &GlobalArgs,
+    app: &Value,
+    is_interactive: bool,
+    remove: bool,
+) -> Result<u8> {
+    let has_terminal = app["tty"] == true;
+    ensure!(
+        !(is_interactive && has_terminal) || stdin().is_terminal(),
+        "the input device is not a TTY: remove -t"
+    );
+    let mut run = runs::start(global, client.start_one_off_run(app)).await?;
+    run.input =
+        is_interactive.then_some(if has_terminal { RunInput::Terminal } else { RunInput::Pipe });
     let code = run.follow(client).await;
     if remove {
         client.remove_job(&run.started.job).await?;

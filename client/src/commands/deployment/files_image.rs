@@ -3,9 +3,12 @@
 //! The tag is a hash of the content, modes and owners. It ignores modification times, so that a fresh
 //! checkout of the same files restarts nothing.
 
+use crate::commands::data::project_files::REPOSITORY;
 use crate::platform::{Ownership, ownership};
 use anyhow::{Context, Result, bail};
-use bramble_core::model::FILES_IMAGE_ENTRY;
+use bramble_core::model::{FILE_VOLUME_ENTRY, FILES_IMAGE_ENTRY};
+use bramble_portable::file_list::{DIRECTORY, file_id, link_id};
+use bramble_protocol::native::{FileList, ListedFile, SENT_FILES_NAME};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::fs::{self, File, Metadata};
@@ -16,8 +19,6 @@ use tar::{Builder, EntryType, Header};
 
 /// Maximum total size of the files of one mount, in bytes.
 pub const FILES_BYTES_MAX: u64 = 2 << 30;
-/// The name of all files images of a project, without the project. The registry does not exist.
-pub const REPOSITORY: &str = "files.bramble.invalid";
 const TAG_CHARS: usize = 16;
 /// The mode of a config whose content is in the Compose file, as in Docker.
 const TEXT_MODE: u32 = 0o444;
@@ -33,6 +34,13 @@ struct Entry {
     name: PathBuf,
     header: Header,
     data: Data,
+}
+
+impl Entry {
+    fn path_in_volume(&self) -> Option<String> {
+        let names: Option<Vec<&str>> = self.name.iter().skip(1).map(|name| name.to_str()).collect();
+        Some(names?.join("/")).filter(|path| !path.is_empty())
+    }
 }
 
 enum Data {
@@ -76,6 +84,60 @@ impl Content {
         Self { entries: vec![Entry { name: FILES_IMAGE_ENTRY.into(), header, data }], bytes }
     }
 
+    /// Like [`Content::of_path`], as the files of a volume: a single file is put into a directory.
+    ///
+    /// # Errors
+    /// As [`Content::of_path`].
+    pub fn of_volume(root: &Path) -> Result<Self> {
+        let mut content = Self::of_path(root)?;
+        if let [file @ Entry { data: Data::File(_), .. }] = &mut content.entries[..] {
+            file.name.push(FILE_VOLUME_ENTRY);
+            let header = header(EntryType::Directory, 0o700, 0);
+            content
+                .entries
+                .insert(0, Entry { name: FILES_IMAGE_ENTRY.into(), header, data: Data::None });
+        }
+        content.entries.retain(|entry| entry.path_in_volume().as_deref() != Some(SENT_FILES_NAME));
+        Ok(content)
+    }
+
+    /// Hashes the files. Those whose names are not UTF-8 are omitted.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub fn list(&self) -> Result<FileList> {
+        let mut list = FileList::new();
+        for (entry, path) in
+            self.entries.iter().filter_map(|entry| Some((entry, entry.path_in_volume()?)))
+        {
+            let content = match &entry.data {
+                Data::File(file) => File::open(file)
+                    .and_then(file_id)
+                    .with_context(|| format!("failed to read {}", file.display()))?,
+                Data::Link(target) => link_id(target),
+                Data::None | Data::Text(_) => DIRECTORY.into(),
+            };
+            list.insert(path, ListedFile { content, mode: entry.header.mode()? });
+        }
+        Ok(list)
+    }
+
+    /// Keeps only the entries with these paths in the volume.
+    pub fn retain(&mut self, is_kept: impl Fn(&String) -> bool) {
+        self.entries.retain(|entry| entry.path_in_volume().is_some_and(|path| is_kept(&path)));
+        self.bytes = self.entries.iter().filter_map(|entry| entry.header.size().ok()).sum();
+    }
+
+    /// Adds a JSON file that only root can read.
+    pub fn add_document(&mut self, name: PathBuf, document: &serde_json::Value) {
+        let text = document.to_string();
+        self.entries.push(Entry {
+            name,
+            header: header(EntryType::Regular, 0o600, text.len() as u64),
+            data: Data::Text(text),
+        });
+    }
+
     /// Lists a file, or a directory's files, directories and symlinks.
     ///
     /// # Errors
@@ -99,8 +161,8 @@ impl Content {
             content.add(&path, name, &metadata).with_context(|| failed(&path))?;
             if content.bytes > FILES_BYTES_MAX {
                 bail!(
-                    "{} holds more than {} GiB. Use a named volume and fill it with `bramble volume \
-                     import`, or mount a directory of the node by its absolute path",
+                    "{} holds more than {} GiB. Move the project to a node and run `bramble compose up -d` \
+                     there as root, or use a named volume and fill it with `bramble volume import`",
                     root.display(),
                     FILES_BYTES_MAX >> 30
                 );
@@ -130,7 +192,7 @@ impl Content {
     }
 
     /// Writes the layer, and returns its SHA-256.
-    fn write_layer(&self, output: impl Write, with_times: bool) -> Result<String> {
+    pub fn write_layer(&self, output: impl Write, with_times: bool) -> Result<String> {
         let mut layer = Builder::new(Hashing(output, Sha256::new()));
         for Entry { name, header, data } in &self.entries {
             let mut header = header.clone();

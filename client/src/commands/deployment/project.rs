@@ -6,51 +6,110 @@
 
 use super::build::{BuildArgs, Builder};
 use super::compose_files::{self, FileArgs, InputFile};
-use super::files_image::REPOSITORY;
+use super::local_paths::{Deployed, LABEL_LOCAL_PATHS};
 use super::resources::{Provisioner, written_volumes};
 use super::translation;
 use crate::api::Client;
 use crate::api::marathon::App;
+use crate::commands::data::project_files::REPOSITORY;
 use crate::output::note;
-use anyhow::{Context, Result, bail};
-use bramble_compose::{Input, PathUse, Translation, project_id};
+use anyhow::{Context, Result, bail, ensure};
+use bramble_compose::{Input, LocalPaths, PathUse, Project, Translation, project_id};
 use bramble_core::model::{LABEL_PROJECT, LABEL_WORKING_DIR, Role, role_at};
 use bramble_protocol::native::WhoAmI;
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+/// The flags that select a project.
+#[derive(Args, Debug, Default)]
+pub struct SourceArgs {
+    #[command(flatten)]
+    pub files: FileArgs,
+    /// Compose project name [default: COMPOSE_PROJECT_NAME, `name` in the file, or its directory]
+    #[arg(short, long, value_name = "NAME")]
+    pub project_name: Option<String>,
+}
+
+/// The flags that say how a project is deployed.
+#[derive(Args, Debug, Default)]
+pub struct DeployOptions {
+    /// Print what would be created, changed, restarted and removed, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Remove the project's apps that are not in the Compose file; their named volumes are kept
+    #[arg(long)]
+    remove_orphans: bool,
+    /// Mount a project's local paths from this node (`bind`), or send their files (`copy`) [default: the
+    /// project's mode; for a new project, `bind` with `compose up` as root on a node]
+    #[arg(long, value_name = "MODE")]
+    local_paths: Option<LocalPaths>,
+    /// Send local files even if the app has changed them too
+    #[arg(long)]
+    overwrite_files: bool,
+    /// With `always`, look up the tags of a project's images, and update the services whose tag has moved
+    #[arg(long, value_name = "POLICY", value_parser = ["always", "missing"])]
+    pull: Option<String>,
+    #[command(flatten)]
+    build: BuildArgs,
+}
 
 #[derive(Args, Debug, Default)]
 pub struct ProjectArgs {
     /// Override a deployment in progress
     #[arg(long)]
     pub force: bool,
-    /// Print what would be created, changed, restarted and removed, and change nothing
-    #[arg(long)]
-    pub dry_run: bool,
     #[command(flatten)]
-    pub files: FileArgs,
-    /// Compose project name [default: COMPOSE_PROJECT_NAME, `name` in the file, or its directory]
-    #[arg(short, long, value_name = "NAME")]
-    project_name: Option<String>,
-    /// Remove the project's apps that are not in the Compose file; their named volumes are kept
-    #[arg(long)]
-    remove_orphans: bool,
+    pub source: SourceArgs,
     #[command(flatten)]
-    build: BuildArgs,
+    pub options: DeployOptions,
+    /// Set for `bramble compose`.
+    #[arg(skip)]
+    pub selection: Option<Selection>,
+    /// Set by [`translate`] if a change may cancel the deployments that lock its apps.
+    #[arg(skip)]
+    pub overrides_own_deployment: bool,
 }
 
-/// Translates a Compose project and builds its images. Prints the notes, and returns the definition
-/// to deploy.
+/// The services that a command deploys.
+#[derive(Debug, Default)]
+pub struct Selection {
+    /// All services if empty.
+    pub services: Vec<String>,
+    pub without_dependencies: bool,
+    /// Set by [`translate`]: how many arguments of the first service belong to its entrypoint.
+    pub entrypoint_arguments: usize,
+}
+
+/// A loaded project, and the group that it is deployed to.
+pub(super) struct Identity {
+    pub loaded: Project,
+    pub path: PathBuf,
+    /// Without the leading slash.
+    pub group: String,
+    /// The value of the project's label.
+    project: String,
+    /// The name with the underscores that the group's name lacks, for the names of networks.
+    spelling: String,
+    working_dir: Option<String>,
+    pub cluster: Cluster,
+    /// The response to `GET /v2/apps`.
+    deployed: Value,
+}
+
+/// Loads a project and finds its group.
 ///
 /// # Errors
 /// The file is invalid, or its group may belong to another project.
-pub(crate) async fn translate(
+pub(super) async fn identify(
     client: &Client,
     files: &[InputFile],
-    args: &ProjectArgs,
-) -> Result<Value> {
-    let (loaded, path) = compose_files::load(files, &args.files, args.project_name.as_deref())?;
+    args: &SourceArgs,
+    services: &[String],
+) -> Result<Identity> {
+    let (loaded, path) =
+        compose_files::load(files, &args.files, (args.project_name.as_deref(), services))?;
     let project_name = loaded.name().map(str::to_string);
     // For compatibility, a file in the root directory is deployed under its project name.
     let directory = path.file_name().unwrap_or_default().to_string_lossy();
@@ -77,19 +136,56 @@ pub(crate) async fn translate(
     }
     // Deploying to the directory's group claims that group for the project named in the file.
     let project = project_name.filter(|_| group == directory).unwrap_or_else(|| group.clone());
-    if project != group {
-        note!("note: project {project} keeps its group /{group}, which has its data");
-    }
-    // Network names keep the underscores that the group's name lacks.
-    let spelling = spellings.into_iter().flatten().find(|name| project_id(name) == group);
-    let input = Input::Compose { project: &loaded, name: spelling.unwrap_or(&group) };
-    let mut facts = translation::cluster(client, response.json, true).await?;
-    facts.storage = translation::storage(client).await?;
-    if let Some(storage) = &mut facts.storage {
-        let referenced = bramble_compose::mounted_paths(&loaded, &group)?;
+    let spelling = spellings
+        .into_iter()
+        .flatten()
+        .find(|name| project_id(name) == group)
+        .unwrap_or(&group)
+        .to_string();
+    Ok(Identity {
+        loaded,
+        path,
+        group,
+        project,
+        spelling,
+        working_dir,
+        cluster,
+        deployed: response.json,
+    })
+}
+
+/// Translates a Compose project, builds its images and creates what its apps need. Prints the notes, and
+/// returns the definition to deploy.
+///
+/// # Errors
+/// As [`identify`], or a request fails.
+pub(crate) async fn translate(
+    client: &Client,
+    files: &[InputFile],
+    args: &mut ProjectArgs,
+) -> Result<Value> {
+    let named = args.selection.as_ref().map_or(&[][..], |selection| &selection.services);
+    let Identity { loaded, path, group, project, spelling, working_dir, cluster, deployed } =
+        identify(client, files, &args.source, named).await?;
+    let options = &args.options;
+    let mut facts =
+        translation::with_nodes(client, translation::cluster(client, deployed, true).await?, true)
+            .await?;
+    let referenced = bramble_compose::mounted_paths(&loaded, &group)?;
+    let earlier = Deployed { client, group: &group, cluster: &facts };
+    let copies = earlier.copies().await?;
+    let mode = earlier
+        .mode(options.local_paths.or(loaded.local_paths()?), args.selection.is_some(), &copies)
+        .await?;
+    let mut storage = facts.storage.clone();
+    if let Some(storage) = &mut storage {
+        let is_local = |path: &str| !path.starts_with('/');
         let needs_images = referenced.iter().any(|(path, usage)| {
-            *usage == PathUse::Config || (*usage == PathUse::Mount && !path.starts_with('/'))
+            *usage == PathUse::Config || (*usage == PathUse::Mount && is_local(path))
         });
+        let mounted =
+            referenced.iter().filter(|(path, usage)| *usage == PathUse::Mount && is_local(path));
+        let mut sources: Vec<String> = mounted.map(|(path, _)| path.clone()).collect();
         // Without the permission, a project that already has uploaded files fails at the upload.
         if !needs_images
             || has_uploaded_files(&facts.apps, &group)
@@ -98,36 +194,58 @@ pub(crate) async fn translate(
             compose_files::find_local_paths(storage, referenced, (files, &path), &facts.apps);
         } else {
             note!(
-                "note: local files are not sent, because that requires the operate role for the whole cluster"
+                "warning: local files are not sent, because that requires the operate role for the whole cluster"
+            );
+        }
+        sources.extend(storage.relative_sources.values().cloned());
+        if mode == LocalPaths::Bind && !sources.is_empty() {
+            storage.binding = Some(earlier.binding(&path, sources).await?);
+        }
+        if options.dry_run && needs_images {
+            note!(
+                "note: local paths are {}",
+                if mode == LocalPaths::Bind { "bound on this node" } else { "copied" }
             );
         }
     }
-    let Translation { mut apps, builds, resources, .. } =
-        translation::translate(client, input, &facts).await?;
-    for app in &mut apps {
+    facts.storage = storage;
+    let earlier = Deployed { client, group: &group, cluster: &facts };
+    let mut translation = translation::translate(
+        client,
+        Input::Compose { project: &loaded, name: &spelling },
+        &facts,
+    )
+    .await?;
+    for app in &mut translation.apps {
         app["labels"][LABEL_PROJECT] = json!(project);
         if let Some(working_dir) = &working_dir {
             app["labels"][LABEL_WORKING_DIR] = json!(working_dir);
         }
+        if mode == LocalPaths::Bind {
+            app["labels"][LABEL_LOCAL_PATHS] = json!("bind");
+        }
     }
-    let (desired, deployed) = (services(&apps), cluster.services_in(&group));
+    let apps = &translation.apps;
+    earlier.warn_of_abandoned(&copies, apps);
+    let (desired, deployed) = (services(apps), cluster.services_in(&group));
     let omitted = deployed.keys().filter(|name| !desired.contains_key(*name));
     let (inactive, orphans): (Vec<&str>, Vec<&str>) =
         omitted.partition(|service| loaded.is_inactive(service));
-    if let ([name, ..], [orphan, ..], true) = (&inactive[..], &orphans[..], args.remove_orphans) {
+    if let ([name, ..], [orphan, ..], true) = (&inactive[..], &orphans[..], options.remove_orphans)
+    {
         bail!(
             "--remove-orphans would also remove /{group}/{name}, whose profile is not active. Add \
              its --profile, or run `bramble rm /{group}/{orphan}`"
         );
     }
-    if !args.remove_orphans && !args.force {
+    if !options.remove_orphans && !args.force {
         orphans.iter().try_for_each(|name| {
-            check_second_writer(&format!("/{group}/{name}"), &facts.apps, &apps)
+            check_second_writer(&format!("/{group}/{name}"), &facts.apps, apps)
         })?;
     }
     for name in &orphans {
-        match args.remove_orphans {
-            true if args.dry_run => {}
+        match options.remove_orphans {
+            true if options.dry_run => {}
             true => note!("note: removing /{group}/{name}, which is not in the file"),
             false => note!(
                 "note: /{group}/{name} is not in the file and keeps running. Remove it with \
@@ -136,20 +254,137 @@ pub(crate) async fn translate(
         }
     }
     let has_orphans = !orphans.is_empty();
-    let keeps_others = !inactive.is_empty() || (has_orphans && !args.remove_orphans);
-    let project = Some((group.as_str(), project.as_str()));
-    let provisioner = Provisioner { client, project, directory: &path, dry_run: args.dry_run };
+    let keeps_others = !inactive.is_empty() || (has_orphans && !options.remove_orphans);
+    let is_partial = !named.is_empty();
+    if let Some(selection) = args.selection.as_ref().filter(|_| is_partial) {
+        ensure!(
+            !options.remove_orphans || !has_orphans,
+            "--remove-orphans applies to the whole project: name no service"
+        );
+        selection.restrict(&mut translation, &group)?;
+    }
+    let Translation { mut apps, builds, resources, mut always_pulled, .. } = translation;
+    let (project, dry_run) = (Some((group.as_str(), project.as_str())), options.dry_run);
+    let provisioner = Provisioner {
+        client,
+        project,
+        directory: &path,
+        dry_run,
+        files: facts.is_current.then_some(options.overwrite_files),
+    };
     provisioner.pin_to_host_data(&resources.apps_with_host_data, &facts.apps, &mut apps).await?;
-    let prepared = provisioner.prepare(&resources, &mut apps, args.force).await?;
-    let builder = Builder { args: &args.build, directory: &path, dry_run: args.dry_run };
-    builder.run(client, &builds, &mut apps).await?;
+    if options.pull.as_deref() == Some("always") {
+        always_pulled.extend(
+            apps.iter()
+                .filter_map(|app| Some(app["container"]["docker"]["image"].as_str()?.to_string())),
+        );
+    }
+    always_pulled.retain(|image| builds.iter().all(|build| build.image != *image));
+    // The checks before the build need the volumes that the apps have now.
+    bramble_compose::add_image_volumes(&mut apps, &BTreeMap::new(), &facts.apps);
+    let force =
+        args.force || replaces_own_deployment(client, &group, args.selection.is_some()).await?;
+    let prepared = Box::pin(provisioner.prepare(&resources, &mut apps, force)).await?;
+    Builder { args: &options.build, directory: &path, dry_run }
+        .run(client, &builds, &mut apps)
+        .await?;
+    translation::complete_from_images(client, &facts, &mut apps, &always_pulled, dry_run).await?;
+    if !resources.binds.is_empty() && !dry_run {
+        earlier.bind(&resources.binds).await?;
+    }
     Box::pin(provisioner.apply(prepared)).await?;
+    args.overrides_own_deployment = force;
+    if let Some(selection) = &mut args.selection {
+        selection.entrypoint_arguments =
+            selection.services.first().map_or(0, |service| loaded.entrypoint_arguments(service));
+    }
     // Deploying a group replaces all of its apps; deploying an array replaces only those listed.
-    Ok(match (keeps_others, has_orphans) {
+    Ok(match (keeps_others || is_partial, has_orphans) {
         (true, _) => json!(apps),
         (false, true) => json!({ "id": format!("/{group}"), "apps": apps }),
         (false, false) => Translation::definition(apps),
     })
+}
+
+impl Selection {
+    /// Removes the other services, and what only they need.
+    fn restrict(
+        &self,
+        Translation { apps, builds, resources, .. }: &mut Translation,
+        group: &str,
+    ) -> Result<()> {
+        let mut ids = Vec::new();
+        let mut pending: Vec<String> =
+            self.services.iter().map(|name| format!("/{group}/{}", project_id(name))).collect();
+        while let Some(id) = pending.pop() {
+            let app = apps.iter().find(|app| app["id"] == *id);
+            let app = app.with_context(|| {
+                format!("no such service: {}", id.rsplit('/').next().unwrap_or_default())
+            })?;
+            if !ids.contains(&id) {
+                let dependencies = app["dependencies"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter(|_| !self.without_dependencies);
+                pending.extend(
+                    dependencies
+                        .filter_map(Value::as_str)
+                        .filter(|id| apps.iter().any(|app| app["id"] == *id))
+                        .map(str::to_string),
+                );
+                ids.push(id);
+            }
+        }
+        apps.retain(|app| ids.iter().any(|id| app["id"] == **id));
+        let mounts: Vec<&Value> = apps
+            .iter()
+            .filter_map(|app| app["container"]["volumes"].as_array())
+            .flatten()
+            .collect();
+        let secrets: Vec<&Value> = apps
+            .iter()
+            .filter_map(|app| app["secrets"].as_object())
+            .flat_map(|all| all.values())
+            .collect();
+        builds.retain(|build| ids.contains(&build.app));
+        resources.files.retain(|files| ids.contains(&files.app));
+        resources.apps_with_host_data.retain(|id| ids.contains(id));
+        resources
+            .volumes
+            .retain(|name, _| mounts.iter().any(|mount| mount["external"]["name"] == **name));
+        resources
+            .secrets
+            .retain(|upload| secrets.iter().any(|secret| secret["source"] == *upload.name));
+        Ok(())
+    }
+}
+
+/// Returns whether the project's deployments in progress may be replaced, because they affect nothing else
+/// and are failing. With `always`, they need not be failing.
+async fn replaces_own_deployment(client: &Client, group: &str, always: bool) -> Result<bool> {
+    let is_own = |id: &String| id.starts_with(&format!("/{group}/"));
+    let deployments = client.deployments().await?.parse()?;
+    let own = deployments.iter().filter(|deployment| deployment.affected_apps.iter().any(is_own));
+    let ids: Vec<&String> = own.flat_map(|deployment| &deployment.affected_apps).collect();
+    if ids.is_empty() || !ids.iter().all(|id| is_own(id)) {
+        return Ok(false);
+    }
+    for id in ids {
+        let Some(why) = client.why(id).await.ok().and_then(|response| response.parse().ok()) else {
+            continue;
+        };
+        let is_failing =
+            why.delay_seconds > 0 || why.outlook.unplaced > 0 || !why.alerts.is_empty();
+        if always
+            || is_failing
+            || (why.last_failure.is_some()
+                && why.running.saturating_sub(why.not_ready) < why.instances)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Fails if a new service would write to a volume of a service that is no longer in the file but keeps
@@ -185,8 +420,8 @@ async fn may_load_images(client: &Client) -> Result<bool> {
 }
 
 /// The deployed apps, and the IDs of all apps that have volumes, including removed apps.
-struct Cluster {
-    apps: Vec<App>,
+pub(super) struct Cluster {
+    pub apps: Vec<App>,
     with_data: BTreeSet<String>,
 }
 

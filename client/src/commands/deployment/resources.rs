@@ -1,15 +1,17 @@
 //! Creates what translated apps need before they are deployed: files, secrets and volumes.
 
 use super::compose_files::locate;
-use super::files_image::{Content, REPOSITORY};
+use super::file_updates::{FileUpdate, initial_content};
+use super::files_image::Content;
 use crate::api::Client;
+use crate::commands::data::project_files::SEEDS;
 use crate::commands::data::{images, volumes};
 use crate::output::note;
 use crate::table::size;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::{PlannedVolume, Resources, SecretUpload, Source};
-use bramble_core::model::{LABEL_PROJECT, PROVIDER_NAMED};
-use bramble_protocol::native::{PlanRequest, PlannedAction, VolumeSettings};
+use bramble_core::model::{LABEL_PROJECT, PROVIDER_NAMED, VOLUME_LABEL_LOCAL_PATH};
+use bramble_protocol::native::{AgentView, PlanRequest, PlannedAction, VolumeSettings};
 use bramble_protocol::secret::SECRET_BYTES_MAX;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,11 +26,16 @@ pub struct Provisioner<'a> {
     pub project: Option<(&'a str, &'a str)>,
     pub directory: &'a Path,
     pub dry_run: bool,
+    /// Set if the cluster can update the files in volumes. It is true if local files win a conflict.
+    pub files: Option<bool>,
 }
 
 /// Changes that have been validated but not applied.
 pub struct Prepared<'a> {
     images: BTreeMap<Source, (String, Content)>,
+    /// The images with which new volumes start.
+    seeds: BTreeMap<Source, (String, Content)>,
+    updates: Vec<FileUpdate>,
     /// Each volume's name, plan and seed image.
     volumes: Vec<(&'a String, &'a PlannedVolume, Option<String>)>,
     secrets: Vec<(&'a String, Vec<u8>)>,
@@ -59,23 +66,52 @@ impl Provisioner<'_> {
                 mount["external"]["name"] = json!(reference);
             }
         }
-        let mut volumes = Vec::new();
+        let (mut volumes, mut seeds, mut updates) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let has_copies = self.files.is_some()
+            && resources.volumes.values().any(|volume| volume.exists && volume.seed.is_some());
+        let existing =
+            if has_copies { self.client.volume_records().await?.parse()? } else { Vec::new() };
         for (name, volume) in &resources.volumes {
-            let seed = volume.seed.clone().filter(|_| !volume.exists && volume.from.is_none());
-            let seed = seed.map(|path| self.pack(&Source::Path(path), &mut images)).transpose()?;
+            let mut seed = None;
+            if let Some(source) = volume.seed.as_ref().filter(|_| volume.from.is_none()) {
+                let path = locate(self.directory, source);
+                if let Some(found) = existing.iter().find(|found| found.display_name() == name) {
+                    updates.extend(
+                        Box::pin(FileUpdate::check(
+                            self.client,
+                            found,
+                            (source, &path),
+                            self.files == Some(true),
+                        ))
+                        .await?,
+                    );
+                } else if !volume.exists {
+                    let content = if self.files.is_some() {
+                        initial_content(&path)?
+                    } else {
+                        Content::of_path(&path)?
+                    };
+                    let reference =
+                        seed.insert(content.reference(&format!("{}{SEEDS}", self.group()))?);
+                    seeds.insert(Source::Path(source.clone()), (reference.clone(), content));
+                }
+            }
             volumes.push((name, volume, seed));
         }
         let secrets =
             resources.secrets.iter().map(|secret| Ok((&secret.name, self.secret_value(secret)?)));
         let secrets = secrets.collect::<Result<Vec<_>>>()?;
         let needs_request = |(_, volume, seed): &(_, &PlannedVolume, Option<String>)| {
-            !volume.settings.is_empty() || volume.from.is_some() || seed.is_some()
+            !volume.settings.is_empty()
+                || volume.from.is_some()
+                || seed.is_some()
+                || (volume.local_path.is_some() && !volume.exists)
         };
         volumes.retain(needs_request);
-        if !(images.is_empty() && secrets.is_empty() && volumes.is_empty()) {
+        if !(images.is_empty() && secrets.is_empty() && volumes.is_empty() && updates.is_empty()) {
             self.check(apps, force).await?;
         }
-        Ok(Prepared { images, volumes, secrets })
+        Ok(Prepared { images, seeds, updates, volumes, secrets })
     }
 
     async fn check(&self, apps: &[Value], force: bool) -> Result<()> {
@@ -98,8 +134,16 @@ impl Provisioner<'_> {
     ///
     /// # Errors
     /// A request fails.
-    pub async fn apply(&self, Prepared { images, volumes, secrets }: Prepared<'_>) -> Result<()> {
-        self.upload(&images).await.context("failed to send local files")?;
+    pub async fn apply(
+        &self,
+        Prepared { images, seeds, updates, volumes, secrets }: Prepared<'_>,
+    ) -> Result<()> {
+        for images in [&images, &seeds] {
+            self.upload(images).await.context("failed to send local files")?;
+        }
+        for update in updates {
+            update.apply(self.client, self.dry_run).await.context("failed to send local files")?;
+        }
         for (name, volume, seed) in volumes {
             self.apply_volume(name, volume, seed)
                 .await
@@ -184,7 +228,8 @@ impl Provisioner<'_> {
                 }
             }
         }
-        let prefix = format!("{REPOSITORY}/{}:", self.group());
+        let repository = images.values().find_map(|(reference, _)| reference.rsplit_once(':'));
+        let prefix = format!("{}:", repository.unwrap_or_default().0);
         let is_current = |name: &str| images.values().any(|(reference, _)| reference == name);
         loaded
             .retain(|image| image.reference.starts_with(&prefix) && !is_current(&image.reference));
@@ -228,10 +273,14 @@ impl Provisioner<'_> {
             self.client.update_volume(name, &settings).await?;
         } else {
             let labels = self.project.map(|(_, project)| (LABEL_PROJECT.into(), project.into()));
+            // The label says that a missing list of sent files is empty, which is not so for adopted data.
+            let local_path =
+                volume.local_path.clone().filter(|_| volume.from.is_none() && self.files.is_some());
+            let local_path = local_path.map(|path| (VOLUME_LABEL_LOCAL_PATH.into(), path));
             let settings = VolumeSettings {
                 name: Some(name.into()),
                 group: self.project.map(|(group, _)| group.into()),
-                labels: labels.into_iter().collect(),
+                labels: labels.into_iter().chain(local_path).collect(),
                 from: volume.from.clone(),
                 seed,
                 ..settings
@@ -242,7 +291,7 @@ impl Provisioner<'_> {
     }
 
     /// Keeps apps that store data in host directories on one node: the one that they are pinned to or
-    /// run on, the owner of their named volumes, or else the same node as the others.
+    /// run on, the owner of their named volumes, the same node as the others, or else the client's node.
     ///
     /// # Errors
     /// A request fails.
@@ -273,13 +322,17 @@ impl Provisioner<'_> {
                 (_, []) => None,
             };
         }
-        let allowed = agents.iter().filter(|agent| agent.host_volumes && agent.drain.is_none());
-        let common = nodes
-            .values()
-            .flatten()
-            .next()
-            .copied()
-            .or(allowed.map(|agent| agent.name.as_str()).min());
+        // The client's own node is the one that is most likely to have the paths.
+        let own = if self.client.is_local() {
+            self.client.local_node().await?.parse()?.name
+        } else {
+            String::new()
+        };
+        let rank = |agent: &&AgentView| {
+            (!agent.host_volumes, agent.drain.is_some(), agent.name != own, agent.name.clone())
+        };
+        let best = agents.iter().min_by_key(rank).map(|agent| agent.name.as_str());
+        let common = nodes.values().flatten().next().copied().or(best);
         // A node of an earlier version cannot list volume records.
         let volumes = self
             .client
@@ -288,6 +341,7 @@ impl Provisioner<'_> {
             .ok()
             .and_then(|response| response.parse().ok())
             .unwrap_or_default();
+        let mut pinned: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for id in ids {
             let app = apps.iter().find(|app| app["id"] == **id);
             let mounts = app.and_then(|app| app["container"]["volumes"].as_array());
@@ -301,11 +355,14 @@ impl Provisioner<'_> {
                 continue;
             };
             if !nodes.contains_key(id.as_str()) {
-                note!("note: {id} is pinned to {node}, so that it stays with its host directories");
+                pinned.entry(node).or_default().push(id);
             }
             for app in apps.iter_mut().filter(|app| app["id"] == **id) {
                 app["constraints"] = json!([["hostname", "IS", node]]);
             }
+        }
+        for (node, ids) in pinned {
+            note!("note: pinned to {node}, which has the host directories: {}", ids.join(", "));
         }
         Ok(())
     }

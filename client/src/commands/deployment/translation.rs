@@ -2,11 +2,14 @@
 
 use crate::api::{Client, ClientError};
 use crate::output::note;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use bramble_compose::{Cluster, ExistingVolume, Input, Plan, Storage, Translation};
-use bramble_protocol::native::{Tunnels, VolumeState};
+use bramble_core::level;
+use bramble_core::model::Permission;
+use bramble_protocol::native::{PullPolicy, Tunnels, VolumeState};
 use http::StatusCode;
 use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Reads the facts that a translation depends on. `apps` is a response to `GET /v2/apps`.
 ///
@@ -40,21 +43,76 @@ pub(super) async fn cluster(client: &Client, mut apps: Value, networks: bool) ->
     Ok(cluster)
 }
 
-/// Reads the cluster's volumes. Returns `None` unless all nodes support named volumes.
+/// Adds what the nodes support and allow. With `volumes`, also adds the cluster's volumes.
 ///
 /// # Errors
 /// A request fails.
-pub(super) async fn storage(client: &Client) -> Result<Option<Storage>> {
+pub(super) async fn with_nodes(
+    client: &Client,
+    cluster: Cluster,
+    volumes: bool,
+) -> Result<Cluster> {
     let agents = client.agents().await?.parse()?;
-    let is_supported = if agents.is_empty() {
-        // A new cluster answers requests before its first agent has registered.
-        client.status().await?.parse()?.feature_level >= bramble_core::level::VOLUMES
-    } else {
-        agents.iter().all(|agent| agent.named_volumes)
+    // A new cluster answers requests before its first agent has registered.
+    let (has_volumes, level) = match agents.iter().map(|agent| agent.feature_level).min() {
+        Some(level) => (agents.iter().all(|agent| agent.named_volumes), level),
+        None => {
+            let level = client.status().await?.parse()?.feature_level;
+            (level >= level::VOLUMES, level)
+        }
     };
-    if !is_supported {
-        return Ok(None);
+    let granted = agents.iter().flat_map(|agent| {
+        [
+            agent.host_volumes.then_some(Permission::HostVolumes),
+            agent.privileged.then_some(Permission::Privileged),
+        ]
+    });
+    let have_reported = !agents.is_empty() && agents.iter().all(|agent| agent.hardware.is_some());
+    let storage = match (has_volumes, volumes) {
+        (true, true) => Some(storage(client).await?),
+        (has_volumes, _) => has_volumes.then(Storage::default),
+    };
+    let permissions = have_reported.then(|| granted.flatten().collect());
+    Ok(Cluster { storage, is_current: level >= level::DOCKER_LIFECYCLE, permissions, ..cluster })
+}
+
+/// Resolves the tags of translated apps, and adds the volumes that their images declare.
+///
+/// # Errors
+/// A request fails, or an image that is always pulled cannot be resolved.
+pub(super) async fn complete_from_images(
+    client: &Client,
+    cluster: &Cluster,
+    apps: &mut [Value],
+    always_pulled: &[String],
+    dry_run: bool,
+) -> Result<()> {
+    let images: BTreeSet<&str> =
+        apps.iter().filter_map(|app| app["container"]["docker"]["image"].as_str()).collect();
+    let (always, missing): (Vec<String>, _) =
+        images.into_iter().map(str::to_string).partition(|image| always_pulled.contains(image));
+    let mut declared = BTreeMap::new();
+    for (images, policy) in [(missing, PullPolicy::Missing), (always, PullPolicy::Always)] {
+        if images.is_empty() || !cluster.is_current {
+            continue;
+        }
+        for found in client
+            .resolve_images(images, if dry_run { PullPolicy::Check } else { policy })
+            .await?
+            .parse()?
+        {
+            // A task reports a missing image itself, and may have credentials of its own.
+            if let Some(error) = found.error.filter(|_| policy == PullPolicy::Always) {
+                bail!("failed to pull {}: {error}", found.image);
+            }
+            declared.insert(found.image, found.volumes);
+        }
     }
+    bramble_compose::add_image_volumes(apps, &declared, &cluster.apps);
+    Ok(())
+}
+
+async fn storage(client: &Client) -> Result<Storage> {
     let mut volumes = client.volume_records().await?.parse()?;
     volumes.retain(|volume| volume.state != VolumeState::GivenUp);
     let volumes = volumes.into_iter().map(|volume| {
@@ -71,7 +129,7 @@ pub(super) async fn storage(client: &Client) -> Result<Option<Storage>> {
             app,
         }
     });
-    Ok(Some(Storage { volumes: volumes.collect(), ..Storage::default() }))
+    Ok(Storage { volumes: volumes.collect(), ..Storage::default() })
 }
 
 /// Translates an input, and prints its differences from Docker to standard error.
@@ -94,7 +152,7 @@ pub(super) async fn translate(
         }
     };
     for note in &translation.notes {
-        note!("note: {note}");
+        note!("{}: {note}", if translation.warnings.contains(note) { "warning" } else { "note" });
     }
     Ok(translation)
 }

@@ -1,14 +1,16 @@
 //! `apps`, `scale`, `start`, `stop`, `restart` and `rm`. Pods are handled by [`pods`] where the
 //! command supports them.
 
-use super::pods;
+use super::groups::{self, Action, previous_count};
+use super::{names, pods};
 use crate::api::marathon::App;
 use crate::api::{Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::commands::cluster::network;
+use crate::commands::data::project_files::remove_unused_files;
 use crate::commands::data::volumes;
 use crate::commands::wait::{self, WaitArgs};
-use crate::output::print;
+use crate::output::{print, print_json};
 use crate::table::Table;
 use anyhow::{Result, bail};
 use bramble_core::model::AppId;
@@ -19,7 +21,7 @@ use serde_json::json;
 
 #[derive(Args, Debug)]
 pub struct AppArgs {
-    /// App ID (the leading slash is optional)
+    /// App ID (the leading slash is optional), or the name of a project
     #[arg(value_parser = crate::commands::args::name)]
     app: String,
     /// Override a deployment in progress
@@ -156,35 +158,38 @@ pub async fn scale(client: &Client, global: &GlobalArgs, args: ScaleArgs) -> Res
     wait::report(client, global, &response, &[&args.app.app], &args.wait).await
 }
 
-pub async fn stop(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
-    scale(client, global, args.scaled_to(0)).await
-}
-
-/// Scales an app or pod back to its most recent nonzero instance count, or to 1 if it has none.
-pub async fn start(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
-    let (mut versions, is_pod) = match client.app_versions(&args.app).await {
-        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
-            (client.pod_versions(&args.app).await.map_err(|_| error)?.parse()?, true)
-        }
-        response => (response?.parse()?.versions, false),
-    };
-    versions.sort_unstable();
-    for version in versions.iter().rev() {
-        let instances = if is_pod {
-            client.pod_version(&args.app, version).await?.parse()?.scaling.instances
-        } else {
-            client.app_version(&args.app, version).await?.parse()?.instances
-        };
-        if instances > 0 {
-            return scale(client, global, args.scaled_to(u32::try_from(instances)?)).await;
+/// `stop`, `start` and `restart`, for an app, a pod or a project.
+pub async fn control(
+    client: &Client,
+    global: &GlobalArgs,
+    action: Action,
+    mut args: AppArgs,
+) -> Result<u8> {
+    let apps = names::resolve(client, &args.app).await?;
+    match &apps[..] {
+        [] => {}
+        [app] => args.app.clone_from(&app.id),
+        _ => {
+            let ids: Vec<&str> = apps.iter().map(|app| app.id.as_str()).collect();
+            let summary = json!({ "apps": ids });
+            groups::apply(client, action, apps, args.force, &args.wait).await?;
+            return match (global.json, args.wait.wait) {
+                (true, _) => print_json(&summary),
+                (false, true) => print("done\n"),
+                (false, false) => print("accepted\n"),
+            }
+            .map(|()| 0);
         }
     }
-    scale(client, global, args.scaled_to(1)).await
-}
-
-pub async fn restart(client: &Client, global: &GlobalArgs, args: AppArgs) -> Result<u8> {
-    let response = client.restart_app(&args.app, args.force).await?;
-    wait::report(client, global, &response, &[&args.app], &args.wait).await
+    let instances = match action {
+        Action::Stop => 0,
+        Action::Start => u32::try_from(previous_count(client, &args.app).await?)?,
+        Action::Restart => {
+            let response = client.restart_app(&args.app, args.force).await?;
+            return wait::report(client, global, &response, &[&args.app], &args.wait).await;
+        }
+    };
+    scale(client, global, args.scaled_to(instances)).await
 }
 
 pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
@@ -203,7 +208,7 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
             .volume_records()
             .await
             .is_ok_and(|response| response.parse().is_ok_and(has_named));
-    let wait = WaitArgs { wait: wait.wait || removes_named, ..wait };
+    let wait = WaitArgs { wait: wait.wait || removes_named || (group && volumes), ..wait };
     // Removal is always forced, as in Marathon, because users often remove an app whose deployment
     // is stuck.
     let response = if group {
@@ -230,6 +235,9 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
     };
     if removes_named {
         volumes::remove_unused_of_group(client, &app).await?;
+    }
+    if group && volumes {
+        remove_unused_files(client, app.trim_matches('/'), "").await;
     }
     if !global.json && !volumes && !group {
         match volumes::retention_notice(client, &app).await {

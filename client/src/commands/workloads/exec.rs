@@ -4,14 +4,16 @@ use crate::api::{Client, encode, full_body, response_error};
 use crate::commands::terminal;
 use crate::output::{Stream, write, write_to};
 use crate::platform::Resizes;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use bramble_core::level;
 use bramble_portable as frame;
 use bramble_protocol::message::{ExecInput, ExecOutput};
 use bramble_protocol::native::EXEC_UPGRADE;
 use clap::Args;
 use http::{Method, StatusCode};
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncReadExt, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 /// Maximum number of input bytes per frame.
 const INPUT_BYTES: usize = 16 * 1024;
@@ -26,6 +28,8 @@ pub struct ExecArgs {
     /// Accepted for compatibility with Docker; standard input is always attached
     #[arg(short, long)]
     interactive: bool,
+    #[command(flatten)]
+    options: ExecOptions,
     /// Task ID, task ID prefix or app ID
     task: String,
     /// The command and its arguments
@@ -38,16 +42,89 @@ pub struct ExecArgs {
     command: Vec<String>,
 }
 
-pub async fn run(client: &Client, args: ExecArgs) -> Result<u8> {
-    let (rows, columns) = terminal::size();
-    let mut path = format!(
-        "/v1/bramble/tasks/{}/exec?tty={}&rows={rows}&columns={columns}",
-        encode(args.task.trim_start_matches('/')),
-        args.tty
-    );
-    for argument in &args.command {
-        path.push_str(&format!("&arg={}", encode(argument)));
+/// The flags that `exec`, `compose exec` and `compose run` share.
+#[derive(Args, Debug)]
+pub struct ExecOptions {
+    /// Run as this user, by name or number
+    #[arg(short, long, value_name = "USER[:GROUP]")]
+    pub user: Option<String>,
+    /// Set a variable (repeatable). Without a value, it is taken from this shell
+    #[arg(short, long, value_name = "NAME[=VALUE]")]
+    env: Vec<String>,
+    /// Run in this directory
+    #[arg(short, long, value_name = "DIR")]
+    pub workdir: Option<String>,
+    /// Do not allocate a pseudo-terminal
+    #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
+    pub no_tty: bool,
+}
+
+impl ExecOptions {
+    pub fn variables(&self) -> impl Iterator<Item = (&str, String)> {
+        self.env.iter().filter_map(|entry| match entry.split_once('=') {
+            Some((name, value)) => Some((name, value.into())),
+            None => Some((entry.as_str(), std::env::var(entry).ok()?)),
+        })
     }
+}
+
+pub async fn run(client: &Client, args: ExecArgs) -> Result<u8> {
+    let task = super::names::resolve_one(client, &args.task).await;
+    command(client, &task, &args.command, &args.options, args.tty && !args.options.no_tty).await
+}
+
+pub async fn command(
+    client: &Client,
+    task: &str,
+    command: &[String],
+    options: &ExecOptions,
+    tty: bool,
+) -> Result<u8> {
+    let mut query: Vec<(&str, String)> =
+        options.variables().map(|(name, value)| ("env", format!("{name}={value}"))).collect();
+    query.extend(options.user.clone().map(|user| ("user", user)));
+    query.extend(options.workdir.clone().map(|directory| ("workdir", directory)));
+    if !query.is_empty() {
+        // Earlier versions ignore these parameters, and would run the command as another user.
+        require_support(client, "exec -u, -e and -w need").await?;
+    }
+    query.extend(command.iter().map(|argument| ("arg", argument.clone())));
+    connect_terminal(client, task, &query, tty).await
+}
+
+/// Connects this process's standard streams to those of an interactive run, until it exits.
+pub async fn attach(client: &Client, task: &str, tty: bool) -> Result<u8> {
+    connect_terminal(client, task, &[("builtin", "attach".into())], tty).await
+}
+
+/// Fails unless the masters support the features of Docker's lifecycle. `what` ends with a verb.
+pub async fn require_support(client: &Client, what: &str) -> Result<()> {
+    let level = client.status().await?.parse()?.feature_level;
+    ensure!(level >= level::DOCKER_LIFECYCLE, "{what} a newer version of bramble on all masters");
+    Ok(())
+}
+
+async fn connect_terminal(
+    client: &Client,
+    task: &str,
+    query: &[(&str, String)],
+    tty: bool,
+) -> Result<u8> {
+    let connection = open(client, task, query, tty).await?;
+    let _raw = if tty { terminal::enter_raw_mode()? } else { None };
+    exchange(connection, tokio::io::stdin(), tty, write).await
+}
+
+pub(super) async fn open(
+    client: &Client,
+    task: &str,
+    query: &[(&str, String)],
+    tty: bool,
+) -> Result<TokioIo<Upgraded>> {
+    let (rows, columns) = terminal::size();
+    let task = encode(task.trim_start_matches('/'));
+    let mut path = format!("/v1/bramble/tasks/{task}/exec?tty={tty}&rows={rows}&columns={columns}");
+    path.extend(query.iter().map(|(key, value)| format!("&{key}={}", encode(value))));
     let headers = [("Connection", "Upgrade"), ("Upgrade", EXEC_UPGRADE)];
     let response = client.open(Method::POST, &path, &headers, full_body(&[])).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -55,12 +132,21 @@ pub async fn run(client: &Client, args: ExecArgs) -> Result<u8> {
     }
     let upgraded =
         hyper::upgrade::on(response).await.context("failed to upgrade the connection")?;
-    let (mut reader, writer) = tokio::io::split(TokioIo::new(upgraded));
-    let raw = if args.tty { terminal::enter_raw_mode()? } else { None };
-    let input = tokio::spawn(send_input(writer, args.tty));
-    let result = receive(&mut reader).await;
+    Ok(TokioIo::new(upgraded))
+}
+
+/// Sends `input` to the command and passes its standard output to `output`, which returns `false` if it
+/// takes no more. Returns the command's exit code.
+pub(super) async fn exchange(
+    connection: TokioIo<Upgraded>,
+    input: impl AsyncRead + Unpin + Send + 'static,
+    tty: bool,
+    output: impl FnMut(&[u8]) -> Result<bool>,
+) -> Result<u8> {
+    let (mut reader, writer) = tokio::io::split(connection);
+    let input = tokio::spawn(send_input(input, writer, tty));
+    let result = receive(&mut reader, output).await;
     input.abort();
-    drop(raw);
     result
 }
 
@@ -68,7 +154,10 @@ const CLOSED_MESSAGE: &str =
     "the connection closed before the command exited: the node stopped, or your access was revoked";
 
 /// Prints the command's output until it exits, and returns its exit code.
-async fn receive(reader: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
+async fn receive(
+    reader: &mut (impl AsyncRead + Unpin),
+    mut write: impl FnMut(&[u8]) -> Result<bool>,
+) -> Result<u8> {
     loop {
         let output = frame::read_frame::<ExecOutput>(reader).await;
         if let Err(frame::FrameError::Read(error)) = &output
@@ -92,8 +181,11 @@ async fn receive(reader: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8>
 }
 
 /// Forwards standard input and terminal size changes to the command.
-async fn send_input(mut writer: impl AsyncWrite + Unpin, tty: bool) -> Result<()> {
-    let mut stdin = tokio::io::stdin();
+async fn send_input(
+    mut stdin: impl AsyncRead + Unpin,
+    mut writer: impl AsyncWrite + Unpin,
+    tty: bool,
+) -> Result<()> {
     let mut resized = Resizes::listen().context("failed to watch the terminal's size")?;
     let mut buffer = vec![0; INPUT_BYTES];
     let mut stdin_open = true;

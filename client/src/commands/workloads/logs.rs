@@ -26,11 +26,20 @@ const INSTANCE_CHARS: usize = 6;
 
 #[derive(Args, Clone, Debug)]
 pub struct LogsArgs {
-    /// Task ID, task ID prefix, or app ID for all of its tasks
+    /// Task ID, task ID prefix, or an app or project for all of its tasks
     pub(crate) task: String,
+    #[command(flatten)]
+    options: LogOptions,
+}
+
+#[derive(Args, Clone, Debug, Default)]
+pub struct LogOptions {
     /// Follow the output, including that of replacement tasks
     #[arg(short, long)]
-    follow: bool,
+    pub(crate) follow: bool,
+    /// Do not prefix lines with their task
+    #[arg(long)]
+    no_log_prefix: bool,
     /// Show only standard error
     #[arg(long)]
     stderr: bool,
@@ -55,7 +64,7 @@ pub struct LogsArgs {
 impl LogsArgs {
     /// Selects both standard output and standard error of one task, which may have exited.
     pub fn of_task(task: String, follow: bool, tail: Option<u32>) -> Self {
-        Self { task, follow, stderr: false, stdout: false, tail, since: None, timestamps: false }
+        Self { task, options: LogOptions { follow, tail, ..<_>::default() } }
     }
 }
 
@@ -113,17 +122,39 @@ struct Source {
     prefix: String,
 }
 
-pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
-    let mut known: BTreeSet<String> = tasks(client, &args.task).await.into_iter().collect();
-    let multiple_tasks = known.len() > 1;
+pub async fn run(client: &Client, LogsArgs { task, options }: LogsArgs) -> Result<u8> {
+    let apps = super::names::resolve(client, &task).await.unwrap_or_default();
+    let names =
+        if apps.is_empty() { vec![task] } else { apps.into_iter().map(|app| app.id).collect() };
+    print_all(client, &names, options).await
+}
+
+/// Prints the logs of tasks, apps or pods.
+pub async fn print_all(client: &Client, names: &[String], args: LogOptions) -> Result<u8> {
+    let mut known: BTreeSet<String> = tasks_of_all(client, names).await.into_iter().collect();
+    let multiple_tasks = known.len() > 1 || names.len() > 1;
     let mut reading = JoinSet::new();
     let mut initial_sources: Vec<Source> =
         known.iter().flat_map(|task| sources(&args, task, multiple_tasks)).collect();
     // With `--follow`, use the resolved task ID, so that a reconnect cannot resume in a replacement
     // task's log.
-    if known.is_empty() || !(multiple_tasks || args.follow) {
+    if let [name] = names
+        && (known.is_empty() || !(multiple_tasks || args.follow))
+    {
         // Use the name as given, because it may refer to a task that has exited.
-        initial_sources = sources(&args, args.task.trim_start_matches('/'), false);
+        initial_sources = sources(&args, name.trim_start_matches('/'), false);
+    }
+    // An app that has no task may have the log of one that has exited.
+    for name in names.iter().filter(|_| names.len() > 1).map(|name| name.trim_start_matches('/')) {
+        let has_task = known
+            .iter()
+            .any(|task| task.starts_with(&format!("{}.instance-", name.replace('/', "_"))));
+        let exited = if has_task { Vec::new() } else { sources(&args, name, true) };
+        if let Some(first) = exited.first()
+            && open(client, &log_path(&LogOptions::default(), first)).await.is_ok()
+        {
+            initial_sources.extend(exited);
+        }
     }
     if args.timestamps && !args.follow {
         return print_in_time_order(client, &args, &initial_sources).await.map(|()| 0);
@@ -142,7 +173,7 @@ pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
                 }
             }
             _ = polls.tick(), if args.follow && !known.is_empty() => {
-                let current_tasks = tasks(client, &args.task).await;
+                let current_tasks = tasks_of_all(client, names).await;
                 let new: Vec<String> = current_tasks.into_iter().filter(|id| known.insert(id.clone())).collect();
                 for source in new.iter().flat_map(|task| sources(&args, task, multiple_tasks)) {
                     reading.spawn(print_log(client.clone(), args.clone(), source));
@@ -153,13 +184,17 @@ pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
 }
 
 /// Returns the log streams to print for a task. With `multiple_tasks`, each line gets a prefix.
-fn sources(args: &LogsArgs, task: &str, multiple_tasks: bool) -> Vec<Source> {
-    let prefix = if multiple_tasks { prefix(task) } else { String::new() };
+fn sources(args: &LogOptions, task: &str, multiple_tasks: bool) -> Vec<Source> {
+    let prefix = if multiple_tasks && !args.no_log_prefix { prefix(task) } else { String::new() };
     let source = |stderr, to| Source { task: task.into(), stderr, to, prefix: prefix.clone() };
     match (args.stdout, args.stderr) {
         (false, false) => vec![source(false, Stream::Out), source(true, Stream::Err)],
         (_, stderr) => vec![source(stderr, Stream::Out)],
     }
+}
+
+async fn tasks_of_all(client: &Client, names: &[String]) -> Vec<String> {
+    futures_util::future::join_all(names.iter().map(|name| tasks(client, name))).await.concat()
 }
 
 /// Returns the task IDs of an app or pod, or an empty list if `name` is a task or is unknown.
@@ -190,7 +225,7 @@ fn prefix(task: &str) -> String {
 }
 
 /// Prints a log stream to its end. Returns `false` if the local output stream is closed.
-async fn print_log(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
+async fn print_log(client: Client, args: LogOptions, source: Source) -> Result<bool> {
     let path = log_path(&args, &source);
     let tail = args.tail.filter(|lines| *lines != TAIL_ALL);
     let initial_path = tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
@@ -227,7 +262,7 @@ async fn print_log(client: Client, args: LogsArgs, source: Source) -> Result<boo
 }
 
 /// Reads all streams to their end, then prints their lines merged by timestamp.
-async fn print_in_time_order(client: &Client, args: &LogsArgs, sources: &[Source]) -> Result<()> {
+async fn print_in_time_order(client: &Client, args: &LogOptions, sources: &[Source]) -> Result<()> {
     let mut logs = Vec::new();
     for source in sources {
         let tail = args.tail.map(|lines| format!("&tail={lines}")).unwrap_or_default();
@@ -253,7 +288,7 @@ async fn print_in_time_order(client: &Client, args: &LogsArgs, sources: &[Source
 }
 
 /// Returns the request path of a stream, without `tail`.
-fn log_path(args: &LogsArgs, source: &Source) -> String {
+fn log_path(args: &LogOptions, source: &Source) -> String {
     let path = format!(
         "/v1/bramble/tasks/{}/logs?stderr={}&follow={}",
         encode(&source.task),

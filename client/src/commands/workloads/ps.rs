@@ -19,18 +19,54 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 #[derive(Args, Debug)]
 pub struct PsArgs {
+    /// Show only the tasks of these apps, pods or projects
+    #[arg(value_name = "NAME", value_parser = crate::commands::args::name)]
+    pub(crate) names: Vec<String>,
+    /// Print only task IDs
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
     /// Also show tasks that exited unexpectedly, with exit codes and restart counts
     #[arg(short, long)]
-    all: bool,
+    pub(crate) all: bool,
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u8> {
-    let response = client.tasks().await?;
+    let mut ids = Vec::new();
+    for name in &args.names {
+        let apps = super::names::resolve(client, name).await?;
+        if apps.is_empty() && client.pod(name).await.is_err() {
+            client.app(name).await?;
+        }
+        ids.extend(
+            apps.into_iter().map(|app| app.id).chain([format!("/{}", name.trim_matches('/'))]),
+        );
+    }
+    list(client, global, &args, |app| args.names.is_empty() || ids.iter().any(|id| id == app)).await
+}
+
+/// Lists the tasks of the apps and pods that `is_shown` accepts.
+pub async fn list(
+    client: &Client,
+    global: &GlobalArgs,
+    args: &PsArgs,
+    is_shown: impl Fn(&str) -> bool,
+) -> Result<u8> {
+    let mut response = client.tasks().await?;
+    if let Some(tasks) = response.json["tasks"].as_array_mut() {
+        tasks.retain(|task| is_shown(task["appId"].as_str().unwrap_or_default()));
+    }
+    if args.quiet {
+        return print(
+            &response.parse()?.tasks.into_iter().map(|task| task.id + "\n").collect::<String>(),
+        )
+        .map(|()| 0);
+    }
     let stale = stale::reason(&response.headers);
     if let Some(reason) = &stale {
         stale::warn(reason);
     }
-    let exited = if args.all { client.exited_tasks().await?.parse()? } else { Vec::new() };
+    let mut exited = if args.all { client.exited_tasks().await?.parse()? } else { Vec::new() };
+    exited.retain(|exit| is_shown(&exit.app));
     if global.json {
         let mut json = response.json;
         if args.all {
@@ -72,7 +108,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
         }
         result => result?,
     };
-    for container in containers {
+    for container in containers.into_iter().filter(|container| is_shown(&container.pod)) {
         let uptime = since(&container.since);
         let pods::Container { id, pod, state, health, agent, host, ports, .. } = container;
         let name = names.get(&agent).cloned().unwrap_or_else(|| "-".into());

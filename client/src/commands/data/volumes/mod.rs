@@ -6,8 +6,8 @@ mod operations;
 mod removal;
 
 pub(crate) use list::retention_notice;
-pub(crate) use operations::remove_unused_of_group;
 pub(crate) use operations::wait_for_replication;
+pub(crate) use operations::{copies_local_path, remove_unused_of_group};
 pub(crate) use removal::NodeVolumes;
 
 pub(crate) use archive::import_with;

@@ -7,7 +7,7 @@ use crate::commands::data::images::progress_bar;
 use crate::output::{note, print, print_json};
 use crate::table::age;
 use anyhow::{Result, bail};
-use bramble_core::model::LABEL_PROJECT;
+use bramble_core::model::{LABEL_PROJECT, VOLUME_LABEL_LOCAL_PATH};
 use bramble_protocol::native::{VolumeAction, VolumeView};
 use std::time::Duration;
 
@@ -148,6 +148,14 @@ pub(super) async fn replace_data(client: &Client, before: VolumeView) -> Result<
     Ok(())
 }
 
+/// Earlier versions did not label such volumes.
+pub(crate) fn copies_local_path(volume: &VolumeView) -> bool {
+    let name = volume.display_name();
+    volume.labels.contains_key(VOLUME_LABEL_LOCAL_PATH)
+        || name.contains("_local-")
+        || name.ends_with("_local")
+}
+
 /// Removes the named volumes of a removed Compose project that nothing else uses, as `docker compose
 /// down --volumes` does.
 pub(crate) async fn remove_unused_of_group(client: &Client, group: &str) -> Result<()> {
@@ -158,6 +166,12 @@ pub(crate) async fn remove_unused_of_group(client: &Client, group: &str) -> Resu
     };
     for volume in volumes.iter().filter(is_own) {
         match volume.users.first() {
+            None if copies_local_path(volume) => {
+                let name = volume.display_name();
+                note!(
+                    "note: keeping the volume {name}, which has the files of a local path. Delete it with `bramble volume rm {name}`"
+                )
+            }
             Some(user) => {
                 note!("note: keeping the volume {}, which {user} uses", volume.display_name())
             }

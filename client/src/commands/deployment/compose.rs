@@ -1,0 +1,481 @@
+//! `compose`: Docker Compose's commands, as a layer over those for apps.
+
+use super::compose_files::{self, InputFile};
+use super::compose_run::{self, RunArgs};
+use super::project::{self, DeployOptions, ProjectArgs, Selection, SourceArgs};
+use super::{definition, deploy, dry_run};
+use crate::api::Client;
+use crate::api::marathon::App;
+use crate::commands::args::GlobalArgs;
+use crate::commands::data::project_files::remove_unused_files;
+use crate::commands::data::volumes;
+use crate::commands::wait::{self, Until, WaitArgs};
+use crate::commands::workloads::groups::{self, Action};
+use crate::commands::workloads::logs::{self, LogOptions};
+use crate::commands::workloads::{cp, exec, ps};
+use crate::output::{note, print, print_json};
+use crate::signals::ShutdownSignals;
+use anyhow::{Context, Result, bail, ensure};
+use bramble_compose::project_id;
+use bramble_protocol::native::PullPolicy;
+use clap::{Args, Subcommand};
+use serde_json::json;
+use std::io::{IsTerminal, stdin, stdout};
+
+/// The exit code after Ctrl-C.
+const EXIT_INTERRUPTED: u8 = 128 + 2;
+
+#[derive(Args, Debug)]
+pub struct ComposeArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    #[command(subcommand)]
+    command: ComposeCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum ComposeCommand {
+    /// Create, update and start services
+    Up(UpArgs),
+    /// Stop and remove services
+    Down {
+        /// Also delete the project's named and anonymous volumes. The files of local paths are kept
+        #[arg(short, long)]
+        volumes: bool,
+        /// Also remove the project's apps that are not in the Compose file
+        #[arg(long)]
+        remove_orphans: bool,
+        #[command(flatten)]
+        services: Services,
+    },
+    /// List the tasks of services
+    Ps(ps::PsArgs),
+    /// Print the logs of services
+    Logs {
+        #[command(flatten)]
+        options: LogOptions,
+        /// Accepted for compatibility with Docker; the output has no colours
+        #[arg(long)]
+        no_color: bool,
+        #[command(flatten)]
+        services: Services,
+    },
+    /// Start stopped services
+    Start(Services),
+    /// Stop services without removing them
+    Stop(Services),
+    /// Restart services
+    Restart(Services),
+    /// Look up the tags of services, so that the next `up` updates them
+    Pull {
+        /// Print only errors
+        #[arg(short, long)]
+        quiet: bool,
+        /// Exit with 0 even if an image cannot be pulled
+        #[arg(long)]
+        ignore_pull_failures: bool,
+        #[command(flatten)]
+        services: Services,
+    },
+    /// Run a command in a running service
+    Exec(ExecArgs),
+    /// Run a one-off command with the configuration of a service
+    Run(RunArgs),
+    /// Copy files between this host and a service
+    Cp(cp::CpArgs),
+    /// Print the merged Compose file as JSON, without the keys that have no effect
+    Config {
+        /// Only validate the file
+        #[arg(short, long)]
+        quiet: bool,
+        /// Print the names of the services
+        #[arg(long)]
+        services: bool,
+        /// Print the names of the volumes
+        #[arg(long)]
+        volumes: bool,
+        /// Print the images
+        #[arg(long)]
+        images: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+struct Services {
+    /// [default: all services]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+struct UpArgs {
+    /// Return once the services have started, instead of following their logs
+    #[arg(short, long)]
+    detach: bool,
+    /// Like --detach, but wait until the services are healthy
+    #[arg(long)]
+    wait: bool,
+    /// Maximum time to wait, in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    wait_timeout: u64,
+    /// Restart the services even if they have not changed
+    #[arg(long)]
+    force_recreate: bool,
+    /// Do not start the services that the named ones depend on
+    #[arg(long)]
+    no_deps: bool,
+    /// Set a service's number of instances (repeatable)
+    #[arg(long, value_name = "SERVICE=N", value_parser = parse_scale)]
+    scale: Vec<(String, u32)>,
+    /// Override a deployment in progress
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    options: DeployOptions,
+    #[command(flatten)]
+    services: Services,
+}
+
+#[derive(Args, Debug)]
+struct ExecArgs {
+    #[command(flatten)]
+    options: exec::ExecOptions,
+    #[command(flatten)]
+    defaults: compose_run::DefaultFlags,
+    /// The replica to use, counted from 1
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    index: usize,
+    service: String,
+    /// The command and its arguments
+    #[arg(
+        required = true,
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "CMD"
+    )]
+    command: Vec<String>,
+}
+
+fn parse_scale(text: &str) -> Result<(String, u32), &'static str> {
+    let parsed = text
+        .rsplit_once('=')
+        .and_then(|(service, count)| Some((service.into(), count.parse().ok()?)));
+    parsed.ok_or("expected SERVICE=N, for example web=3")
+}
+
+fn read_files(source: &SourceArgs) -> Result<Vec<InputFile>> {
+    compose_files::select(None, &source.files)?.iter().map(|name| InputFile::read(name)).collect()
+}
+
+/// The deployed apps of a project.
+struct Deployed {
+    group: String,
+    /// The apps that a command applies to.
+    apps: Vec<App>,
+    /// The apps of services that the file lacks, or whose profile is not active.
+    others: Vec<(App, bool)>,
+}
+
+/// Returns the apps of `services`, or of all active services. With a project name, no file is needed.
+async fn deployed(client: &Client, source: &SourceArgs, services: &[String]) -> Result<Deployed> {
+    let (group, apps, loaded) = match (read_files(source), &source.project_name) {
+        (Err(_), Some(name)) if source.files.files.is_empty() => {
+            (project_id(name), client.apps().await?.parse()?.apps, None)
+        }
+        (files, _) => {
+            let found = Box::pin(project::identify(client, &files?, source, services)).await?;
+            (found.group, found.cluster.apps, Some(found.loaded))
+        }
+    };
+    let name = |app: &App| app.id.strip_prefix(&format!("/{group}/")).map(str::to_string);
+    let in_file = loaded.as_ref().and_then(|loaded| {
+        Some(loaded.model()["services"].as_object()?.keys().map(|key| project_id(key)).collect())
+    });
+    let known: Vec<String> = in_file.unwrap_or_else(|| apps.iter().filter_map(name).collect());
+    if let Some(unknown) = services.iter().find(|service| !known.contains(&project_id(service))) {
+        bail!("no such service: {unknown}");
+    }
+    let wanted = if services.is_empty() {
+        known
+    } else {
+        services.iter().map(|service| project_id(service)).collect()
+    };
+    let members = apps.into_iter().filter_map(|app| Some((name(&app)?, app)));
+    let (selected, others): (Vec<_>, Vec<_>) = members.partition(|(name, _)| wanted.contains(name));
+    let is_orphan = |name: &str| {
+        services.is_empty() && loaded.as_ref().is_some_and(|loaded| !loaded.is_inactive(name))
+    };
+    let others = others.into_iter().map(|(name, app)| (app, is_orphan(&name))).collect();
+    Ok(Deployed { apps: selected.into_iter().map(|(_, app)| app).collect(), others, group })
+}
+
+/// Returns the ID of a running task of a service.
+async fn task_of(
+    client: &Client,
+    source: &SourceArgs,
+    service: &str,
+    index: usize,
+) -> Result<String> {
+    let mut tasks = Vec::new();
+    for app in deployed(client, source, &[service.into()]).await?.apps {
+        tasks = client.app_tasks(&app.id).await?.parse()?.tasks;
+    }
+    tasks.retain(|task| task.state == "TASK_RUNNING");
+    tasks.sort_by(|a, b| a.id.cmp(&b.id));
+    ensure!(!tasks.is_empty(), "service {service:?} is not running");
+    let task = index.checked_sub(1).and_then(|index| tasks.get(index));
+    task.map(|task| task.id.clone()).with_context(|| {
+        format!("--index: service {service:?} has {} running task(s)", tasks.len())
+    })
+}
+
+pub async fn run(
+    client: &Client,
+    global: &GlobalArgs,
+    ComposeArgs { mut source, command }: ComposeArgs,
+) -> Result<u8> {
+    source.files.search_parents();
+    let (action, services) = match command {
+        ComposeCommand::Up(args) => return Box::pin(up(client, global, source, args)).await,
+        ComposeCommand::Run(args) => {
+            return Box::pin(compose_run::run(client, global, source, args)).await;
+        }
+        ComposeCommand::Down { volumes, remove_orphans, services } => {
+            return Box::pin(down(
+                client,
+                deployed(client, &source, &services.services).await?,
+                volumes,
+                remove_orphans,
+            ))
+            .await;
+        }
+        ComposeCommand::Ps(args) => {
+            let Deployed { mut apps, others, .. } = deployed(client, &source, &args.names).await?;
+            apps.extend(others.into_iter().filter(|_| args.names.is_empty()).map(|(app, _)| app));
+            return ps::list(client, global, &args, |id| apps.iter().any(|app| app.id == id)).await;
+        }
+        ComposeCommand::Logs { options, services, .. } => {
+            let apps = deployed(client, &source, &services.services).await?.apps;
+            let ids: Vec<String> = apps.into_iter().map(|app| app.id).collect();
+            return logs::print_all(client, &ids, options).await;
+        }
+        ComposeCommand::Exec(args) => {
+            let task = task_of(client, &source, &args.service, args.index).await?;
+            let tty = !args.options.no_tty && stdin().is_terminal() && stdout().is_terminal();
+            return exec::command(client, &task, &args.command, &args.options, tty).await;
+        }
+        ComposeCommand::Cp(args) => {
+            return Box::pin(cp::copy(client, &args, async |service| {
+                task_of(client, &source, service, 1).await
+            }))
+            .await;
+        }
+        ComposeCommand::Pull { quiet, ignore_pull_failures, services } => {
+            return Ok(u8::from(
+                !pull(client, &source, &services.services, quiet).await? && !ignore_pull_failures,
+            ));
+        }
+        ComposeCommand::Config { quiet, services, volumes, images } => {
+            return config(&source, quiet, [services, volumes, images]).map(|()| 0);
+        }
+        ComposeCommand::Start(services) => (Action::Start, services),
+        ComposeCommand::Stop(services) => (Action::Stop, services),
+        ComposeCommand::Restart(services) => (Action::Restart, services),
+    };
+    let Deployed { group, apps, .. } = deployed(client, &source, &services.services).await?;
+    ensure!(
+        !apps.is_empty() || action != Action::Start,
+        "project {group} has nothing to start. Run `bramble compose up -d`"
+    );
+    groups::apply(client, action, apps, true, &WaitArgs::until(Until::Started)).await.map(|()| 0)
+}
+
+async fn up(client: &Client, global: &GlobalArgs, source: SourceArgs, args: UpArgs) -> Result<u8> {
+    let selection = Some(Selection {
+        services: args.services.services,
+        without_dependencies: args.no_deps,
+        ..<_>::default()
+    });
+    let mut project = ProjectArgs {
+        force: args.force,
+        source,
+        options: args.options,
+        selection,
+        overrides_own_deployment: false,
+    };
+    let mut definition = definition::read(client, None, &mut project).await?;
+    for (service, count) in &args.scale {
+        let suffix = format!("/{}", project_id(service));
+        let app = definition.apps().into_iter().find(|(id, _)| id.ends_with(&suffix));
+        app.with_context(|| format!("--scale: no such service: {service}"))?.1["instances"] =
+            json!(count);
+    }
+    if project.options.dry_run {
+        return dry_run::run(client, global, definition).await;
+    }
+    let before = if args.force_recreate { client.apps().await?.parse()?.apps } else { Vec::new() };
+    let mut submitted = deploy::submit(client, definition, &project).await?;
+    let (ids, result) = (submitted.ids.clone(), submitted.response.parse().unwrap_or_default());
+    let wait = WaitArgs {
+        timeout: args.wait_timeout,
+        ..WaitArgs::until(if args.wait { Until::Healthy } else { Until::Started })
+    };
+    let own_apps = async || {
+        let mut apps = client.apps().await?.parse()?.apps;
+        apps.retain(|app| ids.contains(&app.id));
+        anyhow::Ok(apps)
+    };
+    if args.force_recreate {
+        let mut unchanged = own_apps().await?;
+        unchanged
+            .retain(|app| before.iter().any(|old| old.id == app.id && old.version == app.version));
+        submitted.restarted.extend(unchanged.iter().map(|app| app.id.clone()));
+        groups::apply(client, Action::Restart, unchanged, true, &wait).await?;
+    }
+    wait::wait_for_deployment(
+        client,
+        &wait::deployment_of(&result),
+        &result.version,
+        &submitted.pending(),
+        &wait,
+    )
+    .await?;
+    submitted.finish(client).await;
+    if global.json {
+        print_json(&submitted.response.json)?;
+    }
+    if args.detach || args.wait {
+        return Ok(0);
+    }
+    let mut signals = ShutdownSignals::listen()?;
+    let mut options = LogOptions::default();
+    options.follow = true;
+    tokio::select! {
+        code = logs::print_all(client, &ids, options) => return code,
+        () = signals.received() => note!("stopping"),
+    }
+    groups::apply(client, Action::Stop, own_apps().await?, true, &wait)
+        .await
+        .map(|()| EXIT_INTERRUPTED)
+}
+
+async fn down(
+    client: &Client,
+    Deployed { group, mut apps, others }: Deployed,
+    volumes: bool,
+    remove_orphans: bool,
+) -> Result<u8> {
+    let mut is_whole = true;
+    for (app, is_orphan) in others {
+        if is_orphan && !remove_orphans {
+            note!(
+                "note: {} is not in the file and keeps running. Remove it with --remove-orphans",
+                app.id
+            );
+        }
+        is_whole &= is_orphan && remove_orphans;
+        apps.extend((is_orphan && remove_orphans).then_some(app));
+    }
+    let (wait, ids) = (
+        WaitArgs::until(Until::Settled),
+        apps.iter().map(|app| app.id.clone()).collect::<Vec<_>>(),
+    );
+    if apps.iter().any(|app| !app.dependencies.is_empty()) {
+        groups::apply(client, Action::Stop, apps, true, &wait).await?;
+    }
+    let mut removals = Vec::new();
+    if is_whole && client.group(&group).await.is_ok() {
+        removals.push(client.remove_group(&group, volumes).await?.parse()?);
+    }
+    for id in ids.iter().filter(|_| !is_whole) {
+        removals.push(client.remove_app(id, volumes).await?.parse()?);
+    }
+    for removal in removals {
+        wait::wait_for_deployment(client, &removal.deployment_id, &removal.version, &[], &wait)
+            .await?;
+    }
+    if volumes {
+        volumes::remove_unused_of_group(client, &group).await?;
+    }
+    if is_whole {
+        remove_unused_files(client, &group, "").await;
+    }
+    if is_whole && client.is_local() {
+        // A node without an agent, or of an earlier version, has no binds.
+        let _nothing_bound = client.bind_paths(&group, &<_>::default()).await;
+    }
+    Ok(0)
+}
+
+/// Returns whether all images were found.
+async fn pull(
+    client: &Client,
+    source: &SourceArgs,
+    services: &[String],
+    quiet: bool,
+) -> Result<bool> {
+    exec::require_support(client, "pull needs").await?;
+    let model = compose_files::load(
+        &read_files(source)?,
+        &source.files,
+        (source.project_name.as_deref(), services),
+    )?
+    .0
+    .model();
+    if let Some(unknown) = services.iter().find(|service| model["services"][service].is_null()) {
+        bail!("no such service: {unknown}");
+    }
+    let all = model["services"].as_object().into_iter().flatten();
+    let pulled = all.filter(|(name, service)| {
+        (services.is_empty() || services.contains(name)) && service["build"].is_null()
+    });
+    let images: std::collections::BTreeSet<String> =
+        pulled.filter_map(|(_, service)| Some(service["image"].as_str()?.into())).collect();
+    let resolved =
+        client.resolve_images(images.into_iter().collect(), PullPolicy::Always).await?.parse()?;
+    for found in &resolved {
+        match &found.error {
+            Some(error) => note!("bramble: failed to pull {}: {error}", found.image),
+            None if quiet => {}
+            None => note!("{}: {}", found.image, found.digest.as_deref().unwrap_or("loaded")),
+        }
+    }
+    Ok(resolved.iter().all(|found| found.error.is_none()))
+}
+
+fn config(source: &SourceArgs, quiet: bool, [services, volumes, images]: [bool; 3]) -> Result<()> {
+    let (loaded, directory) = compose_files::load(
+        &read_files(source)?,
+        &source.files,
+        (source.project_name.as_deref(), &[]),
+    )?;
+    let name = source
+        .project_name
+        .as_deref()
+        .or(loaded.name())
+        .or(directory.file_name().and_then(|name| name.to_str()))
+        .unwrap_or_default();
+    let (apps, mut model) = (bramble_compose::services(&loaded, name)?, loaded.model());
+    model["name"] = json!(name);
+    let keys = |section: &str| {
+        model[section]
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(key, _)| format!("{key}\n"))
+            .collect::<String>()
+    };
+    match () {
+        () if quiet => Ok(()),
+        () if services => print(&keys("services")),
+        () if volumes => print(&keys("volumes")),
+        () if images => print(
+            &apps
+                .iter()
+                .filter_map(|app| app["container"]["docker"]["image"].as_str())
+                .map(|image| image.to_string() + "\n")
+                .collect::<String>(),
+        ),
+        () => print_json(&model),
+    }
+}

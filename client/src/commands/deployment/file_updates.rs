@@ -1,0 +1,201 @@
+//! Sends the local files that have changed since the last deployment to their volume, and keeps those that
+//! the app has written.
+
+use super::files_image::Content;
+use crate::api::Client;
+use crate::commands::data::images::streamed;
+use crate::output::note;
+use crate::private_file::temporary_file;
+use crate::table::size;
+use anyhow::{Result, bail};
+use bramble_core::model::{
+    FILE_VOLUME_ENTRY, FILE_VOLUME_SUFFIX, FILES_IMAGE_ENTRY, VOLUME_LABEL_LOCAL_PATH,
+};
+use bramble_protocol::native::{EXPECTED_FILES_NAME, FileList, SENT_FILES_NAME, VolumeView};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::{BufWriter, Seek};
+use std::path::Path;
+
+/// Maximum number of paths in a message.
+const PATHS_SHOWN_MAX: usize = 20;
+
+/// The paths to change, each with the content that the volume has there.
+type Changes = BTreeMap<String, Option<String>>;
+
+/// A checked update of one volume.
+pub struct FileUpdate {
+    volume: String,
+    source: String,
+    content: Content,
+    changed: usize,
+}
+
+/// Returns the files with which a new volume starts. An empty directory stays empty, as databases require.
+pub fn initial_content(path: &Path) -> Result<Content> {
+    let mut content = Content::of_volume(path)?;
+    let list = content.list()?;
+    if !list.is_empty() {
+        add_list(&mut content, &list);
+    }
+    Ok(content)
+}
+
+fn add_list(content: &mut Content, list: &FileList) {
+    content.add_document(Path::new(FILES_IMAGE_ENTRY).join(SENT_FILES_NAME), &json!(list));
+}
+
+/// Returns the changes, and the paths that have changed on both sides.
+fn compare<'a>(
+    paths: &[&'a String],
+    (sent, local): (&FileList, &FileList),
+    current: &BTreeMap<String, String>,
+) -> (Changes, Vec<&'a String>) {
+    let (mut changes, mut conflicts) = (Changes::new(), Vec::new());
+    for path in paths {
+        let [base, new] = [sent, local].map(|list| list.get(*path).map(|file| &file.content));
+        let found = current.get(*path);
+        let is_apps = found.is_some() && found != base && found != new;
+        // A new mode is no reason to replace what the app has written or deleted.
+        if base == new && found != base {
+            continue;
+        }
+        conflicts.extend(is_apps.then_some(*path));
+        changes.insert((*path).clone(), found.cloned());
+    }
+    (changes, conflicts)
+}
+
+impl FileUpdate {
+    /// Compares the local path `source`, which is at `path`, with its volume.
+    ///
+    /// # Errors
+    /// A file has changed on both sides, and `overwrite` is not set.
+    pub async fn check(
+        client: &Client,
+        volume: &VolumeView,
+        (source, path): (&str, &Path),
+        overwrite: bool,
+    ) -> Result<Option<Self>> {
+        let (name, mut content) = (volume.display_name(), Content::of_volume(path)?);
+        let local = content.list()?;
+        let sent = match client.volume_files(name, &[]).await {
+            Ok(response) => response.parse()?.sent,
+            Err(error) => {
+                note!(
+                    "warning: changes to {source} are not sent, because the volume {name} is unavailable: {error}"
+                );
+                return Ok(None);
+            }
+        };
+        let has_list =
+            sent.is_some() || volume.labels.contains_key(VOLUME_LABEL_LOCAL_PATH) || overwrite;
+        let sent = sent.unwrap_or_default();
+        let removed = sent.keys().filter(|path| !local.contains_key(*path));
+        let paths: Vec<&String> = local
+            .keys()
+            .filter(|path| sent.get(*path) != local.get(*path))
+            .chain(removed)
+            .collect();
+        if has_list && paths.is_empty() {
+            return Ok(None);
+        }
+        let current = client.volume_files(name, &paths).await?.parse()?.current;
+        let (mut changes, conflicts) = compare(&paths, (&sent, &local), &current);
+        let shown = |paths: &[&String]| {
+            let is_file =
+                |path: &str| name.ends_with(FILE_VOLUME_SUFFIX) && path == FILE_VOLUME_ENTRY;
+            let full = paths
+                .iter()
+                .map(|path| if is_file(path) { source.into() } else { format!("{source}/{path}") });
+            let more = paths
+                .len()
+                .checked_sub(PATHS_SHOWN_MAX + 1)
+                .map(|more| format!("and {} more", more + 1));
+            full.take(PATHS_SHOWN_MAX).chain(more).collect::<Vec<_>>().join(", ")
+        };
+        if !has_list {
+            changes.clear();
+            let differing: Vec<&String> = local
+                .iter()
+                .filter(|(path, file)| current.get(*path) != Some(&file.content))
+                .map(|(path, _)| path)
+                .collect();
+            if !differing.is_empty() {
+                note!(
+                    "warning: these files differ from the volume {name}, and are not sent until they change again: {}. \
+                     To send one now, use `bramble cp`",
+                    shown(&differing)
+                );
+            }
+        } else if !conflicts.is_empty() && !overwrite {
+            bail!(
+                "these files have changed both here and in the volume {name}: {}. Nothing was changed. Get the app's \
+                 version with `bramble cp`, merge it, and add --overwrite-files",
+                shown(&conflicts)
+            );
+        }
+        content.retain(|path| changes.contains_key(path));
+        add_list(&mut content, &local);
+        content.add_document(EXPECTED_FILES_NAME.into(), &json!(changes));
+        Ok(Some(Self {
+            volume: name.into(),
+            source: source.into(),
+            content,
+            changed: changes.len(),
+        }))
+    }
+
+    pub async fn apply(&self, client: &Client, dry_run: bool) -> Result<()> {
+        let Self { volume, source, content, changed } = self;
+        let what = format!("{changed} changed file(s) of {source} ({})", size(content.bytes));
+        match (changed, dry_run) {
+            (0, _) => {}
+            (_, true) => {
+                note!("note: the deployment sends {what}, and restarts the services that mount it")
+            }
+            (_, false) => note!("sending {what}"),
+        }
+        if dry_run {
+            return Ok(());
+        }
+        let mut archive = temporary_file()?;
+        content.write_layer(BufWriter::new(&archive), true)?;
+        archive.rewind()?;
+        Ok(client
+            .update_volume_files(volume, streamed(tokio::fs::File::from_std(archive)), *changed > 0)
+            .await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_protocol::native::ListedFile;
+
+    #[test]
+    fn only_a_file_that_changed_on_both_sides_conflicts() {
+        let path = "a".to_string();
+        let list = |content: Option<&str>| {
+            FileList::from_iter(
+                content.map(|id| (path.clone(), ListedFile { content: id.into(), mode: 0 })),
+            )
+        };
+        for (sent, local, current, outcome) in [
+            (Some("1"), Some("2"), Some("1"), "sent"),
+            (Some("1"), Some("2"), Some("2"), "sent"),
+            (Some("1"), Some("2"), None, "sent"),
+            (Some("1"), None, Some("1"), "sent"),
+            (None, Some("2"), None, "sent"),
+            (Some("1"), Some("1"), Some("3"), "kept"),
+            (Some("1"), Some("2"), Some("3"), "conflict"),
+            (Some("1"), None, Some("3"), "conflict"),
+            (None, Some("2"), Some("3"), "conflict"),
+        ] {
+            let in_volume = current.map(|id| (path.clone(), id.to_string())).into_iter().collect();
+            let (changes, conflicts) = compare(&[&path], (&list(sent), &list(local)), &in_volume);
+            let found = ["kept", "sent", "conflict"][changes.len() + conflicts.len()];
+            assert_eq!(found, outcome, "{sent:?} {local:?} {current:?}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! `cp`: copies files between this host and a running task, by the rules of `docker cp`.
+
+use super::{exec, names};
+use crate::api::Client;
+use crate::output::write;
+use crate::private_file::temporary_file;
+use anyhow::{Context, Result, bail};
+use bramble_portable::copy::{SOURCE_NAME, pack, unpack};
+use clap::Args;
+use std::io::{BufReader, BufWriter, Seek, Write};
+use std::path::Path;
+
+#[derive(Args, Debug)]
+pub struct CpArgs {
+    /// APP:PATH, a local path, or `-` for a tar archive on standard input. With a final `/.`, only a
+    /// directory's contents are copied
+    source: String,
+    /// APP:PATH, a local path, or `-` for a tar archive on standard output
+    destination: String,
+}
+
+/// Splits `APP:PATH`. A local path with a colon must start with `.` or `/`.
+fn remote(text: &str) -> Option<(&str, String)> {
+    let (app, path) = text.split_once(':')?;
+    let is_local = app.is_empty()
+        || app.starts_with('.')
+        || Path::new(text).exists()
+        || (cfg!(windows) && app.len() == 1);
+    (!is_local).then(|| (app, format!("/{}", path.trim_start_matches('/'))))
+}
+
+/// Returns the name that a copy gets inside a directory, or `None` if only the contents are copied.
+fn name_of(source: &str) -> Option<String> {
+    let last =
+        source.trim_end_matches(std::path::is_separator).rsplit(std::path::is_separator).next()?;
+    (!matches!(last, "" | "." | "..")).then(|| last.into())
+}
+
+pub async fn run(client: &Client, args: CpArgs) -> Result<u8> {
+    copy(client, &args, async |name| Ok(names::resolve_one(client, name).await)).await
+}
+
+/// `task_of` resolves the name before the colon.
+pub async fn copy(
+    client: &Client,
+    args: &CpArgs,
+    task_of: impl AsyncFn(&str) -> Result<String>,
+) -> Result<u8> {
+    let CpArgs { source, destination } = args;
+    exec::require_support(client, "cp needs").await?;
+    match (remote(source), remote(destination)) {
+        (Some((app, path)), None) => {
+            download(client, &task_of(app).await?, path, destination).await
+        }
+        (None, Some((app, path))) => upload(client, source, &task_of(app).await?, path).await,
+        _ => bail!("exactly one of the two paths must have the form APP:PATH"),
+    }
+}
+
+async fn download(client: &Client, task: &str, path: String, destination: &str) -> Result<u8> {
+    let name = name_of(&path);
+    let in_archive = name.clone().filter(|_| destination == "-").unwrap_or(SOURCE_NAME.into());
+    let query = [("builtin", "pack".into()), ("path", path), ("name", in_archive)];
+    let connection = exec::open(client, task, &query, false).await?;
+    if destination == "-" {
+        return exec::exchange(connection, tokio::io::empty(), false, write).await;
+    }
+    // Nothing is written to the destination unless the archive is complete.
+    let mut archive = temporary_file()?;
+    let code = exec::exchange(connection, tokio::io::empty(), false, |bytes| {
+        Ok(archive.write_all(bytes).map(|()| true)?)
+    })
+    .await?;
+    if code == 0 {
+        archive.rewind()?;
+        unpack(BufReader::new(archive), Path::new(destination), name.as_deref())
+            .context("failed to copy")?;
+    }
+    Ok(code)
+}
+
+async fn upload(client: &Client, source: &str, task: &str, path: String) -> Result<u8> {
+    let mut query = vec![("builtin", "unpack".into()), ("path", path)];
+    if source == "-" {
+        return exec::exchange(
+            exec::open(client, task, &query, false).await?,
+            tokio::io::stdin(),
+            false,
+            write,
+        )
+        .await;
+    }
+    query.extend(name_of(source).map(|name| ("name", name)));
+    let mut archive = temporary_file()?;
+    pack(Path::new(source), SOURCE_NAME, BufWriter::new(&archive)).context("failed to copy")?;
+    archive.rewind()?;
+    exec::exchange(
+        exec::open(client, task, &query, false).await?,
+        tokio::fs::File::from_std(archive),
+        false,
+        write,
+    )
+    .await
+}

@@ -1,0 +1,94 @@
+//! Stops, starts and restarts several apps, in the order of their dependencies.
+
+use super::names::in_start_order;
+use crate::api::marathon::{App, DeploymentResult};
+use crate::api::{ApiResponse, Client};
+use crate::commands::wait::{self, WaitArgs};
+use anyhow::Result;
+use http::StatusCode;
+use serde_json::{Value, json};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Stop,
+    Start,
+    Restart,
+}
+
+/// Applies an action. It waits for all steps but the last even without `wait`, to keep the order.
+pub async fn apply(
+    client: &Client,
+    action: Action,
+    apps: Vec<App>,
+    force: bool,
+    wait: &WaitArgs,
+) -> Result<()> {
+    let scale = |app: &App, instances: u64| json!({ "id": app.id, "instances": instances });
+    let ids = |apps: &[App]| apps.iter().map(|app| app.id.clone()).collect::<Vec<_>>();
+    let (stopped, running): (Vec<App>, Vec<App>) =
+        apps.into_iter().partition(|app| app.instances == 0);
+    let mut last = Vec::new();
+    if action == Action::Stop {
+        for layer in in_start_order(running).iter().rev() {
+            finish(client, std::mem::take(&mut last), wait).await?;
+            let updates: Value = layer.iter().map(|app| scale(app, 0)).collect();
+            last.push((client.update_apps(&updates, force).await?, Vec::new()));
+        }
+    } else {
+        for app in in_start_order(running).iter().flatten().filter(|_| action == Action::Restart) {
+            last.push((client.restart_app(&app.id, force).await?, vec![app.id.clone()]));
+        }
+        let mut updates = Vec::new();
+        for app in &stopped {
+            updates.push(scale(app, previous_count(client, &app.id).await?));
+        }
+        if !updates.is_empty() {
+            last.push((client.update_apps(&updates.into(), force).await?, ids(&stopped)));
+        }
+    }
+    if wait.wait { finish(client, last, wait).await } else { Ok(()) }
+}
+
+async fn finish(
+    client: &Client,
+    started: Vec<(ApiResponse<DeploymentResult>, Vec<String>)>,
+    wait: &WaitArgs,
+) -> Result<()> {
+    for (response, ids) in started {
+        let (result, ids) = (response.parse()?, ids.iter().map(String::as_str).collect::<Vec<_>>());
+        // With no apps to watch, only the end of the deployment counts.
+        let wait =
+            WaitArgs { until: if ids.is_empty() { <_>::default() } else { wait.until }, ..*wait };
+        wait::wait_for_deployment(
+            client,
+            &wait::deployment_of(&result),
+            &result.version,
+            &ids,
+            &wait,
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+/// Returns the most recent nonzero instance count of an app or pod, or 1 if it has none.
+pub async fn previous_count(client: &Client, id: &str) -> Result<u64> {
+    let (mut versions, is_pod) = match client.app_versions(id).await {
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
+            (client.pod_versions(id).await.map_err(|_| error)?.parse()?, true)
+        }
+        response => (response?.parse()?.versions, false),
+    };
+    versions.sort_unstable();
+    for version in versions.iter().rev() {
+        let instances = if is_pod {
+            client.pod_version(id, version).await?.parse()?.scaling.instances
+        } else {
+            client.app_version(id, version).await?.parse()?.instances
+        };
+        if instances > 0 {
+            return Ok(instances);
+        }
+    }
+    Ok(1)
+}

@@ -1,0 +1,57 @@
+//! Digests of app versions, `outdated` and `update`.
+
+use super::{push, says, speaker};
+use crate::scenarios::compose_files::{deploy, project};
+use bramble_tests::{
+    BusyboxImage, Node, Protection, RunningRegistry, e2e, eventually, require_btrfs,
+    require_registry,
+};
+
+#[e2e(full, seconds = 60)]
+fn a_failing_update_is_rolled_back_unless_it_may_have_migrated_data() {
+    require_registry();
+    require_btrfs();
+    let node = Node::start();
+    let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
+    let image = registry.image("speaker:latest");
+    push(&node, &speaker("one"), &image, &[]);
+    let service = format!(
+        "image: '{image}', init: true, restart: always, x-bramble: {{labels: {{BRAMBLE_READY_AFTER: 2s}}}}"
+    );
+    let file = format!(
+        "services: {{web: {{{service}}}, db: {{{service}, volumes: ['db:/d']}}}}\n\
+         volumes: {{db: {{x-bramble: {{size: 16M, copies: 1}}}}}}"
+    );
+    deploy(&node, &project(&node, &[("compose.yaml", &file)]), &["--wait"]);
+    push(&node, &speaker("two"), &image, &[]);
+    assert!(node.succeeds(&["outdated"]).contains("/shop/web"));
+    node.succeeds(&["update", "shop/web"]);
+    says(&node, "shop/web", "two");
+    node.succeeds(&["restart", "shop/db", "--wait"]);
+    says(&node, "shop/db", "one");
+    node.succeeds(&["rollback", "shop/web", "--wait"]);
+    says(&node, "shop/web", "one");
+
+    push(
+        &node,
+        &BusyboxImage::new("broken:1", &["sh", "-c", "touch /d/migrated; exit 3"]),
+        &image,
+        &[],
+    );
+    let error = node.fails(&["update", "shop/web"]);
+    assert!(error.contains("was rolled back"), "{error}");
+    says(&node, "shop/web", "one");
+    let error = node.fails(&["update", "shop/db"]);
+    eventually("the alert", || {
+        node.doctor().1.contains("bramble volume rollback shop_db").then_some(())
+    });
+    let commands: Vec<&str> =
+        error.split('`').filter_map(|text| text.strip_prefix("bramble ")).collect();
+    assert_eq!(commands.len(), 2, "{error}");
+    for command in commands {
+        node.succeeds(&command.split(' ').collect::<Vec<_>>());
+        node.deployed();
+    }
+    says(&node, "shop/db", "one");
+    assert_eq!(node.shell("shop/db", "ls /d"), "");
+}
