@@ -7,6 +7,7 @@ texts! {
     all_healthy: "All healthy", "모두 정상", "全部健康", "すべて正常";
     all_online: "All online", "모두 온라인", "全部在线", "すべてオンライン";
     allowed: "Allowed", "허용", "允许", "許可";
+    api_port_hint: "After a change, open the web UI at the new port.", "변경한 뒤에는 새 포트로 웹 UI를 여세요.", "更改后，请通过新端口打开 Web 界面。", "変更後は新しいポートで Web UI を開いてください。";
     app: "App", "앱", "应用", "アプリ";
     attributes: "Attributes", "속성", "属性", "属性";
     attributes_hint: "Placement constraints select nodes by their attributes.", "배치 제약 조건은 속성으로 노드를 선택합니다.", "放置约束根据属性选择节点。", "配置の制約は属性でノードを選びます。";
@@ -33,6 +34,7 @@ texts! {
     drained: "Drained", "드레인됨", "已排空", "ドレイン済み";
     earlier: "Earlier", "이전에 있음", "曾经", "以前あり";
     errors: "Errors", "오류", "错误", "エラー";
+    every_node: "All nodes", "모든 노드", "所有节点", "すべてのノード";
     first_app: "Run your first app", "첫 앱 실행", "运行第一个应用", "最初のアプリを実行する";
     follower: "Follower", "팔로워", "跟随者", "フォロワー";
     get_started: "Get started", "시작하기", "开始使用", "はじめに";
@@ -57,6 +59,8 @@ texts! {
     no_usage: "No usage data yet", "아직 사용량 데이터가 없습니다", "还没有使用数据", "使用状況データはまだありません";
     no_usage_hint: "Usage is measured every 30 seconds.", "사용량은 30초마다 측정됩니다.", "每 30 秒测量一次使用量。", "使用状況は 30 秒ごとに計測されます。";
     node: "Node", "노드", "节点", "ノード";
+    node_settings: "Node settings", "노드 설정", "节点设置", "ノードの設定";
+    node_settings_hint: "Either permission lets every user who can deploy take control of the node. A value in the node's own configuration wins.", "두 권한 모두 배포할 수 있는 모든 사용자가 노드를 제어할 수 있게 합니다. 노드 자체 구성의 값이 우선합니다.", "任一权限都会让所有可部署的用户控制该节点。节点自身配置中的值优先。", "どちらの権限でも、デプロイできるすべてのユーザーがノードを制御できるようになります。ノード自身の設定値が優先されます。";
     nodes_hint: "Machines that run tasks", "태스크를 실행하는 머신", "运行任务的机器", "タスクを実行するマシン";
     not_found: "Not found", "찾을 수 없음", "未找到", "見つかりません";
     not_found_hint: "This page does not exist, or you lack the permission to see it.", "페이지가 없거나 볼 권한이 없습니다.", "此页面不存在，或您无权查看。", "このページは存在しないか、表示する権限がありません。";

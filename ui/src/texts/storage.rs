@@ -5,6 +5,7 @@ texts! {
     apps_paused: "The volume's apps are stopped until this finishes.", "완료될 때까지 볼륨의 앱이 중지됩니다.", "完成之前，使用此卷的应用处于停止状态。", "完了するまでボリュームのアプリは停止します。";
     automatic_after(time): "Automatic after {time}", "{time} 후 자동", "{time}后自动", "{time}後に自動";
     being_removed: "Removing", "삭제 중", "正在删除", "削除中";
+    check_updates: "Check for updates", "업데이트 확인", "检查更新", "更新を確認";
     cluster_secret: "Used by the cluster", "클러스터에서 사용", "由集群使用", "クラスターが使用";
     confirm_delete_snapshot: "The data of this snapshot is deleted permanently.", "이 스냅샷의 데이터가 영구히 삭제됩니다.", "此快照的数据将被永久删除。", "このスナップショットのデータは完全に削除されます。";
     confirm_prune: "Images that no app or job uses are removed from all nodes. An image that is in no registry must be loaded again.", "어떤 앱이나 작업도 사용하지 않는 이미지가 모든 노드에서 삭제됩니다. 레지스트리에 없는 이미지는 다시 불러와야 합니다.", "未被任何应用或作业使用的镜像将从所有节点删除。不在镜像仓库中的镜像需要重新加载。", "どのアプリやジョブも使っていないイメージをすべてのノードから削除します。レジストリにないイメージは再度読み込む必要があります。";
@@ -12,6 +13,8 @@ texts! {
     confirm_remove_secret: "The value cannot be recovered. New tasks that use the secret stay pending.", "값은 복구할 수 없습니다. 이 시크릿을 사용하는 새 태스크는 대기합니다.", "该值无法恢复。使用此机密的新任务将保持等待。", "値は復元できません。このシークレットを使う新しいタスクは待機します。";
     confirm_remove_volume: "The data, its copies and its snapshots are deleted permanently. A persistent volume is deleted with the other volumes of its instance.", "데이터, 복제본, 스냅샷이 영구히 삭제됩니다. 영구 볼륨은 같은 인스턴스의 다른 볼륨과 함께 삭제됩니다.", "数据及其副本和快照将被永久删除。持久卷会与其实例的其他卷一起删除。", "データ、コピー、スナップショットは完全に削除されます。永続ボリュームは同じインスタンスの他のボリュームとともに削除されます。";
     confirm_snapshot_rollback: "The volume's data is replaced with this snapshot, and its apps restart. The current data is kept as a snapshot.", "볼륨의 데이터가 이 스냅샷으로 교체되고 앱이 다시 시작됩니다. 현재 데이터는 스냅샷으로 보관됩니다.", "卷的数据将被此快照替换，其应用会重启。当前数据会保留为快照。", "ボリュームのデータをこのスナップショットで置き換え、アプリを再起動します。現在のデータはスナップショットとして保持されます。";
+    confirm_update_image: "The app restarts with the new image, and rolls back if it does not become healthy.", "앱이 새 이미지로 다시 시작되며, 정상 상태가 되지 않으면 롤백됩니다.", "应用将使用新镜像重启；若未恢复健康则回滚。", "アプリは新しいイメージで再起動し、正常にならない場合はロールバックされます。";
+    confirm_update_with_data: "The app restarts with the new image, which may migrate its data. It is not rolled back automatically.", "앱이 새 이미지로 다시 시작되며 데이터가 마이그레이션될 수 있습니다. 자동으로 롤백되지 않습니다.", "应用将使用新镜像重启，其数据可能被迁移。不会自动回滚。", "アプリは新しいイメージで再起動し、データが移行される場合があります。自動ではロールバックされません。";
     failing_over: "Failing over", "장애 조치 중", "故障转移中", "フェイルオーバー中";
     converting: "Converting", "변환 중", "转换中", "変換中";
     copies: "Copies", "복제본", "副本", "コピー";
@@ -30,6 +33,7 @@ texts! {
     failover_hint: "The apps restart from the newest copy and lose the writes since that copy. The previous owner keeps its data as a snapshot. If it is online, move the volume instead.", "앱이 최신 복제본에서 다시 시작되며 그 이후의 쓰기는 유실됩니다. 이전 소유 노드는 데이터를 스냅샷으로 보관합니다. 노드가 온라인이면 이동을 사용하세요.", "应用将从最新副本重启，并丢失该副本之后的写入。原所有者会将其数据保留为快照。如果它在线，请改用迁移。", "アプリは最新のコピーから再起動し、それ以降の書き込みは失われます。元の所有ノードはデータをスナップショットとして保持します。オンラインであれば、移動を使ってください。";
     first_copy: "Copying", "복사 중", "复制中", "コピー中";
     former_owner: "Former owner", "이전 소유 노드", "原所有者", "元の所有ノード";
+    image_updates: "Image updates", "이미지 업데이트", "镜像更新", "イメージの更新";
     images_hint: "Images that nodes have pulled or loaded", "노드가 가져오거나 불러온 이미지", "节点已拉取或加载的镜像", "ノードが取得または読み込んだイメージ";
     imported: "Imported", "가져옴", "已导入", "インポート";
     in_sync: "In sync", "동기화됨", "已同步", "同期済み";
@@ -41,6 +45,7 @@ texts! {
     move_volume: "Move", "이동", "迁移", "移動";
     moving: "Moving", "이동 중", "迁移中", "移動中";
     newest_copy: "The node with the newest copy", "최신 복제본이 있는 노드", "拥有最新副本的节点", "最新のコピーがあるノード";
+    no_image_updates: "No newer images are known.", "알려진 새 이미지가 없습니다.", "没有已知的新镜像。", "新しいイメージは見つかっていません。";
     no_images: "No images yet", "아직 이미지가 없습니다", "还没有镜像", "イメージはまだありません";
     no_secrets: "No secrets yet", "아직 시크릿이 없습니다", "还没有机密", "シークレットはまだありません";
     no_snapshots: "No snapshots", "스냅샷 없음", "没有快照", "スナップショットはありません";
@@ -66,6 +71,7 @@ texts! {
     snapshots_only: "1 (snapshots only)", "1 (스냅샷만)", "1（仅快照）", "1 (スナップショットのみ)";
     stale: "Stale", "오래됨", "已过期", "古いコピー";
     take_snapshot: "Take snapshot", "스냅샷 만들기", "创建快照", "スナップショットを作成";
+    update_image: "Update", "업데이트", "更新", "更新";
     used_by: "Used by", "사용 대상", "使用者", "使用元";
     volumes_hint: "Data that outlives containers", "컨테이너보다 오래 유지되는 데이터", "独立于容器保存的数据", "コンテナーとは別に保持されるデータ";
 }

@@ -1,12 +1,14 @@
 //! The images on the nodes, and the upload of image archives.
 
-use crate::components::{Action, Header, Table, empty, icon, menu, part};
+use crate::components::{Action, Header, Table, empty, icon, menu, part, section};
 use crate::context::{Context, Request, View};
 use crate::{format, links};
+use bramble_core::level;
 use bramble_core::model::Role;
 use bramble_protocol::native::ImageView;
 use maud::{Markup, html};
-use std::collections::BTreeMap;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The length of `sha256:` and twelve digits.
 const DIGEST_CHARS: usize = 19;
@@ -36,9 +38,52 @@ pub(crate) fn view(context: &Context<'_>) -> View {
                 progress hidden aria-label=(t.progress()) {}
                 output {}
             } }
+            (updates(context))
             (part("/ui/part/images", 0, empty(t.loading(), "", html! {})))
         },
     )
+}
+
+/// Lists the apps for which a newer image is known, and offers to query the registries.
+fn updates(context: &Context<'_>) -> Markup {
+    let (t, state) = (context.t, context.state);
+    let apps = || {
+        state
+            .apps
+            .values()
+            .map(|record| &*record.app)
+            .filter(|app| context.request.may(Role::Operate, app.id.as_str()))
+    };
+    let tags: BTreeSet<String> = apps()
+        .flat_map(|app| app.tagged_images())
+        .filter(|name| !state.image_names.contains_key(name))
+        .collect();
+    let check = Action::new(t.check_updates(), "POST", "/v1/bramble/pulls".into())
+        .body(&json!({"images": tags, "policy": "always"}));
+    let mut table = Table::new(&[t.app(), t.image(), ""]);
+    for app in apps().filter(|app| state.updated_app(app).is_some()) {
+        let consequence = if app.may_migrate_data() {
+            t.confirm_update_with_data()
+        } else {
+            t.confirm_update_image()
+        };
+        let update =
+            Action::new(t.update_image(), "POST", format!("/v1/bramble/updates{}", app.id))
+                .confirm(app.id.as_str(), consequence);
+        table.row(
+            app.id.as_str(),
+            [
+                html! { (app.id) },
+                html! { (app.tagged_images().collect::<Vec<_>>().join(", ")) },
+                update.button(),
+            ],
+        );
+    }
+    html! { @if !tags.is_empty() && state.level >= level::DOCKER_LIFECYCLE {
+        (section(t.image_updates(), check.button(), html! {
+            @if table.is_empty() { p.muted { (t.no_image_updates()) } } @else { (table.finish(t)) }
+        }))
+    } }
 }
 
 pub(crate) fn list(
