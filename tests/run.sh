@@ -38,6 +38,7 @@ prepare_full_tier() {
     for client in python dcos shpkpr chronos etcd openapi page npm compose mesos; do
         tests/conformance/install.sh "$client" "$target/conformance" || true
     done
+    tests/bench/install-docker.sh target/conformance/docker || true
     wait "$releases"
 }
 

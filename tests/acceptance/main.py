@@ -4,6 +4,7 @@ import functools
 import importlib
 import os
 import shutil
+import subprocess
 import sys
 
 import arm
@@ -21,9 +22,10 @@ import system
 import timing
 import volumes
 import windows
-from release import RESULTS
+from release import RESULTS, TOP, bramble
 
 JOURNEYS = {
+    "compose": lambda _: subprocess.run([TOP / "tests/oracle/run.sh", bramble()], check=True),
     "image": image.run,
     "hardware": hardware.run,
     "system": system.run,

@@ -16,8 +16,8 @@ PYTHONPATH+=:$PWD/tests/conformance/page:$results/page
 # Detects a hang: the longest journeys take about 30 minutes without KVM. Preparation does not count.
 journey_seconds_max=3600
 journeys=("$@")
-usual=(image hardware system browser network volumes backup package package-docker cloud-init lab slow
-    windows arm arm-hosts)
+usual=(compose image hardware system browser network volumes backup package package-docker cloud-init
+    lab slow windows arm arm-hosts)
 [[ $# -gt 0 ]] || journeys=("${usual[@]}")
 
 fail() {
@@ -35,6 +35,10 @@ prepare() {
         tests/acceptance/debian.sh "$results/debian" 12
         ;;
     cloud-init) tests/acceptance/debian.sh "$results/debian-13-amd64" 13 ;;
+    compose)
+        cross/prerequisites.sh test-full
+        "${as_root[@]}" tests/oracle/install.sh servers
+        ;;
     hardware) cross/prerequisites.sh vm ;;
     browser)
         cross/prerequisites.sh test-full

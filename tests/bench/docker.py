@@ -1,6 +1,6 @@
 """bramble beside Docker: the first deployment of a Debian image from a local registry.
 
-Each round starts with an empty data directory. `install-docker.sh` provides Docker and the image.
+Each round starts with an empty data directory. `make bench` installs Docker and builds the image.
 """
 
 import json
@@ -31,21 +31,27 @@ def deploy_with_bramble(binary: str, root: pathlib.Path) -> float:
         return time.monotonic() - start
 
 
-def deploy_with_docker(root: pathlib.Path) -> float:
-    host = f"unix://{root}/docker.sock"
-    settings = {"data-root": f"{root}/data", "deprecated-key-path": f"{root}/key.json", "hosts": [host],
-                "bridge": "none", "iptables": False, "storage-driver": "overlay2",
-                "exec-opts": ["native.cgroupdriver=cgroupfs"], "insecure-registries": [REGISTRY]}
+def dockerd(root: pathlib.Path, bridge: bool) -> list[str]:
+    """Returns the command for a sandbox in which Docker listens at `root`/docker.sock."""
+    settings = {"data-root": f"{root}/data", "deprecated-key-path": f"{root}/key.json",
+                "hosts": [f"unix://{root}/docker.sock"], "storage-driver": "overlay2",
+                "exec-opts": ["native.cgroupdriver=cgroupfs"], "insecure-registries": [REGISTRY],
+                **({} if bridge else {"bridge": "none", "iptables": False})}
     (root / "daemon.json").write_text(json.dumps(settings))
     # containerd writes to /run and /opt.
     script = ('mount -t tmpfs none /run; mount -t tmpfs none /opt; '
               'PATH="$0/usr/sbin:$0/usr/bin:$PATH" exec dockerd --config-file "$1/daemon.json"')
+    return ["sh", "-ec", script, str(INSTALLED), str(root)]
+
+
+def deploy_with_docker(root: pathlib.Path) -> float:
+    host = f"unix://{root}/docker.sock"
 
     def docker(*words: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run([INSTALLED / "usr/bin/docker", "--config", root, "--host", host, *words],
                               capture_output=True, text=True, check=False)
 
-    with sandbox(["sh", "-ec", script, str(INSTALLED), str(root)], root / "log") as (process, _):
+    with sandbox(dockerd(root, bridge=False), root / "log") as (process, _):
         wait_until_ready(process, lambda: docker("version").returncode == 0)
         os.sync()
         start = time.monotonic()
@@ -55,7 +61,7 @@ def deploy_with_docker(root: pathlib.Path) -> float:
 
 
 def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
-    if not INSTALLED.exists():
+    if not (INSTALLED / "debian.tar").exists():
         rows.append(("Docker", "not installed", "run `make bench` on Debian"))
         return
     layer = (INSTALLED / "debian.tar").read_bytes()

@@ -9,6 +9,7 @@ import subprocess
 import tarfile
 import time
 from collections.abc import Iterable, Iterator
+from typing import Optional
 
 PUSH_TIMEOUT_S = 60
 
@@ -29,13 +30,14 @@ def busybox_image(path, names=("bench:1",), files=()):
     save_image(path, layer.getvalue(), names)
 
 
-def save_image(path: str, layer: bytes, names: Iterable[str]) -> None:
-    """Writes a docker-save archive of one layer, whose default command sleeps."""
+def save_image(path: str, layer: bytes, names: Iterable[str],
+               settings: Optional[dict[str, object]] = None) -> None:
+    """Writes a docker-save archive of one layer, which sleeps unless `settings` has a command."""
     digest = hashlib.sha256(layer).hexdigest()
     arch = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}[os.uname().machine]
     config = json.dumps({
         "architecture": arch, "os": "linux",
-        "config": {"Cmd": ["sleep", "100000"], "Env": ["PATH=/bin"]},
+        "config": {"Cmd": ["sleep", "100000"], "Env": ["PATH=/bin"], **(settings or {})},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
     }).encode()
     name = hashlib.sha256(config).hexdigest()

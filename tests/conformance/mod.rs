@@ -6,6 +6,7 @@
 
 mod clients;
 mod compose;
+mod docker;
 mod etcd;
 mod frameworks;
 mod haproxy;
