@@ -16,6 +16,7 @@ async fn patch(node: &Node, query: &str, body: &Value) -> TestResponse {
 #[tokio::test]
 async fn settings_are_changed_and_reset() {
     let node = node().await;
+    node.edit(|state| state.level = level::DOCKER_LIFECYCLE);
     let defaults = json!({
         "dropout-tolerance": "auto", "network-range": "auto", "network-transport": "wireguard",
         "cluster-address": "none", "trusted-proxies": "none",
@@ -30,7 +31,9 @@ async fn settings_are_changed_and_reset() {
     let response = patch(&node, "", &changed).await;
     changed["trusted-proxies"] = json!("192.168.1.2/32,fd00::/8");
     assert_eq!(response.json(), changed);
-    assert_eq!(patch(&node, "", &defaults).await.json(), defaults);
+    let mut reset = defaults.clone();
+    (reset["allow-host-volumes"], reset["allow-privileged"]) = (json!("default"), json!("default"));
+    assert_eq!(patch(&node, "", &reset).await.json(), defaults);
     assert_eq!(node.store.read(|state| state.settings.clone()), ClusterSettings::default());
 }
 
