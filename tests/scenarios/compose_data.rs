@@ -1,7 +1,7 @@
 //! The data of Compose projects: named volumes, local files, secrets and one-shot services.
 
 use crate::scenarios::compose_files::{deploy, project};
-use bramble_tests::{BusyboxImage, Node, Release, bramble, e2e, eventually};
+use bramble_tests::{BusyboxImage, Node, Release, bramble, e2e, eventually, succeed};
 use nix::sys::signal::Signal;
 use std::os::unix::fs::PermissionsExt;
 
@@ -141,4 +141,39 @@ fn volumes_of_the_previous_release_become_named_volumes_in_place() {
     let contents = ["db", "a", "b"].map(|app| node.shell(&format!("shop/{app}"), "cat /d/file"));
     assert_eq!(contents, ["db\n", "b\n", "b\n"]);
     assert!(node.succeeds(&["volume", "ls"]).contains(&a), "the other volume is kept");
+}
+
+#[e2e(full)]
+fn a_project_keeps_its_task_and_data_through_the_upgrade_and_its_next_deployment() {
+    let previous = Release::Previous.binary();
+    let mut node = Node::builder().prepare();
+    node.set_program(&previous);
+    node.up();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let file = "services: {db: {image: app, stop_grace_period: 1s, \
+                volumes: ['data:/d', './state:/state', /anonymous]}}\nvolumes: {data: {}}";
+    std::fs::create_dir_all(node.root().join("shop/state")).unwrap();
+    let directory = project(&node, &[("compose.yaml", file), ("state/file", "initial")]);
+    let mut old_client = node.inside(&previous.display().to_string());
+    old_client.arg("--run-dir").arg(node.run_dir()).args(["deploy", "compose.yaml", "--wait"]);
+    old_client.current_dir(&directory);
+    succeed(old_client);
+    let files = "/d/file /state/file /anonymous/file";
+    node.shell("shop/db", &format!("echo written | tee {files}"));
+    let task = node.tasks("shop/db")[0]["id"].clone();
+
+    node.stop(Signal::SIGTERM);
+    node.set_program(&bramble());
+    node.set_env("BRAMBLE_UPDATE_GRACE", "1s");
+    node.up();
+    eventually("the new feature level", || {
+        (node.get("/v1/bramble/agents")[0]["featureLevel"].as_u64() >= Some(11)).then_some(())
+    });
+    assert_eq!(node.tasks("shop/db")[0]["id"], task);
+    // `compose up` binds the paths of new projects only.
+    let mut up = node.command(&["compose", "up", "-d", "--wait"]);
+    up.current_dir(&directory);
+    succeed(up);
+    assert_eq!(node.get("/v2/apps/shop/db")["app"]["labels"]["BRAMBLE_LIFECYCLE"], "docker");
+    assert_eq!(node.shell("shop/db", &format!("cat {files}")), "written\n".repeat(3));
 }
