@@ -25,10 +25,13 @@ fn a_failing_update_is_rolled_back_unless_it_may_have_migrated_data() {
     deploy(&node, &project(&node, &[("compose.yaml", &file)]), &["--wait"]);
     push(&node, &speaker("two"), &image, &[]);
     assert!(node.succeeds(&["outdated"]).contains("/shop/web"));
+    // A restart keeps the digest. It also waits until the version counts as working.
+    for app in ["shop/web", "shop/db"] {
+        node.succeeds(&["restart", app, "--wait"]);
+        says(&node, app, "one");
+    }
     node.succeeds(&["update", "shop/web"]);
     says(&node, "shop/web", "two");
-    node.succeeds(&["restart", "shop/db", "--wait"]);
-    says(&node, "shop/db", "one");
     node.succeeds(&["rollback", "shop/web", "--wait"]);
     says(&node, "shop/web", "one");
 
