@@ -172,7 +172,11 @@ fn apps(node: &Node, directory: &Path, arguments: &[&str]) -> Result<Vec<Value>,
 #[e2e(full, slots = 5, seconds = 20)]
 fn generated_projects_resolve_as_in_docker_compose() {
     let compose = Client::docker_compose();
-    let (node, mut compared) = (Node::start(), 0);
+    let (node, mut compared) = (Node::builder().arg("--allow-host-volumes").start(), 0);
+    // A dry run reads the configuration of each image.
+    for image in ["x", "x:2", "x:12", "y"] {
+        node.load(&bramble_tests::BusyboxImage::new(image, &["true"]));
+    }
     for seed in 0..PROJECTS {
         let directory = node.root().join(format!("project{seed}"));
         generate(&directory, &mut StdRng::seed_from_u64(seed));
