@@ -76,9 +76,8 @@ bench: release ## Measure speed and memory
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *nomad* ]] || ! command -v micromamba >/dev/null || \
 		tests/conformance/install.sh nomad target/conformance || echo "Nomad could not be installed."
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *docker* ]] || ! command -v apt-get >/dev/null || \
-		{ $(ROOT) tests/bench/install-docker.sh target/conformance/docker && \
-		$(ROOT) tests/bench/debian-root.sh target/conformance/docker/debian.tar python3,perl && \
-		tests/conformance/install.sh compose target/conformance; } || echo "Docker could not be installed."
+		{ $(ROOT) tests/oracle/install.sh servers && \
+		$(ROOT) tests/bench/debian-root.sh target/conformance/docker/debian.tar python3,perl; } || echo "Docker could not be installed."
 	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) \
 		--generator "$$(cross/build.sh "" bramble-load)" $(ARGS)
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *jobs* ]] || \

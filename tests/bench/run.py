@@ -12,7 +12,7 @@ wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the k
 (`kv`). `backup` compares with restic, and needs 35 GB. `slow` puts three masters on emulated SD cards.
 `scale` and `scale-10000`, with simulated agents, run only on request.
 `nomad` compares one node with HashiCorp Nomad, if Nomad is installed, and `docker` a cold deploy with
-Docker. `docker-compose` compares `compose up`.
+Docker. `docker-compose` compares `compose up`, and measures service addresses.
 `--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
 idle nodes are measured.
 
@@ -48,6 +48,7 @@ import network  # noqa: E402
 import nomad  # noqa: E402
 import scale  # noqa: E402
 import scaling  # noqa: E402
+import service_addresses  # noqa: E402
 import services  # noqa: E402
 import slow  # noqa: E402
 import volumes  # noqa: E402
@@ -351,6 +352,7 @@ def main():
             in_a_directory(docker.measure, binary, rows)
         if OPTIONS.only in (None, "docker-compose"):
             in_a_directory(compose.measure, binary, rows)
+            in_a_directory(service_addresses.measure, binary, rows)
         if OPTIONS.only in ("scale", "scale-10000"):
             size = scale.HUGE if OPTIONS.only == "scale-10000" else scale.LARGE
             measure_it = functools.partial(scale.measure, generator=OPTIONS.generator, size=size)

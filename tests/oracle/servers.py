@@ -9,7 +9,7 @@ chown postgres /pg; chmod 700 /pg
 as_postgres="setpriv --reuid postgres --regid postgres --init-groups"
 [ -e /pg/PG_VERSION ] || $as_postgres initdb --no-sync -A trust /pg
 echo 'host all all all trust' >> /pg/pg_hba.conf
-exec $as_postgres postgres -D /pg -h '*'"""
+exec $as_postgres postgres -D /pg -k /tmp -h '*'"""
 
 
 @scenario
