@@ -1,7 +1,7 @@
 //! The full backup that this leader is taking, of which there is at most one, and the volumes whose apps
 //! it keeps stopped.
 
-use bramble_core::model::VolumeId;
+use bramble_core::volumes::Paused;
 use tokio::sync::watch;
 
 #[derive(Debug, Default)]
@@ -47,20 +47,20 @@ impl Drop for ActivityGuard<'_> {
     }
 }
 
-/// The volumes that a backup or an update of files needs without tasks.
+/// The volumes and apps that a backup or an update of files needs without tasks.
 #[derive(Debug, Default)]
-pub struct Pauses(watch::Sender<Vec<VolumeId>>);
+pub struct Pauses(watch::Sender<Vec<Paused>>);
 
 /// Keeps a pause from ending until it is dropped.
-pub struct PauseGuard<'a>(&'a Pauses, VolumeId);
+pub struct PauseGuard<'a>(&'a Pauses, Paused);
 
 impl Pauses {
-    pub fn hold(&self, id: &VolumeId) -> PauseGuard<'_> {
-        self.0.send_modify(|held| held.push(id.clone()));
-        PauseGuard(self, id.clone())
+    pub fn hold(&self, subject: Paused) -> PauseGuard<'_> {
+        self.0.send_modify(|held| held.push(subject.clone()));
+        PauseGuard(self, subject)
     }
 
-    pub fn watch(&self) -> watch::Receiver<Vec<VolumeId>> {
+    pub fn watch(&self) -> watch::Receiver<Vec<Paused>> {
         self.0.subscribe()
     }
 }

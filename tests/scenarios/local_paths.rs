@@ -90,7 +90,16 @@ fn root_binds_exactly_the_projects_paths_and_backups_include_them() {
     node.succeeds(&["rm", "shop/thief", "--wait"]);
 
     let backups = node.root().join("backups");
-    node.succeeds(&["backup", "--all", text(&backups), "--unencrypted"]);
+    let full = ["backup", "--all", text(&backups), "--unencrypted", "--pause"];
+    assert!(node.fails(&full[..4]).contains("Add --pause"));
+    let task = node.tasks("shop/web")[0]["id"].clone();
+    assert_eq!(node.succeeds(&full).matches("paused").count(), 2);
+    eventually("the task after the pause", || {
+        node.tasks("shop/web")
+            .iter()
+            .find(|new| new["state"] == "TASK_RUNNING" && new["id"] != task)
+            .cloned()
+    });
     let partial = ["backup", "--all", "--unencrypted", "--exclude", text(&directory)];
     assert!(
         node.succeeds(

@@ -13,7 +13,7 @@ use std::path::Path;
 pub struct BackupPlan {
     pub hooks: Vec<Hook>,
     pub volumes: Vec<VolumeSet>,
-    pub host_directories: Vec<(AgentId, HostDirectory)>,
+    pub host_directories: Vec<DirectorySet>,
     /// Describes the data of apps that the backup does not contain.
     pub omitted: Vec<String>,
 }
@@ -32,6 +32,15 @@ pub struct Hook {
 pub struct VolumeSet {
     pub agent_id: AgentId,
     pub volumes: Vec<PlannedVolume>,
+}
+
+/// Host directories that are copied during the same pause, or one that is copied live.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DirectorySet {
+    pub agent_id: AgentId,
+    pub directories: BTreeSet<HostDirectory>,
+    /// The apps that stop for the copy.
+    pub paused: BTreeSet<AppId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,9 +85,11 @@ impl VolumeRecord {
 /// # Errors
 /// The options name something that does not exist, a choice is missing, or data is out of reach.
 pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan, String> {
-    let mut plan = BackupPlan { volumes: volume_sets(state, options)?, ..BackupPlan::default() };
-    for directory in &host_directories(state, options, &mut plan.omitted) {
-        let HostDirectory { node, path } = directory;
+    let mut undecided = Vec::new();
+    let volumes = volume_sets(state, options, &mut undecided)?;
+    let mut plan = BackupPlan { volumes, ..BackupPlan::default() };
+    for directory in host_directories(state, options, &mut plan.omitted) {
+        let HostDirectory { node, path } = &directory;
         let agent = state.agents.values().find(|agent| agent.name == *node);
         let agent = agent
             .ok_or_else(|| format!("cannot back up {node}:{path}: no agent is named {node}"))?;
@@ -87,7 +98,27 @@ pub fn plan_backup(state: &State, options: &BackupOptions) -> Result<BackupPlan,
                 "cannot back up {node}:{path}: {node} is unreachable. Start that node, or leave the path out"
             ));
         }
-        plan.host_directories.push((agent.id.clone(), directory.clone()));
+        let mut paused = writers(state, &directory);
+        if !paused.is_empty() && options.plain_volumes.is_none() {
+            undecided.push(format!("{node}:{path}"));
+        }
+        paused.retain(|_| options.plain_volumes == Some(PlainVolumeCopy::Pause));
+        let mut set =
+            DirectorySet { agent_id: agent.id.clone(), directories: [directory].into(), paused };
+        // An app stops only once, so that its paths are saved as of the same moment.
+        let own = set.paused.clone();
+        for other in plan.host_directories.extract_if(.., |other| !other.paused.is_disjoint(&own)) {
+            set.directories.extend(other.directories);
+            set.paused.extend(other.paused);
+        }
+        plan.host_directories.push(set);
+    }
+    if !undecided.is_empty() {
+        return Err(format!(
+            "these volumes are in use and have no snapshots: {}. Add --pause to stop their apps during the \
+             copy, or --live to copy them while the apps write, which can corrupt the copy of a database",
+            undecided.join(", ")
+        ));
     }
     let excluded = options.exclude.iter().filter(|name| state.volume_named(name).is_some());
     plan.omitted.extend(excluded.map(|name| format!("the volume {name}, which was excluded")));
@@ -131,14 +162,29 @@ fn host_directories(
     all
 }
 
-fn volume_sets(state: &State, options: &BackupOptions) -> Result<Vec<VolumeSet>, String> {
+/// Returns the apps that can write in a directory through their bound paths.
+fn writers(state: &State, HostDirectory { node, path }: &HostDirectory) -> BTreeSet<AppId> {
+    let overlaps =
+        |bound: &str| Path::new(bound).starts_with(path) || Path::new(path).starts_with(bound);
+    let apps = state.apps.values().map(|record| &record.app);
+    apps.filter(|app| app.pinned_node() == Some(node) && app.written_bound_paths().any(overlaps))
+        .map(|app| app.id.clone())
+        .collect()
+}
+
+/// Adds the volumes to `undecided` that need a choice between `--pause` and `--live`.
+fn volume_sets(
+    state: &State,
+    options: &BackupOptions,
+    undecided: &mut Vec<String>,
+) -> Result<Vec<VolumeSet>, String> {
     let is_included =
         |volume: &VolumeRecord| volume.has_data() && !options.exclude.contains(&volume.name);
     let (users, mut planned) = (state.apps_by_volume(), BTreeSet::new());
     let has_app = |volume: &VolumeRecord| {
         volume.instance_of.as_ref().is_some_and(|app| state.apps.contains_key(app))
     };
-    let (mut sets, mut undecided) = (Vec::new(), Vec::new());
+    let mut sets = Vec::new();
     for (id, volume) in &state.volumes {
         let Some(owner) =
             volume.node.as_ref().filter(|_| is_included(volume) && !planned.contains(id))
@@ -164,21 +210,14 @@ fn volume_sets(state: &State, options: &BackupOptions) -> Result<Vec<VolumeSet>,
                 VolumeFormat::Directory => CopyMethod::Unused,
             };
             if method == CopyMethod::Live && options.plain_volumes.is_none() {
-                undecided.push(volume.name.as_str());
+                undecided.push(volume.name.clone());
             }
             planned.insert(id);
             set.volumes.push(PlannedVolume { id: id.clone(), name: volume.name.clone(), method });
         }
         sets.push(set);
     }
-    if undecided.is_empty() {
-        return Ok(sets);
-    }
-    Err(format!(
-        "these volumes are in use and have no snapshots: {}. Add --pause to stop their apps during the \
-         copy, or --live to copy them while the apps write, which can corrupt the copy of a database",
-        undecided.join(", ")
-    ))
+    Ok(sets)
 }
 
 fn check_available(state: &State, volume: &VolumeRecord, owner: &AgentId) -> Result<(), String> {

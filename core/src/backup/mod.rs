@@ -4,6 +4,8 @@ mod contents;
 mod placement;
 mod restore;
 
-pub use contents::{BackupPlan, CopyMethod, Hook, PlannedVolume, VolumeSet, plan_backup};
+pub use contents::{
+    BackupPlan, CopyMethod, DirectorySet, Hook, PlannedVolume, VolumeSet, plan_backup,
+};
 pub use placement::RestoreRequest;
 pub use restore::{RestorePlan, plan_restore};

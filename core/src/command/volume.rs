@@ -32,6 +32,11 @@ pub enum VolumeChange {
     StopTasks {
         operation: u64,
     },
+    /// Stops these apps for a backup of their bound paths, and lets all others start again. Requires
+    /// [`crate::level::DOCKER_LIFECYCLE`].
+    PauseApps {
+        apps: std::collections::BTreeSet<crate::model::AppId>,
+    },
     /// Ends an operation, successfully unless there is an error.
     End {
         operation: u64,

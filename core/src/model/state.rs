@@ -105,6 +105,9 @@ pub struct State {
     /// Named volumes, and from [`crate::level::VOLUMES`] on the persistent volumes of instances.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<VolumeId, super::VolumeRecord>,
+    /// The apps that stay stopped while a backup copies their bound paths.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeSet::is_empty")]
+    pub paused_apps: std::collections::BTreeSet<AppId>,
     /// The records of volumes that are being deleted. Their replicas are the copies that remain. Agents
     /// delete only these, and they are never needed again, so a stale copy of this map is harmless.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -347,6 +347,9 @@ impl VolumeConflict {
             Self::Split { volume, other_host, .. } => {
                 format!("bramble volume move {volume} {other_host}")
             }
+            Self::Busy { volume, .. } if volume.starts_with('/') => {
+                "wait, or see bramble backups".into()
+            }
             Self::Busy { volume, .. } => format!("wait, or see bramble volume inspect {volume}"),
             Self::Writer { .. } => "wait until its tasks have exited".into(),
             Self::NoBtrfs { .. } => format!("install btrfs-progs and the btrfs module on {host}"),

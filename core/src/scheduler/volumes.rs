@@ -87,6 +87,7 @@ impl<'a> VolumeNeeds<'a> {
         let mut needs = Self {
             blocked: busy(&bound)
                 .or_else(|| busy(&unbound))
+                .or_else(|| paused(state, app))
                 .or_else(|| split(state, &bound))
                 .or_else(|| previous_writer(state, app)),
             // The scheduler itself enforces the node of a reservation.
@@ -150,6 +151,11 @@ fn busy(volumes: &[&VolumeRecord]) -> Option<VolumeConflict> {
         let operation = if volume.awaits_restore { "restore" } else { stopping?.kind.name() };
         Some(VolumeConflict::Busy { volume: volume.name.clone(), operation })
     })
+}
+
+fn paused(state: &State, app: &App) -> Option<VolumeConflict> {
+    let path = app.written_bound_paths().next().filter(|_| state.paused_apps.contains(&app.id))?;
+    Some(VolumeConflict::Busy { volume: path.into(), operation: "backup" })
 }
 
 /// Finds a task of a removed or stopped app that may still write to a volume to which `app` writes.

@@ -7,10 +7,11 @@ use super::{compat, instances, status};
 use crate::command::{FoundVolume, VolumeRejection};
 use crate::event::Event;
 use crate::model::{
-    AgentId, InstanceId, OperationKind, Replica, ReplicaState, State, TaskState, TaskStatus, Time,
-    VolumeFormat, VolumeId, VolumeOperation,
+    AgentId, AppId, InstanceId, OperationKind, Replica, ReplicaState, State, TaskState, TaskStatus,
+    Time, VolumeFormat, VolumeId, VolumeOperation,
 };
 use crate::volumes::check_move;
+use std::collections::BTreeSet;
 
 type Outcome = Result<Vec<Event>, VolumeRejection>;
 
@@ -68,6 +69,13 @@ pub(super) fn stop_tasks(state: &mut State, operation: u64) -> Vec<Event> {
             operation.stops_tasks = true;
         }
     }
+    instances::decommission(state, &stopping)
+}
+
+pub(super) fn pause_apps(state: &mut State, apps: &BTreeSet<AppId>) -> Vec<Event> {
+    state.paused_apps.clone_from(apps);
+    let placed = apps.iter().flat_map(|id| state.instances_of(id)).filter(|i| i.task.is_some());
+    let stopping: Vec<InstanceId> = placed.map(|instance| instance.id.clone()).collect();
     instances::decommission(state, &stopping)
 }
 

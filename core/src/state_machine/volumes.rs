@@ -26,6 +26,7 @@ pub(super) fn change(state: &mut State, change: &VolumeChange) -> Outcome {
         VolumeChange::StopTasks { operation } => {
             return Ok(volume_owners::stop_tasks(state, *operation));
         }
+        VolumeChange::PauseApps { apps } => return Ok(volume_owners::pause_apps(state, apps)),
         VolumeChange::End { operation, error } => {
             volume_owners::end(state, *operation, error.as_deref());
         }

@@ -40,8 +40,16 @@ pub struct Observations<'a> {
     /// The same for each of the [`failing_copies`]. For an owner that sends no report, it is at most the
     /// time since its last request for a lease.
     pub failing_ms: &'a BTreeMap<(VolumeId, AgentId), u64>,
-    /// The volume whose pause this leader's backup needs. Any other pause has lost its backup.
-    pub paused: &'a [VolumeId],
+    /// The pauses that this leader needs. Any other pause has lost its backup.
+    pub paused: &'a [Paused],
+}
+
+/// The subject of a pause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Paused {
+    Volume(VolumeId),
+    /// [`State::paused_apps`].
+    Apps,
 }
 
 impl Observations<'_> {
@@ -162,6 +170,9 @@ impl VolumeRecord {
 /// changes the free capacity on which the next depends.
 pub fn reconcile(state: &State, seen: &Observations<'_>) -> Vec<Command> {
     let mut changes = Vec::new();
+    if !state.paused_apps.is_empty() && !seen.paused.contains(&Paused::Apps) {
+        changes.push(VolumeChange::PauseApps { apps: BTreeSet::new() });
+    }
     let mut operations = BTreeSet::new();
     for (id, volume) in &state.volumes {
         let has_data =
@@ -223,7 +234,7 @@ fn advance(
     let mut tasks = members.iter().flat_map(|(id, _)| state.tasks_mounting(id));
     let has_job_runs = tasks.any(|(instance, _)| !instance.owner.is_app());
     if *kind == OperationKind::Pause {
-        if members.iter().all(|(id, _)| !seen.paused.contains(id)) {
+        if members.iter().all(|(id, _)| !seen.paused.contains(&Paused::Volume((*id).clone()))) {
             return end(None);
         }
         return (!stops_tasks && !has_job_runs).then_some(VolumeChange::StopTasks { operation });

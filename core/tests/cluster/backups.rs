@@ -101,7 +101,8 @@ fn a_pause_lasts_only_while_the_leaders_backup_needs_it() {
     let mut cluster = old_cluster();
     let id = cluster.state.volumes.keys().next().unwrap().clone();
     change(&mut cluster, VolumeChange::Begin { id: id.clone(), kind: OperationKind::Pause });
-    for (paused, running) in [(&[id.clone()][..], 1), (&[id], 1), (&[], 2)] {
+    let held = [bramble_core::volumes::Paused::Volume(id)];
+    for (paused, running) in [(&held[..], 1), (&held, 1), (&[], 2)] {
         let (reports, unreachable_ms, failing_ms) =
             (&BTreeMap::new(), &BTreeMap::new(), &BTreeMap::new());
         let seen = Observations {

@@ -5,7 +5,7 @@ use super::exec::exec;
 use super::leader::{Directory, DirectorySource, Leader, Outcome};
 use crate::backup_activity::ActivityGuard;
 use crate::streams::AgentStream;
-use bramble_core::backup::{BackupPlan, CopyMethod, Hook, VolumeSet};
+use bramble_core::backup::{BackupPlan, CopyMethod, DirectorySet, Hook, VolumeSet};
 use bramble_core::model::{AgentId, State};
 use bramble_protocol::backup::{BackupItem, ItemKind};
 use bramble_protocol::message::{ImageSummary, StreamRequest};
@@ -67,15 +67,8 @@ impl<D: Destination> FullBackup<'_, D> {
         for set in &plan.volumes {
             self.save_volumes(set).await?;
         }
-        for (agent_id, host) in &plan.host_directories {
-            let item = BackupItem::new(ItemKind::HostDirectory, &host.path, &host.node);
-            self.save_directory(
-                item,
-                CopyMethod::Live,
-                agent_id,
-                DirectorySource::Host(host.path.clone()),
-            )
-            .await?;
+        for set in &plan.host_directories {
+            self.save_host_directories(set).await?;
         }
         omitted.extend(plan.omitted.iter().cloned());
         Ok(omitted)
@@ -125,6 +118,28 @@ impl<D: Destination> FullBackup<'_, D> {
             .save_directory(BackupItem { method: Some(method), ..item }, &directory)
             .await;
         saved.map_err(|error| format!("failed to back up {what} from {node}: {error}"))
+    }
+
+    async fn save_host_directories(&mut self, set: &DirectorySet) -> Outcome<()> {
+        let apps = set.paused.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let (leader, mut pause) = (self.leader, None);
+        if !set.paused.is_empty() {
+            self.step(format!("stopping {apps}")).await?;
+            let paused = leader.pause_apps(&set.paused).await;
+            pause = Some(paused.map_err(|error| format!("cannot pause {apps}: {error}"))?);
+        }
+        let method = if pause.is_some() { CopyMethod::Paused } else { CopyMethod::Live };
+        for host in &set.directories {
+            let item = BackupItem::new(ItemKind::HostDirectory, &host.path, &host.node);
+            let source = DirectorySource::Host(host.path.clone());
+            self.save_directory(item, method, &set.agent_id, source).await?;
+        }
+        let Some(pause) = pause else { return Ok(()) };
+        if pause.end().await {
+            Ok(())
+        } else {
+            Err(format!("{apps} started again during the copy"))
+        }
     }
 
     async fn save_volumes(&mut self, set: &VolumeSet) -> Outcome<()> {

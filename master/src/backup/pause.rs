@@ -1,9 +1,11 @@
-//! Stops the tasks of a volume, and of those that are mounted with it, while its files are copied or changed.
+//! Stops the tasks that write to volumes or bound paths while the files are copied or changed.
 
 use super::{Leader, Outcome};
 use crate::backup_activity::PauseGuard;
 use bramble_core::command::{Command, VolumeChange};
-use bramble_core::model::{OperationKind, State, VolumeId};
+use bramble_core::model::{AppId, OperationKind, State, VolumeId};
+use bramble_core::volumes::Paused;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a pause waits for job runs to finish and for tasks to exit.
@@ -14,15 +16,14 @@ const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 /// The volume loop ends the operation as soon as this is dropped, or another master leads.
 pub struct Pause<'a> {
     leader: &'a Leader,
-    id: VolumeId,
-    operation: u64,
+    is_paused: Box<dyn Fn(&State) -> bool + Send + Sync>,
     guard: PauseGuard<'a>,
 }
 
 impl Leader {
     /// Returns once no task uses the volume.
     pub async fn pause(&self, id: &VolumeId) -> Outcome<Pause<'_>> {
-        let guard = self.offers.pauses.hold(id);
+        let guard = self.offers.pauses.hold(Paused::Volume(id.clone()));
         let begin = VolumeChange::Begin { id: id.clone(), kind: OperationKind::Pause };
         let operation = self.commit(Command::ChangeVolume(begin)).await?.index;
         let stopped = self.wait_for(PAUSE_TIMEOUT, |state| {
@@ -39,22 +40,34 @@ impl Leader {
         stopped
             .await
             .unwrap_or_else(|| Err("a task or job run still uses it after 15 minutes".into()))?;
-        Ok(Pause { leader: self, id: id.clone(), operation, guard })
+        let id = id.clone();
+        let is_paused = move |state: &State| {
+            let current = state.volumes.get(&id).and_then(|volume| volume.operation.as_ref());
+            current.is_some_and(|current| current.id == operation)
+        };
+        Ok(Pause { leader: self, is_paused: Box::new(is_paused), guard })
+    }
+
+    /// Returns once the apps have no tasks. Only the running backup may call this.
+    pub async fn pause_apps(&self, apps: &BTreeSet<AppId>) -> Outcome<Pause<'_>> {
+        let guard = self.offers.pauses.hold(Paused::Apps);
+        self.commit(Command::ChangeVolume(VolumeChange::PauseApps { apps: apps.clone() })).await?;
+        let stopped = self.wait_for(PAUSE_TIMEOUT, |state| {
+            let mut instances = apps.iter().flat_map(|id| state.instances_of(id));
+            instances.all(|instance| instance.task.is_none()).then_some(())
+        });
+        stopped.await.ok_or("a task still runs after 15 minutes")?;
+        let apps = apps.clone();
+        let is_paused = Box::new(move |state: &State| state.paused_apps == apps);
+        Ok(Pause { leader: self, is_paused, guard })
     }
 }
 
 impl Pause<'_> {
     /// Lets the tasks start again. Returns whether the pause has lasted until now.
     pub async fn end(self) -> bool {
-        let Self { leader, id, operation, guard } = self;
-        let is_paused = |state: &State| {
-            state
-                .volumes
-                .get(&id)
-                .and_then(|volume| volume.operation.as_ref())
-                .is_some_and(|current| current.id == operation)
-        };
-        let has_lasted = leader.store.read(is_paused);
+        let Self { leader, is_paused, guard } = self;
+        let has_lasted = leader.store.read(&is_paused);
         drop(guard);
         leader.wait_for(RESUME_TIMEOUT, |state| (!is_paused(state)).then_some(())).await;
         has_lasted

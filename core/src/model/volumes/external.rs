@@ -246,6 +246,13 @@ impl App {
         })
     }
 
+    pub fn written_bound_paths(&self) -> impl Iterator<Item = &str> {
+        self.external_sources().filter_map(|(volume, source)| match source {
+            ExternalSource::Bind(path) if volume.is_writable_external() => Some(path),
+            _ => None,
+        })
+    }
+
     /// Returns the node that a `hostname IS` constraint names.
     pub fn pinned_node(&self) -> Option<&str> {
         let mut pins = self
