@@ -172,10 +172,7 @@ impl Streams {
                 Ok(write_frame(send, &reply).await?)
             }
             StreamRequest::PullImage { reference, digests, force_pull, login } => {
-                let login = login.map(|(name, value)| Login {
-                    name: format!("secret '{name}'"),
-                    docker_config: value.expose().to_vec(),
-                });
+                let login = login.map(secret_login);
                 let pull = self.images.ensure(
                     &reference,
                     &digests,
@@ -193,10 +190,11 @@ impl Streams {
                 };
                 Ok(write_frame(send, &reply).await?)
             }
-            StreamRequest::InspectImage { reference, refresh } => {
+            StreamRequest::InspectImage { reference, refresh, login } => {
+                let login = login.map(secret_login);
                 write_frame(send, &StreamReply::Ready).await?;
                 let inspected = tokio::select! {
-                    inspected = Box::pin(self.images.inspect(&reference, refresh)) => inspected,
+                    inspected = Box::pin(self.images.inspect(&reference, refresh, login.as_ref())) => inspected,
                     _ = send.stopped() => return Ok(()),
                 };
                 let failed = |error: ImageError| ResolvedImage {
@@ -268,4 +266,8 @@ async fn send_error(
         error => StreamReply::Failed(crate::error_chain::chain(error)),
     };
     Ok(write_frame(send, &reply).await?)
+}
+
+fn secret_login((name, value): (String, bramble_core::model::Secret)) -> Login {
+    Login { name: format!("secret '{name}'"), docker_config: value.expose().to_vec() }
 }

@@ -2,13 +2,14 @@
 
 use crate::backup::{Leader, Outcome};
 use bramble_core::command::{AppChange, Command};
+use bramble_core::deploy::{ImagePull, image_pulls};
 use bramble_core::level;
 use bramble_core::model::{
     AgentId, App, AppId, ImageUpdate, ImageUpdates, SnapshotId, State, VolumeFormat, VolumeId,
     pinned_reference, qualified_name,
 };
 use bramble_protocol::message::StreamRequest;
-use bramble_protocol::native::{PullPolicy, ResolvedImage};
+use bramble_protocol::native::{PullPolicy, PullRequest, ResolvedImage};
 use bramble_protocol::volume::{VolumeOutcome, VolumeRequest};
 use futures_util::StreamExt;
 use std::collections::BTreeMap;
@@ -20,19 +21,16 @@ const AGENTS_PER_IMAGE_MAX: usize = 3;
 /// How long all agents together may take for one image.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Resolves images, and records their digests unless the policy only checks.
+/// Resolves images, and records their digests unless it is a dry run.
 pub async fn resolve_all(
     leader: &Leader,
-    images: Vec<String>,
-    policy: PullPolicy,
+    PullRequest { images, policy, dry_run }: PullRequest,
 ) -> Outcome<Vec<ResolvedImage>> {
     let lookups: Vec<_> = images.into_iter().map(|image| resolve(leader, image, policy)).collect();
     let resolved: Vec<ResolvedImage> =
         futures_util::stream::iter(lookups).buffered(CONCURRENT_IMAGES_MAX).collect().await;
     let digests: BTreeMap<String, String> = leader.store.read(|state| {
-        let tags = resolved
-            .iter()
-            .filter(|found| !found.image.contains('@') && policy != PullPolicy::Check);
+        let tags = resolved.iter().filter(|found| !found.image.contains('@') && !dry_run);
         let changed =
             tags.filter(|found| state.pulled_digest(&found.image) != found.digest.as_deref());
         changed
@@ -53,7 +51,9 @@ async fn resolve(leader: &Leader, image: String, policy: PullPolicy) -> Resolved
     });
     let refresh = policy != PullPolicy::Missing && !is_loaded;
     let reference = known.filter(|_| !refresh).unwrap_or_else(|| image.clone());
-    let request = StreamRequest::InspectImage { reference, refresh };
+    let login =
+        leader.store.read(|state| leader.vault.registry_login(state, login_secret(state, &image)));
+    let request = StreamRequest::InspectImage { reference, refresh, login };
     let failed = |error: String| ResolvedImage { error: Some(error), ..ResolvedImage::default() };
     let mut found = failed("no connected node can look up images".into());
     let ask = async {
@@ -79,6 +79,19 @@ async fn resolve(leader: &Leader, image: String, policy: PullPolicy) -> Resolved
         ));
     }
     ResolvedImage { image, digest: found.digest.take().filter(|_| !is_loaded), ..found }
+}
+
+/// Returns the secret with which a deployed app pulls an image.
+fn login_secret(state: &State, image: &str) -> Option<String> {
+    let name = qualified_name(image);
+    let users = state.apps.values().filter(|record| record.app.images().any(|used| used == name));
+    let is_same = |pull: &ImagePull| {
+        pull.reference.split('@').next().is_some_and(|tag| qualified_name(tag) == name)
+    };
+    users
+        .flat_map(|record| image_pulls(state, &record.app))
+        .filter(is_same)
+        .find_map(|pull| pull.login_secret)
 }
 
 /// Returns the agents that can inspect images, first those that run this one.

@@ -209,6 +209,12 @@ impl Vault {
         opened.key.open(&context, &record.value).map(Some).map_err(VaultError::Secret)
     }
 
+    /// Returns the name and value of the secret with a registry's credentials, if it can be read.
+    pub fn registry_login(&self, state: &State, name: Option<String>) -> Option<(String, Secret)> {
+        let value = self.open(state, name.as_ref()?).ok()??;
+        Some((name?, value))
+    }
+
     /// Returns the cluster's data key, creating it if necessary.
     async fn data_key(&self) -> Result<DecryptedKey, VaultError> {
         let _one_at_a_time = self.key_creation.lock().await;

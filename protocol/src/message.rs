@@ -453,7 +453,7 @@ pub enum StreamRequest {
     /// Reads an image's digest and configuration from the node or else, without its layers, from its
     /// registry. With `refresh`, the registry decides what the tag means. The reply is followed by one
     /// [`crate::native::ResolvedImage`] frame. Requires [`bramble_core::level::DOCKER_LIFECYCLE`].
-    InspectImage { reference: String, refresh: bool },
+    InspectImage { reference: String, refresh: bool, login: Option<(String, Secret)> },
 }
 
 impl StreamRequest {

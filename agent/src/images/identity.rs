@@ -1,6 +1,6 @@
 //! Connects tags with the digests that they have at their registries.
 
-use super::{ImageError, Images};
+use super::{ImageError, Images, Login};
 use bramble_oci::{Image, ImageReference};
 use bramble_protocol::native::ResolvedImage;
 use std::sync::Arc;
@@ -16,7 +16,12 @@ impl Images {
     ///
     /// # Errors
     /// The image is not on this node, and its registry fails or does not have it.
-    pub async fn inspect(&self, name: &str, refresh: bool) -> Result<ResolvedImage, ImageError> {
+    pub async fn inspect(
+        &self,
+        name: &str,
+        refresh: bool,
+        login: Option<&Login>,
+    ) -> Result<ResolvedImage, ImageError> {
         let resolved = |digest, config: bramble_oci::RunConfig| ResolvedImage {
             digest,
             volumes: config.volumes.into_keys().collect(),
@@ -28,7 +33,7 @@ impl Images {
         }
         // Unlike a download, this request does not count against pull limits.
         if reference.digest().is_none()
-            && let Some(digest) = self.registry.digest(&self.store, &reference, None).await?
+            && let Some(digest) = self.registry.digest(&self.store, &reference, login).await?
         {
             reference = format!("{reference}@{digest}").parse()?;
         }
@@ -37,7 +42,7 @@ impl Images {
         {
             return Ok(resolved(reference.digest().map(ToString::to_string), image.config));
         }
-        let (digest, config) = self.registry.inspect(&self.store, &reference, None).await?;
+        let (digest, config) = self.registry.inspect(&self.store, &reference, login).await?;
         Ok(resolved(Some(digest.to_string()), config))
     }
 

@@ -326,9 +326,14 @@ impl Client {
         &self,
         images: Vec<String>,
         policy: PullPolicy,
+        dry_run: bool,
     ) -> ApiResult<Vec<ResolvedImage>> {
-        self.native(Method::POST, "/v1/bramble/pulls", Some(&json!(PullRequest { images, policy })))
-            .await
+        self.native(
+            Method::POST,
+            "/v1/bramble/pulls",
+            Some(&json!(PullRequest { images, policy, dry_run })),
+        )
+        .await
     }
 
     pub async fn app_images(&self) -> ApiResult<Vec<AppImage>> {

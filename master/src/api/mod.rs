@@ -108,8 +108,8 @@ pub struct ApiConfig {
 
 impl Api {
     pub(crate) fn leader(&self) -> crate::backup::Leader {
-        let Api { store, propose, streams, offers, .. } = self.clone();
-        crate::backup::Leader { store, propose, streams, offers }
+        let Api { store, propose, streams, offers, vault, .. } = self.clone();
+        crate::backup::Leader { store, propose, streams, offers, vault }
     }
 }
 

@@ -4,6 +4,7 @@ use crate::offers::OfferBook;
 use crate::propose::{Committed, Propose};
 use crate::store::Store;
 use crate::streams::{AgentStream, OpenStream, StreamError};
+use crate::vault::Vault;
 use bramble_core::command::Command;
 use bramble_core::model::{AgentId, State, VolumeId};
 use bramble_protocol::message::StreamRequest;
@@ -23,6 +24,7 @@ pub struct Leader {
     pub propose: Arc<dyn Propose>,
     pub streams: Arc<dyn OpenStream>,
     pub offers: Arc<OfferBook>,
+    pub vault: Arc<Vault>,
 }
 
 /// Files on an agent.

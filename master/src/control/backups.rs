@@ -20,10 +20,10 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const CATCH_UP_DELAY: Duration = Duration::from_secs(10 * 60);
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
-    let Control { store, propose, streams, offers, .. } = control.clone();
+    let Control { store, propose, streams, offers, vault, .. } = control.clone();
     stop.run_until_cancelled(Box::pin(take_backups(
         control,
-        &Leader { store, propose, streams, offers },
+        &Leader { store, propose, streams, offers, vault },
     )))
     .await;
 }

@@ -16,8 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(20);
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
-    let Control { store, propose, streams, offers, .. } = control.clone();
-    let leader = Leader { store, propose, streams, offers };
+    let Control { store, propose, streams, offers, vault, .. } = control.clone();
+    let leader = Leader { store, propose, streams, offers, vault };
     stop.run_until_cancelled(async {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;

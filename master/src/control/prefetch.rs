@@ -123,10 +123,7 @@ impl Prefetches {
         let images: Vec<&str> = pulls.iter().map(|pull| pull.reference.as_str()).collect();
         let progress = format!("keeps running until {} is pulled", images.join(", "));
         let request = |ImagePull { reference, digests, force_pull, login_secret }| {
-            let login = login_secret.and_then(|name: String| {
-                let value = control.vault.open(state, &name).ok()??;
-                Some((name, value))
-            });
+            let login = control.vault.registry_login(state, login_secret);
             StreamRequest::PullImage { reference, digests, force_pull, login }
         };
         let requests: Vec<StreamRequest> = pulls.into_iter().map(request).collect();

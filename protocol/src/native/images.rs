@@ -54,10 +54,13 @@ mod tests {
 
 /// The body of `POST /v1/bramble/pulls`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct PullRequest {
     pub images: Vec<String>,
     pub policy: PullPolicy,
+    /// Do not record the digests, which new app versions would otherwise get.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 /// When a tag is looked up at its registry. A loaded image never is.
@@ -66,10 +69,7 @@ pub struct PullRequest {
 pub enum PullPolicy {
     /// Only if the cluster does not know the tag.
     Missing,
-    /// Always. New app versions then get its digest.
     Always,
-    /// Always, without recording its digest.
-    Check,
 }
 
 /// One item of the response to `POST /v1/bramble/pulls`.
@@ -83,6 +83,17 @@ pub struct ResolvedImage {
     pub volumes: Vec<String>,
     /// Why the image could not be resolved.
     pub error: Option<String>,
+}
+
+impl ResolvedImage {
+    /// Describes what a failed lookup means for a deployment.
+    pub fn warning(&self) -> Option<String> {
+        let (image, error) = (&self.image, self.error.as_ref()?);
+        Some(format!(
+            "cannot look up {image}: {error}. If the image declares a VOLUME, its data is not kept until you \
+             deploy again"
+        ))
+    }
 }
 
 /// One item of `GET /v1/bramble/updates`: an image of an app's current version.

@@ -431,8 +431,10 @@ async fn pull(
     });
     let images: std::collections::BTreeSet<String> =
         pulled.filter_map(|(_, service)| Some(service["image"].as_str()?.into())).collect();
-    let resolved =
-        client.resolve_images(images.into_iter().collect(), PullPolicy::Always).await?.parse()?;
+    let resolved = client
+        .resolve_images(images.into_iter().collect(), PullPolicy::Always, false)
+        .await?
+        .parse()?;
     for found in &resolved {
         match &found.error {
             Some(error) => note!("bramble: failed to pull {}: {error}", found.image),

@@ -96,15 +96,14 @@ pub(super) async fn complete_from_images(
         if images.is_empty() || !cluster.is_current {
             continue;
         }
-        for found in client
-            .resolve_images(images, if dry_run { PullPolicy::Check } else { policy })
-            .await?
-            .parse()?
-        {
-            // A task reports a missing image itself, and may have credentials of its own.
-            if let Some(error) = found.error.filter(|_| policy == PullPolicy::Always) {
+        for found in client.resolve_images(images, policy, dry_run).await?.parse()? {
+            if let Some(error) =
+                found.error.as_ref().filter(|_| policy == PullPolicy::Always && !dry_run)
+            {
                 bail!("failed to pull {}: {error}", found.image);
             }
+            // The task may still get the image, with credentials of its own or once the registry is back.
+            found.warning().inspect(|warning| note!("warning: {warning}"));
             declared.insert(found.image, found.volumes);
         }
     }

@@ -50,11 +50,15 @@ async fn named_apps(client: &Client, names: &[String]) -> Result<Vec<App>> {
 }
 
 /// Looks up the tags of images, and sets their `pulled_digest`. Returns whether all were found.
-async fn look_up(client: &Client, images: &mut [AppImage], policy: PullPolicy) -> Result<bool> {
+async fn look_up(client: &Client, images: &mut [AppImage], dry_run: bool) -> Result<bool> {
     let tags: BTreeSet<String> =
         images.iter().filter(|image| !image.loaded).map(|image| image.image.clone()).collect();
     let mut is_complete = true;
-    for found in client.resolve_images(tags.into_iter().collect(), policy).await?.parse()? {
+    for found in client
+        .resolve_images(tags.into_iter().collect(), PullPolicy::Always, dry_run)
+        .await?
+        .parse()?
+    {
         if let Some(error) = &found.error {
             note!("warning: cannot look up {}: {error}", found.image);
             is_complete = false;
@@ -78,7 +82,7 @@ pub async fn outdated(client: &Client, global: &GlobalArgs, args: OutdatedArgs) 
     let (apps, mut images) =
         (named_apps(client, &args.names).await?, client.app_images().await?.parse()?);
     images.retain(|image| args.names.is_empty() || apps.iter().any(|app| app.id == image.app));
-    let is_complete = look_up(client, &mut images, PullPolicy::Check).await?;
+    let is_complete = look_up(client, &mut images, true).await?;
     images.retain(|image| image.is_outdated() || image.reloaded);
     let mut table = Table::new(&["APP", "IMAGE", "RUNNING", "AVAILABLE"]);
     for image in &images {
@@ -104,7 +108,7 @@ pub async fn update(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> R
     let (apps, mut images) =
         (named_apps(client, &args.names).await?, client.app_images().await?.parse()?);
     images.retain(|image| apps.iter().any(|app| app.id == image.app));
-    ensure!(look_up(client, &mut images, PullPolicy::Always).await?, "nothing was updated");
+    ensure!(look_up(client, &mut images, false).await?, "nothing was updated");
     images.retain(|image| image.is_outdated() || image.reloaded);
     update_in_order(client, apps, &images, &args).await?;
     match (global.json, images.is_empty()) {

@@ -21,14 +21,14 @@ const FEATURES: &str = "image updates";
 
 /// `POST pulls`. Anyone who may deploy could have a tag pulled, so no further permission is needed.
 pub(in crate::api) async fn pull(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
-    let PullRequest { images, policy } = parse(call, body).await?;
+    let request: PullRequest = parse(call, body).await?;
     call.require_level(level::DOCKER_LIFECYCLE, FEATURES)?;
-    if images.len() > IMAGES_MAX {
+    if request.images.len() > IMAGES_MAX {
         return Err(ApiError::Argument(format!(
             "images: list at most {IMAGES_MAX} in one request"
         )));
     }
-    let resolved = resolve_all(&call.api().leader(), images, policy).await;
+    let resolved = resolve_all(&call.api().leader(), request).await;
     Ok(reply::json(StatusCode::OK, &resolved.map_err(ApiError::Volume)?))
 }
 

@@ -13,7 +13,9 @@ use bramble_compose::{
 };
 use bramble_core::level;
 use bramble_core::model::{App, GroupId, LABEL_PROJECT, Offer, Permission, Role, State};
-use bramble_protocol::native::{PullPolicy, TranslatedDefinition, Tunnels};
+use bramble_protocol::native::{
+    PullPolicy, PullRequest, ResolvedImage, TranslatedDefinition, Tunnels,
+};
 use bramble_protocol::rest::app::canonical;
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -70,7 +72,7 @@ pub(in crate::api) async fn translate(
         ));
     }
     if is_current {
-        complete_from_images(call, &mut apps, always_pulled).await?;
+        notes.extend(complete_from_images(call, &mut apps, always_pulled).await?);
     }
     if is_project {
         apps.iter_mut().for_each(label_with_project);
@@ -112,18 +114,18 @@ fn permissions(state: &State, offers: &[Offer]) -> Option<BTreeSet<Permission>> 
     (!offers.is_empty() && offers.len() >= state.agents.len()).then(|| granted.collect())
 }
 
-/// Adds the volumes that the images declare. Only a user who may deploy can have tags looked up.
+/// Adds the volumes that the images declare, and returns the warnings. Only a user who may deploy can have tags looked up.
 async fn complete_from_images(
     call: &RequestContext,
     apps: &mut [Value],
     always_pulled: Vec<String>,
-) -> Result<(), ApiError> {
+) -> Result<Vec<String>, ApiError> {
     if call
         .principal
         .user()
         .is_some_and(|login| login.permissions.values().max() < Some(&Role::Operate))
     {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let images: BTreeSet<&str> =
         apps.iter().filter_map(|app| app["container"]["docker"]["image"].as_str()).collect();
@@ -132,9 +134,12 @@ async fn complete_from_images(
         .map(str::to_string)
         .filter(|image| !always_pulled.contains(image))
         .collect();
-    let (leader, mut declared) = (call.api().leader(), BTreeMap::new());
+    let (leader, mut declared, mut warnings) = (call.api().leader(), BTreeMap::new(), Vec::new());
     for (images, policy) in [(others, PullPolicy::Missing), (always_pulled, PullPolicy::Always)] {
-        let resolved = resolve_all(&leader, images, policy).await.map_err(ApiError::Volume)?;
+        let resolved = resolve_all(&leader, PullRequest { images, policy, dry_run: false })
+            .await
+            .map_err(ApiError::Volume)?;
+        warnings.extend(resolved.iter().filter_map(ResolvedImage::warning));
         declared.extend(resolved.into_iter().map(|image| (image.image, image.volumes)));
     }
     let deployed: Vec<Value> = cluster(call)
@@ -144,7 +149,7 @@ async fn complete_from_images(
         .map(|app| json!(canonical(app)))
         .collect();
     add_image_volumes(apps, &declared, &deployed);
-    Ok(())
+    Ok(warnings)
 }
 
 fn storage(state: &State) -> Option<Storage> {
