@@ -170,3 +170,7 @@ def moved_tag(p: Project) -> None:
     p.images.push("moving", busybox_layer("3"))
     p.run("up", "-d", "--pull", "always")
     p.see("always", p.shell("a", "cat /version"))
+    p.images.push("moving", busybox_layer("4"))
+    for step in (("stop",), ("pull",), ("up", "-d")):
+        p.run(*step)
+    p.see("stopped", p.shell("a", "cat /version"))

@@ -102,7 +102,15 @@ pub(super) async fn submit(
     let ids: Vec<String> = apps.into_iter().map(|(id, _)| id).collect();
     let restarted = match group {
         Some(_) => {
-            Box::pin(updates::update_unchanged(client, &ids, args.selection.is_some())).await?
+            let (own, force) =
+                (response.parse().unwrap_or_default(), args.overrides_own_deployment);
+            Box::pin(updates::update_unchanged(
+                client,
+                (&ids, &own),
+                args.selection.is_some(),
+                force,
+            ))
+            .await?
         }
         None => Vec::new(),
     };

@@ -1,9 +1,9 @@
 //! `outdated` and `update`: finds the image tags that have moved, and deploys their new digests.
 
 use crate::api::Client;
-use crate::api::marathon::App;
+use crate::api::marathon::{App, DeploymentResult};
 use crate::commands::args::GlobalArgs;
-use crate::commands::wait::{self, WaitArgs};
+use crate::commands::wait::{self, Until, WaitArgs};
 use crate::commands::workloads::{exec, names};
 use crate::output::{note, print, print_json};
 use crate::table::Table;
@@ -119,12 +119,13 @@ pub async fn update(client: &Client, global: &GlobalArgs, args: UpdateArgs) -> R
     .map(|()| 0)
 }
 
-/// Updates those of the apps `ids` that no deployment affects, if a newer image has been pulled, or with
-/// `loaded_too` has been loaded. Returns them once they are healthy.
+/// Updates those of the apps `ids` for which a newer image has been pulled, or with `loaded_too` has been
+/// loaded. `own` is the deployment that has just started. Returns the apps once they are healthy.
 pub(super) async fn update_unchanged(
     client: &Client,
-    ids: &[String],
+    (ids, own): (&[String], &DeploymentResult),
     loaded_too: bool,
+    force: bool,
 ) -> Result<Vec<String>> {
     let mut images = client.app_images().await?.parse()?;
     images.retain(|image| {
@@ -133,16 +134,22 @@ pub(super) async fn update_unchanged(
     if images.is_empty() {
         return Ok(Vec::new());
     }
+    let (own_id, wait) = (wait::deployment_of(own), WaitArgs::until(Until::Started));
     let deployments = client.deployments().await?.parse()?;
-    images.retain(|image| {
-        deployments.iter().all(|deployment| !deployment.affected_apps.contains(&image.app))
-    });
-    let args = UpdateArgs {
-        names: Vec::new(),
-        rollback: false,
-        force: false,
-        timeout: WaitArgs::until(<_>::default()).timeout,
+    let is_changed = |image: &AppImage| {
+        let mut own = deployments.iter().filter(|deployment| deployment.id == own_id);
+        own.any(|deployment| deployment.affected_apps.contains(&image.app))
     };
+    // New tasks get a loaded image anyway.
+    images.retain(|image| image.is_outdated() || !is_changed(image));
+    let replaces_own = images.iter().any(is_changed);
+    if replaces_own {
+        let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
+        let _the_new_image_may_fix_it =
+            wait::wait_for_deployment(client, &own_id, &own.version, &ids, &wait).await;
+    }
+    let force = force || replaces_own;
+    let args = UpdateArgs { names: Vec::new(), rollback: false, force, timeout: wait.timeout };
     update_in_order(client, client.apps().await?.parse()?.apps, &images, &args).await?;
     Ok(images.into_iter().map(|image| image.app).collect())
 }
