@@ -40,6 +40,18 @@ pub async fn resolve_all(
     if !digests.is_empty() {
         leader.commit(Command::RecordTags { digests }).await?;
     }
+    // A lookup that works ends the alert of a scheduled one that has failed.
+    let is_found = |name: String| {
+        resolved.iter().any(|found| found.error.is_none() && qualified_name(&found.image) == name)
+    };
+    let recovered: Vec<AppId> = leader.store.read(|state| {
+        let failed = state.apps.values().filter(|record| record.updates.error.is_some());
+        let found = failed.filter(|record| record.app.tagged_images().all(is_found));
+        found.map(|record| record.app.id.clone()).collect()
+    });
+    for id in recovered.iter().filter(|_| policy == PullPolicy::Always && !dry_run) {
+        record(leader, id, ImageUpdates::default()).await?;
+    }
     Ok(resolved)
 }
 

@@ -124,8 +124,8 @@ alert_kinds! {
     AppFails: "app-fails", Workload, Short;
     /// A task fails its health check, or has not passed it within 30 seconds.
     AppUnhealthy: "app-unhealthy", Workload, Long;
-    /// The new image of an [update](../guides/images.md#update-images) fails, or a scheduled update was rolled
-    /// back.
+    /// The new image of an [update](../guides/images.md#update-images) fails, or a scheduled update could not
+    /// start or was rolled back.
     UpdateFailed: "update-failed", Workload, Short;
     /// An app lacks instances, because a node with its tasks or its data is unreachable.
     AppDegraded: "app-degraded", Workload, Long;

@@ -28,7 +28,12 @@ pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
         let problems = [main].into_iter().chain(other);
         alerts.extend(problems.map(|problem| app_alert(state, health.record, problem)));
     }
-    alerts.extend(state.apps.values().filter_map(|record| undone_update(state, record)));
+    alerts.extend(
+        state
+            .apps
+            .values()
+            .filter_map(|record| undone_update(state, record).or_else(|| missed_update(record))),
+    );
     for (name, record) in state.jobs.iter().filter(|(_, record)| has_failed(record)) {
         let message = record.runs.back().map_or("", |run| &run.message);
         let separator = if message.is_empty() { "" } else { ": " };
@@ -81,6 +86,18 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
         }
     };
     AlertSubject::App(record.app.id.clone()).alert(kind, what, remedy)
+}
+
+fn missed_update(AppRecord { app, updates, .. }: &AppRecord) -> Option<Alert> {
+    let error = updates.error.as_ref().filter(|_| app.policy().update_schedule().is_some())?;
+    Some(AlertSubject::App(app.id.clone()).alert(
+        Kind::UpdateFailed,
+        format!("the scheduled update could not start: {error}"),
+        format!(
+            "bramble update {}, or wait for the next attempt",
+            app.id.as_str().trim_start_matches('/')
+        ),
+    ))
 }
 
 /// Nobody watches a scheduled update, so its rollback is reported until the tag moves again.

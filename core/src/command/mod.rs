@@ -173,7 +173,7 @@ pub enum Command {
     /// Records the digests that tags have at their registries, by qualified name. Requires
     /// [`crate::level::DOCKER_LIFECYCLE`].
     RecordTags { digests: BTreeMap<String, String> },
-    /// Sets those parts of an app's update state that `updates` has. Requires the same level.
+    /// Sets an app's update error, and the other parts that `updates` has. Requires the same level.
     RecordUpdates { app_id: AppId, updates: crate::model::ImageUpdates },
     /// Create, change or remove a user of the API.
     ChangeUser { name: String, change: UserChange },

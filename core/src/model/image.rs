@@ -25,6 +25,9 @@ pub struct ImageUpdates {
     /// The date up to which the schedule has been handled.
     pub handled_until: Option<Time>,
     pub last: Option<ImageUpdate>,
+    /// Why the last scheduled update could not start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,6 +33,7 @@ pub(super) fn record_updates(state: &mut State, id: &AppId, new: &ImageUpdates) 
     if let Some(AppRecord { updates, .. }) = state.apps.get_mut(id) {
         updates.handled_until = new.handled_until.or(updates.handled_until);
         updates.last = new.last.clone().or(updates.last.take());
+        updates.error.clone_from(&new.error);
     }
     Vec::new()
 }

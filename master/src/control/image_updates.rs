@@ -6,7 +6,7 @@ use crate::image_updates::{prepare, record, resolve_all};
 use bramble_core::command::Command;
 use bramble_core::level;
 use bramble_core::model::{AppId, AppRecord, DeploymentId, ImageUpdates, State, Time};
-use bramble_protocol::native::PullPolicy;
+use bramble_protocol::native::{PullPolicy, PullRequest};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -25,6 +25,9 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             for id in leader.store.read(|state| due_apps(state, date)) {
                 if let Err(error) = Box::pin(update(&leader, &id, date)).await {
                     tracing::warn!(app_id = %id, error, "scheduled image update failed");
+                    let failed = ImageUpdates { error: Some(error), ..<_>::default() };
+                    // Without a quorum, the alert about that matters more.
+                    let _no_quorum = record(&leader, &id, failed).await;
                 }
             }
         }
@@ -55,12 +58,20 @@ async fn update(leader: &Leader, id: &AppId, date: Time) -> Outcome<()> {
     }) else {
         return Ok(());
     };
-    record(leader, id, ImageUpdates { handled_until: Some(date), last: None }).await?;
+    record(leader, id, ImageUpdates { handled_until: Some(date), ..<_>::default() }).await?;
     // A new schedule counts from now.
     if updates.handled_until.is_none() {
         return Ok(());
     }
-    let resolved = resolve_all(leader, app.tagged_images().collect(), PullPolicy::Always).await?;
+    let resolved = resolve_all(
+        leader,
+        PullRequest {
+            images: app.tagged_images().collect(),
+            policy: PullPolicy::Always,
+            dry_run: false,
+        },
+    )
+    .await?;
     resolved.into_iter().find_map(|image| image.error).map_or(Ok(()), Err)?;
     let is_current =
         |state: &State| state.apps.get(id).is_some_and(|record| record.app.version == app.version);
