@@ -35,7 +35,7 @@ pub struct Forecast {
 pub fn forecast(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
     let (retained, replaced) = split(state, app);
     let desired = app.instances.saturating_sub(count(&retained));
-    simulate(state, offers, app, (retained, replaced), desired)
+    simulate(state, offers, app, (retained, replaced), desired, state.ineligible_agents(&app.id))
 }
 
 /// Predicts where the pending instances would be placed. Tasks that are being replaced hold their
@@ -46,7 +46,12 @@ pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecas
     let waiting = state.instances_of(&app.id).filter(|i| i.is_waiting()).count();
     let waiting = u32::try_from(waiting).unwrap_or(u32::MAX);
     let desired = waiting.max(app.instances.saturating_sub(count(&retained)));
-    simulate(state, offers, app, (retained, stopping), desired)
+    let mut ineligible = state.ineligible_agents(&app.id);
+    // A followed app that is being deployed is about to run somewhere.
+    if app.followed_app().is_none_or(|id| state.deployments_touching(&id).next().is_none()) {
+        ineligible.extend(state.affinities().conflicts(app));
+    }
+    simulate(state, offers, app, (retained, stopping), desired, ineligible)
 }
 
 fn simulate(
@@ -55,6 +60,7 @@ fn simulate(
     app: &App,
     (retained, replaced): (Vec<&Instance>, Vec<&Instance>),
     desired: u32,
+    ineligible: BTreeMap<AgentId, Ineligibility>,
 ) -> Forecast {
     let mut offers = without_reserved(state, offers);
     let without_offer = state.agents.keys().filter(|id| !offers.iter().any(|o| o.agent_id == **id));
@@ -68,7 +74,7 @@ fn simulate(
     let placed = task_placements(state, &current);
     let across_versions = state.places_across_versions(&app.id, retained.iter().copied());
     let mut reservations = unused_reservations(state, app, &retained);
-    let (missing, ineligible) = (state.missing_secrets(app), state.ineligible_agents(&app.id));
+    let missing = state.missing_secrets(app);
     let mut demands: Vec<Demand<'_>> = (0..forecast.desired.min(INSTANCES_CONSIDERED_MAX))
         .map(|number| Demand {
             instance_id: InstanceId::compose(&app.id, &number.to_string()),

@@ -4,6 +4,7 @@ use crate::harness::{TestCluster, app};
 use crate::networks::{cluster_of, deploy, on};
 use bramble_core::command::{AppChange, Command};
 use bramble_core::model::*;
+use bramble_core::scheduler::forecast_pending;
 
 fn labelled(id: &str, instances: u32, label: (&str, &str)) -> App {
     let mut app = on("net", app(id, instances));
@@ -68,6 +69,20 @@ fn apps_follow_and_avoid_each_other() {
         );
         assert_ne!(nodes(&cluster, "/apart"), [db]);
     }
+}
+
+#[test]
+fn the_forecast_names_the_app_that_must_be_kept_apart() {
+    let mut cluster = cluster_of(1);
+    deploy(&mut cluster, on("net", app("/db", 1)));
+    cluster.update(labelled("/apart", 1, (LABEL_PLACE_APART, "/db")));
+    cluster.settle();
+    let forecast =
+        forecast_pending(&cluster.state, cluster.offers(), &cluster.stored("/apart").app);
+    assert_eq!(
+        forecast.blockers[0].1[0].describe(),
+        "/db runs on this node, and must be kept apart"
+    );
 }
 
 #[test]

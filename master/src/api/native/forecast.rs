@@ -69,7 +69,7 @@ pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView
     };
     let obstacle = |id: AgentId, offers, reasons: &[Reason]| ObstacleView {
         host: host(&id),
-        reasons: reasons.iter().map(|why| reason(state, &id, why)).collect(),
+        reasons: reasons.iter().map(|why| reason(state, app, &id, why)).collect(),
         agent_id: id.to_string(),
         offers,
     };
@@ -88,12 +88,20 @@ pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView
     }
 }
 
-fn reason(state: &State, agent: &AgentId, reason: &Reason) -> ReasonView {
+fn reason(state: &State, app: &App, agent: &AgentId, reason: &Reason) -> ReasonView {
     let (missing, change) = match reason {
         Reason::InsufficientPorts { missing, .. } => held_port(state, agent, missing),
         _ => None,
     }
     .unwrap_or_else(|| (reason.describe(), reason.suggested_fix()));
+    let keys = match reason {
+        Reason::InsufficientMemory { .. } => Some("mem_reservation, or else mem_limit"),
+        Reason::InsufficientCpus { .. } => Some("deploy.resources.reservations.cpus, or else cpus"),
+        _ => None,
+    };
+    let keys = keys.filter(|_| app.policy().project().is_some());
+    let change =
+        keys.map(|keys| format!("{change} (in the Compose file: {keys})")).unwrap_or(change);
     ReasonView { reason: reason.as_str().into(), missing, change }
 }
 
