@@ -268,6 +268,6 @@ async fn send_error(
     Ok(write_frame(send, &reply).await?)
 }
 
-fn secret_login((name, value): (String, bramble_core::model::Secret)) -> Login {
+fn secret_login((name, value): (String, bramble_protocol::secret::Secret)) -> Login {
     Login { name: format!("secret '{name}'"), docker_config: value.expose().to_vec() }
 }

@@ -160,6 +160,38 @@ def crash(p: Project) -> None:
 
 
 @scenario
+def after_the_exit(p: Project) -> None:
+    p.define("""done: {image: @base, command: echo completed}
+        stopped: {image: @base, command: sh -c 'echo stopped; exec sleep 100', stop_signal: KILL,
+            depends_on: {done: {condition: service_completed_successfully}}}""")
+    p.run("up", "-d")
+    p.until("stopped", "pidof sleep")
+    p.run("stop", "-t", "1")
+    p.see("logs", sorted(p.run("logs", "--no-log-prefix").split()))
+    p.see("services", sorted(p.run("ps", "--all", "--services").split()))
+    p.see("running", p.run("ps", "--services").split())
+
+
+@scenario
+def changed_secret(p: Project) -> None:
+    for value in ("old", "new"):
+        p.write("key", value)
+        p.up("a: {image: @base, secrets: [key]}", "secrets: {key: {file: ./key}}")
+        p.see(value, p.shell("a", "cat /run/secrets/key; touch /tmp/mark"))
+    p.run("up", "-d")
+    p.see("unchanged", p.succeeds("a", "test -e /tmp/mark"))
+
+
+@scenario
+def no_recreate(p: Project) -> None:
+    p.up("a: {image: @base, environment: [V=1]}")
+    p.define("""a: {image: @base, environment: [V=2]}
+        b: {image: @base, environment: [V=2]}""")
+    p.run("up", "-d", "--no-recreate")
+    p.see("values", [p.shell(service, "echo $V") for service in "ab"])
+
+
+@scenario
 def moved_tag(p: Project) -> None:
     p.images.push("moving", busybox_layer("1"))
     p.up("a: {image: @moving}")

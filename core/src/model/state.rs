@@ -168,6 +168,10 @@ pub struct AppRecord {
     pub first_pulls: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "super::ImageUpdates::is_empty")]
     pub updates: super::ImageUpdates,
+    /// The task that ended last, for any reason, and the agent that has its logs. Only an app with Docker's
+    /// lifecycle records it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_task: Option<(super::TaskId, AgentId)>,
 }
 
 /// A record in an app's audit log: a user action or an autoscaling event.

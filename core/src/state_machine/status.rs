@@ -153,6 +153,12 @@ fn handle_exit(
     }
     let (app_id, version, goal) = (instance.app_id.clone(), instance.version, instance.goal);
     record_failure(state, id, task, status);
+    if let Some(record) = state.apps.get_mut(&app_id)
+        && state.level >= level::DOCKER_LIFECYCLE
+        && record.app.policy().has_docker_lifecycle()
+    {
+        record.last_task = Some((task.id.clone(), task.agent_id.clone()));
+    }
     let later_restart = state.awaits_restart(&app_id);
     let stable = state.staged_rollout(&app_id).map(|rollout| rollout.stable);
     let Some(record) = state.apps.get(&app_id) else {

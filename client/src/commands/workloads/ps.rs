@@ -9,7 +9,7 @@ use crate::commands::cluster::network;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::Result;
-use bramble_core::model::{AppId, TaskId};
+use bramble_core::model::{AppId, LABEL_PROJECT, TaskId};
 use bramble_core::services::name_of;
 use bramble_protocol::native::{MemberInstance, TaskExitView};
 use bramble_protocol::timestamp;
@@ -25,7 +25,8 @@ pub struct PsArgs {
     /// Print only task IDs
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Also show tasks that exited unexpectedly, with exit codes and restart counts
+    /// Also show tasks that exited unexpectedly, with exit codes and restart counts, and the services of
+    /// projects that have no task
     #[arg(short, long)]
     pub(crate) all: bool,
 }
@@ -117,6 +118,20 @@ pub async fn list(
         let ports = open_ports(&ports, member);
         let row = vec![id, pod, state, health.into(), name, host, ports, uptime, dns];
         table.row(with_networks(row, member));
+    }
+    if args.all && stale.is_none() {
+        let tasks = response.parse()?.tasks;
+        for app in client.apps().await?.parse()?.apps {
+            let is_service = is_shown(&app.id) && app.labels.contains_key(LABEL_PROJECT);
+            if is_service && tasks.iter().all(|task| task.app_id != app.id) {
+                let state = match app.instances {
+                    0 => "stopped",
+                    _ if client.why(&app.id).await?.parse()?.completed > 0 => "completed",
+                    _ => "pending",
+                };
+                table.row(vec!["-".into(), app.id, state.into()]);
+            }
+        }
     }
     table.sorted().print()?;
     if args.all {

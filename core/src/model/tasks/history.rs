@@ -73,6 +73,7 @@ impl AppRecord {
             scaled_to_zero: false,
             first_pulls: BTreeMap::new(),
             updates: <_>::default(),
+            last_task: None,
         }
     }
 
@@ -107,8 +108,8 @@ impl AppRecord {
         agents.map(|(agent_id, failures)| (agent_id.clone(), failures.count)).collect()
     }
 
-    /// Returns the latest version with a different configuration that worked. If no configuration
-    /// is known to have worked, returns the latest different one.
+    /// Returns the latest version with a different configuration that worked, or else the one before
+    /// the last image update. If no configuration is known to have worked, returns the latest different one.
     pub fn rollback_target(&self) -> Option<&App> {
         // A restart also creates a version, but with the same configuration.
         let config = self.app.last_config_change;
@@ -118,6 +119,12 @@ impl AppRecord {
         };
         let known_good =
             others().find(|version| self.known_good.contains(&version.last_config_change));
-        known_good.or_else(|| others().next().filter(|_| self.known_good.is_empty()))
+        let before_update = || {
+            let update = self.updates.last.as_ref()?;
+            others().find(|version| version.version == update.previous)
+        };
+        known_good
+            .or_else(before_update)
+            .or_else(|| others().next().filter(|_| self.known_good.is_empty()))
     }
 }

@@ -95,8 +95,8 @@ fn reason(state: &State, app: &App, agent: &AgentId, reason: &Reason) -> ReasonV
     }
     .unwrap_or_else(|| (reason.describe(), reason.suggested_fix()));
     let keys = match reason {
-        Reason::InsufficientMemory { .. } => Some("mem_reservation, or else mem_limit"),
-        Reason::InsufficientCpus { .. } => Some("deploy.resources.reservations.cpus, or else cpus"),
+        Reason::InsufficientMemory { .. } => Some("mem_reservation"),
+        Reason::InsufficientCpus { .. } => Some("deploy.resources.reservations.cpus"),
         _ => None,
     };
     let keys = keys.filter(|_| app.policy().project().is_some());

@@ -109,7 +109,8 @@ fn of_app(state: &State, record: &AppRecord) -> Vec<TaskMatch> {
     }
     let last = record.exits.last().map(|exit| (&exit.task_id, &exit.agent_id));
     let failed = record.last_failure.as_ref().map(|failure| (&failure.task_id, &failure.agent_id));
-    let Some((exited_id, agent_id)) = last.or(failed) else { return Vec::new() };
+    let ended = record.last_task.as_ref().map(|(task_id, agent_id)| (task_id, agent_id));
+    let Some((exited_id, agent_id)) = ended.or(last).or(failed) else { return Vec::new() };
     let to_match =
         |task_id: TaskId| TaskMatch { task_id, agent_id: agent_id.clone(), running: false };
     match &record.app.pod {
