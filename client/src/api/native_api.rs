@@ -409,8 +409,14 @@ impl Client {
         Ok(ApiResponse::strict(headers, json!({ "users": [user] })).with_subject("user list"))
     }
 
-    pub async fn put_secret(&self, name: &str, value: &[u8]) -> ApiResult<SecretView> {
-        let (path, content_type) = (paths::secret(name), "application/octet-stream");
+    pub async fn put_secret(
+        &self,
+        name: &str,
+        value: &[u8],
+        if_changed: bool,
+    ) -> ApiResult<SecretView> {
+        let query = if if_changed { "?ifChanged=true" } else { "" };
+        let (path, content_type) = (paths::secret(name) + query, "application/octet-stream");
         let (headers, json) = self.request_json(Method::PUT, &path, content_type, value).await?;
         Ok(ApiResponse::strict(headers, json))
     }

@@ -199,7 +199,7 @@ fn has_started(app: &App) -> bool {
         && app.tasks.iter().all(|task| task.state == "TASK_RUNNING" && is_current(app, task))
 }
 
-fn is_current(app: &App, task: &Task) -> bool {
+pub(crate) fn is_current(app: &App, task: &Task) -> bool {
     timestamp::parse(&task.version) >= timestamp::parse(&app.version_info.last_config_change_at)
 }
 

@@ -61,7 +61,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SecretArgs) -> Resu
 
 async fn put(client: &Client, global: &GlobalArgs, args: PutArgs) -> Result<u8> {
     let value = value(&args.name, args.file.as_deref()).await?;
-    let response = client.put_secret(&args.name, value.expose()).await?;
+    let response = client.put_secret(&args.name, value.expose(), false).await?;
     if let Some(view) = global.print_or_parse(response)? {
         print(&format!("{} is now at version {}\n", view.name, view.version))?;
         if view.version > 1 && !view.apps.is_empty() {

@@ -9,12 +9,14 @@ use crate::api::{ApiResponse, Client, ClientError};
 use crate::commands::args::GlobalArgs;
 use crate::commands::batch::job_files;
 use crate::commands::data::project_files::{SEEDS, remove_unused_files};
-use crate::commands::wait::{self, WaitArgs};
+use crate::commands::wait::{self, Until, WaitArgs};
+use crate::commands::workloads::groups::{self, Action};
 use crate::commands::workloads::pods;
 use crate::output::note;
 use anyhow::{Result, bail};
 use bramble_core::model::{LABEL_LIFECYCLE, LABEL_PROJECT};
 use bramble_protocol::rest::parse::Kind;
+use bramble_protocol::timestamp;
 use clap::Args;
 use http::StatusCode;
 
@@ -62,7 +64,8 @@ pub(super) struct Submitted {
     group: Option<String>,
 }
 
-/// Deploys apps. The services of a project also get the images that were pulled since they were deployed.
+/// Deploys apps. The services of a project also get the images that were pulled and the secrets that
+/// were changed since they were deployed.
 pub(super) async fn submit(
     client: &Client,
     mut definition: Definition,
@@ -99,8 +102,9 @@ pub(super) async fn submit(
     });
     let group = service.and_then(|(id, _)| id.split('/').nth(1)).map(str::to_string);
     let writes_volumes = apps.iter().any(|(_, app)| !written_volumes(app).is_empty());
+    let has_secrets = apps.iter().any(|(_, app)| app["secrets"].is_object());
     let ids: Vec<String> = apps.into_iter().map(|(id, _)| id).collect();
-    let restarted = match group {
+    let mut restarted = match group {
         Some(_) => {
             let (own, force) =
                 (response.parse().unwrap_or_default(), args.overrides_own_deployment);
@@ -114,7 +118,34 @@ pub(super) async fn submit(
         }
         None => Vec::new(),
     };
+    if group.is_some() && has_secrets {
+        restarted.extend(
+            Box::pin(restart_for_secrets(client, &ids, args.overrides_own_deployment)).await?,
+        );
+    }
     Ok(Submitted { response, ids, restarted, writes_volumes, group })
+}
+
+/// Restarts those of the apps whose tasks have an earlier value of a secret, and returns them.
+async fn restart_for_secrets(client: &Client, ids: &[String], force: bool) -> Result<Vec<String>> {
+    let (secrets, mut stale) = (client.secrets().await?.parse()?.secrets, Vec::new());
+    for id in ids {
+        let own = secrets.iter().filter(|secret| secret.apps.contains(id));
+        let Some(changed) = own.filter_map(|secret| timestamp::parse(&secret.changed_at)).max()
+        else {
+            continue;
+        };
+        stale.extend(client.app(id).await?.parse()?.app.filter(|app| {
+            let current = app.tasks.iter().filter(|task| wait::is_current(app, task));
+            app.instances > 0
+                && current
+                    .filter_map(|task| timestamp::parse(&task.started_at))
+                    .any(|at| at < changed)
+        }));
+    }
+    let restarted = stale.iter().map(|app| app.id.clone()).collect();
+    groups::apply(client, Action::Restart, stale, force, &WaitArgs::until(Until::Started)).await?;
+    Ok(restarted)
 }
 
 impl Submitted {

@@ -155,7 +155,7 @@ impl Provisioner<'_> {
             } else {
                 drop(
                     self.client
-                        .put_secret(name, &value)
+                        .put_secret(name, &value, true)
                         .await
                         .with_context(|| format!("secret {name}"))?,
                 )

@@ -47,8 +47,14 @@ pub(in crate::api) async fn put(
         return Err(ApiError::SecretTooLarge { limit: SECRET_BYTES_MAX });
     }
     let value = if name == HTTPS_CA_SECRET { cross_signed(call, value)? } else { value };
-    change::with_propose_timeout(call.api().vault.put(name, &value)).await??;
-    tracing::info!(name, "secret stored");
+    let is_stored = |state: &State| {
+        let stored = call.api().vault.open(state, name).ok().flatten();
+        stored.is_some_and(|stored| stored.expose() == value.expose())
+    };
+    if !(call.query.flag("ifChanged", false) && call.api().store.read(is_stored)) {
+        change::with_propose_timeout(call.api().vault.put(name, &value)).await??;
+        tracing::info!(name, "secret stored");
+    }
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
     // Another request may have removed it already.
     let view = view.ok_or_else(|| ApiError::SecretUnknown(name.into()))?;

@@ -136,7 +136,7 @@ operations! {
     "DELETE /volumes/{volume}/snapshots/{snapshot}" removeSnapshot => 200 VolumeView;
 
     "GET /secrets" listSecrets => 200 Secrets;
-    "PUT /secrets/{secret}" putSecret, Binary => 200 SecretView, 201 SecretView;
+    "PUT /secrets/{secret}" putSecret(ifChanged: Flag), Binary => 200 SecretView, 201 SecretView;
     "DELETE /secrets/{secret}" removeSecret(force: Flag) => 200 SecretView;
     "GET /https-authority" getHttpsCa => 200 HttpsCaResponse;
     "GET /certificates" listCertificates => 200 HostCertificates;
