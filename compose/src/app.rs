@@ -250,6 +250,10 @@ impl AppDraft {
             }
         }
         let count = deployed["instances"].as_u64().filter(|count| *count != 1)?;
+        // Deploying a project starts its stopped services.
+        if count == 0 && self.id().matches('/').count() > 1 {
+            return None;
+        }
         let is_autoscaled = self.labels.keys().any(|name| {
             name == LABEL_GLOBAL
                 || Label::named(name).is_some_and(|label| label.topic == LabelTopic::Autoscaling)

@@ -1,9 +1,12 @@
 //! `compose`: Docker Compose's commands, as a layer over those for apps.
 
+pub use super::compose_args::ComposeArgs;
+use super::compose_args::{ComposeCommand, UpArgs};
 use super::compose_files::{self, InputFile};
-use super::compose_run::{self, RunArgs};
-use super::project::{self, DeployOptions, ProjectArgs, Selection, SourceArgs};
-use super::{definition, deploy, dry_run};
+use super::compose_run;
+use super::definition::{self, Definition};
+use super::project::{self, ProjectArgs, Selection, SourceArgs};
+use super::{deploy, dry_run};
 use crate::api::Client;
 use crate::api::marathon::App;
 use crate::commands::args::GlobalArgs;
@@ -18,150 +21,11 @@ use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::project_id;
 use bramble_protocol::native::PullPolicy;
-use clap::{Args, Subcommand};
 use serde_json::json;
 use std::io::{IsTerminal, stdin, stdout};
 
 /// The exit code after Ctrl-C.
 const EXIT_INTERRUPTED: u8 = 128 + 2;
-
-#[derive(Args, Debug)]
-pub struct ComposeArgs {
-    #[command(flatten)]
-    source: SourceArgs,
-    #[command(subcommand)]
-    command: ComposeCommand,
-}
-
-#[derive(Subcommand, Debug)]
-enum ComposeCommand {
-    /// Create, update and start services
-    Up(UpArgs),
-    /// Stop and remove services
-    Down {
-        /// Also delete the project's named and anonymous volumes. The files of local paths are kept
-        #[arg(short, long)]
-        volumes: bool,
-        /// Also remove the project's apps that are not in the Compose file
-        #[arg(long)]
-        remove_orphans: bool,
-        #[command(flatten)]
-        services: Services,
-    },
-    /// List the tasks of services
-    Ps(ps::PsArgs),
-    /// Print the logs of services
-    Logs {
-        #[command(flatten)]
-        options: LogOptions,
-        /// Accepted for compatibility with Docker; the output has no colours
-        #[arg(long)]
-        no_color: bool,
-        #[command(flatten)]
-        services: Services,
-    },
-    /// Start stopped services
-    Start(Services),
-    /// Stop services without removing them
-    Stop(Services),
-    /// Restart services
-    Restart(Services),
-    /// Look up the tags of services, so that the next `up` updates them
-    Pull {
-        /// Print only errors
-        #[arg(short, long)]
-        quiet: bool,
-        /// Exit with 0 even if an image cannot be pulled
-        #[arg(long)]
-        ignore_pull_failures: bool,
-        #[command(flatten)]
-        services: Services,
-    },
-    /// Run a command in a running service
-    Exec(ExecArgs),
-    /// Run a one-off command with the configuration of a service
-    Run(RunArgs),
-    /// Copy files between this host and a service
-    Cp(cp::CpArgs),
-    /// Print the merged Compose file as JSON, without the keys that have no effect
-    Config {
-        /// Only validate the file
-        #[arg(short, long)]
-        quiet: bool,
-        /// Print the names of the services
-        #[arg(long)]
-        services: bool,
-        /// Print the names of the volumes
-        #[arg(long)]
-        volumes: bool,
-        /// Print the images
-        #[arg(long)]
-        images: bool,
-    },
-}
-
-#[derive(Args, Debug)]
-struct Services {
-    /// [default: all services]
-    #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
-}
-
-#[derive(Args, Debug)]
-struct UpArgs {
-    /// Return once the services have started, instead of following their logs
-    #[arg(short, long)]
-    detach: bool,
-    /// Like --detach, but wait until the services are healthy
-    #[arg(long)]
-    wait: bool,
-    /// Maximum time to wait, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
-    wait_timeout: u64,
-    /// Restart the services even if they have not changed
-    #[arg(long)]
-    force_recreate: bool,
-    /// Do not start the services that the named ones depend on
-    #[arg(long)]
-    no_deps: bool,
-    /// Set a service's number of instances (repeatable)
-    #[arg(long, value_name = "SERVICE=N", value_parser = parse_scale)]
-    scale: Vec<(String, u32)>,
-    /// Override a deployment in progress
-    #[arg(long)]
-    force: bool,
-    #[command(flatten)]
-    options: DeployOptions,
-    #[command(flatten)]
-    services: Services,
-}
-
-#[derive(Args, Debug)]
-struct ExecArgs {
-    #[command(flatten)]
-    options: exec::ExecOptions,
-    #[command(flatten)]
-    defaults: compose_run::DefaultFlags,
-    /// The replica to use, counted from 1
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    index: usize,
-    service: String,
-    /// The command and its arguments
-    #[arg(
-        required = true,
-        trailing_var_arg = true,
-        allow_hyphen_values = true,
-        value_name = "CMD"
-    )]
-    command: Vec<String>,
-}
-
-fn parse_scale(text: &str) -> Result<(String, u32), &'static str> {
-    let parsed = text
-        .rsplit_once('=')
-        .and_then(|(service, count)| Some((service.into(), count.parse().ok()?)));
-    parsed.ok_or("expected SERVICE=N, for example web=3")
-}
 
 fn read_files(source: &SourceArgs) -> Result<Vec<InputFile>> {
     compose_files::select(None, &source.files)?.iter().map(|name| InputFile::read(name)).collect()
@@ -232,7 +96,7 @@ async fn task_of(
 pub async fn run(
     client: &Client,
     global: &GlobalArgs,
-    ComposeArgs { mut source, command }: ComposeArgs,
+    ComposeArgs { mut source, command, .. }: ComposeArgs,
 ) -> Result<u8> {
     source.files.search_parents();
     let (action, services) = match command {
@@ -243,16 +107,23 @@ pub async fn run(
         ComposeCommand::Down { volumes, remove_orphans, services } => {
             return Box::pin(down(
                 client,
-                deployed(client, &source, &services.services).await?,
+                deployed(client, &source, &services.selected().services).await?,
                 volumes,
                 remove_orphans,
             ))
             .await;
         }
-        ComposeCommand::Ps(args) => {
+        ComposeCommand::Ps { args, services, format } => {
             let Deployed { mut apps, others, .. } = deployed(client, &source, &args.names).await?;
             apps.extend(others.into_iter().filter(|_| args.names.is_empty()).map(|(app, _)| app));
-            return ps::list(client, global, &args, |id| apps.iter().any(|app| app.id == id)).await;
+            if services {
+                let shown = apps.iter().filter(|app| args.all || app.tasks_running > 0);
+                let names =
+                    shown.filter_map(|app| Some(format!("{}\n", app.id.rsplit('/').next()?)));
+                return print(&names.collect::<String>()).map(|()| 0);
+            }
+            let json = global.json || format.as_deref() == Some("json");
+            return ps::list(client, json, &args, |id| apps.iter().any(|app| app.id == id)).await;
         }
         ComposeCommand::Logs { options, services, .. } => {
             let apps = deployed(client, &source, &services.services).await?.apps;
@@ -275,12 +146,12 @@ pub async fn run(
                 !pull(client, &source, &services.services, quiet).await? && !ignore_pull_failures,
             ));
         }
-        ComposeCommand::Config { quiet, services, volumes, images } => {
+        ComposeCommand::Config { quiet, services, volumes, images, .. } => {
             return config(&source, quiet, [services, volumes, images]).map(|()| 0);
         }
         ComposeCommand::Start(services) => (Action::Start, services),
-        ComposeCommand::Stop(services) => (Action::Stop, services),
-        ComposeCommand::Restart(services) => (Action::Restart, services),
+        ComposeCommand::Stop(services) => (Action::Stop, services.selected()),
+        ComposeCommand::Restart(services) => (Action::Restart, services.selected()),
     };
     let Deployed { group, apps, .. } = deployed(client, &source, &services.services).await?;
     ensure!(
@@ -292,7 +163,7 @@ pub async fn run(
 
 async fn up(client: &Client, global: &GlobalArgs, source: SourceArgs, args: UpArgs) -> Result<u8> {
     let selection = Some(Selection {
-        services: args.services.services,
+        services: args.services.selected().services,
         without_dependencies: args.no_deps,
         ..<_>::default()
     });
@@ -304,6 +175,9 @@ async fn up(client: &Client, global: &GlobalArgs, source: SourceArgs, args: UpAr
         overrides_own_deployment: false,
     };
     let mut definition = definition::read(client, None, &mut project).await?;
+    if args.no_recreate {
+        keep_existing(client, &mut definition).await?;
+    }
     for (service, count) in &args.scale {
         let suffix = format!("/{}", project_id(service));
         let app = definition.apps().into_iter().find(|(id, _)| id.ends_with(&suffix));
@@ -357,6 +231,20 @@ async fn up(client: &Client, global: &GlobalArgs, source: SourceArgs, args: UpAr
     groups::apply(client, Action::Stop, own_apps().await?, true, &wait)
         .await
         .map(|()| EXIT_INTERRUPTED)
+}
+
+/// Replaces the services that exist by their deployed definitions.
+async fn keep_existing(client: &Client, definition: &mut Definition) -> Result<()> {
+    let existing = client.apps().await?.parse()?.apps;
+    for (id, app) in definition.apps() {
+        let Some(deployed) = existing.iter().find(|deployed| deployed.id == id) else { continue };
+        *app = client.app_version(&id, &deployed.version).await?.json;
+        // With a version, the request would be a rollback. Without a count, a stopped service starts.
+        for key in ["version", "versionInfo", "instances"] {
+            app.as_object_mut().map(|fields| fields.remove(key));
+        }
+    }
+    Ok(())
 }
 
 async fn down(

@@ -2,6 +2,7 @@
 
 pub(super) mod build;
 pub(super) mod compose;
+mod compose_args;
 mod compose_files;
 mod compose_run;
 mod definition;

@@ -13,7 +13,7 @@ use crate::commands::wait::{self, WaitArgs};
 use crate::output::{print, print_json};
 use crate::table::Table;
 use anyhow::{Result, bail};
-use bramble_core::model::AppId;
+use bramble_core::model::{AppId, LABEL_LIFECYCLE};
 use bramble_core::services::name_of;
 use clap::Args;
 use http::StatusCode;
@@ -166,6 +166,9 @@ pub async fn control(
     mut args: AppArgs,
 ) -> Result<u8> {
     let apps = names::resolve(client, &args.app).await?;
+    // Only their own `stop` can lock stopped services.
+    let is_stopped = |app: &App| app.instances == 0 && app.labels.contains_key(LABEL_LIFECYCLE);
+    args.force |= !apps.is_empty() && apps.iter().all(is_stopped);
     match &apps[..] {
         [] => {}
         [app] => args.app.clone_from(&app.id),

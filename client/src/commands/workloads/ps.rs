@@ -42,13 +42,14 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
             apps.into_iter().map(|app| app.id).chain([format!("/{}", name.trim_matches('/'))]),
         );
     }
-    list(client, global, &args, |app| args.names.is_empty() || ids.iter().any(|id| id == app)).await
+    list(client, global.json, &args, |app| args.names.is_empty() || ids.iter().any(|id| id == app))
+        .await
 }
 
 /// Lists the tasks of the apps and pods that `is_shown` accepts.
 pub async fn list(
     client: &Client,
-    global: &GlobalArgs,
+    json: bool,
     args: &PsArgs,
     is_shown: impl Fn(&str) -> bool,
 ) -> Result<u8> {
@@ -68,7 +69,7 @@ pub async fn list(
     }
     let mut exited = if args.all { client.exited_tasks().await?.parse()? } else { Vec::new() };
     exited.retain(|exit| is_shown(&exit.app));
-    if global.json {
+    if json {
         let mut json = response.json;
         if args.all {
             json["ended"] = serde_json::to_value(&exited)?;
