@@ -58,6 +58,7 @@ volumes:
   pg: {x-bramble: {size: 200M, copies: 2}}
   lite: {}
 """
+BOUND_PROJECT = "services: {notes: {image: notes, mem_limit: 16m, volumes: ['./config:/config']}}"
 # Counts the rows up to an ID.
 COUNTS = {
     "postgres": "psql -qAtc 'select count(*) from orders where id <= {0}'",
@@ -78,6 +79,7 @@ def run(work: pathlib.Path) -> None:
     nodes, client = start_cluster(lan, work, "old", ("n1", "n2"))
     client("load", restic)
     deploy_databases(work, client)
+    deploy_on_node(work, nodes[0], client)
     client("backups", "schedule", *access, "--pause", seconds=SECONDS_MAX)
     first = client.json("backups")["lastSuccess"]
     step("the first backup is in S3")
@@ -97,6 +99,9 @@ def run(work: pathlib.Path) -> None:
     (node,), client = start_cluster(lan, work, "new", ("fresh",))
     # Users get this image from a registry.
     client("load", restic)
+    refused = client.attempt("restore", "--all", *access, "--yes", seconds=SECONDS_MAX)
+    assert "bramble settings allow-host-volumes=true" in refused.stderr, refused
+    client("settings", "allow-host-volumes=true")
     client("restore", "--all", *access, "--yes", seconds=SECONDS_MAX)
     for name, last in committed.items():
         count = until(f"the rows of {name}", lambda name=name, last=last: client.inside(
@@ -108,8 +113,12 @@ def run(work: pathlib.Path) -> None:
            seconds=SECONDS_MAX)
     assert client.json("backups")["paused"]
     step("both databases are intact on a fresh node, with every row from before the backup")
+    notes = until("the notes", lambda: client.inside("notes/notes", "cat /config/note /declared/note"))
+    assert notes == "bound\ndeclared\n" and node.ssh("cat /srv/notes/config/note") == "bound\n", notes
+    step("a bound path and an image's VOLUME are restored")
 
-    client("rm", "--group", "shop", "--wait")
+    for group in ("shop", "notes"):
+        client("rm", "--group", group, "--wait")
     cut_power_during_operations(work, node, client)
     node.cut_power()
 
@@ -164,6 +173,14 @@ def deploy_databases(work: pathlib.Path, client: workload.Client) -> None:
     for name in COUNTS:
         last_commit(client, name)
     step("PostgreSQL and SQLite take writes")
+
+
+def deploy_on_node(work: pathlib.Path, node: Node, client: workload.Client) -> None:
+    client("load", containers.save(work / "notes.tar", "notes", volumes=["/declared"]))
+    node.ssh("mkdir -p /srv/notes && cd /srv/notes && cat > compose.yaml && bramble compose up -d",
+             stdin=BOUND_PROJECT)
+    client("exec", "notes/notes", "--", "sh", "-c", "echo bound > /config/note; echo declared > /declared/note")
+    step("root has deployed a project with a bound path on a node")
 
 
 def last_commit(client: workload.Client, name: str) -> int:

@@ -26,7 +26,7 @@ def archive(members):
     return packed.getvalue()
 
 
-def save(path, name, architecture="amd64", files=None):
+def save(path, name, architecture="amd64", files=None, volumes=()):
     """Writes the image, with additional `files`, in the format of `docker save`.
 
     `architecture` is Debian's name.
@@ -41,7 +41,8 @@ def save(path, name, architecture="amd64", files=None):
     command = "httpd -p 80 -h /www; trap exit QUIT; while :; do sleep 3600 & wait; done"
     config = {
         "architecture": architecture.replace("armhf", "arm"), "os": "linux",
-        "config": {"Cmd": ["/bin/sh", "-c", command], "StopSignal": "SIGQUIT"},
+        "config": {"Cmd": ["/bin/sh", "-c", command], "StopSignal": "SIGQUIT",
+                   **({"Volumes": dict.fromkeys(volumes, {})} if volumes else {})},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
     }
     manifest = [{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]

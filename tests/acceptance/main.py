@@ -4,7 +4,6 @@ import functools
 import importlib
 import os
 import shutil
-import subprocess
 import sys
 
 import arm
@@ -12,6 +11,7 @@ import arm_hosts
 import backup
 import boot
 import cloud_init
+import compose
 import hardware
 import image
 import lab
@@ -22,10 +22,10 @@ import system
 import timing
 import volumes
 import windows
-from release import RESULTS, TOP, bramble
+from release import RESULTS
 
 JOURNEYS = {
-    "compose": lambda _: subprocess.run([TOP / "tests/oracle/run.sh", bramble()], check=True),
+    "compose": compose.run,
     "image": image.run,
     "hardware": hardware.run,
     "system": system.run,

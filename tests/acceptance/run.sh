@@ -38,6 +38,7 @@ prepare() {
     compose)
         cross/prerequisites.sh test-full
         "${as_root[@]}" tests/oracle/install.sh servers
+        tests/acceptance/debian.sh "$results/debian" 12
         ;;
     hardware) cross/prerequisites.sh vm ;;
     browser)
