@@ -24,6 +24,32 @@ fn combined_output(output: &Output) -> String {
 }
 
 #[e2e(slots = 2, seconds = 20)]
+fn a_login_follows_the_api_to_its_new_port() {
+    let mut node = Node::builder().prepare();
+    node.connect(&format!("{ADDRESS}/24"));
+    node.up();
+    assert!(
+        node.bramble_with_input(&["user", "add", "joe", "admin"], PASSWORD.as_bytes())
+            .status
+            .success()
+    );
+    let (url, fingerprint) =
+        (format!("https://{ADDRESS}:8080"), node.succeeds(&["ca", "--fingerprint"]));
+    let remotely = |arguments: &[&str]| {
+        let output = run_remotely(&node, arguments, PASSWORD);
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
+        combined_output(&output)
+    };
+    remotely(&["login", &url, "--user", "joe", "--fingerprint", fingerprint.trim()]);
+    for port in ["8880", "9123"] {
+        node.succeeds(&["settings", &format!("api-port={port}")]);
+        assert!(remotely(&["apps"]).contains(&format!("the API has moved to {ADDRESS}:{port}")));
+    }
+    remotely(&["settings", "api-port=9124"]);
+    assert!(!remotely(&["apps"]).contains("moved"));
+}
+
+#[e2e(slots = 2, seconds = 20)]
 fn a_user_logs_in_from_another_host() {
     let mut node = Node::builder().prepare();
     node.connect(&format!("{ADDRESS}/24"));

@@ -401,6 +401,14 @@ def scheduled_backups(page: Page) -> None:
     expect(page.get_by_text("No scheduled backups")).to_be_visible()
 
 
+def node_settings(page: Page) -> None:
+    for value in ("true", "default"):
+        button(row(page, "All nodes"), "Edit").click()
+        usable(page, "the node settings")
+        submit(page, {"allow-privileged": value}, "Save")
+        expect(row(page, "All nodes").get_by_role("cell").nth(1)).to_have_text(value)
+
+
 def main() -> None:
     url, archive = sys.argv[1:3]
     with browser() as one:
@@ -422,6 +430,7 @@ def main() -> None:
         a_node(page)
         users(page, url)
         scheduled_backups(page)
+        node_settings(page)
 
 
 main()

@@ -3,9 +3,10 @@
 use super::{push, says, speaker};
 use crate::scenarios::compose_files::{deploy, project};
 use bramble_tests::{
-    BusyboxImage, Node, Protection, RunningRegistry, e2e, eventually, require_btrfs,
-    require_registry,
+    BusyboxImage, Client, Node, Protection, RunningRegistry, e2e, eventually, require_btrfs,
+    require_registry, within,
 };
+use std::time::Duration;
 
 #[e2e(full, seconds = 60)]
 fn a_failing_update_is_rolled_back_unless_it_may_have_migrated_data() {
@@ -57,4 +58,37 @@ fn a_failing_update_is_rolled_back_unless_it_may_have_migrated_data() {
     }
     says(&node, "shop/db", "one");
     assert_eq!(node.shell("shop/db", "ls /d"), "");
+}
+
+/// Returns a node that runs /shop/web from a registry, the registry and the image.
+fn deployed(labels: &str) -> (Node, RunningRegistry, String) {
+    require_registry();
+    let node = Node::start();
+    let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
+    let image = registry.image("speaker:latest");
+    push(&node, &speaker("one"), &image, &[]);
+    let file = format!("services: {{web: {{image: '{image}', init: true, labels: {{{labels}}}}}}}");
+    deploy(&node, &project(&node, &[("compose.yaml", &file)]), &["--wait"]);
+    push(&node, &speaker("two"), &image, &[]);
+    (node, registry, image)
+}
+
+#[e2e(full, slots = 3, seconds = 40)]
+fn the_web_ui_finds_and_applies_an_update() {
+    let client = Client::browser();
+    let (node, _registry, _) = deployed("");
+    client.run_at(&node, "updates.py", "http://localhost:8080");
+    node.deployed();
+    says(&node, "shop/web", "two");
+}
+
+#[e2e(full, seconds = 160)]
+fn a_schedule_updates_the_app_and_reports_a_registry_that_is_down() {
+    let (node, registry, _) = deployed("BRAMBLE_UPDATE_SCHEDULE: '* * * * *'");
+    let limit = Duration::from_secs(150);
+    within(limit, "the update", || {
+        node.succeeds(&["logs", "shop/web"]).contains("two").then_some(())
+    });
+    drop(registry);
+    within(limit, "the alert", || node.doctor().1.contains("update could not start").then_some(()));
 }
