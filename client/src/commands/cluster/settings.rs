@@ -9,7 +9,9 @@ use bramble_core::model::{DEFAULT_API_PORT, Ipv4Cidr};
 use bramble_protocol::native::LocalNode;
 use clap::Args;
 use serde_json::Value;
+use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
+use tokio::net::TcpStream;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long nodes may take to apply a permission, and to restart on another port.
@@ -45,34 +47,44 @@ fn is_public(range: Ipv4Cidr) -> bool {
 /// Returns whether the node that the client talks to is affected by `api-port`.
 async fn follows_cluster_port(client: &Client, node: Option<&str>) -> bool {
     let (config, own) = tokio::join!(client.get("/config"), client.local_node());
-    let is_named = |own: LocalNode| node.is_none_or(|name| name == own.name);
+    let Some(LocalNode { name, .. }) = own.ok().and_then(|own| own.parse().ok()) else {
+        return false;
+    };
+    let port = async |node| Some(client.settings(node).await.ok()?.json["api-port"].clone());
+    let is_named = match node {
+        Some(node) => node == name,
+        // A port that was set for this node takes precedence.
+        None => port(Some(name.as_str())).await == port(None).await,
+    };
     let has_own_address = config.is_ok_and(|config| {
         config["http"]["origin"].as_str().is_some_and(|origin| origin != "default")
     });
-    !has_own_address && own.is_ok_and(|own| own.parse().is_ok_and(is_named))
+    !has_own_address && is_named
 }
 
 /// Waits until the nodes have a change, so that the next command can rely on it.
 async fn wait_until_applied(
     client: &Client,
     node: Option<&str>,
-    [volumes, privileged]: [bool; 2],
+    [volumes, privileged]: [Option<bool>; 2],
     port: Option<u16>,
 ) {
     let deadline = Instant::now() + if port.is_some() { RESTART_TIMEOUT } else { APPLY_TIMEOUT };
     let lacking = async || {
-        let info = client.get("/v2/info").await.ok()?;
-        port.is_none_or(|port| info["http_config"]["http_port"] == port).then_some(())?;
+        // A remote client already uses the new port. `/v2/info` would have the leader's.
+        if let Some(port) = port.filter(|_| client.is_local()) {
+            TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.ok()?;
+        }
         let mut agents = client.agents().await.ok()?.parse().ok()?;
         agents.retain(|agent| agent.reachable && node.is_none_or(|name| name == agent.name));
         agents.retain(|agent| {
             agent.hardware.is_none()
-                || (volumes && !agent.host_volumes)
-                || (privileged && !agent.privileged)
+                || volumes.is_some_and(|allowed| allowed != agent.host_volumes)
+                || privileged.is_some_and(|allowed| allowed != agent.privileged)
         });
         Some(agents.into_iter().map(|agent| agent.name).collect::<Vec<_>>())
     };
-    let mut is_pending = volumes || privileged || port.is_some();
+    let mut is_pending = volumes.is_some() || privileged.is_some() || port.is_some();
     while is_pending {
         match lacking().await {
             Some(names) if names.is_empty() => is_pending = false,
@@ -80,9 +92,26 @@ async fn wait_until_applied(
             names => {
                 let names = names.map_or("the API's node".into(), |names| names.join(", "));
                 return note!(
-                    "warning: not in effect on {names}. A node's own configuration wins, and its log has other causes"
+                    "warning: the change is not in effect on {names}. A node's own configuration takes precedence, \
+                     and so does a value that was set with --node"
                 );
             }
+        }
+    }
+}
+
+/// Names the permissions for which a node's own configuration replaces the values in `settings`.
+async fn report_overrides(client: &Client, node: &str, settings: &Value) {
+    let agents = client.agents().await.ok().and_then(|response| response.parse().ok());
+    let mut agents = agents.iter().flatten();
+    let Some(agent) = agents.find(|agent| agent.name == node && agent.hardware.is_some()) else {
+        return;
+    };
+    for (name, own) in
+        [("allow-host-volumes", agent.host_volumes), ("allow-privileged", agent.privileged)]
+    {
+        if settings[name].as_str().and_then(|value| value.parse().ok()) == Some(!own) {
+            note!("note: the configuration of {node} sets {name}={own}, which takes precedence");
         }
     }
 }
@@ -102,7 +131,7 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Re
         None => false,
     };
     let allows = ["allow-host-volumes", "allow-privileged"].map(|setting| {
-        args.changes.iter().any(|(name, value)| name == setting && value.trim() == "true")
+        args.changes.iter().rfind(|(name, _)| name == setting)?.1.trim().parse().ok()
     });
     let response = if args.changes.is_empty() {
         client.settings(node).await?
@@ -125,6 +154,9 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: SettingsArgs) -> Re
     }
     if let Some(range) = public_range {
         note!("warning: {range} is not a private range. Nodes cannot reach the hosts that own it");
+    }
+    if let Some(node) = node.filter(|_| allows == [None; 2]) {
+        report_overrides(client, node, &response.json).await;
     }
     let Some(settings) = global.print_or_parse(response)? else { return Ok(0) };
     let mut table = Table::new(&["SETTING", "VALUE"]);

@@ -113,10 +113,8 @@ impl Deployed<'_> {
         let pinned = self.binds().find_map(|(_, app)| app["constraints"][0][2].as_str());
         let node = self.own_node().await?.filter(|own| pinned.is_none_or(|pinned| pinned == own));
         let Some(node) = node else {
-            let node = pinned.unwrap_or("a node");
-            bail!(
-                "the project binds local paths, so it must be deployed as root on {node}, with all nodes up to date"
-            );
+            let node = pinned.unwrap_or("a node, with all nodes up to date");
+            bail!("the project binds local paths, so it must be deployed as root on {node}");
         };
         let path = |source: String| {
             let path = normalized(&locate(directory, &source)).into_os_string().into_string();

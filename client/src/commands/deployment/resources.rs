@@ -361,8 +361,8 @@ impl Provisioner<'_> {
                 app["constraints"] = json!([["hostname", "IS", node]]);
             }
         }
-        for (node, ids) in pinned {
-            note!("note: pinned to {node}, which has the host directories: {}", ids.join(", "));
+        for (node, ids) in pinned.into_iter().filter(|_| agents.len() > 1) {
+            note!("note: {} pinned to {node}. The host paths must be on that node", ids.join(", "));
         }
         Ok(())
     }
