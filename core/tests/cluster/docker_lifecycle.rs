@@ -75,7 +75,7 @@ fn apps_follow_and_avoid_each_other() {
 fn the_forecast_names_the_app_that_must_be_kept_apart() {
     let mut cluster = cluster_of(1);
     deploy(&mut cluster, on("net", app("/db", 1)));
-    cluster.update(labelled("/apart", 1, (LABEL_PLACE_APART, "/db")));
+    cluster.create(labelled("/apart", 1, (LABEL_PLACE_APART, "/db")));
     cluster.settle();
     let forecast =
         forecast_pending(&cluster.state, cluster.offers(), &cluster.stored("/apart").app);

@@ -9,9 +9,7 @@ use bramble_core::model::{DEFAULT_API_PORT, Ipv4Cidr};
 use bramble_protocol::native::LocalNode;
 use clap::Args;
 use serde_json::Value;
-use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
-use tokio::net::TcpStream;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long nodes may take to apply a permission, and to restart on another port.
@@ -73,7 +71,7 @@ async fn wait_until_applied(
     let lacking = async || {
         // A remote client already uses the new port. `/v2/info` would have the leader's.
         if let Some(port) = port.filter(|_| client.is_local()) {
-            TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.ok()?;
+            bramble_portable::connect(&format!("127.0.0.1:{port}")).await.ok()?;
         }
         let mut agents = client.agents().await.ok()?.parse().ok()?;
         agents.retain(|agent| agent.reachable && node.is_none_or(|name| name == agent.name));
