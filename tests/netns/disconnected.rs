@@ -9,7 +9,7 @@ fn a_disconnected_node_serves_its_task_states_and_logs() {
     let cluster = Cluster::form(3, 1);
     let app = |id: &str, labels: serde_json::Value| {
         json!({"id": id, "instances": 4, "cpus": 0.05, "mem": 16, "labels": labels,
-            "cmd": "echo said by $HOST; touch up; exec sleep 79",
+            "cmd": "echo said by $HOST; touch up; exec sleep 7900",
             "constraints": [["hostname", "UNIQUE"]],
             "healthChecks": [{"protocol": "COMMAND", "command": {"value": "test -e up"},
                 "intervalSeconds": 1, "gracePeriodSeconds": 1}]})
