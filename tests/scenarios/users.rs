@@ -43,7 +43,12 @@ fn a_login_follows_the_api_to_its_new_port() {
     remotely(&["login", &url, "--user", "joe", "--fingerprint", fingerprint.trim()]);
     for port in ["8880", "9123"] {
         node.succeeds(&["settings", &format!("api-port={port}")]);
-        assert!(remotely(&["apps"]).contains(&format!("the API has moved to {ADDRESS}:{port}")));
+        // Another port than the usual two is found by mDNS, which the node announces soon after its start.
+        let found = bramble_tests::eventually("the API", || {
+            let output = run_remotely(&node, &["apps"], "");
+            output.status.success().then(|| combined_output(&output))
+        });
+        assert!(found.contains(&format!("the API has moved to {ADDRESS}:{port}")), "{found}");
     }
     remotely(&["settings", "api-port=9124"]);
     assert!(!remotely(&["apps"]).contains("moved"));

@@ -50,6 +50,19 @@ impl FoundCluster {
 /// # Errors
 /// Multicast is unavailable.
 pub async fn find_clusters() -> Result<Vec<FoundCluster>> {
+    search(|_| false).await
+}
+
+/// Returns the cluster of a node with one of these lowercase names, as soon as that node responds.
+pub async fn find_cluster_of(names: &[String]) -> Option<FoundCluster> {
+    let is_wanted = |cluster: &FoundCluster| {
+        !cluster.addresses.is_empty()
+            && cluster.names.iter().any(|name| names.contains(&name.to_ascii_lowercase()))
+    };
+    search(is_wanted).await.ok()?.into_iter().find(is_wanted)
+}
+
+async fn search(is_wanted: impl Fn(&FoundCluster) -> bool) -> Result<Vec<FoundCluster>> {
     const FAILED: &str = "failed to search the network. Name a node: `bramble login HOST`";
     let daemon = ServiceDaemon::new().context(FAILED)?;
     let events = daemon.browse(SERVICE_TYPE).context(FAILED)?;
@@ -60,7 +73,11 @@ pub async fn find_clusters() -> Result<Vec<FoundCluster>> {
             && let Some(cluster) = node.get_property_val_str("cluster")
         {
             let new = || FoundCluster { id: cluster.into(), ..FoundCluster::default() };
-            clusters.entry(cluster.into()).or_insert_with(new).add(&node);
+            let found = clusters.entry(cluster.into()).or_insert_with(new);
+            found.add(&node);
+            if is_wanted(found) {
+                break;
+            }
             deadline = deadline.min(Instant::now() + COLLECT_TIME);
         }
     }

@@ -1,6 +1,6 @@
 //! The use of a login during one command: which node serves it, and when its node list is refreshed.
 
-use super::discovery::find_clusters;
+use super::discovery::find_cluster_of;
 use super::error::ClientError;
 use super::failover::{self, NodeConnection};
 use super::login::{KnownNodes, Login, Logins};
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long the search for a moved API delays the error about a node that is not running.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Shared by the clones of a client.
 #[derive(Debug, Default)]
@@ -144,12 +144,8 @@ async fn find_moved(login: &Login) -> Option<(Login, NodeConnection)> {
         }
     }
     let is_on_lan = !login.nodes.addresses.is_empty();
-    let clusters = timeout(SEARCH_TIMEOUT, is_on_lan.then(find_clusters)?).await.ok()?.ok()?;
-    let is_own = |name: &String| login.nodes.names.contains(&name.to_ascii_lowercase());
-    connect(
-        clusters.iter().find(|cluster| cluster.names.iter().any(is_own))?.addresses.first()?.port(),
-    )
-    .await
+    let search = is_on_lan.then(|| find_cluster_of(&login.nodes.names))?;
+    connect(timeout(SEARCH_TIMEOUT, search).await.ok()??.addresses.first()?.port()).await
 }
 
 fn save_port(login: &Login, port: u16) -> Login {
