@@ -14,7 +14,9 @@ from steps import step, until
 def run(work: pathlib.Path) -> None:
     subprocess.run([TOP / "tests/oracle/run.sh", bramble()], check=True)
     step("the scenarios differ only as documented")
-    host = package.boot_debian(Lan(work), docker=True)
+    lan = Lan(work)
+    lan.start_registry()
+    host = package.boot_debian(lan, docker=True)
     host.ssh(package.INSTALL)
     until("the agent", lambda: '"connected": true' in host.try_ssh("bramble --json agents").stdout)
     host.ssh("bramble settings allow-privileged=true")
