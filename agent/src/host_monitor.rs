@@ -19,6 +19,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Interval for restoring the routes and rules that other software has changed.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// Number of passes between Wi-Fi checks, which are less frequent because they spawn a process.
 const WIFI_PASSES: u64 = 12;
 /// `iw` is looked up in PATH first, then in the directories that a PATH without sbin lacks.
@@ -42,7 +44,20 @@ pub(crate) struct HostMonitor {
 impl HostMonitor {
     /// Runs until dropped.
     pub async fn run(self) {
-        tokio::join!(self.runtime.follow_resolv_conf(), self.check_host());
+        tokio::join!(self.runtime.follow_resolv_conf(), self.check_host(), self.repair_network());
+    }
+
+    async fn repair_network(&self) {
+        let mut has_failed = false;
+        loop {
+            sleep(REPAIR_INTERVAL).await;
+            let result = self.network.repair().await;
+            if let Some(error) = result.as_ref().err().filter(|_| !has_failed) {
+                let error: &dyn std::error::Error = error;
+                tracing::warn!(error, "failed to restore routes and published ports");
+            }
+            has_failed = result.is_err();
+        }
     }
 
     async fn memory_alert(&self) -> Option<HostAlert> {
@@ -90,10 +105,6 @@ impl HostMonitor {
                 configuration.extend(frequency_alert(&self.sysfs));
             }
             sleep(INTERVAL).await;
-            if let Err(error) = self.network.repair().await {
-                let error: &dyn std::error::Error = &error;
-                tracing::warn!(error, "failed to restore routes and published ports");
-            }
             let mut alerts = self.network.alerts().await;
             alerts.extend(self.gateway.alerts().into_iter().chain(configuration.iter().cloned()));
             alerts.extend(self.storage_alerts().await);

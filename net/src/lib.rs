@@ -50,6 +50,8 @@ pub use kernel::netlink::{
     InterfaceAddress, Netlink, NetlinkError, Route, disable_ipv6, hardware_address,
 };
 pub use kernel::nft::{NftError, has_table, nft, remove_table};
+pub use kernel::nft_content::fingerprint as table_fingerprint;
+pub use kernel::nft_table::OwnedTable;
 pub use kernel::overlay;
 pub use kernel::ports_in_use::{
     bound_addresses, check_socket_diagnostics, ports_in_use, ports_in_use_of,

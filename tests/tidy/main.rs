@@ -279,6 +279,8 @@ fn kernel_features_are_covered_by_check_kernel() {
         "net/src/kernel/forwarding.rs",
         "net/src/kernel/netlink.rs",
         "net/src/kernel/nft.rs",
+        "net/src/kernel/nft_table.rs",
+        "net/src/kernel/routing_rule.rs",
         "gateway/src/overlay/mod.rs",
         "gateway/src/overlay/session.rs",
         "net/src/kernel/address_watcher.rs",

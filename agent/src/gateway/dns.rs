@@ -6,7 +6,7 @@ use crate::network::redirect_dns;
 use crate::reconciler::Allocated;
 use bramble_core::model::Ipv4Cidr;
 use bramble_core::services::{PortExposure, ServiceTable};
-use bramble_net::{has_table, remove_table};
+use bramble_net::{OwnedTable, has_table, remove_table};
 use bramble_protocol::gateway::{DNS_PORT, DnsClients, DnsListener, REDIRECTED_DNS_PORT};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 const LOOPBACK_PREFIX: u8 = 8;
 /// Maximum time a container start waits for the gateway to listen on the bridge.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval for restoring the redirect, which a firewall may have removed.
+/// Interval for restoring the redirect, which a firewall may have removed or changed.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between attempts to write a redirect that nft has rejected.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -85,6 +85,7 @@ impl Gateway {
     /// until dropped.
     pub(super) async fn maintain_dns_redirect(&self, mut allocated: watch::Receiver<Allocated>) {
         let (table, mut bridge) = (self.redirect_table(), self.bridge.subscribe());
+        let mut owned = OwnedTable::new(table.as_str());
         let exists = || has_table(&table).unwrap_or(false);
         // A previous agent may have left the table.
         let mut needed_at = exists().then(Instant::now);
@@ -99,18 +100,21 @@ impl Gateway {
             if let Some(address) = address.filter(|_| is_claimed) {
                 needed_at = Some(Instant::now());
                 let has_failed = *self.dns_redirect.borrow() == Redirect::Failed;
-                let is_due =
-                    if has_failed { written_at.elapsed() > RETRY_INTERVAL } else { !exists() };
+                let is_due = if has_failed {
+                    written_at.elapsed() > RETRY_INTERVAL
+                } else {
+                    !owned.is_intact()
+                };
                 if written_for != Some(address) || is_due {
                     (written_for, written_at) = (Some(address), Instant::now());
-                    self.write_redirect(&table, address).await;
+                    self.write_redirect(&mut owned, address).await;
                 }
             } else if needed_at.is_some_and(|at| {
                 at.elapsed() > REDIRECT_LINGER || written_for.is_none() || !exists()
             }) {
                 (needed_at, written_for) = (None, None);
                 self.dns_redirect.send_replace(Redirect::Absent);
-                remove_table(&table).await;
+                owned.remove().await;
             }
             tokio::select! {
                 Ok(()) = allocated.changed() => {}
@@ -121,7 +125,7 @@ impl Gateway {
         }
     }
 
-    async fn write_redirect(&self, table: &str, address: Ipv4Addr) {
+    async fn write_redirect(&self, table: &mut OwnedTable, address: Ipv4Addr) {
         let result = redirect_dns(table, &self.identity.bridge, address).await;
         if let Err(error) = &result {
             let error: &dyn std::error::Error = error;

@@ -1,7 +1,7 @@
 //! The nftables table that redirects the DNS queries of bridge containers to the gateway while a
 //! task has port 53.
 
-use bramble_net::{NftError, nft};
+use bramble_net::{NftError, OwnedTable};
 use bramble_protocol::gateway::{DNS_PORT, REDIRECTED_DNS_PORT};
 use std::net::Ipv4Addr;
 
@@ -9,8 +9,13 @@ use std::net::Ipv4Addr;
 ///
 /// # Errors
 /// nft is missing, or the kernel rejects the table.
-pub async fn redirect_dns(table: &str, bridge: &str, address: Ipv4Addr) -> Result<(), NftError> {
-    nft(&script(table, bridge, address)).await
+pub async fn redirect_dns(
+    table: &mut OwnedTable,
+    bridge: &str,
+    address: Ipv4Addr,
+) -> Result<(), NftError> {
+    let script = script(table.name(), bridge, address);
+    table.write(None, || script).await
 }
 
 /// The chain precedes those for published ports, because the first translation wins.

@@ -3,7 +3,7 @@
 use super::link::{create_veth, finish_veth};
 use super::publish::{NftPublisher, PortMaps, Transport};
 use super::{BridgeError, NetworkError, PublishError, Subnet, redirect_dns};
-use bramble_net::Netlink;
+use bramble_net::{Netlink, OwnedTable};
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsFd;
@@ -30,7 +30,7 @@ pub async fn self_test() -> Result<(), NetworkError> {
     };
     create_links.await.map_err(NetworkError::Link)?;
     let table = "ip check_dns";
-    let redirected = redirect_dns(table, BRIDGE, subnet.gateway()).await;
+    let redirected = redirect_dns(&mut OwnedTable::new(table), BRIDGE, subnet.gateway()).await;
     let rejected = |source| PublishError::Table { table: table.into(), source };
     redirected.map_err(rejected).map_err(NetworkError::Publish)?;
     let other_nodes = vec![(Ipv4Addr::new(10, 228, 0, 0), Ipv4Addr::new(10, 228, 255, 255))];

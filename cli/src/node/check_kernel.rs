@@ -61,7 +61,7 @@ pub async fn run(as_json: bool) -> Result<u8> {
         "ARP for the cluster address",
         discard_value(bramble_gateway::cluster_address_self_test().await),
     );
-    record("nftables netlink", discard_value(bramble_net::has_table("inet check")));
+    record("nftables netlink", discard_value(bramble_net::table_fingerprint("inet check")));
     record("conntrack netlink", discard_value(bramble_net::delete_flows(Ipv4Addr::UNSPECIFIED)));
     record("socket diagnostics netlink", discard_value(bramble_net::check_socket_diagnostics()));
     record("eBPF device filter", discard_value(device_filter::load(&[])));

@@ -11,8 +11,8 @@ use bramble_core::model::{
 use bramble_core::services::{ServiceTable, Topology};
 use bramble_net::overlay::{ALL_INTERFACES, Claim, TABLE, TUNNEL_INTERFACE};
 use bramble_net::{
-    Firewall, Flow, Netlink, NetlinkError, NftError, Route, delete_flows_where, disable_ipv6,
-    enable_forwarding, has_table, nft,
+    Firewall, Flow, Netlink, NetlinkError, NftError, OwnedTable, Route, delete_flows_where,
+    disable_ipv6, enable_forwarding,
 };
 use bramble_protocol::gateway::{OverlayIdentity, OverlayStatus};
 use std::collections::BTreeSet;
@@ -84,6 +84,7 @@ pub(super) struct Session {
     host: Host,
     /// The rules in the kernel, if this process has written them.
     rules: Option<Rules>,
+    table: OwnedTable,
     /// The subnet that the node has its addresses in, and the tasks that the rules cover.
     admitted: Option<(Ipv4Cidr, BTreeSet<Ipv4Addr>)>,
     pub tunnels: Option<Tunnels>,
@@ -108,6 +109,7 @@ impl Session {
             links: Netlink::open()?,
             host: Host::default(),
             rules: None,
+            table: OwnedTable::new(TABLE),
             admitted: None,
             tunnels: None,
             port: 0,
@@ -134,7 +136,7 @@ impl Session {
         if inspect {
             let tunnel_interface = self.host.tunnel_interface;
             self.host = Host::read(&self.links, *range, topology.local.ip).await?;
-            if has_table(TABLE).is_ok_and(|exists| !exists) {
+            if !self.table.is_intact() {
                 self.rules = None;
             }
             if let Some(tunnels) = &mut self.tunnels
@@ -160,9 +162,8 @@ impl Session {
         let rules = Rules::of(topology, &layout);
         if self.rules.as_ref() != Some(&rules) {
             let before = self.rules.take();
-            if before.is_none() || nft(&rules.script(before.as_ref())).await.is_err() {
-                nft(&rules.script(None)).await?;
-            }
+            let update = before.as_ref().map(|before| rules.script(Some(before)));
+            self.table.write(update, || rules.script(None)).await?;
             let removed =
                 &before.map(|before| before.forwarded()).unwrap_or_default() - &rules.forwarded();
             if !removed.is_empty() {

@@ -8,10 +8,9 @@ use super::ruleset::{Environment, RelayPorts, Ruleset};
 use super::udp_flows::UdpFlows;
 use bramble_core::model::HostAlert;
 use bramble_core::services::Cidr;
-use bramble_net::nft;
 use bramble_net::{
-    Firewall, Hook, NftError, WildcardUdpSocket, enable_forwarding, forward_udp, has_table,
-    listen_at, remove_table,
+    Firewall, Hook, NftError, OwnedTable, WildcardUdpSocket, enable_forwarding, forward_udp,
+    has_table, listen_at, remove_table,
 };
 use bramble_protocol::gateway::DNS_PORT;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,8 +33,8 @@ pub(super) struct ServiceListeners {
     relay_sockets: BTreeMap<(Transport, u16), JoinSet<()>>,
     /// The tokio tasks that serve the directly bound service ports.
     service_sockets: BTreeMap<(Transport, SocketAddr), JoinSet<()>>,
-    /// The installed table name and rules.
-    ruleset: Option<(String, Ruleset)>,
+    /// The installed table and its rules.
+    ruleset: Option<(OwnedTable, Ruleset)>,
     udp_flows: UdpFlows,
     /// When nftables last failed, because the kernel rejected the rules or nft was missing.
     nft_failed_at: Option<Instant>,
@@ -115,10 +114,9 @@ impl ServiceListeners {
         self.firewall.refresh().await
     }
 
-    /// Returns whether the installed rules were removed, for example by an administrator or by a
-    /// firewall at startup.
-    pub fn lost_rules(&self) -> bool {
-        self.ruleset.as_ref().is_some_and(|(table, _)| has_table(table).is_ok_and(|exists| !exists))
+    /// Returns whether the installed rules were removed or changed, for example by a firewall.
+    pub fn lost_rules(&mut self) -> bool {
+        self.ruleset.as_mut().is_some_and(|(table, _)| !table.is_intact())
     }
 
     /// Makes the next pass rewrite all rules.
@@ -139,7 +137,7 @@ impl ServiceListeners {
         let with_ports = self.may_redirect_ports() && !plan.ports.is_empty();
         if !with_ports && plan.vips.addresses.is_empty() {
             match self.ruleset.take() {
-                Some((table, _)) => remove_table(&table).await,
+                Some((mut table, _)) => table.remove().await,
                 // A previous gateway may have left its rules.
                 None if has_table(table).unwrap_or(false) => remove_table(table).await,
                 None => {}
@@ -157,18 +155,22 @@ impl ServiceListeners {
             && enable_forwarding(&self.run_dir).is_ok();
         let host = Environment { relays: &self.relays, internal_networks, forwards, with_ports };
         let rules = Ruleset::of(plan, &host);
-        let is_applied = match &self.ruleset {
-            Some((applied_table, before)) if applied_table == table => {
-                *before == rules || nft(&rules.script(table, Some(before))).await.is_ok()
+        let replacement = || rules.script(table, None);
+        let owned = match self.ruleset.as_mut().filter(|(owned, _)| owned.name() == table) {
+            Some((owned, before)) => {
+                if *before != rules || !owned.is_intact() {
+                    owned.write(Some(rules.script(table, Some(before))), replacement).await?;
+                }
+                std::mem::replace(owned, OwnedTable::new(table))
             }
-            _ => false,
+            None => {
+                let mut owned = OwnedTable::new(table);
+                owned.write(None, replacement).await?;
+                owned
+            }
         };
-        // An administrator may have removed the table, so recreate it.
-        if !is_applied {
-            nft(&rules.script(table, None)).await?;
-        }
         self.udp_flows.update(plan, &rules.udp_frontends).await;
-        self.ruleset = Some((table.to_string(), rules));
+        self.ruleset = Some((owned, rules));
         Ok(())
     }
 

@@ -7,6 +7,8 @@ pub(super) mod firewall;
 pub(super) mod forwarding;
 pub(super) mod netlink;
 pub(super) mod nft;
+pub(crate) mod nft_content;
+pub(crate) mod nft_table;
 pub mod overlay;
 pub(super) mod ports_in_use;
 pub(super) mod sock_diag;

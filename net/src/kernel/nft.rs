@@ -16,9 +16,19 @@ use tokio::process::Command;
 const DIRECTORIES: [&str; 3] = ["", "/usr/sbin/", "/sbin/"];
 /// Maximum length of the nft error message in an alert, in characters.
 const ALERT_CHARS_MAX: usize = 300;
-/// Messages of `linux/netfilter/nf_tables.h`.
-const GET_TABLE: u16 = (10 << 8) | 1;
-const GET_GENERATION: u16 = (10 << 8) | 16;
+/// The kernel sends at most 32 KiB of a listing at once.
+const RECEIVE_BYTES: usize = 32 * 1024;
+
+/// The `NFT_MSG_GET*` requests of `linux/netfilter/nf_tables.h`.
+#[derive(Clone, Copy)]
+pub(super) enum Message {
+    Table = 1,
+    Chain = 4,
+    Rule = 7,
+    Set = 10,
+    Elements = 13,
+    Generation = 16,
+}
 
 #[derive(Debug, Error)]
 pub enum NftError {
@@ -77,55 +87,95 @@ pub async fn remove_table(table: &str) {
 /// When the netlink request fails.
 pub fn has_table(table: &str) -> io::Result<bool> {
     const NAME: u16 = 1;
+    let (family, name) = split_table(table)?;
+    match request(Message::Table, family, &attribute(NAME, &name)?, false) {
+        Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(false),
+        response => response.map(|_| true),
+    }
+}
+
+/// Returns the family of a table, and its name as a C string.
+pub(super) fn split_table(table: &str) -> io::Result<(i32, Vec<u8>)> {
     let (family, name) = table.split_once(' ').ok_or(io::ErrorKind::InvalidInput)?;
     let family = match family {
         "ip" => libc::NFPROTO_IPV4,
         "inet" => libc::NFPROTO_INET,
         _ => return Err(io::ErrorKind::InvalidInput.into()),
     };
-    let name = [name.as_bytes(), &[0]].concat();
-    let length = u16::try_from(name.len() + 4).map_err(io::Error::other)?;
-    let mut attribute = [&length.to_ne_bytes()[..], &NAME.to_ne_bytes(), &name].concat();
+    Ok((family, [name.as_bytes(), &[0]].concat()))
+}
+
+pub(super) fn attribute(kind: u16, value: &[u8]) -> io::Result<Vec<u8>> {
+    let length = u16::try_from(value.len() + 4).map_err(io::Error::other)?;
+    let mut attribute = [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), value].concat();
     attribute.resize(attribute.len().next_multiple_of(4), 0);
-    match request(GET_TABLE, family, &attribute) {
-        Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(false),
-        response => response.map(|_| true),
-    }
+    Ok(attribute)
+}
+
+/// Returns the type and value of each attribute.
+pub(super) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    const TYPE_MASK: u16 = 0x3fff;
+    std::iter::from_fn(move || {
+        let length = usize::from(u16::from_ne_bytes(*bytes.first_chunk()?));
+        let kind = u16::from_ne_bytes(*bytes.get(2..)?.first_chunk()?) & TYPE_MASK;
+        let value = bytes.get(4..length)?;
+        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((kind, value))
+    })
 }
 
 /// Returns a counter that the kernel increments with every change to any table.
 pub(crate) fn generation() -> io::Result<u32> {
+    let response = request(Message::Generation, libc::NFPROTO_UNSPEC, &[], false)?;
     // The counter is the first attribute of the response.
-    let response = request(GET_GENERATION, libc::NFPROTO_UNSPEC, &[])?;
-    let counter = response.get(24..28).and_then(|bytes| bytes.try_into().ok());
-    counter.map(u32::from_be_bytes).ok_or(io::ErrorKind::InvalidData.into())
+    let counter = response.first().and_then(|object| attributes(object).next()?.1.first_chunk());
+    counter.copied().map(u32::from_be_bytes).ok_or(io::ErrorKind::InvalidData.into())
 }
 
-/// Sends one nfnetlink message and returns the response, including its header.
-fn request(kind: u16, family: i32, attribute: &[u8]) -> io::Result<Vec<u8>> {
-    const REQUEST: u16 = 1;
-    const ERROR: u16 = 2;
-    let length = u32::try_from(20 + attribute.len()).map_err(io::Error::other)?;
+/// Sends one nfnetlink message, and returns the attributes of the object or, with `dump`, of all objects.
+pub(super) fn request(
+    kind: Message,
+    family: i32,
+    filter: &[u8],
+    dump: bool,
+) -> io::Result<Vec<Vec<u8>>> {
+    const SUBSYSTEM: u16 = 10 << 8;
+    /// The netlink header and that of nfnetlink.
+    const HEADER_BYTES: usize = 20;
+    let length = u32::try_from(HEADER_BYTES + filter.len()).map_err(io::Error::other)?;
+    let flags = libc::NLM_F_REQUEST | if dump { libc::NLM_F_DUMP } else { 0 };
     let mut message = length.to_ne_bytes().to_vec();
-    message.extend_from_slice(&kind.to_ne_bytes());
-    message.extend_from_slice(&REQUEST.to_ne_bytes());
+    message.extend_from_slice(&(SUBSYSTEM | kind as u16).to_ne_bytes());
+    message.extend_from_slice(&(flags as u16).to_ne_bytes());
     // The sequence number and port ID are 0, because the socket sends only one request.
     message.extend_from_slice(&[0; 8]);
     message.extend_from_slice(&[family as u8, 0, 0, 0]);
-    message.extend_from_slice(attribute);
+    message.extend_from_slice(filter);
     let flags = SockFlag::SOCK_CLOEXEC;
     let netlink =
         socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkNetFilter)?;
     let fd = netlink.as_raw_fd();
     sendto(fd, &message, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
-    let mut response = [0; 1024];
-    let count = recv(fd, &mut response, MsgFlags::empty())?;
-    let kind = response[..count].get(4..6).map(|kind| u16::from_ne_bytes([kind[0], kind[1]]));
-    let code = response[..count].get(16..20).and_then(|code| code.try_into().ok());
-    match (kind, code.map(i32::from_ne_bytes)) {
-        (Some(ERROR), Some(code)) => Err(io::Error::from_raw_os_error(-code)),
-        (Some(_), _) => Ok(response[..count].to_vec()),
-        _ => Err(io::ErrorKind::InvalidData.into()),
+    let (mut buffer, mut objects) = (vec![0; if dump { RECEIVE_BYTES } else { 1024 }], Vec::new());
+    loop {
+        let count = recv(fd, &mut buffer, MsgFlags::empty())?;
+        let mut rest = &buffer[..count];
+        while let Some(&[a, b, c, d, e, f, .., w, x, y, z]) = rest.first_chunk::<HEADER_BYTES>() {
+            let length = u32::from_ne_bytes([a, b, c, d]) as usize;
+            let object = rest.get(HEADER_BYTES..length).ok_or(io::ErrorKind::InvalidData)?;
+            if matches!(i32::from(u16::from_ne_bytes([e, f])), libc::NLMSG_ERROR | libc::NLMSG_DONE)
+            {
+                return match i32::from_ne_bytes([w, x, y, z]) {
+                    0 => Ok(objects),
+                    code => Err(io::Error::from_raw_os_error(-code)),
+                };
+            }
+            objects.push(object.to_vec());
+            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+        }
+        if !dump {
+            return Ok(objects);
+        }
     }
 }
 

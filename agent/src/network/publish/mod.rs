@@ -216,7 +216,7 @@ impl PortPublisher {
         Ok(())
     }
 
-    /// Republishes all ports if a firewall has removed the table or changed its FORWARD policy, and
+    /// Republishes all ports if a firewall has changed the table or its own FORWARD policy, and
     /// retries a table that was rejected.
     ///
     /// # Errors

@@ -4,8 +4,7 @@
 
 use super::{PortMaps, PublishError, Transport};
 use crate::network::address::Subnet;
-use bramble_net::nft;
-use bramble_net::{has_table, remove_table};
+use bramble_net::OwnedTable;
 use bramble_protocol::gateway::DNS_PORT;
 use std::fmt::Write;
 use std::fs;
@@ -24,6 +23,7 @@ pub struct NftPublisher {
     table: String,
     /// The ports that this process last wrote to the table.
     written: Option<PortMaps>,
+    owned: OwnedTable,
 }
 
 impl NftPublisher {
@@ -34,7 +34,8 @@ impl NftPublisher {
         remote_ranges: Vec<(Ipv4Addr, Ipv4Addr)>,
     ) -> NftPublisher {
         let (bridge, table) = (bridge.to_string(), table_name(bridge));
-        NftPublisher { bridge, subnet, remote_ranges, table, written: None }
+        let owned = OwnedTable::new(format!("ip {table}"));
+        NftPublisher { bridge, subnet, remote_ranges, table, written: None, owned }
     }
 
     /// Returns chains that immediately reject connections to containers on other nodes, to which
@@ -125,16 +126,12 @@ table ip {table} {{
     /// # Errors
     /// nft is missing, or the kernel rejects the table.
     pub async fn replace(&mut self, maps: &PortMaps) -> Result<(), PublishError> {
-        // An update fails if another program has removed or changed the table.
-        let is_updated = match self.written.take() {
-            Some(before) => nft(&self.update(&before, maps)).await.is_ok(),
-            None => false,
-        };
-        if !is_updated {
-            let (table, declaration) = (self.table.clone(), self.script(maps));
-            let script = format!("table ip {table} {{}}\ndelete table ip {table}\n{declaration}");
-            nft(&script).await.map_err(|source| PublishError::Table { table, source })?;
-        }
+        let update = self.written.take().map(|before| self.update(&before, maps));
+        let (table, declaration) = (self.table.clone(), self.script(maps));
+        let replacement =
+            || format!("table ip {table} {{}}\ndelete table ip {table}\n{declaration}");
+        let written = self.owned.write(update, replacement).await;
+        written.map_err(|source| PublishError::Table { table, source })?;
         self.written = Some(maps.clone());
         // Enable this only after writing the table, whose `guard` chain blocks container access to
         // the host's loopback.
@@ -147,7 +144,7 @@ table ip {table} {{
     }
 
     /// Keeps outbound connections working on a kernel that rejects the complete table.
-    pub async fn masquerade_only(&self) {
+    pub async fn masquerade_only(&mut self) {
         let (table, bridge, subnet) = (&self.table, &self.bridge, self.subnet);
         // This table has no chain that guards the host's loopback.
         let _unchanged = fs::write(self.route_localnet(), "0");
@@ -163,16 +160,16 @@ table ip {table} {{
 }}
 "
         );
-        let _covered_by_the_alert = nft(&script).await;
+        let _covered_by_the_alert = self.owned.write(None, || script).await;
     }
 
-    /// Returns whether another process has removed the table.
-    pub fn is_lost(&self) -> bool {
-        has_table(&format!("ip {}", self.table)).is_ok_and(|exists| !exists)
+    /// Returns whether another process has removed or changed the table.
+    pub fn is_lost(&mut self) -> bool {
+        !self.owned.is_intact()
     }
 
-    pub async fn close(&self) {
-        remove_table(&format!("ip {}", self.table)).await;
+    pub async fn close(&mut self) {
+        self.owned.remove().await;
     }
 }
 

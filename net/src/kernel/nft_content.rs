@@ -1,0 +1,58 @@
+//! Hashes the content of an nftables table, as the kernel lists it.
+
+use super::nft::{Message, attribute, attributes, request, split_table};
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+
+/// In every message, the first attribute is the table's name.
+const TABLE: u16 = 1;
+const SET_NAME: u16 = 2;
+const SET_ELEMENTS: u16 = 3;
+/// The prefix of anonymous sets, which cannot change without their rule.
+const ANONYMOUS_PREFIX: &[u8] = b"__";
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+fn value(object: &[u8], kind: u16) -> Option<&[u8]> {
+    attributes(object).find_map(|(found, value)| (found == kind).then_some(value))
+}
+
+/// Returns a hash of the table's flags, chains, rules, sets and elements. The table need not exist. Its rules
+/// must have no counters or other state.
+///
+/// # Errors
+/// A netlink request fails.
+pub fn fingerprint(table: &str) -> io::Result<u64> {
+    let (family, name) = split_table(table)?;
+    let filter = attribute(TABLE, &name)?;
+    // The kernel ignores the filter for some kinds.
+    let list = |kind| -> io::Result<Vec<Vec<u8>>> {
+        let mut objects = request(kind, family, &filter, true)?;
+        objects.retain(|object| value(object, TABLE) == Some(&name));
+        Ok(objects)
+    };
+    let own = list(Message::Table)?;
+    if own.is_empty() {
+        return Ok(0);
+    }
+    let (mut sets, mut elements) = (Vec::new(), BTreeSet::new());
+    for set in list(Message::Set)? {
+        let Some(set) = value(&set, SET_NAME).filter(|name| !name.starts_with(ANONYMOUS_PREFIX))
+        else {
+            continue;
+        };
+        let filter = [&filter[..], &attribute(SET_NAME, set)?].concat();
+        // The order of elements changes when the kernel resizes a hash table.
+        for part in request(Message::Elements, family, &filter, true)? {
+            let listed = attributes(value(&part, SET_ELEMENTS).unwrap_or_default());
+            elements.extend(listed.map(|(_, element)| hash((set, element))));
+        }
+        sets.push(set.to_vec());
+    }
+    Ok(hash((own, list(Message::Chain)?, list(Message::Rule)?, sets, elements)))
+}
