@@ -253,6 +253,7 @@ pub async fn self_test() -> io::Result<()> {
         let interface = host.set_addresses(&links, subnet).await?;
         let route = Route { mtu: Some(1200), ..Route::on_link(remote, interface) };
         host.set_routes(&links, &[route].into()).await?;
+        links.set_range_rule(Some(remote)).await?;
         PingSocket::open(Some(subnet.gateway()))
             .map_err(|error| OverlayError::Io("open an ICMP socket", error))
     };

@@ -176,6 +176,9 @@ impl Session {
             self.rules = Some(rules);
         }
         self.host.set_addresses(&self.links, subnet).await?;
+        if inspect {
+            self.links.set_range_rule(Some(*range)).await?;
+        }
         let previous = self.admitted.take().filter(|(previous, _)| *previous == subnet);
         if previous.is_none() {
             self.tunnels = None;

@@ -11,4 +11,5 @@ pub(crate) mod nft_content;
 pub(crate) mod nft_table;
 pub mod overlay;
 pub(super) mod ports_in_use;
+mod routing_rule;
 pub(super) mod sock_diag;

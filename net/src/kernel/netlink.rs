@@ -140,7 +140,7 @@ impl Netlink {
         &self.handle
     }
 
-    async fn dump<T, S: TryStream<Ok = T, Error = rtnetlink::Error>>(
+    pub(super) async fn dump<T, S: TryStream<Ok = T, Error = rtnetlink::Error>>(
         &self,
         what: &str,
         request: impl FnOnce(&Handle) -> S,

@@ -82,6 +82,7 @@ pub async fn remove(_claim: &Claim) -> Result<(), NetlinkError> {
     // The routes to other nodes go away with their source address.
     links.remove(ADDRESS_INTERFACE).await?;
     if has_addresses || has_table(TABLE).unwrap_or(false) {
+        links.set_range_rule(None).await?;
         remove_table(TABLE).await;
         let mut firewall = Firewall::default();
         firewall.refresh().await;
