@@ -229,8 +229,14 @@ fn parse_nftables(listing: &Value) -> Vec<Chain> {
         };
         let part = |key: &str| parts.iter().find_map(|part| part.get(key));
         let target = part("jump").or(part("goto")).map(|jump| text(&jump["target"]));
-        let unconditional = ["match", "xt", "limit", "vmap"].iter().all(|key| part(key).is_none());
-        chain.default_deny |= unconditional && part("drop").or(part("reject")).is_some();
+        // iptables' comments, and its REJECT and LOG targets, are all listed as `xt`.
+        let extensions = || parts.iter().filter_map(|part| part.get("xt"));
+        let is_condition = |xt: &Value| xt["type"] != "target" && xt["name"] != "comment";
+        let unconditional = ["match", "limit", "vmap"].iter().all(|key| part(key).is_none())
+            && !extensions().any(is_condition);
+        let denies = part("drop").or(part("reject")).is_some()
+            || extensions().any(|xt| xt["name"] == "REJECT");
+        chain.default_deny |= unconditional && denies;
         if target.is_some() || part("accept").is_some() {
             for condition in
                 parts.iter().map(|part| &part["match"]).filter(|condition| condition["op"] == "==")
@@ -282,7 +288,10 @@ fn parse_legacy(listing: &str) -> Vec<Chain> {
                 };
                 let value = |flag| rule.windows(2).find(|pair| pair[0] == flag).map(|pair| pair[1]);
                 match value("-j").or(value("-g")) {
-                    Some("DROP" | "REJECT") => chain.default_deny |= rule.first() == Some(&"-j"),
+                    Some("DROP" | "REJECT") => {
+                        chain.default_deny |= matches!(rule, ["-j", ..] | ["-m", "comment", ..])
+                            && !rule[2..].contains(&"-m");
+                    }
                     Some("LOG" | "RETURN") | None => {}
                     Some(target) => {
                         chain.jumps.insert(target.into());

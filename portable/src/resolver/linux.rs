@@ -14,11 +14,12 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::system_conf::parse_resolv_conf;
 use mdns_sd::{HostnameResolutionEvent, ServiceDaemon};
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 const HOSTS: &str = "/etc/hosts";
+const IPV6_ADDRESSES: &str = "/proc/thread-self/net/if_inet6";
 const MDNS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for an IPv4 address after a response without one. avahi answers over IPv6 with
 /// AAAA records only, and servers often allow only the LAN's IPv4 range.
@@ -35,8 +36,15 @@ pub async fn lookup(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
     let mut addresses = static_addresses(host, &read(HOSTS));
     if addresses.is_empty() {
         let dns = async {
-            let config = parse_resolv_conf(read(RESOLV_CONF));
-            query_dns(host, config.map_err(|_| ResolveError::NoServer(host.into()))?).await
+            let text = read(RESOLV_CONF);
+            let mut config =
+                parse_resolv_conf(&text).map_err(|_| ResolveError::NoServer(host.into()))?;
+            for server in &mut config.0.name_servers {
+                let source = zone_of(server.ip, &text)
+                    .and_then(|zone| link_local_source(zone, &read(IPV6_ADDRESSES)));
+                server.connections.iter_mut().for_each(|connection| connection.bind_addr = source);
+            }
+            query_dns(host, config).await
         };
         addresses = if normalized(host).ends_with(".local") {
             // Some networks serve `.local` from unicast DNS.
@@ -49,6 +57,29 @@ pub async fn lookup(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
         };
     }
     Ok(addresses)
+}
+
+/// Returns the interface of a server such as `fe80::1%eth0`, which the parser drops.
+fn zone_of(server: IpAddr, resolv_conf: &str) -> Option<&str> {
+    resolv_conf.lines().find_map(|line| {
+        let (ip, zone) =
+            line.trim().strip_prefix("nameserver")?.split_whitespace().next()?.split_once('%')?;
+        (ip.parse() == Ok(server)).then_some(zone)
+    })
+}
+
+/// Returns this host's link-local address on an interface, given by name or index. A socket that is bound to
+/// it sends on that interface.
+fn link_local_source(zone: &str, addresses: &str) -> Option<SocketAddr> {
+    addresses.lines().find_map(|line| {
+        let [ip, index, .., name] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let ip = Ipv6Addr::from(u128::from_str_radix(ip, 16).ok()?);
+        let index = u32::from_str_radix(index, 16).ok()?;
+        let is_on_link = ip.is_unicast_link_local() && (name == zone || zone.parse() == Ok(index));
+        is_on_link.then(|| SocketAddrV6::new(ip, 0, 0, index).into())
+    })
 }
 
 fn normalized(host: &str) -> String {

@@ -4,6 +4,7 @@
 use super::{PortMaps, PublishError, Transport};
 use crate::network::port_retry::retry_while_in_use;
 use bramble_net::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
+use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
@@ -28,7 +29,7 @@ const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(25);
 /// Publishes ports by proxying them in this process.
 #[derive(Debug, Default)]
 pub struct ProxyPublisher {
-    /// Whether to proxy only TCP over IPv6, leaving the rest to nftables.
+    /// Whether to proxy only IPv6, leaving the rest to nftables.
     only_ipv6: bool,
     served: Mutex<BTreeMap<(Transport, u16), ProxiedPort>>,
 }
@@ -82,8 +83,7 @@ impl ProxyPublisher {
             let _ = task.await;
         }
         for (&(transport, port), &to) in &maps {
-            let is_served = proxies.contains_key(&(transport, port));
-            if is_served || (self.only_ipv6 && transport == Transport::Udp) {
+            if proxies.contains_key(&(transport, port)) {
                 continue;
             }
             let task = serve(transport, port, to, self.only_ipv6).await.map_err(|source| {
@@ -125,9 +125,15 @@ async fn serve(
             }))
         }
         Transport::Udp => {
-            let socket =
-                retry_while_in_use(in_use, || async { WildcardUdpSocket::bind(port) }).await?;
-            Ok(tokio::spawn(forward_udp(socket, move |_, _| Some(to.into()))))
+            let bind =
+                if only_ipv6 { WildcardUdpSocket::bind_ipv6 } else { WildcardUdpSocket::bind };
+            let socket = retry_while_in_use(in_use, || async { bind(port) }).await?;
+            let ipv6_socket =
+                (!only_ipv6).then(|| WildcardUdpSocket::bind_ipv6(port).ok()).flatten();
+            let sockets = [socket].into_iter().chain(ipv6_socket);
+            let forwards =
+                join_all(sockets.map(|socket| forward_udp(socket, move |_, _| Some(to.into()))));
+            Ok(tokio::spawn(async move { drop(forwards.await) }))
         }
     }
 }
