@@ -61,6 +61,11 @@ pub trait Membership: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether a leader has reached this master within the election timeout.
+    fn hears_from_leader(&self) -> bool {
+        false
+    }
+
     /// Applies a membership change and waits until it takes effect.
     fn change(&self, change: MembershipChange) -> ChangeFuture<'_>;
 

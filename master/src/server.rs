@@ -378,6 +378,12 @@ impl Master {
         if !self.authorize(&link) {
             return;
         }
+        if let Some(peer) = link.peer.as_ref().filter(|_| self.is_master(&link)) {
+            let directory = self.peer_server.directory.clone();
+            let (id, role, connection) = (peer.node_id.clone(), peer.role, link.connection.clone());
+            let follow = async move { directory.follow(&id, role, &connection).await };
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(follow));
+        }
         match link.alpn {
             Alpn::Agent => {
                 let dispatcher = self.dispatcher.clone();

@@ -7,9 +7,12 @@
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_protocol::message::NodeObservation;
 use parking_lot::Mutex;
+use quinn::Connection;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 /// Maximum number of addresses per node. The least recently seen is evicted first.
 const ADDRESSES_MAX: usize = 8;
@@ -18,6 +21,8 @@ const ADDRESSES_MAX: usize = 8;
 const SEEDS_MAX: usize = 16;
 /// Maximum number of nodes. It limits what unknown hosts can add.
 const NODES_MAX: usize = 16_384;
+
+const MIGRATION_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The addresses of nodes that this node knows.
 #[derive(Debug)]
@@ -103,6 +108,18 @@ impl Directory {
         if put_first(&mut entry.addresses, address, ADDRESSES_MAX) || !same_role {
             drop(inner);
             self.notify(role != NodeRole::Agent || !same_role);
+        }
+    }
+
+    /// Records each new address of an incoming link until it closes. QUIC keeps a link whose NAT router gets
+    /// another address, so no new handshake reports that address.
+    pub async fn follow(&self, node_id: &NodeId, role: NodeRole, link: &Connection) {
+        let mut recorded = link.remote_address();
+        while timeout(MIGRATION_POLL_INTERVAL, link.closed()).await.is_err() {
+            let current = link.remote_address();
+            if std::mem::replace(&mut recorded, current) != current {
+                self.record(node_id, role, current);
+            }
         }
     }
 

@@ -120,9 +120,18 @@ impl Alert {
              except those labelled MARATHON_SINGLE_INSTANCE_APP, which stop when their lease expires"
         );
         let remedy = "bring a majority of the voting masters back; `bramble doctor` on a master \
-            reports a damaged log. If they are lost for good, run `bramble recover` on a remaining \
+            reports a damaged log. If they are lost for good, and no master has a leader, run `bramble recover` on a remaining \
             master, or `bramble restore` with a backup";
         AlertSubject::Cluster.alert(AlertKind::NoQuorum, what, remedy)
+    }
+
+    /// Builds the alert of a follower that hears from the leader, but cannot connect to it.
+    pub fn leader_unreachable(follower: AlertSubject, leader: &str) -> Self {
+        follower.alert(
+            AlertKind::HostNetwork,
+            format!("it hears from the leader {leader}, but cannot connect to it. The cluster has a quorum"),
+            format!("allow UDP from this node to the cluster port of {leader}, and run `bramble doctor` there"),
+        )
     }
 }
 

@@ -48,10 +48,23 @@ impl Api {
     }
 
     async fn outage(&self) -> Alert {
-        let Some(rejection) = self.dismissal() else {
-            return Alert::no_quorum(&self.no_leader_reason().await);
-        };
         let node = AlertSubject::Node { id: self.node_id.agent(), name: self.name.clone() };
+        let Some(rejection) = self.dismissal() else {
+            let reason = self.no_leader_reason().await;
+            let is_alive =
+                self.roster.as_ref().is_some_and(|roster| roster.membership.hears_from_leader());
+            let route = self.masters.leader_route().borrow().clone();
+            return match route {
+                LeaderRoute::Remote(leader) if is_alive => {
+                    let name = |state: &State| Some(state.nodes.get(&leader)?.name.clone());
+                    Alert::leader_unreachable(
+                        node,
+                        &self.store.read(name).unwrap_or(leader.to_string()),
+                    )
+                }
+                _ => Alert::no_quorum(&reason),
+            };
+        };
         node.alert(AlertKind::NodeRefused, rejection.reason(), rejection.message())
     }
 

@@ -40,6 +40,10 @@ impl Membership for Members {
         self.0.peers().map(|peers| peers.lost().clone()).unwrap_or_default()
     }
 
+    fn hears_from_leader(&self) -> bool {
+        self.0.voter().is_some_and(|voter| !voter.election.has_expired())
+    }
+
     fn log_damage(&self) -> Option<String> {
         self.0.log_damage()
     }
