@@ -191,7 +191,7 @@ impl Agent {
             (config.allow_host_volumes, config.allow_privileged);
         let access = HostAccess::open(
             &data,
-            NodeSettings { allow_host_volumes, allow_privileged, api_port: None },
+            NodeSettings { allow_host_volumes, allow_privileged, ..<_>::default() },
         );
         let withheld = withheld(&config, access.clone());
         let fetch_access = access.clone();
@@ -347,6 +347,7 @@ impl Agent {
             allocated: reconciling.allocated.clone(),
             damaged_ledger: streams.meter.data_dir.join("agent").join(DAMAGED_DIR),
             sysfs: streams.meter.sysfs.clone(),
+            access: self.access.clone(),
             run_dir: streams.meter.run_dir.clone(),
             data_dir: streams.meter.data_dir.clone(),
             alerts: watcher.alerts(),

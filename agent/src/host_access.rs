@@ -65,6 +65,10 @@ impl HostAccess {
             }
     }
 
+    pub(crate) fn forwards_all(&self) -> bool {
+        self.grants.lock().cluster.forward_all == Some(true)
+    }
+
     pub(crate) fn denied(&self) -> BTreeSet<Permission> {
         [Permission::Privileged, Permission::HostVolumes]
             .into_iter()
@@ -169,7 +173,7 @@ mod tests {
         let all = NodeSettings {
             allow_privileged: Some(true),
             allow_host_volumes: Some(true),
-            api_port: None,
+            ..<_>::default()
         };
         HostAccess::open(directory.path(), own).set_cluster_settings(all).await;
         assert_eq!(

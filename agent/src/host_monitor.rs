@@ -4,6 +4,7 @@
 mod pressure;
 
 use crate::gateway::Gateway;
+use crate::host_access::HostAccess;
 use crate::network::Network;
 use crate::reconciler::Allocated;
 use crate::runtime::cgroup::CgroupError;
@@ -35,6 +36,7 @@ pub(crate) struct HostMonitor {
     /// The directory to which a damaged ledger is moved.
     pub damaged_ledger: PathBuf,
     pub sysfs: PathBuf,
+    pub access: HostAccess,
     pub run_dir: PathBuf,
     pub data_dir: PathBuf,
     pub pressure: watch::Sender<Option<Pressure>>,
@@ -51,6 +53,7 @@ impl HostMonitor {
         let mut has_failed = false;
         loop {
             sleep(REPAIR_INTERVAL).await;
+            self.network.filter_forwarding(self.access.forwards_all()).await;
             let result = self.network.repair().await;
             if let Some(error) = result.as_ref().err().filter(|_| !has_failed) {
                 let error: &dyn std::error::Error = error;

@@ -9,6 +9,7 @@ mod address;
 mod bridge;
 mod dns_redirect;
 mod drain;
+mod forwarding;
 mod link;
 mod namespace;
 mod port_retry;
@@ -108,6 +109,7 @@ pub struct Network {
     published: watch::Sender<PortMaps>,
     namespaces: Semaphore,
     route_losses: Mutex<routed::RouteLosses>,
+    forwarding: forwarding::Forwarding,
 }
 
 /// The address and ports of a task.
@@ -144,6 +146,7 @@ impl Network {
             return Err(NetworkError::BridgeName(name.clone()));
         }
         Ok(Network {
+            forwarding: forwarding::Forwarding::new(&config.run_dir, &config.bridge),
             config,
             publish_mode,
             bridge: tokio::sync::Mutex::new(None),
@@ -303,6 +306,7 @@ impl Network {
         }
         *self.bridge.lock().await = None;
         self.tasks.lock().clear();
+        self.forwarding.close(&self.config.run_dir).await;
         Ok(true)
     }
 
@@ -310,6 +314,11 @@ impl Network {
     /// first use.
     pub async fn gateway(&self) -> Option<Ipv4Addr> {
         self.subnet().await.map(|subnet| subnet.gateway())
+    }
+
+    /// Keeps the host from routing other hosts' packets, unless `forward_all` is set.
+    pub async fn filter_forwarding(&self, forward_all: bool) {
+        self.forwarding.maintain(forward_all).await;
     }
 
     /// Restores the routes of tasks, and adapts the published ports to changes in the host's firewall.
@@ -334,7 +343,7 @@ impl Network {
     pub async fn alerts(&self) -> Vec<HostAlert> {
         let Some(bridge) = self.bridge.lock().await.clone() else { return Vec::new() };
         let mut alerts = bridge.publishing.alerts().await;
-        alerts.extend(self.route_losses.lock().alert());
+        alerts.extend(self.route_losses.lock().alert().into_iter().chain(self.forwarding.alert()));
         alerts
     }
 

@@ -47,6 +47,9 @@ pub struct NodeSettings {
     pub allow_host_volumes: Option<bool>,
     pub allow_privileged: Option<bool>,
     pub api_port: Option<u16>,
+    /// Whether a node on which bramble has enabled IP forwarding routes the packets of other hosts too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forward_all: Option<bool>,
 }
 
 impl NodeSettings {
@@ -61,6 +64,7 @@ impl NodeSettings {
             allow_host_volumes: self.allow_host_volumes.or(fallback.allow_host_volumes),
             allow_privileged: self.allow_privileged.or(fallback.allow_privileged),
             api_port: self.api_port.or(fallback.api_port),
+            forward_all: self.forward_all.or(fallback.forward_all),
         }
     }
 }

@@ -21,7 +21,7 @@ pub struct SettingsArgs {
     /// Settings to change
     #[arg(value_name = "NAME=VALUE", value_parser = assignment)]
     changes: Vec<(String, String)>,
-    /// Show or change the settings of one node: allow-host-volumes, allow-privileged and api-port
+    /// Show or change the settings of one node: allow-host-volumes, allow-privileged, api-port and forward-all
     #[arg(long, value_name = "NAME", value_parser = crate::commands::args::name)]
     node: Option<String>,
     /// Change network-range even though this restarts all tasks on networks

@@ -31,8 +31,9 @@ const NETWORK_SETTINGS: [&str; 4] =
 const ALLOW_HOST_VOLUMES: &str = "allow-host-volumes";
 const ALLOW_PRIVILEGED: &str = "allow-privileged";
 const API_PORT: &str = "api-port";
+const FORWARD_ALL: &str = "forward-all";
 /// The settings that can differ between nodes.
-const NODE_SETTINGS: [&str; 3] = [ALLOW_HOST_VOLUMES, ALLOW_PRIVILEGED, API_PORT];
+const NODE_SETTINGS: [&str; 4] = [ALLOW_HOST_VOLUMES, ALLOW_PRIVILEGED, API_PORT, FORWARD_ALL];
 /// Ports that nodes use by default for other purposes.
 const RESERVED_PORTS: [u16; 6] = [0, 53, 80, 443, 7443, 7444];
 const DEFAULT: &str = "default";
@@ -53,6 +54,7 @@ pub(in crate::api) fn get(call: &RequestContext) -> Reply {
         ALLOW_HOST_VOLUMES: node.allow_host_volumes.unwrap_or_default().to_string(),
         ALLOW_PRIVILEGED: node.allow_privileged.unwrap_or_default().to_string(),
         API_PORT: node.api_port.map_or(DEFAULT.into(), |port| port.to_string()),
+        FORWARD_ALL: node.forward_all.unwrap_or_default().to_string(),
     });
     reply::json(StatusCode::OK, &response)
 }
@@ -113,6 +115,7 @@ fn set_for_nodes(settings: &mut NodeSettings, name: &str, value: &str) -> Result
     };
     match name {
         ALLOW_HOST_VOLUMES => settings.allow_host_volumes = flag()?,
+        FORWARD_ALL => settings.forward_all = flag()?,
         ALLOW_PRIVILEGED => settings.allow_privileged = flag()?,
         _ => {
             let port = |text: &str| text.parse().ok().filter(|port| !RESERVED_PORTS.contains(port));
