@@ -127,6 +127,8 @@ alert_kinds! {
     /// The new image of an [update](../guides/images.md#update-images) fails, or a scheduled update could not
     /// start or was rolled back.
     UpdateFailed: "update-failed", Workload, Short;
+    /// An older app has the same HTTP route, and gets its requests.
+    RouteConflict: "route-conflict", Workload, Short;
     /// An app lacks instances, because a node with its tasks or its data is unreachable.
     AppDegraded: "app-degraded", Workload, Long;
     /// No node has had capacity for an app for 10 seconds, or a secret is missing.

@@ -6,6 +6,7 @@
 mod backups;
 mod kinds;
 mod nodes;
+mod routes;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -139,6 +140,7 @@ impl Alert {
 pub fn derived_alerts(state: &State, offers: &[Offer], now: Time) -> Vec<Alert> {
     let mut alerts = nodes::alerts(state, offers);
     alerts.extend(workloads::alerts(state, now));
+    alerts.extend(routes::alerts(state));
     alerts.extend(backups::alert(state, now));
     alerts
 }

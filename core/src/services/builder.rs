@@ -88,7 +88,10 @@ impl TableBuilder {
         let mut has_changed = false;
         for id in apps {
             let app = state.apps.get(id).map(|record| &record.app);
-            let ports = app.map(|app| ports::ports(app, &networks(state, app)));
+            let mut ports = app.map(|app| ports::ports(app, &networks(state, app)));
+            for route in ports.iter_mut().flatten().filter_map(|port| port.http.as_mut()) {
+                Arc::make_mut(route).since = oldest_version(state, id);
+            }
             has_changed |= put(&mut self.ports, id, ports);
             has_changed |= put(&mut self.ages, id, oldest_version(state, id));
         }

@@ -1,6 +1,6 @@
 //! HTTP routes, configured by marathon-lb labels.
 
-use crate::model::{AppId, AppPolicy};
+use crate::model::{AppId, AppPolicy, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,6 +38,9 @@ pub struct HttpRoute {
     /// How long a request may make no progress before its response starts; `None` for the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
+    /// The age of the app. Of two routes that match equally well, the older one wins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
 }
 
 /// The data with which gateways respond to an ACME HTTP challenge (RFC 8555, section 8.3).
@@ -91,6 +94,7 @@ impl HttpRoute {
             certificate: port.certificate().map(Into::into),
             clients: port.allowed_clients(),
             timeout_ms: port.http_timeout_ms(),
+            since: None,
         })
     }
 
@@ -156,7 +160,11 @@ impl<T: Clone> HttpRoutes<T> {
     pub fn sort(&mut self) {
         for routes in self.exact.values_mut().chain(self.wildcard.values_mut()) {
             routes.sort_by(|first, other| {
-                (other.route.weight, &first.app).cmp(&(first.route.weight, &other.app))
+                (other.route.weight, first.route.since, &first.app).cmp(&(
+                    first.route.weight,
+                    other.route.since,
+                    &other.app,
+                ))
             });
         }
     }

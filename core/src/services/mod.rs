@@ -5,6 +5,7 @@ mod builder;
 mod cluster_network;
 mod dns;
 mod exposure;
+mod hosts;
 mod http;
 mod members;
 mod ports;

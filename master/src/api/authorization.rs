@@ -10,6 +10,7 @@ use super::login::{self, Login};
 use super::network_permissions::denied_network;
 use bramble_core::command::{AppChange, Command, GroupChange, KvCommand, UserChange, VolumeChange};
 use bramble_core::kv::task_space;
+use bramble_core::model::FILES_REPOSITORY;
 use bramble_core::model::{
     App, AppId, BACKUP_JOB, DeploymentId, ExternalSource, GroupId, InstanceId, JobName,
     LABEL_REPLICATION, Permissions, Role, SpaceId, State, TaskId, VolumeId, role_at,
@@ -377,8 +378,8 @@ fn volume_scopes(state: &State, change: &VolumeChange) -> Vec<String> {
     }
 }
 
-/// Returns the scopes of the existing volumes that a definition mounts for the first time, or with
-/// more access than before.
+/// Returns the scopes of the existing volumes and project files that a definition mounts for the first time,
+/// or with more access than before.
 fn newly_mounted(state: &State, old: Option<&App>, new: &App) -> Vec<String> {
     let volumes =
         |app: &App| app.container.iter().flat_map(|container| container.volumes.clone()).collect();
@@ -390,7 +391,12 @@ fn newly_mounted(state: &State, old: Option<&App>, new: &App) -> Vec<String> {
         Ok(ExternalSource::Named(mount)) => Some(state.volume_named(mount.name)?.1.scope.clone()),
         _ => None,
     });
-    scopes.collect()
+    let held: Vec<String> = old.into_iter().flat_map(App::images).collect();
+    let files = new.images().filter(|image| !held.contains(image)).filter_map(|image| {
+        let name = image.strip_prefix(FILES_REPOSITORY)?.strip_prefix('/')?;
+        Some(format!("/{}/", name.split(['/', ':', '@']).next()?))
+    });
+    scopes.chain(files).collect()
 }
 
 /// Returns the apps of the deployments that a forced change cancels.
@@ -400,7 +406,7 @@ fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) 
     deployments.flat_map(|deployment| deployment.affected()).map(|id| id.to_string()).collect()
 }
 
-/// Returns the app's path and the secrets, volumes and keys that the change newly references.
+/// Returns the app's path and the secrets, volumes, keys and hosts that the change newly references.
 fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
     let definition = match change {
         AppChange::Create(app) | AppChange::Update(app) => Some(app),
@@ -417,6 +423,7 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
     let volumes = definition.map(|app| newly_mounted(state, existing, app)).unwrap_or_default();
     let keys = definition.map(|app| newly_shared_keys(state, existing, app)).unwrap_or_default();
     let keys = keys.into_iter().chain(definition.into_iter().flat_map(App::restricted_paths));
+    let hosts = definition.into_iter().flat_map(|app| state.host_owners(existing, app));
     // A framework can run anything anywhere.
     let cluster = definition
         .into_iter()
@@ -428,6 +435,7 @@ fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
         .chain(new_secrets)
         .chain(volumes)
         .chain(keys)
+        .chain(hosts.map(ToString::to_string))
         .chain(cluster)
         .collect()
 }

@@ -305,7 +305,7 @@ resources! {
 
     "/v1/bramble/settings", Leader {
         /// Get the cluster settings
-        GET View => |call, _, _| Ok(native::settings::get(call)),
+        GET ViewAll => |call, _, _| Ok(native::settings::get(call)),
         /// Change cluster settings
         PATCH Admin => |call, _, content| native::settings::patch(call, content.body).await,
     }

@@ -4,7 +4,7 @@ use crate::api::Client;
 use std::collections::BTreeSet;
 
 /// The name of all files images of a project, without the project. The registry does not exist.
-pub const REPOSITORY: &str = "files.bramble.invalid";
+pub const REPOSITORY: &str = bramble_core::model::FILES_REPOSITORY;
 
 /// The end of the name of the images with which a project's volumes start.
 pub const SEEDS: &str = "/initial";

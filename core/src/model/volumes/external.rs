@@ -21,6 +21,8 @@ pub const FILE_VOLUME_SUFFIX: &str = ".bramble-file";
 pub const FILE_VOLUME_ENTRY: &str = "file";
 /// The label of a volume that copies a local path of a project, with that path.
 pub const VOLUME_LABEL_LOCAL_PATH: &str = "local-path";
+/// The repository of files images, which the group of their project follows.
+pub const FILES_REPOSITORY: &str = "files.bramble.invalid";
 /// The file or directory at the root of a files image.
 pub const FILES_IMAGE_ENTRY: &str = "content";
 /// The option that names the app's secret with the password of an SMB share.
