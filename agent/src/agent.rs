@@ -347,7 +347,7 @@ impl Agent {
             allocated: reconciling.allocated.clone(),
             damaged_ledger: streams.meter.data_dir.join("agent").join(DAMAGED_DIR),
             sysfs: streams.meter.sysfs.clone(),
-            access: self.access.clone(),
+            access: streams.access.clone(),
             run_dir: streams.meter.run_dir.clone(),
             data_dir: streams.meter.data_dir.clone(),
             alerts: watcher.alerts(),

@@ -8,10 +8,11 @@ use crate::membership::{Alias, Membership, NetworkMode};
 use crate::notes::Notes;
 use crate::ports::Port;
 use bramble_core::model::{
-    LABEL_GLOBAL, LABEL_OMIT_ENV, LABEL_SERVICE, Label, LabelTopic, ReadyWhen,
+    LABEL_BIND, LABEL_GLOBAL, LABEL_OMIT_ENV, LABEL_SERVICE, Label, LabelTopic, ReadyWhen,
 };
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 /// Default reservation for an app without resource settings, in cores and MiB.
 const CPUS: f64 = 0.1;
@@ -54,6 +55,8 @@ pub(crate) struct PortMapping {
     pub cluster: bool,
     /// Whether the input publishes the port.
     pub published: bool,
+    /// The only addresses at which nodes serve the port, if there are any.
+    pub addresses: BTreeSet<IpAddr>,
 }
 
 /// A resource's limit and reservation.
@@ -419,6 +422,7 @@ impl PortMapping {
             service: None,
             cluster: false,
             published: false,
+            addresses: BTreeSet::new(),
         }
     }
 
@@ -436,6 +440,10 @@ impl PortMapping {
         }
         if self.cluster {
             mapping.insert("labels".into(), json!({ LABEL_SERVICE: "cluster" }));
+        }
+        if !self.addresses.is_empty() {
+            let addresses: Vec<String> = self.addresses.iter().map(ToString::to_string).collect();
+            mapping["labels"][LABEL_BIND] = addresses.join(",").into();
         }
         mapping.into()
     }

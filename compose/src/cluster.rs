@@ -21,6 +21,7 @@ pub struct Cluster {
     pub storage: Option<Storage>,
     /// Whether all nodes support Docker's lifecycle, service addresses, digests and updates of files.
     pub is_current: bool,
+    pub has_several_nodes: bool,
     /// The permissions that the nodes have. `None` unless it is known for all of them.
     pub permissions: Option<BTreeSet<Permission>>,
 }

@@ -39,8 +39,8 @@ pub(crate) enum Topic {
     NetworkSettings,
     /// Published ports of apps without access to the outside.
     NotPublished,
-    /// Ports that are bound to an address of one host.
-    BoundPorts,
+    /// Ports whose servers may act on the client's address.
+    ClientAddress,
     /// Ports that are bound to a loopback address.
     LocalPorts,
     /// The names and ports by which apps reach each other.
@@ -73,7 +73,7 @@ const WARNINGS: [Topic; 8] = [
     Topic::MissingFiles,
     Topic::NestedPaths,
     Topic::WritableFiles,
-    Topic::BoundPorts,
+    Topic::ClientAddress,
     Topic::Shared,
     Topic::InternalPorts,
 ];
@@ -137,9 +137,10 @@ impl Topic {
                 "not published, as in Docker, because the container has no network with access \
                  to the outside"
             }
-            Topic::BoundPorts => {
-                "the address is ignored, and the port is open on all addresses of every node. \
-                 Use 127.0.0.1 to admit only the nodes' own processes"
+            Topic::ClientAddress => {
+                "a client that connects through another node appears with that node's private address, \
+                 so rules by address treat it as local. Send clients to the task's node, or set the label \
+                 BRAMBLE_CLUSTER_ADDRESS=follow or BRAMBLE_PROXY_PROTOCOL=true"
             }
             Topic::LocalPorts => {
                 "every node serves these ports only to its own processes, not to containers or \

@@ -26,6 +26,11 @@ pub(crate) struct Port {
 }
 
 impl Port {
+    pub(crate) fn has_numbers_of(&self, other: &Port) -> bool {
+        (self.host, self.container_port, self.protocol)
+            == (other.host, other.container_port, other.protocol)
+    }
+
     /// Returns whether the port is bound to a loopback address.
     pub(crate) fn is_local(&self) -> bool {
         self.address.is_some_and(|address| address.is_loopback())

@@ -1,9 +1,13 @@
 //! Turns published ports into port mappings.
 
 use crate::app::{AppDraft, PortMapping};
+use crate::cluster::Cluster;
+use crate::error::TranslateError;
 use crate::notes::Topic;
 use crate::ports::Port;
+use bramble_core::model::{LABEL_CLUSTER_ADDRESS, LABEL_PROXY_PROTOCOL};
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 /// A set of ports with their protocols, such as the service ports already assigned to apps in this
 /// input.
@@ -11,33 +15,106 @@ pub(crate) type PortSet = BTreeSet<(u16, &'static str)>;
 
 impl AppDraft {
     /// Adds public port mappings. Each is also a service port, so it is reachable on every node.
-    pub(crate) fn add_published_mappings(&mut self, used_ports: &mut PortSet) {
-        let replicated = self.instances.is_some_and(|instances| instances > 1);
-        for port in std::mem::take(&mut self.published) {
+    ///
+    /// # Errors
+    /// A port is bound to an address, and the cluster cannot keep it there.
+    pub(crate) fn add_published_mappings(
+        &mut self,
+        used_ports: &mut PortSet,
+        facts: &Cluster,
+    ) -> Result<(), TranslateError> {
+        // Clients of a host port reach the task directly, so they would send no PROXY header.
+        let sends_header =
+            self.labels.get(LABEL_PROXY_PROTOCOL).is_some_and(|value| value == "true");
+        let replicated = self.instances.is_some_and(|instances| instances > 1)
+            || (sends_header && facts.is_current);
+        let all = std::mem::take(&mut self.published);
+        for (at, port) in all.iter().enumerate() {
             let (container_port, protocol) = (port.container_port, port.protocol);
             if self.is_internal() {
-                self.notes.list(Topic::NotPublished, self.describe(&port));
+                self.notes.list(Topic::NotPublished, self.describe(port));
                 self.port_mappings.push(PortMapping::unpublished(container_port, protocol));
+                continue;
+            }
+            let addresses = self.bound_addresses(port, &all, facts)?;
+            if !addresses.is_empty() && all[..at].iter().any(|earlier| earlier.has_numbers_of(port))
+            {
                 continue;
             }
             let service = Some(port.host).filter(|host| *host != 0);
             let service = service.filter(|host| used_ports.insert((*host, protocol)));
-            let cluster = port.is_local();
-            self.note_address(&port);
+            let cluster = port.is_local() || !addresses.is_empty();
+            if addresses.is_empty() {
+                self.note_address(port);
+            }
+            if !cluster && !sends_header {
+                self.note_client_address(port, facts);
+            }
+
             if cluster && service.is_none() && !self.is_host_network() {
                 self.notes.add(format!(
                     "{}: gets a free service port, which `bramble apps` shows",
-                    self.describe(&port)
+                    self.describe(port)
                 ));
             }
             // Omit the host port for replicated or loopback-only ports: it allows only one instance
             // per node and is open to the whole network.
             let host = Some(port.host).filter(|_| !replicated && !cluster);
-            let mapping =
-                PortMapping { container_port, protocol, host, service, cluster, published: true };
+            let mapping = PortMapping {
+                container_port,
+                protocol,
+                host,
+                service,
+                cluster,
+                published: true,
+                addresses,
+            };
             if !self.port_mappings.contains(&mapping) {
                 self.port_mappings.push(mapping);
             }
+        }
+        Ok(())
+    }
+
+    /// Returns the addresses of a port that is bound to some, unless they are all loopback addresses.
+    fn bound_addresses(
+        &self,
+        port: &Port,
+        all: &[Port],
+        facts: &Cluster,
+    ) -> Result<BTreeSet<IpAddr>, TranslateError> {
+        let same = all.iter().filter(|other| other.has_numbers_of(port));
+        let addresses: Option<BTreeSet<IpAddr>> =
+            same.map(|other| other.address.filter(|address| !address.is_unspecified())).collect();
+        let mut addresses = addresses.filter(|_| !self.is_host_network()).unwrap_or_default();
+        if addresses.iter().all(IpAddr::is_loopback) {
+            return Ok(BTreeSet::new());
+        }
+        addresses.retain(|address| address.is_ipv4() || !address.is_loopback());
+        let problem = match () {
+            () if addresses.iter().any(IpAddr::is_ipv6) => {
+                "cannot be bound to one IPv6 address. Use an IPv4 address"
+            }
+            () if !facts.is_current => {
+                "can be bound to an address only once all nodes are upgraded"
+            }
+            () if !self.uses_networks => {
+                "can be bound to an address only on a network. Add --network NAME"
+            }
+            () => return Ok(addresses),
+        };
+        Err(TranslateError::at(&self.describe(port), problem))
+    }
+
+    /// Warns once about the ports on which servers usually decide by the client's address.
+    fn note_client_address(&mut self, port: &Port, facts: &Cluster) {
+        let deployed =
+            facts.app(&self.id()).and_then(|app| app["container"]["portMappings"].as_array());
+        let is_new =
+            deployed.into_iter().flatten().all(|mapping| mapping["servicePort"] != port.host);
+        let is_handled = self.is_host_network() || self.labels.contains_key(LABEL_CLUSTER_ADDRESS);
+        if [53, 80, 443].contains(&port.host) && facts.has_several_nodes && is_new && !is_handled {
+            self.notes.list(Topic::ClientAddress, self.describe(port));
         }
     }
 
@@ -53,7 +130,8 @@ impl AppDraft {
             )),
             true if self.uses_networks => self.notes.list(Topic::LocalPorts, item),
             true => self.notes.list(Topic::InternalPorts, item),
-            false => self.notes.list(Topic::BoundPorts, item),
+            // The same port is also published on all addresses.
+            false => {}
         }
     }
 

@@ -97,6 +97,10 @@ pub struct ServicePort {
     /// a restricted port does not accept containers or other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<String>,
+    /// If there are any, the port is served only at these addresses, to all clients. `options` then admit only the
+    /// cluster, which closes the task's host port, and the port on gateways that do not know this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<Ipv4Addr>,
 }
 
 fn is_default(options: &PortOptions) -> bool {

@@ -36,6 +36,9 @@ pub struct PortOptions {
     /// The leader reads the app's autoscaling metric from this port, through the overlay.
     #[serde(skip_serializing_if = "is_false")]
     pub scraped: bool,
+    /// The nodes that run the tasks are preferred as holders of the cluster address.
+    #[serde(skip_serializing_if = "is_false")]
+    pub attracts_address: bool,
 }
 
 fn is_false(value: &bool) -> bool {
@@ -122,6 +125,7 @@ impl ServicePort {
             clients: Vec::new(),
             conflicts: BTreeMap::new(),
             networks: Vec::new(),
+            addresses: Vec::new(),
         }
     }
 
@@ -130,13 +134,15 @@ impl ServicePort {
         let vips = labels.iter().filter(|(label, _)| label.starts_with(VIP_PREFIX));
         let route = HttpRoute::of(policy);
         let has_auth = route.as_ref().is_some_and(|route| route.user.is_some());
+        let addresses = policy.bind_addresses();
         let (open_to, route_only) = match policy.service() {
+            Some(ServiceAccess::Off) => (PortExposure::Nobody, false),
+            _ if !addresses.is_empty() => (PortExposure::Cluster, has_auth),
             // A plain TCP port would bypass the route's password, so it must be exposed explicitly.
             None => (PortExposure::Network, has_auth),
             Some(ServiceAccess::Network) => (PortExposure::Network, false),
             Some(ServiceAccess::Route) => (PortExposure::Network, true),
             Some(ServiceAccess::Cluster) => (PortExposure::Cluster, false),
-            Some(ServiceAccess::Off) => (PortExposure::Nobody, false),
         };
         let options = PortOptions {
             open_to,
@@ -144,6 +150,7 @@ impl ServicePort {
             balance: policy.balance(),
             proxy_protocol: policy.proxy_protocol(),
             wakes: policy.idle_ms().is_some(),
+            attracts_address: policy.attracts_cluster_address(),
             ..PortOptions::default()
         };
         ServicePort {
@@ -151,6 +158,7 @@ impl ServicePort {
             options,
             http: route.map(Arc::new),
             clients: policy.allowed_clients(),
+            addresses,
             ..self
         }
     }
@@ -253,7 +261,7 @@ pub(super) fn indexed_ports(app: &App, networks: &[String]) -> Vec<(usize, Servi
             continue;
         }
         // Every mapping gets a service port, so having one does not show that the user wants it.
-        if policy.service().is_none() {
+        if policy.service().is_none() && port.addresses.is_empty() {
             port.number = 0;
         }
         if !networks.is_empty() && (port.is_used_by_nodes() || !port.vips.is_empty()) {

@@ -33,6 +33,7 @@ const SUSPICION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between checks for another owner, both by the holder and after a conflict.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The priority from which a gateway acts without delay. The node of a followed app exceeds it.
 pub(super) const PRIORITY_MAX: u8 = 3;
 
 /// The order in which gateways get the address, highest first.

@@ -54,6 +54,8 @@ pub enum ClusterAddressError {
 struct Inputs {
     setting: Option<Ipv4Addr>,
     nodes: Arc<Vec<NodeAddress>>,
+    /// The nodes that run an app which the address follows.
+    preferred: Vec<IpAddr>,
     /// The node's advertised address, or 0.0.0.0 if it has no such IPv4 address.
     advertised: Ipv4Addr,
     /// `None` until the node's configuration has arrived.
@@ -69,11 +71,13 @@ impl Inputs {
         self.setting.filter(|_| self.serves_ports.is_some() && !self.is_stopping)
     }
 
-    /// Published services count for more than the API.
+    /// An app that the address follows counts most, and published services count for more than the API.
     fn priority(&self, is_holder: bool, now: Instant) -> u8 {
         let is_restarting = |since| is_holder && now < since + RESTART_GRACE_PERIOD;
         let serves_api = self.agent_missing_since.is_none_or(is_restarting);
-        2 * u8::from(self.serves_ports == Some(true)) + u8::from(serves_api)
+        let serves_ports = self.serves_ports == Some(true);
+        let is_preferred = serves_ports && self.preferred.contains(&self.advertised.into());
+        4 * u8::from(is_preferred) + 2 * u8::from(serves_ports) + u8::from(serves_api)
     }
 }
 
@@ -95,6 +99,7 @@ impl ClusterAddress {
         let (inputs, inputs_rx) = watch::channel(Inputs {
             setting: None,
             nodes: Arc::default(),
+            preferred: Vec::new(),
             advertised: Ipv4Addr::UNSPECIFIED,
             serves_ports: None,
             agent_missing_since: Some(Instant::now()),
@@ -117,6 +122,11 @@ impl ClusterAddress {
     pub fn set_table(&self, table: &ServiceTable) {
         self.update(|inputs| {
             (inputs.setting, inputs.nodes) = (table.cluster.cluster_address, table.nodes.clone());
+            let services = table.services.values().filter(|_| inputs.setting.is_some());
+            let followed = services
+                .filter(|service| service.ports.iter().any(|port| port.options.attracts_address));
+            inputs.preferred =
+                followed.flat_map(|service| service.serving()).map(|task| task.ip).collect();
         });
     }
 

@@ -44,6 +44,8 @@ impl fmt::Display for Transport {
 pub(crate) enum Frontend {
     /// A port on this host's addresses.
     Port(u16),
+    /// A port at one of them, which may have a target of its own.
+    Bound(SocketAddrV4),
     Vip(SocketAddrV4),
 }
 
@@ -51,6 +53,8 @@ pub(crate) enum Frontend {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub ports: BTreeMap<(Transport, u16), Arc<Target>>,
+    /// The ports that are served only at one address of this host. Sockets receive their connections.
+    pub bound: BTreeMap<(Transport, SocketAddrV4), Arc<Target>>,
     /// Service ports that other processes or tasks on this host use.
     pub occupied: BTreeSet<u16>,
     /// The addresses at which other processes listen on a port of `ports`. They keep these
@@ -174,6 +178,10 @@ impl Plan {
     ) -> Option<&Arc<Target>> {
         match frontend {
             Frontend::Port(port) => self.ports.get(&(transport, port)),
+            Frontend::Bound(address) => self
+                .bound
+                .get(&(transport, address))
+                .or_else(|| self.ports.get(&(transport, address.port()))),
             Frontend::Vip(address) => {
                 let is_local =
                     self.addresses.is_host(client) || self.addresses.is_container(client);
@@ -215,7 +223,25 @@ impl Plan {
                 }
                 for number in port.numbers().filter(|number| !port.conflicts.contains_key(number)) {
                     for transport in transports(port.protocol) {
-                        if !observed.is_in_use(node, transport, number) {
+                        if !port.addresses.is_empty() {
+                            let open_to = if port.options.route_only {
+                                PortExposure::Cluster
+                            } else {
+                                node.open_to
+                            };
+                            let is_isolated = !port.networks.is_empty()
+                                && (open_to != PortExposure::Network || !port.clients.is_empty());
+                            let options = PortOptions { open_to, ..port.options };
+                            let target =
+                                Arc::new(Target { options, is_isolated, ..target(transport) });
+                            let own = port
+                                .addresses
+                                .iter()
+                                .filter(|ip| self.addresses.is_host((**ip).into()));
+                            self.bound.extend(own.map(|ip| {
+                                ((transport, SocketAddrV4::new(*ip, number)), target.clone())
+                            }));
+                        } else if !observed.is_in_use(node, transport, number) {
                             add_target(ports.entry((transport, number)), target(transport));
                         } else if !backends.has_local_task_on(service, at, number) {
                             // The app's own task on that port would not be a conflict.
@@ -237,6 +263,11 @@ impl Plan {
             let listeners = observed.listeners(transport, port);
             self.yielded.extend(listeners.map(|ip| (transport, SocketAddr::new(ip, port))));
         }
+        let shared = self
+            .bound
+            .keys()
+            .filter(|(transport, at)| ports.contains_key(&(*transport, at.port())));
+        self.yielded.extend(shared.map(|(transport, at)| (*transport, SocketAddr::V4(*at))));
         self.ports = ports.into_iter().map(|(port, target)| (port, target.into())).collect();
     }
 }

@@ -87,7 +87,7 @@ impl RoutingState {
         if was_vip || self.plan.vips.addresses.contains(address.ip()) {
             Frontend::Vip(address)
         } else {
-            Frontend::Port(address.port())
+            Frontend::Bound(address)
         }
     }
 }

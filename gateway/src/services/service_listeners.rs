@@ -95,11 +95,8 @@ impl ServiceListeners {
                 Err(_) => self.nft_failed_at = Some(Instant::now()),
             }
         }
-        if self.nft_failed_at.is_none() && self.may_redirect_ports() {
-            self.service_sockets.clear();
-            return Some(BTreeSet::new());
-        }
-        Some(self.apply_with_sockets(plan, relay).await)
+        let is_redirected = self.nft_failed_at.is_none() && self.may_redirect_ports();
+        Some(self.apply_with_sockets(plan, !is_redirected, relay).await)
     }
 
     /// After a redirect, a firewall would see the relay's port instead of the service port that the
@@ -214,9 +211,17 @@ impl ServiceListeners {
         });
     }
 
-    async fn apply_with_sockets(&mut self, plan: &Plan, relay: &Arc<Relay>) -> BTreeSet<u16> {
-        let desired: BTreeSet<(Transport, SocketAddr)> =
-            plan.ports.keys().flat_map(|port| bind_addresses(plan, *port)).collect();
+    /// Binds the ports that have an address of their own, and `with_all` the others too.
+    async fn apply_with_sockets(
+        &mut self,
+        plan: &Plan,
+        with_all: bool,
+        relay: &Arc<Relay>,
+    ) -> BTreeSet<u16> {
+        let ports =
+            plan.ports.keys().filter(|_| with_all).flat_map(|port| bind_addresses(plan, *port));
+        let bound = plan.bound.keys().map(|(transport, at)| (*transport, SocketAddr::V4(*at)));
+        let desired: BTreeSet<(Transport, SocketAddr)> = ports.chain(bound).collect();
         // Wait for each socket to close, because one that replaces it may overlap its address.
         for (_, serving) in
             self.service_sockets.iter_mut().filter(|entry| !desired.contains(entry.0))
@@ -231,7 +236,10 @@ impl ServiceListeners {
             }
             let listener = match transport {
                 Transport::Tcp => Listener::Tcp(Some(address.port())),
-                Transport::Udp => Listener::Udp(Frontend::Port(address.port())),
+                Transport::Udp => Listener::Udp(match address {
+                    SocketAddr::V4(at) if !at.ip().is_unspecified() => Frontend::Bound(at),
+                    _ => Frontend::Port(address.port()),
+                }),
             };
             let mut serving = JoinSet::new();
             match listener.serve(address, relay, &mut serving) {

@@ -41,7 +41,7 @@ impl Membership for Members {
     }
 
     fn hears_from_leader(&self) -> bool {
-        self.0.hears_from_leader()
+        self.0.voter().is_some_and(|voter| !voter.election.has_expired())
     }
 
     fn log_damage(&self) -> Option<String> {

@@ -389,10 +389,6 @@ impl Consensus {
         self.starts_alone
     }
 
-    fn hears_from_leader(&self) -> bool {
-        read(&self.engine).as_ref().is_some_and(|engine| !engine.voter.election.has_expired())
-    }
-
     fn peers(&self) -> Option<Arc<WatchedLink>> {
         read(&self.engine).as_ref().map(|engine| engine.peers.clone())
     }

@@ -73,7 +73,13 @@ pub(super) async fn with_nodes(
         (has_volumes, _) => has_volumes.then(Storage::default),
     };
     let permissions = have_reported.then(|| granted.flatten().collect());
-    Ok(Cluster { storage, is_current: level >= level::DOCKER_LIFECYCLE, permissions, ..cluster })
+    Ok(Cluster {
+        storage,
+        is_current: level >= level::DOCKER_LIFECYCLE,
+        permissions,
+        has_several_nodes: agents.len() > 1,
+        ..cluster
+    })
 }
 
 /// Resolves the tags of translated apps, and adds the volumes that their images declare.

@@ -3,6 +3,7 @@
 //! The state machine uses them, so what a parser accepts can change only with a feature level.
 
 use crate::cidr::Cidr;
+use ::core::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
@@ -126,6 +127,10 @@ pub(super) fn cron(text: &str) -> Parsed<crate::model::Schedule> {
     schedule
         .filter(|_| !text.starts_with(['R', 'r']))
         .ok_or_else(|| "must be a cron expression, such as 0 4 * * SUN".into())
+}
+
+pub(super) fn follow(text: &str) -> Parsed<bool> {
+    one_of(text, &[("follow", true)])
 }
 
 pub(super) fn endpoint_mode(text: &str) -> Parsed<bool> {
@@ -352,6 +357,14 @@ fn host_error(host: &str) -> Option<String> {
              in *.example.com"
         )
     })
+}
+
+pub(super) fn addresses(text: &str) -> Parsed<Vec<Ipv4Addr>> {
+    let address = |item: &str| {
+        let ip = item.trim().parse().ok().filter(|ip: &Ipv4Addr| !ip.is_unspecified());
+        ip.ok_or_else(|| format!("'{item}' is not the IPv4 address of a node, such as 100.64.0.7"))
+    };
+    text.split(',').map(address).collect()
 }
 
 pub(super) fn check_networks(text: &str) -> Parsed<()> {

@@ -10,6 +10,7 @@ use crate::level::{
 };
 use crate::model::Schedule;
 use crate::model::{DeviceRequest, Replication, device_requests};
+use ::core::net::Ipv4Addr;
 use OnInvalid::{Reject, RejectNew, Warn};
 
 const NEW_TASKS: Option<u32> = None;
@@ -181,13 +182,18 @@ labels! {
         LABEL_SERVICE = "BRAMBLE_SERVICE", "`network` (default), `route`, `cluster`, `off`";
         service() -> Option<ServiceAccess> = parse::service, Reject, in_place(ROUTING_LABELS);
 
+        /// Serves the service port [only at these addresses](../guides/service-discovery.md#restrict-access),
+        /// on the nodes that have them.
+        LABEL_BIND = "BRAMBLE_BIND", "Comma-separated IPv4 addresses";
+        bind_addresses() -> Vec<Ipv4Addr> = parse::addresses, Reject, in_place(DOCKER_LIFECYCLE);
+
         /// Selects a random task, the task with the fewest connections, or the same task for each
         /// client address.
         "BRAMBLE_BALANCE", "`random` (default), `leastconn`, `source`";
         balance() -> Balance = parse::balance, Reject, in_place(ROUTING_LABELS);
 
         /// Sends the client's address to tasks with version 1 of the PROXY protocol.
-        "BRAMBLE_PROXY_PROTOCOL", "`true`";
+        LABEL_PROXY_PROTOCOL = "BRAMBLE_PROXY_PROTOCOL", "`true`";
         proxy_protocol() -> bool = parse::boolean, Reject, in_place(ROUTING_LABELS);
     }
     Routing {
@@ -195,6 +201,10 @@ labels! {
         /// [service address](../guides/networks.md#service-addresses) instead of its tasks.
         LABEL_ENDPOINT_MODE = "BRAMBLE_ENDPOINT_MODE", "`dnsrr` (default), `vip`";
         has_service_address() -> bool = parse::endpoint_mode, Reject, NEW_TASKS;
+
+        /// Moves the [cluster address](../guides/networks.md#floating-cluster-address) to a node that runs the app.
+        LABEL_CLUSTER_ADDRESS = "BRAMBLE_CLUSTER_ADDRESS", "`follow`";
+        attracts_cluster_address() -> bool = parse::follow, Reject, in_place(DOCKER_LIFECYCLE);
 
         /// Selects the [certificate](../guides/http.md#use-your-own-certificate) for the app's HTTPS
         /// routes.

@@ -125,7 +125,8 @@ impl HttpProxy {
 
     /// Closes pooled connections and drops counters that the plan no longer needs.
     pub fn prune(&self, plan: &Plan) {
-        let targets = || plan.ports.values().chain(plan.http_routes.targets());
+        let targets =
+            || plan.ports.values().chain(plan.bound.values()).chain(plan.http_routes.targets());
         // A gateway that has proxied nothing needs neither set.
         let servers = LazyCell::new(|| -> HashSet<SocketAddr> {
             targets().flat_map(|target| &target.servers).map(|server| server.address).collect()
