@@ -198,7 +198,7 @@ fn finish(
     networks::connect(&mut drafts)?;
     compat::connect(&mut drafts, used_ports, &mut notes);
     volumes::note_volume_problems(&drafts, &mut notes);
-    drafts.iter_mut().for_each(AppDraft::add_routes);
+    routes::add_all(&mut drafts, cluster);
     let apps = drafts.iter().map(AppDraft::json).collect();
     for draft in &mut drafts {
         if draft.health.command.is_some() && !cluster.is_current {

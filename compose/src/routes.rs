@@ -2,9 +2,11 @@
 //! uses to route HTTP requests.
 
 use crate::app::{AppDraft, EnvValue, PortMapping};
+use crate::cluster::Cluster;
 use crate::notes::Topic;
 use crate::ports::exposed;
 use crate::traefik::{self, Restrictions, Router};
+use std::collections::BTreeMap;
 
 const PRIVATE_NETWORKS: &str = "127.0.0.0/8 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16";
 /// Maximum number of Traefik routers per container, each of which is compared with all the others.
@@ -17,10 +19,21 @@ struct Route {
     restrictions: Restrictions,
 }
 
+/// Adds marathon-lb labels for the apps' hostnames and their access restrictions.
+pub(crate) fn add_all(drafts: &mut [AppDraft], cluster: &Cluster) {
+    let others =
+        cluster.apps.iter().filter(|app| drafts.iter().all(|draft| app["id"] != draft.id()));
+    let deployed = others.filter_map(|app| serde_json::from_value(app["labels"].clone()).ok());
+    let deployed = deployed.map(|labels: BTreeMap<String, String>| traefik::Labels::of(&labels));
+    let shared = traefik::Labels::shared(
+        deployed.chain(drafts.iter().map(|draft| traefik::Labels::of(&draft.labels))),
+    );
+    drafts.iter_mut().for_each(|draft| draft.add_routes(&shared, cluster.is_current));
+}
+
 impl AppDraft {
-    /// Adds marathon-lb labels for the app's hostnames and their access restrictions.
-    pub(crate) fn add_routes(&mut self) {
-        let traefik = traefik::Labels::of(&self.labels);
+    fn add_routes(&mut self, shared: &traefik::Labels, is_current: bool) {
+        let traefik = traefik::Labels::of(&self.labels).with(shared);
         if let Some(label) = traefik.stream_router() {
             let name = &self.name;
             self.notes.add(format!("{name}: {label} is ignored: publish the port instead"));
@@ -34,6 +47,13 @@ impl AppDraft {
         for route in routes {
             if self.is_host_network() {
                 self.note_unpublished(&route.hosts, "the app uses the host's network")
+            } else if route.restrictions.forward_auth.is_some()
+                && !(is_current && self.uses_networks)
+            {
+                self.note_unpublished(
+                    &route.hosts,
+                    "forward authentication requires a network, and that all nodes are upgraded",
+                )
             } else {
                 self.add_route(route)
             }
@@ -105,7 +125,7 @@ impl AppDraft {
         let hosts = self.variable_text("VIRTUAL_HOST")?.split(',').map(str::to_string).collect();
         let internal = self.variable_text("NETWORK_ACCESS") == Some("internal");
         let networks = internal.then(|| PRIVATE_NETWORKS.into());
-        let restrictions = Restrictions { auth: None, networks };
+        let restrictions = Restrictions { networks, ..<_>::default() };
         Some(Route { hosts, paths: Vec::new(), port: None, restrictions })
     }
 
@@ -126,11 +146,15 @@ impl AppDraft {
         let hosts = hosts.join(",");
         self.notes.list(Topic::Routed, format!("{hosts} ({})", self.name));
         self.labels.insert(format!("HAPROXY_{at}_VHOST"), hosts);
-        let Restrictions { auth, networks } = restrictions;
+        let Restrictions { auth, networks, forward_auth, identity_headers } = restrictions;
         let path = (!paths.is_empty()).then(|| paths.join(" "));
-        for (name, value) in
-            [("PATH", path), ("AUTH", auth), ("BACKEND_NETWORK_ALLOWED_ACL", networks)]
-        {
+        for (name, value) in [
+            ("PATH", path),
+            ("AUTH", auth),
+            ("BACKEND_NETWORK_ALLOWED_ACL", networks),
+            ("FORWARD_AUTH", forward_auth),
+            ("FORWARD_AUTH_HEADERS", identity_headers),
+        ] {
             self.labels.extend(value.map(|value| (format!("HAPROXY_{at}_{name}"), value)));
         }
     }

@@ -1,8 +1,8 @@
 //! Translates access control in Traefik labels. A route is published only if all of its
 //! restrictions can be enforced.
 
-use bramble_core::services::Cidr;
-use std::collections::BTreeMap;
+use bramble_core::services::{Cidr, ForwardAuth};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The prefix of the labels of HTTP routers.
 const ROUTERS: &str = "traefik.http.routers.";
@@ -32,6 +32,8 @@ const RESTRICTING_MATCHERS: [&str; 8] =
 pub(super) struct Restrictions {
     pub auth: Option<String>,
     pub networks: Option<String>,
+    pub forward_auth: Option<String>,
+    pub identity_headers: Option<String>,
 }
 
 /// An HTTP router, with the arguments of its `Host` and `PathPrefix` matchers.
@@ -71,6 +73,29 @@ impl Labels {
         let labels =
             labels.into_iter().map(|(key, value)| (key.to_lowercase(), value.trim().into()));
         Self(labels.filter(|(key, _)| key.starts_with("traefik.")).collect())
+    }
+
+    /// Returns the `forwardauth` middlewares, which a server usually defines for other services. One that has
+    /// several definitions is left out, as in Traefik.
+    pub fn shared(all: impl Iterator<Item = Labels>) -> Labels {
+        let (mut shared, mut ambiguous) = (BTreeMap::new(), BTreeSet::new());
+        for (key, value) in all.flat_map(|labels| labels.0) {
+            let Some((middleware, _)) = key.split_once(".forwardauth.") else { continue };
+            let prefix = format!("{middleware}.");
+            if shared.insert(key, value.clone()).is_some_and(|other| other != value) {
+                ambiguous.insert(prefix);
+            }
+        }
+        shared.retain(|key, _| !ambiguous.iter().any(|prefix| key.starts_with(prefix)));
+        Labels(shared)
+    }
+
+    /// Adds the settings that these labels lack.
+    pub fn with(mut self, shared: &Labels) -> Labels {
+        for (key, value) in &shared.0 {
+            self.0.entry(key.clone()).or_insert_with(|| value.clone());
+        }
+        self
     }
 
     /// Returns the routers that have a rule.
@@ -153,6 +178,7 @@ impl Labels {
         if settings.peek().is_none() {
             return Err("is defined outside this service and may restrict access");
         }
+        let has_address = self.0.contains_key(&format!("{prefix}forwardauth.address"));
         for (setting, value) in settings {
             match setting {
                 "basicauth.users" => set(&mut restrictions.auth, basic_auth(value)?)?,
@@ -166,6 +192,15 @@ impl Labels {
                     }
                     set(&mut restrictions.networks, networks.join(" "))?;
                 }
+                "forwardauth.address" => {
+                    ForwardAuth::parse(value).map_err(|_| "has an invalid address")?;
+                    set(&mut restrictions.forward_auth, value.clone())?;
+                }
+                "forwardauth.authresponseheaders" if has_address => {
+                    set(&mut restrictions.identity_headers, value.clone())?
+                }
+                "forwardauth.trustforwardheader" | "forwardauth.maxresponsebodysize"
+                    if has_address => {}
                 "chain.middlewares" if depth == 0 => {
                     list(value)
                         .try_for_each(|name| self.add(&name.to_lowercase(), restrictions, 1))?;

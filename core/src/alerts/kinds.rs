@@ -129,6 +129,9 @@ alert_kinds! {
     UpdateFailed: "update-failed", Workload, Short;
     /// An older app has the same HTTP route, and gets its requests.
     RouteConflict: "route-conflict", Workload, Short;
+    /// The server for a route's [forward authentication](../guides/http.md#forward-authentication) is missing or
+    /// unhealthy.
+    AuthenticationDown: "authentication-down", Workload, Long;
     /// An app lacks instances, because a node with its tasks or its data is unreachable.
     AppDegraded: "app-degraded", Workload, Long;
     /// No node has had capacity for an app for 10 seconds, or a secret is missing.

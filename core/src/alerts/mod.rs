@@ -140,7 +140,7 @@ impl Alert {
 pub fn derived_alerts(state: &State, offers: &[Offer], now: Time) -> Vec<Alert> {
     let mut alerts = nodes::alerts(state, offers);
     alerts.extend(workloads::alerts(state, now));
-    alerts.extend(routes::alerts(state));
+    alerts.extend(routes::alerts(state, now));
     alerts.extend(backups::alert(state, now));
     alerts
 }

@@ -1,5 +1,6 @@
 //! HTTP routes, configured by marathon-lb labels.
 
+use super::ForwardAuth;
 use crate::model::{AppId, AppPolicy, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ pub struct HttpRoute {
     /// Send an HSTS header, so that browsers keep using TLS.
     pub hsts: bool,
     pub user: Option<HttpUser>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forward_auth: Option<ForwardAuth>,
     /// The prefix to strip from the request path.
     pub strip: Option<String>,
     /// The replacement for the task's redirects to its own host, in which `\1` is the original
@@ -78,6 +81,7 @@ impl HttpRoute {
         let mut paths = port.paths().into_iter().peekable();
         let any_case = paths.next_if(|word| word == "-i").is_some();
         let paths: Vec<String> = paths.collect();
+        let forward_auth = ForwardAuth::of(port);
         Some(HttpRoute {
             hosts,
             // A route with a path takes precedence over a route for the whole host.
@@ -87,7 +91,11 @@ impl HttpRoute {
             to_https: port.redirects_to_https(),
             sticky: port.is_sticky(),
             hsts: port.hsts(),
-            user: port.credentials().map(user),
+            user: port
+                .credentials()
+                .map(user)
+                .or(forward_auth.as_ref().map(|_| ForwardAuth::lock())),
+            forward_auth,
             strip: port.stripped_prefix().map(Into::into),
             location: port.location_rewrite().map(Into::into),
             start: port.root_redirect().map(Into::into),

@@ -5,6 +5,7 @@ mod builder;
 mod cluster_network;
 mod dns;
 mod exposure;
+mod forward_auth;
 mod hosts;
 mod http;
 mod members;
@@ -20,11 +21,12 @@ pub use cluster_network::{ClusterNetwork, OverlayNode, cluster_network};
 pub use dns::{DnsAnswer, DnsClient, DnsQuery, NAME_SERVER, NetworkTask};
 pub use dns::{DnsRecords, SrvTarget, ZONE, label_of, name_of};
 pub use exposure::{closed_host_ports, published_service_ports};
+pub use forward_auth::ForwardAuth;
 pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
 pub use members::{Member, MemberGroup, Members, ServiceAddress};
 pub(crate) use ports::has_route_for;
 pub use ports::{PortExposure, PortOptions, VIP_RANGE, Vip};
-pub(crate) use ports::{can_be_woken, restricted_host_ports};
+pub(crate) use ports::{can_be_woken, restricted_host_ports, routes};
 pub use topology::{ServedPort, Topology};
 
 use crate::model::{

@@ -2,10 +2,10 @@
 
 use super::Violations;
 use crate::model::{
-    App, LABEL_AUTOSCALE_IDLE, LABEL_BLUE_GREEN, LABEL_DEVICES, LABEL_NETWORK_OF, LABEL_PLACE_WITH,
-    Label, LabelTopic, OnInvalid,
+    App, LABEL_AUTOSCALE_IDLE, LABEL_BLUE_GREEN, LABEL_DEVICES, LABEL_FORWARD_AUTH,
+    LABEL_NETWORK_OF, LABEL_PLACE_WITH, Label, LabelTopic, OnInvalid,
 };
-use crate::services::can_be_woken;
+use crate::services::{ForwardAuth, can_be_woken};
 
 pub(super) fn check(app: &App, violations: &mut Violations) {
     let definitions = app.port_definitions.iter().enumerate();
@@ -53,6 +53,20 @@ pub(super) fn check(app: &App, violations: &mut Violations) {
         }
         if policy.has(LABEL_PLACE_WITH) || policy.has_kv_endpoint() {
             reject(LABEL_NETWORK_OF, "cannot be combined with BRAMBLE_PLACE_WITH or BRAMBLE_KV");
+        }
+    }
+    let is_forward_auth =
+        |name: &str| Label::named(name).is_some_and(|label| label.name == LABEL_FORWARD_AUTH);
+    for (name, url) in
+        app.labels.iter().filter(|(name, url)| is_forward_auth(name) && !url.trim().is_empty())
+    {
+        if let Err(message) = ForwardAuth::parse(url.trim()) {
+            reject(name, &message);
+        } else if !app.joins_networks() {
+            reject(
+                name,
+                "requires an app on a network, because any other app's host port would bypass it",
+            );
         }
     }
     if app.is_pod() && app.wants_devices() {

@@ -83,6 +83,8 @@ pub(crate) struct Target {
     /// Whether only this host's processes are exempt from the restrictions. Containers and other
     /// nodes, which masquerade theirs, could otherwise bypass the isolation of the app's networks.
     pub is_isolated: bool,
+    /// The server for the route's forward authentication, if it exists.
+    pub authenticator: Option<Box<Target>>,
 }
 
 impl Target {
@@ -213,11 +215,24 @@ impl Plan {
                     kind: PortKind::Any,
                     clients: port.clients.clone(),
                     is_isolated: !port.networks.is_empty() && port.is_restricted(),
+                    authenticator: None,
                 };
                 if let Some(route) = &port.http {
                     let options = PortOptions { open_to, ..port.options };
                     let is_isolated = is_route_isolated(port);
-                    let target = Target { options, is_isolated, ..target(Transport::Tcp) }.into();
+                    let table = (&sources.table.services, &sources.table.members);
+                    let authenticator = route.forward_auth.as_ref().and_then(|auth| {
+                        let (app, at) = auth.server(&port.networks, table)?;
+                        let servers = backends.of_port(table.0.get(app)?, at, Transport::Tcp);
+                        Some(Box::new(Target {
+                            app: Some(app.clone()),
+                            servers,
+                            ..Target::default()
+                        }))
+                    });
+                    let target =
+                        Target { options, is_isolated, authenticator, ..target(Transport::Tcp) }
+                            .into();
                     let (route, app) = (route.clone(), app.clone());
                     self.http_routes.add(&RouteEntry { route, app, target });
                 }

@@ -7,6 +7,7 @@ use bramble_core::level;
 use bramble_core::model::{
     App, LABEL_REPLICATION, NETWORK_LABEL_ALIASES, NETWORK_LABEL_INTERNAL, Network, Operator, State,
 };
+use bramble_core::model::{LABEL_BIND, LABEL_FORWARD_AUTH, Label};
 use bramble_core::pattern::needs_ascii_classes;
 use bramble_protocol::rest::error::FieldError;
 
@@ -30,6 +31,8 @@ pub(super) fn check_definition(state: &State, app: &App) -> Result<(), ApiError>
         Err(ApiError::UpgradeFirst("these volume settings"))
     } else if state.level < level::DOCKER_LIFECYCLE && app.bound_paths().next().is_some() {
         Err(ApiError::UpgradeFirst("bound paths"))
+    } else if state.level < level::DOCKER_LIFECYCLE && restricts_access(app) {
+        Err(ApiError::UpgradeFirst("forward authentication and bound ports"))
     } else {
         Ok(())
     }
@@ -63,6 +66,17 @@ fn needs_volumes(state: &State, app: &App) -> bool {
     app.has_external_volumes()
         || (replicates(app) && !old.is_some_and(replicates))
         || old.is_some_and(is_changed)
+}
+
+/// Returns whether a label closes a port or a route, which an earlier leader would leave open.
+fn restricts_access(app: &App) -> bool {
+    let of_ports = app.port_mappings().iter().map(|port| &port.labels);
+    let of_ports = of_ports.chain(app.port_definitions.iter().map(|port| &port.labels));
+    let mut labels = of_ports
+        .chain([&app.labels])
+        .flat_map(|labels| labels.keys())
+        .filter_map(|name| Label::named(name));
+    labels.any(|label| [LABEL_BIND, LABEL_FORWARD_AUTH].contains(&label.name))
 }
 
 fn has_new_pattern(app: &App) -> bool {

@@ -263,6 +263,16 @@ labels! {
         "AUTH", "`REALM:USER:HASH`";
         credentials() -> Option<&'a str> = parse::text, Warn, in_place(ROUTING_LABELS);
 
+        /// Asks this [authentication server](../guides/http.md#forward-authentication) whether to admit each
+        /// request. Also restricts the service port to the cluster.
+        LABEL_FORWARD_AUTH = "FORWARD_AUTH", "A URL";
+        forward_auth() -> Option<&'a str> = parse::text, Warn, NEW_TASKS;
+
+        /// Passes these headers of that server's response to the app. The default is `Remote-User`,
+        /// `Remote-Groups`, `Remote-Email` and `Remote-Name`.
+        "FORWARD_AUTH_HEADERS", "Comma-separated names";
+        forward_auth_headers() -> Vec<&'a str> = parse::comma_list, Warn, in_place(DOCKER_LIFECYCLE);
+
         /// Allows only these clients. The list also applies to the service port, which the cluster
         /// itself can always use.
         "BACKEND_NETWORK_ALLOWED_ACL", "Space-separated addresses or CIDR ranges";

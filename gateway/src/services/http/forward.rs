@@ -3,6 +3,7 @@
 //! Rare steps are boxed, because every request pays for copying the whole future.
 
 use super::body::{InFlightRequest, ResponseBody};
+use super::forward_auth::Identity;
 use super::forwarded::Origin;
 use super::sticky::Session;
 use super::upload::{BodyConsumed, RequestBody, Upload, UploadState};
@@ -81,6 +82,9 @@ impl HttpProxy {
         if headers::rewrite_request(&mut parts, &body, route, origin, http2).is_none() {
             let text = "cannot forward the request: invalid URI";
             return pages::page(StatusCode::BAD_REQUEST, accept.as_ref(), text);
+        }
+        if let Some(Identity(identity)) = parts.extensions.remove() {
+            parts.headers.extend(identity);
         }
         let mut servers = self.connections.ranked(&target, origin.client);
         if let Some(task) = session.as_ref().and_then(Session::task)
@@ -162,6 +166,37 @@ impl HttpProxy {
         let (status, message) = describe(failure, upload.map(|upload| upload.state()));
         let text = format!("{} {message} (first tried: {})", app(&target), first.address);
         pages::page(status, accept.as_ref(), &text)
+    }
+
+    /// Sends a request of the gateway's own, which has no body and is safe to repeat.
+    pub(super) async fn fetch(
+        &self,
+        target: &Target,
+        parts: &Parts,
+        origin: &Origin,
+        timeout: Duration,
+    ) -> Option<Response<ResponseBody>> {
+        let servers = self.connections.ranked(target, origin.client);
+        for (number, server) in servers.iter().copied().cycle().take(DELIVERIES_MAX).enumerate() {
+            let attempt = Attempt {
+                target,
+                server,
+                fallbacks: &servers,
+                parts,
+                upload: None,
+                timeout,
+                force_new: number > 0,
+            };
+            match self.send_request(&attempt, RequestBody::default()).await {
+                Ok(mut response) => {
+                    *response.version_mut() = Version::HTTP_11;
+                    return Some(response);
+                }
+                Err((Failure::TimedOut, _)) => break,
+                Err(_) => {}
+            }
+        }
+        None
     }
 
     /// Sends a request to one task.

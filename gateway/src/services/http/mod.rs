@@ -5,6 +5,7 @@ mod basic_auth;
 mod body;
 mod client_stream;
 mod forward;
+mod forward_auth;
 mod forwarded;
 mod headers;
 mod keep_alive;

@@ -6,7 +6,7 @@ use super::{ClientInfo, HttpProxy, headers, pages};
 use crate::services::plan::{Target, Transport};
 use crate::services::relay::RoutingState;
 use bramble_core::model::AppId;
-use bramble_core::services::{Cidr, HttpRoute};
+use bramble_core::services::{Cidr, ForwardAuth, HttpRoute};
 use http::header::ACCEPT;
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
@@ -27,7 +27,7 @@ impl HttpProxy {
         origin: &Origin,
         app: &mut Option<AppId>,
     ) -> Response<ResponseBody> {
-        let ((parts, body), client_info) = (request.into_parts(), origin.connection);
+        let ((mut parts, body), client_info) = (request.into_parts(), origin.connection);
         let reject = |problem| {
             let text = format!("cannot route the request: {problem}");
             pages::page(StatusCode::BAD_REQUEST, parts.headers.get(ACCEPT), &text)
@@ -50,9 +50,20 @@ impl HttpProxy {
             return response;
         }
         if let Some(user) = &route.user
+            && (route.forward_auth.is_none() || *user != ForwardAuth::lock())
             && !Box::pin(self.users.authenticate(&parts.headers, user)).await
         {
             return pages::unauthorized(&parts.headers, &user.realm);
+        }
+        if let Some(auth) = &route.forward_auth
+            && let Some(response) = Box::pin(self.authenticate(
+                (auth, target.authenticator.as_deref()),
+                &mut parts,
+                origin,
+            ))
+            .await
+        {
+            return response;
         }
         let start = route.start.as_deref().filter(|_| path == "/");
         if let Some(response) = start.and_then(pages::redirect) {
