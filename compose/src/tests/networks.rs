@@ -244,3 +244,26 @@ fn each_traefik_router_becomes_a_route_or_a_note() {
     noted(&overlapping, &["router a also gets the access restrictions"]);
     noted(&overlapping, &["router c is not published", "Host(`*.example.com`)"]);
 }
+
+#[test]
+fn a_bound_port_is_served_at_its_addresses_or_rejected() {
+    let current = Cluster { is_current: true, ..cluster() };
+    let service = |ports: &str| format!("services: {{a: {{image: x, ports: [{ports}]}}}}");
+    let labels = json!({"BRAMBLE_SERVICE": "cluster", "BRAMBLE_BIND": "100.64.0.7,127.0.0.1"});
+    assert_eq!(
+        mappings(&on(&current, &service("'100.64.0.7:81:80', '127.0.0.1:81:80'"))),
+        &json!([{"containerPort": 80, "servicePort": 81, "labels": labels}])
+    );
+    assert!(planned(file(&service("'[fd00::7]:81:80'"), "shop"), &current).is_err());
+    assert!(planned(file(&service("'100.64.0.7:81:80'"), "shop"), &cluster()).is_err());
+}
+
+#[test]
+fn a_web_port_on_several_nodes_gets_one_warning() {
+    let mut cluster = Cluster { is_current: true, has_several_nodes: true, ..cluster() };
+    let text = "services: {a: {image: x, ports: ['443:443']}}";
+    let first = on(&cluster, text);
+    assert!(first.warnings[0].contains("private address"), "{:?}", first.warnings);
+    cluster.apps = first.apps;
+    assert!(on(&cluster, text).warnings.is_empty());
+}

@@ -329,6 +329,23 @@ mod tests {
     }
 
     #[test]
+    fn iptables_extensions_are_conditions_only_if_they_match_packets() {
+        let xt = |kind: &str, name: &str| json!({"xt": {"type": kind, "name": name}});
+        for (expr, denies) in [
+            (json!([xt("target", "REJECT")]), true),
+            (json!([xt("match", "comment"), {"drop": null}]), true),
+            (json!([xt("match", "conntrack"), xt("target", "REJECT")]), false),
+            (json!([xt("target", "LOG")]), false),
+        ] {
+            let chain =
+                json!({"family": "ip", "table": "filter", "name": "INPUT", "hook": "input"});
+            let rule = json!({"family": "ip", "table": "filter", "chain": "INPUT", "expr": expr});
+            let chains = parse_nftables(&json!({"nftables": [{"chain": chain}, {"rule": rule}]}));
+            assert_eq!(chains[0].default_deny, denies, "{expr}");
+        }
+    }
+
+    #[test]
     fn a_final_reject_denies_like_a_policy() {
         let rule = |expr: Value| json!({"rule": {"family": "inet", "table": "firewalld", "chain": "in", "expr": expr}});
         let mut items = vec![

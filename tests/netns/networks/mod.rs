@@ -1,6 +1,8 @@
 //! Cluster networks across real nodes. This module has the helpers that the tests share.
 
+mod access;
 mod faults;
+mod host;
 mod isolation;
 mod lifecycle;
 mod six_nodes;

@@ -235,6 +235,12 @@ impl Lab {
         self.assign_addresses(&self.all_hosts().collect::<Vec<_>>());
     }
 
+    /// Gives one host, or its router, another address in the first network.
+    pub fn readdress(&mut self, host: usize) {
+        self.addresses[host] = address(0, 100 + host);
+        self.assign_addresses(&[host]);
+    }
+
     /// Give each host the address that the next one had, all at once.
     pub fn rotate_addresses(&mut self) {
         self.addresses.rotate_left(1);

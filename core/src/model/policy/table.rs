@@ -266,7 +266,7 @@ labels! {
         /// Asks this [authentication server](../guides/http.md#forward-authentication) whether to admit each
         /// request. Also restricts the service port to the cluster.
         LABEL_FORWARD_AUTH = "FORWARD_AUTH", "A URL";
-        forward_auth() -> Option<&'a str> = parse::text, Warn, NEW_TASKS;
+        forward_auth() -> Option<&'a str> = parse::text, Warn, in_place(DOCKER_LIFECYCLE);
 
         /// Passes these headers of that server's response to the app. The default is `Remote-User`,
         /// `Remote-Groups`, `Remote-Email` and `Remote-Name`.

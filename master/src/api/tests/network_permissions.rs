@@ -174,3 +174,24 @@ async fn keys_need_the_role_for_everything_that_shares_their_space() {
     let unlabelled = json!({"id": "/shop/plain", "cmd": "true", "networks": networks});
     assert_eq!(status("POST", "/v2/apps", &unlabelled.to_string()).await, 403);
 }
+
+#[tokio::test]
+async fn the_hosts_and_files_of_another_group_cannot_be_claimed() {
+    let node = shared_node().await;
+    let routed = |id: &str, hosts: &str| json!({ "id": id, "cmd": "true", "labels": { "HAPROXY_0_VHOST": hosts } });
+    deploy(&node, &routed("/site", "a.test,*.b.test")).await;
+    let files = |id: &str, group: &str| {
+        let image = format!("files.bramble.invalid/{group}:1");
+        json!({ "id": id, "container": { "type": "DOCKER", "docker": { "image": image } } })
+    };
+    for (app, status) in [
+        (routed("/shop/a", "A.test"), 403),
+        (routed("/shop/b", "x.b.test"), 403),
+        (routed("/shop/c", "c.test"), 201),
+        (files("/shop/d", "payroll"), 403),
+        (files("/shop/e", "shop"), 201),
+    ] {
+        let response = joe(&node, "POST", "/v2/apps", &app).await;
+        assert_eq!(response.status, status, "{app}: {response:?}");
+    }
+}
