@@ -13,7 +13,7 @@ mod client;
 mod clock;
 mod commands;
 mod compose_data;
-mod compose_files;
+pub(crate) mod compose_files;
 mod containers;
 mod devices;
 mod disconnected;

@@ -40,7 +40,8 @@ impl Forwarding {
         if let Err(error) = restore_forwarding(run_dir).await {
             tracing::warn!(%error, "failed to disable IP forwarding");
         }
-        if let Some(mut filter) = self.filter.lock().await.take() {
+        let filter = self.filter.lock().await.take();
+        if let Some(mut filter) = filter {
             filter.remove().await;
         }
     }
