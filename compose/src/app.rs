@@ -100,6 +100,8 @@ pub(crate) struct AppDraft {
     pub shared: Vec<String>,
     /// The location of a volume whose declaration the cluster does not support.
     pub unsupported_volume: Option<String>,
+    /// A port that this translation cannot keep at its address, and the reason.
+    pub unbound_port: Option<(String, &'static str)>,
     pub network_mode: NetworkMode,
     /// The networks from `--network` or `network_mode`, as written.
     pub named_networks: Vec<String>,

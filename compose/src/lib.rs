@@ -192,9 +192,7 @@ fn finish(
         drafts.iter_mut().for_each(|draft| docker_lifecycle::apply(draft, cluster, input));
     }
     let mut used_ports = published::PortSet::new();
-    drafts
-        .iter_mut()
-        .try_for_each(|draft| draft.add_published_mappings(&mut used_ports, cluster))?;
+    drafts.iter_mut().for_each(|draft| draft.add_published_mappings(&mut used_ports, cluster));
     networks::connect(&mut drafts)?;
     compat::connect(&mut drafts, used_ports, &mut notes);
     volumes::note_volume_problems(&drafts, &mut notes);

@@ -146,6 +146,17 @@ impl Input<'_> {
         Translated { mut translation, drafts, obstacles }: Translated,
         cluster: &Cluster,
     ) -> Result<Translation, TranslateError> {
+        if let Some((port, problem)) = drafts.iter().find_map(|draft| draft.unbound_port.as_ref()) {
+            return Err(TranslateError::at(port, *problem));
+        }
+        let mut mappings = drafts.iter().flat_map(|draft| &draft.port_mappings);
+        if matches!(self, Input::OneOff(_)) && mappings.any(|mapping| !mapping.addresses.is_empty())
+        {
+            return Err(TranslateError::at(
+                "--publish",
+                "only an app's port can be bound to an address. Add -d",
+            ));
+        }
         obstacles::check(&drafts, &obstacles, cluster)?;
         let notes = match self {
             Input::OneOff(_) => {

@@ -2,7 +2,6 @@
 
 use crate::app::{AppDraft, PortMapping};
 use crate::cluster::Cluster;
-use crate::error::TranslateError;
 use crate::notes::Topic;
 use crate::ports::Port;
 use bramble_core::model::{LABEL_CLUSTER_ADDRESS, LABEL_PROXY_PROTOCOL};
@@ -15,14 +14,7 @@ pub(crate) type PortSet = BTreeSet<(u16, &'static str)>;
 
 impl AppDraft {
     /// Adds public port mappings. Each is also a service port, so it is reachable on every node.
-    ///
-    /// # Errors
-    /// A port is bound to an address, and the cluster cannot keep it there.
-    pub(crate) fn add_published_mappings(
-        &mut self,
-        used_ports: &mut PortSet,
-        facts: &Cluster,
-    ) -> Result<(), TranslateError> {
+    pub(crate) fn add_published_mappings(&mut self, used_ports: &mut PortSet, facts: &Cluster) {
         // Clients of a host port reach the task directly, so they would send no PROXY header.
         let sends_header =
             self.labels.get(LABEL_PROXY_PROTOCOL).is_some_and(|value| value == "true");
@@ -36,7 +28,7 @@ impl AppDraft {
                 self.port_mappings.push(PortMapping::unpublished(container_port, protocol));
                 continue;
             }
-            let addresses = self.bound_addresses(port, &all, facts)?;
+            let addresses = self.bound_addresses(port, &all, facts);
             if !addresses.is_empty() && all[..at].iter().any(|earlier| earlier.has_numbers_of(port))
             {
                 continue;
@@ -73,22 +65,16 @@ impl AppDraft {
                 self.port_mappings.push(mapping);
             }
         }
-        Ok(())
     }
 
     /// Returns the addresses of a port that is bound to some, unless they are all loopback addresses.
-    fn bound_addresses(
-        &self,
-        port: &Port,
-        all: &[Port],
-        facts: &Cluster,
-    ) -> Result<BTreeSet<IpAddr>, TranslateError> {
+    fn bound_addresses(&mut self, port: &Port, all: &[Port], facts: &Cluster) -> BTreeSet<IpAddr> {
         let same = all.iter().filter(|other| other.has_numbers_of(port));
         let addresses: Option<BTreeSet<IpAddr>> =
             same.map(|other| other.address.filter(|address| !address.is_unspecified())).collect();
         let mut addresses = addresses.filter(|_| !self.is_host_network()).unwrap_or_default();
         if addresses.iter().all(IpAddr::is_loopback) {
-            return Ok(BTreeSet::new());
+            return BTreeSet::new();
         }
         addresses.retain(|address| address.is_ipv4() || !address.is_loopback());
         let problem = match () {
@@ -101,9 +87,10 @@ impl AppDraft {
             () if !self.uses_networks => {
                 "can be bound to an address only on a network. Add --network NAME"
             }
-            () => return Ok(addresses),
+            () => return addresses,
         };
-        Err(TranslateError::at(&self.describe(port), problem))
+        self.unbound_port = Some((self.describe(port), problem));
+        addresses
     }
 
     /// Warns once about the ports on which servers usually decide by the client's address.

@@ -253,7 +253,7 @@ fn a_route_is_published_with_its_restrictions_or_not_at_all() {
         ),
         (
             &[middleware_label, "http.middlewares.guard.forwardauth.address=http://sso"],
-            "cannot enforce",
+            "all nodes are upgraded",
         ),
         (&["http.routers.a.tls.options=mtls@file"], "tls.options"),
         (&["http.routers.0.rule=Host(`a.com`) && ClientIP(`10.0.0.1`)"], "0.rule"),

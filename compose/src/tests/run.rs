@@ -182,7 +182,6 @@ fn shell_variables_and_local_paths_are_noted() {
 #[test]
 fn differences_from_docker_are_noted() {
     for (line, fragments) in [
-        ("docker run -d -p 192.168.1.2:81:80 x", vec!["81 of x", "all addresses"]),
         ("docker run -d -p 127.0.0.1:81:80 x", vec!["81 of x", "only"]),
         ("docker run -d -p 10000-20000:10000-20000/udp x", vec!["10000-20000", "host networking"]),
         ("docker run -d -v /var/run/docker.sock:/var/run/docker.sock x", vec!["no Docker daemon"]),

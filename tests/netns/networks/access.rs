@@ -2,9 +2,9 @@
 
 use super::{configure_host, on_host};
 use crate::netns::cluster::{Cluster, hosts};
-use crate::scenarios::compose_files::{deploy, project};
+use crate::scenarios::compose_files::project;
 use bramble_tests::lab::Host;
-use bramble_tests::{BusyboxImage, e2e};
+use bramble_tests::{BusyboxImage, Node, e2e};
 
 /// A host that runs no node.
 const CLIENT: usize = 2;
@@ -18,6 +18,12 @@ esac
 "#;
 const SERVICE: &str = "image: web, stop_signal: KILL, command: sh -c 'busybox chmod +x /www/cgi-bin/a; exec httpd -f -h /www'";
 
+fn deploy(node: &Node, services: &str) {
+    let file = format!("services:\n{}", services.replace("{SERVICE", &format!("{{{SERVICE}")));
+    let directory = project(node, &[("compose.yaml", &file)]);
+    node.succeeds(&["deploy", directory.to_str().unwrap(), "--wait"]);
+}
+
 fn cluster_with(services: &str) -> Cluster {
     let mut plans = hosts(1, 1);
     plans.push(Host::new("client", "up"));
@@ -25,8 +31,7 @@ fn cluster_with(services: &str) -> Cluster {
     cluster.start_some(2);
     let node = cluster.lab.node(0);
     node.load(&BusyboxImage::new("web", &["sh"]).file("www/cgi-bin/a", SCRIPT));
-    let file = format!("services:\n{}", services.replace("SERVICE", SERVICE));
-    deploy(node, &project(node, &[("compose.yaml", &file)]), &["--wait"]);
+    deploy(node, services);
     cluster
 }
 
@@ -61,8 +66,7 @@ fn the_cluster_address_follows_an_app_that_then_sees_its_clients() {
     let (node, client) = (cluster.lab.node(0), format!("{}]", cluster.lab.address(CLIENT)));
     node.succeeds(&["settings", "cluster-address=10.77.0.200"]);
     response(&cluster, "10.77.0.200/cgi-bin/a", &client);
-    let file = format!("services:\n{}", pinned("agent1").replace("SERVICE", SERVICE));
-    deploy(node, &project(node, &[("compose.yaml", &file)]), &["--wait"]);
+    deploy(node, &pinned("agent1"));
     response(&cluster, "10.77.0.200/cgi-bin/a", &client);
 }
 

@@ -24,7 +24,7 @@ fn changed_tables_and_a_vpns_routing_table_do_not_cut_tasks_off() {
     let published = curl(&format!("{}:31500", cluster.lab.address(0)));
     for damage in [
         format!("nft -f {}", saved.display()),
-        "nft flush chain ip bramble_overlay members; nft flush map ip bramble_bramble0 tcp_ports"
+        "nft flush chain ip bramble_overlay members; nft flush map ip $(nft list tables | grep -o 'bramble_bramble.*') tcp_ports"
             .into(),
         "ip rule add pref 5270 lookup 52; ip route add blackhole default table 52; \
          ip route add throw 10.77.0.0/24 table 52"
@@ -86,7 +86,9 @@ fn a_public_master_follows_the_leader_to_its_routers_new_address() {
     plans.push(Host::new("master3", "up"));
     let mut cluster = Cluster::form_with_hosts(plans, 3);
     cluster.wait_for("a leader behind the router", || {
-        if cluster.leader_seen_by(0)? == 1 {
+        let masters = cluster.try_get(0, "/v1/bramble/masters")?;
+        if masters.as_array()?.iter().find(|master| master["leader"] == true)?["name"] == "master2"
+        {
             return Some(());
         }
         cluster
