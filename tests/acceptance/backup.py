@@ -179,7 +179,8 @@ def deploy_on_node(work: pathlib.Path, node: Node, client: workload.Client) -> N
     client("load", containers.save(work / "notes.tar", "notes", volumes=["/declared"]))
     node.ssh("mkdir -p /srv/notes && cd /srv/notes && cat > compose.yaml && bramble compose up -d",
              stdin=BOUND_PROJECT)
-    client("exec", "notes/notes", "--", "sh", "-c", "echo bound > /config/note; echo declared > /declared/note")
+    write = "echo bound > /config/note; echo declared > /declared/note"
+    client("exec", "notes/notes", "--", "sh", "-c", write)
     step("root has deployed a project with a bound path on a node")
 
 

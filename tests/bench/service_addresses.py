@@ -101,7 +101,8 @@ def throughput(bench: Bench, compose: list[str], directory: pathlib.Path) -> Non
         server = Container(host, tasks(host.name)[0])
         bench.spawn(server, "iperf3", "-s")
         address = bench.lab.wait(
-            "the name", lambda name=host.name: client.start_thread(resolve, client.dns_server(), name).result()
+            "the name",
+            lambda name=host.name: client.start_thread(resolve, client.dns_server(), name).result(),
         )
         assert address != server.address
         (own, _), (direct, ratio) = bench.throughput((client, address), (client, server.address))

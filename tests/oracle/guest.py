@@ -49,7 +49,8 @@ def own_cgroups(p: Project) -> None:
     p.up("a: {image: @base, privileged: true, stop_signal: KILL, command: sh -c 'cd /sys/fs/cgroup; "
          "mkdir init; echo 1 > init/cgroup.procs; until echo +memory > cgroup.subtree_control; "
          "do sleep 1; done; exec sleep 9999'}")
-    p.see("exec", p.until("a", "grep -q memory /sys/fs/cgroup/cgroup.subtree_control && cat /proc/self/cgroup"))
+    delegated = "grep -q memory /sys/fs/cgroup/cgroup.subtree_control"
+    p.see("exec", p.until("a", f"{delegated} && cat /proc/self/cgroup"))
 
 
 def send(command: str, path: pathlib.Path) -> None:
@@ -65,7 +66,10 @@ def main() -> int:
         images.save(f"{REGISTRY}/base:latest", busybox_layer("1"))
         send("cat > image.tar && docker load -i image.tar && bramble load image.tar", images.archive)
         theirs, ours = (
-            play(engine, {name: RemoteProject(compose, pathlib.Path(root, engine, name), images) for name in names})
+            play(
+                engine,
+                {name: RemoteProject(compose, pathlib.Path(root, engine, name), images) for name in names},
+            )
             for engine, compose in ENGINES.items()
         )
     return compare(names, theirs, ours)

@@ -32,7 +32,9 @@ def observe(binary: str | None, names: list[str]) -> dict[str, object]:
         compose = stack.enter_context(
             compose_engines.bramble_compose(binary, root) if binary else compose_engines.docker_compose(root)
         )
-        projects = {name: Project(compose, root / "projects" / name.replace("_", "-"), served) for name in names}
+        projects = {
+            name: Project(compose, root / "projects" / name.replace("_", "-"), served) for name in names
+        }
         return play("bramble" if binary else "Docker", projects)
 
 
