@@ -43,6 +43,8 @@ pub async fn lookup(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
                 let source = zone_of(server.ip, &text)
                     .and_then(|zone| link_local_source(zone, &read(IPV6_ADDRESSES)));
                 server.connections.iter_mut().for_each(|connection| connection.bind_addr = source);
+                // hickory drops the address's interface when it chooses the port itself.
+                config.1.os_port_selection |= source.is_some();
             }
             query_dns(host, config).await
         };

@@ -2,8 +2,10 @@
 
 use super::{PORT, configure_host, curl, deploy, on_host, responder, server, wait_connected};
 use crate::netns::cluster::{Cluster, hosts};
+use crate::netns::overlay_ports::{Process, container_app, start_task};
+use crate::netns::services::server_reply;
 use bramble_tests::lab::Host;
-use bramble_tests::{OBSERVATION_PERIOD, e2e, throughout};
+use bramble_tests::{OBSERVATION_PERIOD, e2e, require_programs, throughout};
 use serde_json::json;
 
 #[e2e(slots = 2)]
@@ -103,4 +105,42 @@ fn a_public_master_follows_the_leader_to_its_routers_new_address() {
     cluster.lab.readdress(1);
     cluster.write(&[0], "POST", "/v2/apps", r#"{"id": "a", "cmd": "true", "instances": 0}"#);
     cluster.wait_for("all agents", || (cluster.connected(0)? == 3).then_some(()));
+}
+
+#[e2e(slots = 2)]
+fn a_published_udp_port_is_served_over_ipv6_on_its_own_node() {
+    require_programs(&["python3"]);
+    let cluster = Cluster::form(1, 0);
+    let mappings = json!([{"containerPort": 9000, "hostPort": 31_053, "protocol": "udp"}]);
+    let task = start_task(&cluster, container_app("dns", 0, None, mappings));
+    let _server = task.serve("dns", 9000);
+    cluster.wait_for("a reply over IPv6", || {
+        server_reply(&cluster, 0, &["::1", "31053", "udp"]).starts_with("dns").then_some(())
+    });
+}
+
+#[e2e]
+fn a_link_local_dns_server_is_queried_on_its_interface() {
+    require_programs(&["dnsmasq"]);
+    let mut plans = hosts(1, 0);
+    plans.push(Host::new("router", "up"));
+    let cluster = Cluster::of(plans, 1);
+    for (host, address) in [(0, "fe80::2"), (1, "fe80::1")] {
+        configure_host(&cluster, host, &format!("ip address add {address}/64 dev eth0 nodad"));
+    }
+    let mut dnsmasq = cluster.lab.node(1).inside("dnsmasq");
+    dnsmasq.args(["-d", "-C", "/dev/null", "--no-resolv", "--address=/box.test/127.0.0.1"]);
+    let _server = Process::spawn(dnsmasq);
+    let file = cluster.lab.node(0).root().join("resolv.conf");
+    std::fs::write(&file, "nameserver fe80::1%eth0\n").expect("the file is written");
+    let script = format!(
+        "unshare --mount sh -ec 'mount --bind {} /etc/resolv.conf; {} --url http://box.test:1 status'",
+        file.display(),
+        bramble_tests::bramble().display()
+    );
+    cluster.wait_for("a connection attempt to the resolved address", || {
+        String::from_utf8_lossy(&on_host(&cluster, 0, &script).stderr)
+            .contains("refused")
+            .then_some(())
+    });
 }
