@@ -11,6 +11,7 @@ use http::Method;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::io::{ErrorKind, IsTerminal, stderr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -19,7 +20,11 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Shared by the clones of a client.
 #[derive(Debug, Default)]
-pub(super) struct Session(Mutex<Option<Current>>);
+pub(super) struct Session {
+    current: Mutex<Option<Current>>,
+    /// Whether this command has moved the API. A search would find the old port until the node restarts.
+    has_moved_api: AtomicBool,
+}
 
 /// The login in use, and the node that was last connected to.
 #[derive(Clone, Debug)]
@@ -31,13 +36,13 @@ struct Current {
 impl Session {
     /// Connects to any node of a login's cluster.
     pub async fn connect_any(&self, login: &Login) -> Result<NodeConnection, ClientError> {
-        let current = self.0.lock().clone();
+        let current = self.current.lock().clone();
         let login = current.as_ref().map_or(login, |current| &current.login);
         let last_used = current.as_ref().map(|current| current.address.as_str());
         let connection = match failover::connect_any(login, last_used).await {
-            Err(error) if is_vacated(&error) => {
+            Err(error) if is_vacated(&error) && !self.has_moved_api.load(Ordering::Relaxed) => {
                 let (moved, connection) = Box::pin(find_moved(login)).await.ok_or(error)?;
-                *self.0.lock() =
+                *self.current.lock() =
                     Some(Current { login: moved, address: connection.address.clone() });
                 return Ok(connection);
             }
@@ -47,14 +52,15 @@ impl Session {
         if connection.address != expected && stderr().is_terminal() {
             note!("{expected} is unavailable; using {}", connection.address);
         }
-        *self.0.lock() =
+        *self.current.lock() =
             Some(Current { login: login.clone(), address: connection.address.clone() });
         Ok(connection)
     }
 
     /// Uses another port from now on, because this client has moved the API there.
     pub fn move_to(&self, port: u16) {
-        if let Some(current) = self.0.lock().as_mut() {
+        self.has_moved_api.store(true, Ordering::Relaxed);
+        if let Some(current) = self.current.lock().as_mut() {
             current.login = save_port(&current.login, port);
             current.address.clone_from(&current.login.address);
         }
@@ -66,7 +72,7 @@ impl Session {
         address: &str,
         logins: &[Login],
     ) -> Result<(NodeConnection, String), ClientError> {
-        let current = self.0.lock().clone().map(|current| vec![current.login]);
+        let current = self.current.lock().clone().map(|current| vec![current.login]);
         for mut login in current.unwrap_or_else(|| logins.to_vec()) {
             let mut outcome = failover::connect(&login, address).await;
             // The CA matches, so the node may have joined since the list was refreshed.
@@ -80,7 +86,7 @@ impl Session {
             match outcome {
                 Ok(connection) => {
                     let token = login.token.clone();
-                    *self.0.lock() = Some(Current { login, address: address.into() });
+                    *self.current.lock() = Some(Current { login, address: address.into() });
                     return Ok((connection, token));
                 }
                 Err(error @ ClientError::Unreachable { .. }) => return Err(error),
@@ -99,7 +105,7 @@ impl Session {
         authorization: Option<&str>,
     ) {
         let now = nodes::now();
-        let stale = self.0.lock().as_mut().and_then(|current| {
+        let stale = self.current.lock().as_mut().and_then(|current| {
             let known = &mut current.login.nodes;
             nodes::is_stale(known, request, response, now).then(|| known.refreshed_at = now)?;
             Some(current.clone())
@@ -112,7 +118,7 @@ impl Session {
         }
         let authorization = authorization.map_or_else(|| bearer(&login.token), str::to_string);
         if let Some(nodes) = Box::pin(refresh(&login, &address, &authorization)).await
-            && let Some(current) = self.0.lock().as_mut()
+            && let Some(current) = self.current.lock().as_mut()
         {
             current.login.nodes = nodes;
         }
