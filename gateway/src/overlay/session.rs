@@ -136,9 +136,6 @@ impl Session {
         if inspect {
             let tunnel_interface = self.host.tunnel_interface;
             self.host = Host::read(&self.links, *range, topology.local.ip).await?;
-            if !self.table.is_intact() {
-                self.rules = None;
-            }
             if let Some(tunnels) = &mut self.tunnels
                 && self.host.tunnel_interface != tunnel_interface
             {
@@ -160,7 +157,7 @@ impl Session {
         let layout =
             Layout { transport, bridge, subnets: &subnets, exclusive: &exclusive, unreachable };
         let rules = Rules::of(topology, &layout);
-        if self.rules.as_ref() != Some(&rules) {
+        if (inspect && !self.table.is_intact()) || self.rules.as_ref() != Some(&rules) {
             let before = self.rules.take();
             let update = before.as_ref().map(|before| rules.script(Some(before)));
             self.table.write(update, || rules.script(None)).await?;

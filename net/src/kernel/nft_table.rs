@@ -9,6 +9,9 @@ pub struct OwnedTable {
     /// The family and the name, such as `ip example`.
     name: String,
     written: Option<Written>,
+    /// Whether the next write only confirms a contended one. It is trusted, so that two owners of tables do
+    /// not keep making each other write.
+    is_confirming: bool,
 }
 
 #[derive(Debug)]
@@ -16,20 +19,29 @@ struct Written {
     /// The generation of the ruleset in which the table last had this fingerprint.
     generation: Option<u32>,
     fingerprint: Option<u64>,
+    /// Whether another transaction was committed during a write, so that the fingerprint may include it.
+    is_contended: bool,
 }
 
 impl OwnedTable {
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), written: None }
+        Self { name: name.into(), written: None, is_confirming: false }
     }
 
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns whether the table is as this process last wrote it. Unless some table has changed since the
-    /// previous call, this costs one netlink request.
+    /// Returns whether the table is known to be as this process last wrote it. Unless some table has changed
+    /// since the previous call, this costs one netlink request.
     pub fn is_intact(&mut self) -> bool {
+        if self.written.take_if(|written| written.is_contended).is_some() {
+            self.is_confirming = true;
+        }
+        self.is_unchanged()
+    }
+
+    fn is_unchanged(&mut self) -> bool {
         let Some(written) = &mut self.written else { return false };
         let current = generation().ok();
         if current == written.generation {
@@ -57,9 +69,10 @@ impl OwnedTable {
         update: Option<String>,
         replacement: impl FnOnce() -> String,
     ) -> Result<(), NftError> {
-        let update = update.filter(|_| self.is_intact());
+        let before = generation().ok();
+        let update = update.filter(|_| self.is_unchanged());
         // The caller may be cancelled while nft runs.
-        self.written = None;
+        let was_contended = self.written.take().is_some_and(|written| written.is_contended);
         let is_updated = match update {
             Some(script) => nft(&script).await.is_ok(),
             None => false,
@@ -67,8 +80,13 @@ impl OwnedTable {
         if !is_updated {
             nft(&replacement()).await?;
         }
+        let fingerprint = fingerprint(&self.name).ok();
         let generation = generation().ok();
-        self.written = Some(Written { generation, fingerprint: fingerprint(&self.name).ok() });
+        let overlapped =
+            before.zip(generation).is_some_and(|(before, now)| now.wrapping_sub(before) > 1);
+        let is_trusted = std::mem::take(&mut self.is_confirming);
+        let is_contended = (overlapped && !is_trusted) || (was_contended && is_updated);
+        self.written = Some(Written { generation, fingerprint, is_contended });
         Ok(())
     }
 
