@@ -51,7 +51,8 @@ def limits(p: Project) -> None:
         "a: {image: @base, mem_limit: 64m, cpus: 0.5, pids_limit: 50, "
         "ulimits: {nofile: {soft: 100, hard: 200}}}"
     )
-    p.see("files", p.shell("a", "grep 'open files' /proc/1/limits; ulimit -n"))
+    # The soft limit of `docker exec` varies: https://github.com/opencontainers/runc/issues/4195
+    p.see("files", p.shell("a", "grep 'open files' /proc/1/limits; ulimit -Hn"))
     files = (
         "memory/memory.limit_in_bytes memory.max",
         "pids/pids.max pids.max",
