@@ -70,9 +70,10 @@ mod tests {
             let (subject, what, remedy) = ("x".into(), "broken".into(), "fix it".into());
             let alerts = [AlertView { kind: kind.into(), subject, what, remedy }];
             assert_eq!(render(&alerts, 2), "x: broken\n  fix it\n");
-            let is_workload = ["app-", "job-", "update-", "waits-for-you"]
-                .iter()
-                .any(|start| kind.starts_with(start));
+            let is_workload =
+                ["app-", "job-", "update-", "route-", "authentication-", "waits-for-you"]
+                    .iter()
+                    .any(|start| kind.starts_with(start));
             assert_eq!(exit_code(&alerts), u8::from(!is_workload), "{kind}");
         }
     }

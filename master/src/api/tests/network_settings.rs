@@ -21,18 +21,22 @@ async fn settings_are_changed_and_reset() {
         "dropout-tolerance": "auto", "network-range": "auto", "network-transport": "wireguard",
         "cluster-address": "none", "trusted-proxies": "none",
         "allow-host-volumes": "false", "allow-privileged": "false", "api-port": "default",
+        "forward-all": "false",
     });
     assert_eq!(node.get(SETTINGS).await.json(), defaults);
     let mut changed = json!({
         "dropout-tolerance": "30s", "network-range": "10.64.0.0/16", "network-transport": "plain",
         "cluster-address": "192.168.1.250", "trusted-proxies": "192.168.1.2, fd00::/8,192.168.1.2",
         "allow-host-volumes": "true", "allow-privileged": "true", "api-port": "8081",
+        "forward-all": "true",
     });
     let response = patch(&node, "", &changed).await;
     changed["trusted-proxies"] = json!("192.168.1.2/32,fd00::/8");
     assert_eq!(response.json(), changed);
     let mut reset = defaults.clone();
-    (reset["allow-host-volumes"], reset["allow-privileged"]) = (json!("default"), json!("default"));
+    for name in ["allow-host-volumes", "allow-privileged", "forward-all"] {
+        reset[name] = json!("default");
+    }
     assert_eq!(patch(&node, "", &reset).await.json(), defaults);
     assert_eq!(node.store.read(|state| state.settings.clone()), ClusterSettings::default());
 }
