@@ -141,5 +141,7 @@ fn overlay_objects(cluster: &Cluster, host: usize) -> Vec<String> {
     let is_overlay = |line: &&str| {
         ["bramble-", "bramble_overlay", "10.176."].iter().any(|word| line.contains(word))
     };
-    text.lines().filter(is_overlay).map(str::to_string).collect()
+    // The forwarding filter belongs to the host, and names the interfaces of tasks by a wildcard.
+    let is_wildcard = |line: &&str| line.contains("*\"");
+    text.lines().filter(|line| is_overlay(line) && !is_wildcard(line)).map(str::to_string).collect()
 }
