@@ -119,7 +119,7 @@ fn a_published_udp_port_is_served_over_ipv6_on_its_own_node() {
     });
 }
 
-#[e2e]
+#[e2e(full)]
 fn a_link_local_dns_server_is_queried_on_its_interface() {
     require_programs(&["dnsmasq"]);
     let mut plans = hosts(1, 0);
