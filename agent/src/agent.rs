@@ -2,7 +2,7 @@
 
 use crate::clock::{self, ClockError};
 use crate::config::AgentConfig;
-use crate::driver::{ContainerDriver, KvSockets};
+use crate::driver::{ContainerDriver, DockerSockets, KvSockets};
 use crate::fetch::{Fetcher, OpenError};
 use crate::gateway::{Gateway, HostState};
 use crate::hardware::{Claims, Hardware, HardwareWatcher};
@@ -241,6 +241,7 @@ impl Agent {
             hardware: watcher.watch(),
             claims: Claims::default(),
             kv: KvSockets::new(config.kv_server),
+            docker_sockets: DockerSockets::new(config.docker_server),
             name: config.name,
             access: access.clone(),
         });

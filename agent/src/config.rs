@@ -47,6 +47,9 @@ pub struct KvListeners {
     pub closed: CancellationToken,
 }
 
+/// A task's Docker socket, and a token that is cancelled when the task has exited.
+pub type DockerListener = (std::os::unix::net::UnixListener, CancellationToken);
+
 #[derive(Clone, Debug)]
 pub struct AgentConfig {
     /// Holds the state that must survive a reboot: ledger, sandboxes and images.
@@ -75,6 +78,8 @@ pub struct AgentConfig {
     pub kv_server: Option<UnboundedSender<KvListeners>>,
     /// Whether the node serves that endpoint on the host's loopback interface.
     pub host_kv: bool,
+    /// Receives the sockets on which the node must serve the Docker API.
+    pub docker_server: Option<UnboundedSender<DockerListener>>,
     /// Interface name of the containers' bridge.
     pub bridge: String,
     /// The bridge subnet. `None` selects the first subnet that does not overlap with any in use.

@@ -6,12 +6,14 @@
 
 mod command_check;
 mod connect;
+mod docker_socket;
 mod external;
 mod image_check;
 mod kv;
 mod pod;
 mod recover;
 
+pub use docker_socket::DockerSockets;
 pub use kv::KvSockets;
 
 use crate::disk_bound;
@@ -63,6 +65,7 @@ pub struct ContainerDriver {
     pub hardware: watch::Receiver<Arc<Hardware>>,
     pub claims: Claims,
     pub kv: KvSockets,
+    pub docker_sockets: DockerSockets,
     /// The node's name, which is the host name of tasks on the host's network.
     pub name: String,
     pub access: crate::host_access::HostAccess,
@@ -240,6 +243,7 @@ impl Driver for ContainerDriver {
     }
 
     async fn clean(&self, task_id: &TaskId) {
+        self.docker_sockets.close(task_id);
         clean_runtime(&self.runtime, task_id).await;
         self.remove_work(task_id);
         self.claims.release(task_id);
@@ -413,6 +417,12 @@ impl ContainerDriver {
         };
         match created {
             Ok(handle) => {
+                if let Err(error) = self.docker_sockets.open(assignment, &handle).await {
+                    self.clean(task_id).await;
+                    return Err(TerminalStatus::failed(format!(
+                        "failed to open the Docker socket: {error}"
+                    )));
+                }
                 if let (Some(check), Ok(dir)) = (check, self.runtime.task_dir(task_id.as_str())) {
                     image_check::save(&dir, &check);
                 }

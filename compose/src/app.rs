@@ -95,6 +95,9 @@ pub(crate) struct AppDraft {
     pub network_of: Option<String>,
     /// Volumes, keyed by their path in the container.
     pub volumes: BTreeMap<String, Volume>,
+    /// The container paths at which the input mounts Docker's socket, each with its location in the input.
+    pub docker_sockets: Vec<(String, String)>,
+    pub container_name: Option<String>,
     /// The Docker volume names and local directories that the volumes replace, used to detect
     /// sharing between apps.
     pub shared: Vec<String>,

@@ -5,8 +5,8 @@ use crate::app::{AppDraft, SecretFile, Volume};
 use crate::cluster::Cluster;
 use bramble_core::model::{
     LABEL_AUTOSCALE_CPU, LABEL_AUTOSCALE_MAX, LABEL_AUTOSCALE_MEM, LABEL_BLUE_GREEN, LABEL_CANARY,
-    LABEL_ENDPOINT_MODE, LABEL_GLOBAL, LABEL_LIFECYCLE, LABEL_ON_UNHEALTHY, LABEL_SECRET_FILES,
-    LABEL_SINGLE_INSTANCE, PROVIDER_FILES,
+    LABEL_CONTAINER_NAME, LABEL_ENDPOINT_MODE, LABEL_GLOBAL, LABEL_LIFECYCLE, LABEL_ON_UNHEALTHY,
+    LABEL_SECRET_FILES, LABEL_SINGLE_INSTANCE, PROVIDER_FILES,
 };
 use serde_json::Value;
 
@@ -22,6 +22,9 @@ pub(crate) fn apply(draft: &mut AppDraft, cluster: &Cluster, input: Input<'_>) {
     draft.pull = false;
     if draft.labels.entry(LABEL_LIFECYCLE.into()).or_insert("docker".into()) != "docker" {
         return;
+    }
+    if let Some(name) = draft.container_name.clone() {
+        draft.labels.entry(LABEL_CONTAINER_NAME.into()).or_insert(name);
     }
     draft.kill_grace.get_or_insert(STOP_TIMEOUT_S);
     // These targets are shares of the reservation.

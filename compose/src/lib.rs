@@ -17,6 +17,7 @@ mod declaration;
 mod declared_networks;
 mod deploy;
 mod docker_lifecycle;
+mod docker_socket;
 mod error;
 mod extension;
 mod file;
@@ -186,6 +187,7 @@ fn finish(
     shared_network::resolve(&mut drafts, cluster)?;
     let resources = storage::resolve(&mut drafts, cluster)?;
     lifecycle::apply(&mut drafts, cluster.storage.is_some(), input.is_project());
+    drafts.iter_mut().for_each(|draft| docker_socket::apply(draft, cluster));
     let always_pulled = drafts.iter().filter(|draft| draft.pull && cluster.is_current);
     let always_pulled = always_pulled.map(|draft| draft.image.clone()).collect();
     if cluster.is_current {
@@ -196,7 +198,9 @@ fn finish(
     networks::connect(&mut drafts)?;
     compat::connect(&mut drafts, used_ports, &mut notes);
     volumes::note_volume_problems(&drafts, &mut notes);
-    routes::add_all(&mut drafts, cluster);
+    if !docker_socket::has_own_proxy(&drafts, cluster) {
+        routes::add_all(&mut drafts, cluster);
+    }
     let apps = drafts.iter().map(AppDraft::json).collect();
     for draft in &mut drafts {
         if draft.health.command.is_some() && !cluster.is_current {

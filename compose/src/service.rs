@@ -85,7 +85,9 @@ impl AppDraft {
         match key {
             "image" => self.set_image(text(value, location)?, location),
             "container_name" => {
-                self.add_alias(text(value, location)?, None);
+                let name = text(value, location)?;
+                self.container_name = Some(name.into());
+                self.add_alias(name, None);
                 Ok(())
             }
             "command" => {

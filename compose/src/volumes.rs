@@ -6,6 +6,7 @@ use crate::declaration::{Declaration, PendingMount};
 use crate::error::TranslateError;
 use crate::mount::{Mount, SourceKind};
 use crate::notes::{Notes, Topic};
+use bramble_core::model::{PROVIDER_DOCKER_SOCKET, PROVIDER_FILES};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Extensions of read-only configuration files. Other paths are directories or writable files.
@@ -62,7 +63,8 @@ impl AppDraft {
             "" if mount.source.starts_with('/') => "/",
             source => source,
         };
-        if self.skip_irrelevant_mount(source, location) {
+        if source.ends_with("/docker.sock") || source.ends_with("/podman.sock") {
+            self.docker_sockets.push((target, format!("{location} {source}")));
             return Ok(());
         }
         if let Some(mode) = &mount.propagation {
@@ -118,19 +120,6 @@ impl AppDraft {
         self.notes.list(Topic::RequiredSecrets, format!("`bramble secret put {stored} {source}`"));
         Volume::Secret(key)
     }
-
-    /// Returns whether a host path is meaningless in bramble, and adds a note if so.
-    fn skip_irrelevant_mount(&mut self, source: &str, location: &str) -> bool {
-        let socket = source.ends_with("/docker.sock") || source.ends_with("/podman.sock");
-        if socket {
-            self.notes.add(format!(
-                "{location} {source}: ignored: bramble has no Docker daemon, so features of {} \
-                 that need it will not work. bramble provides the Marathon API",
-                self.name
-            ));
-        }
-        socket
-    }
 }
 
 /// Adds notes for shared volumes and for databases without a volume.
@@ -138,7 +127,9 @@ pub(crate) fn note_volume_problems(drafts: &[AppDraft], notes: &mut Notes) {
     let mut users: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for draft in drafts {
         let is_persistent = |volume: &Volume| match volume {
-            Volume::External { provider, .. } => provider != bramble_core::model::PROVIDER_FILES,
+            Volume::External { provider, .. } => {
+                ![PROVIDER_FILES, PROVIDER_DOCKER_SOCKET].contains(&provider.as_str())
+            }
             other => !matches!(other, Volume::Secret(_)),
         };
         if draft.has_data() && !draft.volumes.values().any(is_persistent) {

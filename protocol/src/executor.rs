@@ -24,6 +24,9 @@ pub const SPEC_FILE: &str = "spec";
 pub const SOCKET_FILE: &str = "socket";
 pub const EXIT_FILE: &str = "exit";
 pub const ATTACH_FILE: &str = "attach";
+/// The task's Docker socket, and the socket whose clients receive its descriptor.
+pub const DOCKER_SOCKET_FILE: &str = "docker";
+pub const DOCKER_HANDOVER_FILE: &str = "docker-handover";
 /// Pid and start time of the executor itself ([`ProcessKey`], CBOR), written first.
 pub const PID_FILE: &str = "pid";
 
@@ -105,6 +108,9 @@ pub struct ExecutorSpec {
     /// Create `/.dockerenv`, by which programs recognise a container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub docker_env: bool,
+    /// Listen on [`DOCKER_SOCKET_FILE`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub docker_socket: bool,
     /// Network shares to mount in the executor's mount namespace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shares: Vec<ShareMount>,

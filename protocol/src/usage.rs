@@ -46,6 +46,19 @@ pub struct TaskUsage {
     pub busy_ms: u64,
     /// Excludes memory that the kernel can reclaim immediately.
     pub memory_bytes: u64,
+    /// Processes and threads. Older agents do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pids: Option<u64>,
+    /// Absent on the host network, and from older agents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<NetworkUsage>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NetworkUsage {
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
 }
 
 /// Request statistics for one app.

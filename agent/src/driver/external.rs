@@ -158,6 +158,7 @@ pub(super) async fn resolve(
                 ExternalMount::Volume { directory: path.into(), populate: false }
             }
             ExternalSource::Loan(_) => return Err(TerminalStatus::error("the backup has ended")),
+            ExternalSource::DockerSocket => ExternalMount::DockerSocket,
             ExternalSource::Share(share) => {
                 let address = reach(&share).await;
                 let address =

@@ -116,6 +116,13 @@ async fn adopt_live(
     if let Err(error) = driver.claims.claim(task_id, devices) {
         tracing::error!(%task_id, %error, "device is claimed by two tasks");
     }
+    if let Some(owner) = owner
+        && let Err(error) = driver.docker_sockets.open(owner, &handle).await
+    {
+        tracing::error!(%task_id, %error, "failed to reopen the task's Docker socket, stopping it");
+        clean_runtime(&driver.runtime, task_id).await;
+        return RecoveredTask::Dead;
+    }
     let drain = owner.map(|owner| Drain::of(&owner.spec)).unwrap_or_default();
     let mut container = driver.wrap_container(task_id, handle, drain);
     if let Some((owner, ports)) = owner.and_then(|owner| Some((owner, bridge_ports(owner)?))) {

@@ -1,10 +1,8 @@
 //! Hands the standard streams of an interactive run to the agent, which connects them to the client.
 
-use super::container::{Created, listen};
+use super::container::{Created, listen, send_descriptors};
 use super::error::ExecutorError;
 use bramble_protocol::executor::ATTACH_FILE;
-use nix::sys::socket::{ControlMessage, MsgFlags, UnixAddr, sendmsg};
-use std::io::IoSlice;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -43,15 +41,7 @@ impl Attachment {
         let mut streams = [&mut created.stdin, &mut created.stdout, &mut created.stderr];
         let descriptors: Vec<RawFd> =
             streams.iter().filter_map(|fd| Some(fd.as_ref()?.as_raw_fd())).collect();
-        let rights = [ControlMessage::ScmRights(&descriptors)];
-        sendmsg::<UnixAddr>(
-            client.as_raw_fd(),
-            &[IoSlice::new(b"\0")],
-            &rights,
-            MsgFlags::empty(),
-            None,
-        )
-        .ok()?;
+        send_descriptors(&client, &descriptors).ok()?;
         streams.iter_mut().for_each(|fd| **fd = None);
         Some(client)
     }

@@ -15,7 +15,7 @@ use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::oci_spec::runtime::Spec;
 use libcontainer::syscall::syscall::SyscallType;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
-use nix::sys::socket::{ControlMessageOwned, MsgFlags, UnixAddr, recvmsg};
+use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, UnixAddr, recvmsg, sendmsg};
 use nix::unistd::pipe2;
 use serde_json::Value;
 use std::fs;
@@ -161,6 +161,15 @@ pub fn listen(directory: &Path, name: &str) -> Result<UnixListener, ExecutorErro
     };
     let bound = fs::File::open(directory).and_then(bind);
     bound.map_err(|source| ExecutorError::Write { path: directory.join(name), source })
+}
+
+/// Sends file descriptors over a Unix socket.
+///
+/// # Errors
+/// The peer has closed the connection.
+pub fn send_descriptors(socket: &impl AsRawFd, descriptors: &[RawFd]) -> nix::Result<usize> {
+    let (data, rights) = ([std::io::IoSlice::new(b"\0")], [ControlMessage::ScmRights(descriptors)]);
+    sendmsg::<UnixAddr>(socket.as_raw_fd(), &data, &rights, MsgFlags::MSG_NOSIGNAL, None)
 }
 
 /// Receives one file descriptor over a Unix socket.

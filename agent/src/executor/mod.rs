@@ -5,6 +5,7 @@
 
 mod attach;
 mod container;
+mod docker_socket;
 mod error;
 mod exec;
 mod lease;
@@ -110,6 +111,12 @@ fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
         Ok(lease) => lease,
         Err(e) => return fail(task_dir, &mut peers, &e),
     };
+    let docker_socket =
+        match spec.docker_socket.then(|| docker_socket::DockerSocket::listen(task_dir)).transpose()
+        {
+            Ok(socket) => socket,
+            Err(e) => return fail(task_dir, &mut peers, &e),
+        };
     let created = match container::create(spec, secrets, task_dir) {
         Ok(created) => created,
         Err(e) => {
@@ -124,7 +131,7 @@ fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
         cgroup.forbid_swap();
     }
     bramble_host::trim_memory();
-    match Service::new(spec, &cgroup, signals, peers, created, lease).run(task_dir) {
+    match Service::new(spec, &cgroup, signals, peers, created, lease, docker_socket).run(task_dir) {
         Ok(LoopExit { record, mut peers }) => {
             clean(task_dir, &cgroup, spec);
             finish(task_dir, &mut peers, record)

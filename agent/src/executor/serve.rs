@@ -3,6 +3,7 @@
 
 use super::attach::Attachment;
 use super::container::Created;
+use super::docker_socket::DockerSocket;
 use super::error::{ExecutorError, chain};
 use super::lease::Lease;
 use super::logs::LogFile;
@@ -45,6 +46,7 @@ pub struct Service<'a> {
     network_owner: Option<OwnedFd>,
     /// Set while an interactive run waits for its client, even if it has exited.
     attachment: Option<Attachment>,
+    docker_socket: Option<DockerSocket>,
     exit_code: Option<i32>,
     failure: Option<String>,
 }
@@ -63,6 +65,7 @@ impl<'a> Service<'a> {
         peers: Peers,
         created: Created,
         lease: Option<Lease>,
+        docker_socket: Option<DockerSocket>,
     ) -> Self {
         Self {
             spec,
@@ -79,6 +82,7 @@ impl<'a> Service<'a> {
                 .and(spec.network_of)
                 .and_then(process::open_pidfd),
             attachment: None,
+            docker_socket,
             exit_code: None,
             failure: None,
         }
@@ -108,6 +112,7 @@ impl<'a> Service<'a> {
                 self.handle_signals();
             }
             if ready.peers {
+                self.docker_socket.iter().for_each(DockerSocket::hand_over);
                 let state = self.state();
                 self.peers.accept(&state);
                 for request in self.peers.requests() {
@@ -160,7 +165,10 @@ impl<'a> Service<'a> {
                 .iter()
                 .map(|waiting| PollFd::new(waiting.descriptor(), PollFlags::POLLIN)),
         );
-        poll_fds.extend(self.peers.descriptors().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
+        let handover = self.docker_socket.iter().map(DockerSocket::descriptor);
+        poll_fds.extend(
+            self.peers.descriptors().chain(handover).map(|fd| PollFd::new(fd, PollFlags::POLLIN)),
+        );
         let timeout = match self
             .stop
             .as_ref()

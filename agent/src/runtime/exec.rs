@@ -180,9 +180,7 @@ impl ExecLauncher<'_> {
 
 /// Takes over the standard streams of an interactive run from its executor.
 async fn attach(task_dir: &Path, request: &ExecRequest) -> io::Result<ExecSession> {
-    let handle = File::open(task_dir)?;
-    let executor =
-        UnixStream::connect(format!("/proc/self/fd/{}/{ATTACH_FILE}", handle.as_raw_fd())).await?;
+    let executor = super::handle::connect_in(task_dir, ATTACH_FILE).await?;
     let (streams, terminal) = match <[OwnedFd; 3]>::try_from(receive_descriptors(&executor).await?)
     {
         Ok([stdin, stdout, stderr]) => {
@@ -217,7 +215,7 @@ async fn receive_terminal(listener: &UnixListener) -> io::Result<Terminal> {
     }
 }
 
-async fn receive_descriptors(sender: &UnixStream) -> io::Result<Vec<OwnedFd>> {
+pub(super) async fn receive_descriptors(sender: &UnixStream) -> io::Result<Vec<OwnedFd>> {
     loop {
         sender.readable().await?;
         let received = sender.try_io(tokio::io::Interest::READABLE, || {

@@ -5,8 +5,8 @@ use super::error::RuntimeError;
 use super::process;
 use bramble_protocol::codec::{self, FRAME_HEADER_BYTES};
 use bramble_protocol::executor::{
-    EXIT_FILE, ExecutorSpec, ExitRecord, FromExecutor, PID_FILE, ProcessKey, SOCKET_FILE,
-    SPEC_FILE, ToExecutor,
+    DOCKER_HANDOVER_FILE, EXIT_FILE, ExecutorSpec, ExitRecord, FromExecutor, PID_FILE, ProcessKey,
+    SOCKET_FILE, SPEC_FILE, ToExecutor,
 };
 use serde::de::DeserializeOwned;
 use std::fs::File;
@@ -27,6 +27,7 @@ const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time after the grace period for an executor to acknowledge a stop. A suspended executor
 /// (SIGSTOP, a debugger) never would.
 const STOP_ACK_TIMEOUT: Duration = Duration::from_secs(30);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Largest frame an executor sends, in bytes.
 const STATE_BYTES_MAX: usize = 64 * 1024;
 
@@ -61,6 +62,18 @@ impl TaskHandle {
     /// Returns the container's init process, which holds the container's namespaces.
     pub fn init(&self) -> ProcessKey {
         self.init
+    }
+
+    /// Returns the task's Docker socket, which its executor holds.
+    ///
+    /// # Errors
+    /// The task has no such socket, or has exited.
+    pub async fn docker_socket(&self) -> io::Result<std::os::unix::net::UnixListener> {
+        let executor = connect_in(&self.dir, DOCKER_HANDOVER_FILE).await?;
+        let received =
+            tokio::time::timeout(HANDOVER_TIMEOUT, super::exec::receive_descriptors(&executor))
+                .await;
+        Ok(received??.pop().ok_or(io::ErrorKind::UnexpectedEof)?.into())
     }
 
     /// Returns the last state reported by the executor, or `None` once the task has exited.
@@ -206,12 +219,13 @@ async fn wait_for_exit(key: Option<ProcessKey>) {
 }
 
 async fn open(dir: &Path) -> io::Result<(OwnedReadHalf, OwnedWriteHalf)> {
-    // Connect through a directory descriptor, because the full path may be too long for a socket
-    // address.
+    Ok(connect_in(dir, SOCKET_FILE).await?.into_split())
+}
+
+/// Connects through a directory descriptor, because the full path may be too long for a socket address.
+pub(super) async fn connect_in(dir: &Path, name: &str) -> io::Result<UnixStream> {
     let handle = File::open(dir)?;
-    let short_path =
-        PathBuf::from(format!("/proc/self/fd/{}", handle.as_raw_fd())).join(SOCKET_FILE);
-    Ok(UnixStream::connect(short_path).await?.into_split())
+    UnixStream::connect(format!("/proc/self/fd/{}/{name}", handle.as_raw_fd())).await
 }
 
 async fn receive(reader: &mut OwnedReadHalf) -> Result<FromExecutor, RuntimeError> {

@@ -47,6 +47,7 @@ pub enum ExternalMount {
         root: PathBuf,
     },
     Share(ShareMount),
+    DockerSocket,
 }
 
 /// Resources that a container shares with the rest of its pod, or with another app's task.

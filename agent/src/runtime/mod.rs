@@ -478,6 +478,10 @@ impl Shared {
             volumes: mounts::owned_by_user(&launch).map(|directory| text(directory)).collect(),
             input: (task.docker_lifecycle && configured.parameters.interactive).then_some(input),
             docker_env: task.docker_lifecycle && launch.image.is_some(),
+            docker_socket: launch
+                .external
+                .values()
+                .any(|mount| *mount == ExternalMount::DockerSocket),
             shares: mounts::shares(&launch).cloned().collect(),
             mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),
             leased: task.disconnect.needs_lease(),

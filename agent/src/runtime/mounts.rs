@@ -9,7 +9,9 @@ use bramble_core::model::{
     FILES_IMAGE_ENTRY, FileAccess, TaskNetwork, Volume, VolumeMode, is_time_zone_path,
 };
 use bramble_image_format::layout;
-use bramble_protocol::executor::{ExecutorSecrets, ShareMount, share_mount_point};
+use bramble_protocol::executor::{
+    DOCKER_SOCKET_FILE, ExecutorSecrets, ShareMount, share_mount_point,
+};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use nix::sys::statvfs::FsFlags;
 use serde_json::{Value, json};
@@ -299,6 +301,7 @@ fn volumes(
                         task_dir,
                         shares(launch).take_while(|other| *other != share).count(),
                     ),
+                    Some(ExternalMount::DockerSocket) => task_dir.join(DOCKER_SOCKET_FILE),
                     None => return Err(ConfigError::VolumeKind("external")),
                 };
                 bind_volume(&source, container_path, *mode == VolumeMode::ReadWrite)?

@@ -1,6 +1,7 @@
 //! Reads a task's resource usage from its cgroup.
 
 use super::cgroup::{TaskCgroup, flat_keyed};
+use bramble_protocol::usage::NetworkUsage;
 use cgroups_rs::cpuacct::CpuAcctController;
 use cgroups_rs::memory::MemController;
 use std::fs::read_to_string;
@@ -11,15 +12,36 @@ pub struct CgroupUsage {
     pub busy_ms: u64,
     /// Excludes inactive page cache, which the kernel can reclaim immediately.
     pub memory_bytes: u64,
+    /// Processes and threads.
+    pub pids: Option<u64>,
+    /// The counters of `eth0` in the network namespace of the task, which may be that of the host.
+    pub network: Option<NetworkUsage>,
 }
 
 /// Returns a task's usage, or `None` if its cgroup does not exist.
 pub(super) fn read(cgroup: &TaskCgroup<'_>) -> Option<CgroupUsage> {
     let (busy_ms, memory_bytes) =
         if cgroup.is_unified() { read_v2(cgroup)? } else { read_v1(cgroup)? };
+    let processes = cgroup.processes();
     // Raspberry Pi OS boots without the memory controller.
-    let process_total = || cgroup.processes().into_iter().filter_map(proportional_bytes).sum();
-    Some(CgroupUsage { busy_ms, memory_bytes: memory_bytes.unwrap_or_else(process_total) })
+    let process_total = || processes.iter().copied().filter_map(proportional_bytes).sum();
+    let pids =
+        cgroup.controller_dir("pids").and_then(|dir| read_to_string(dir.join("pids.current")).ok());
+    let devices =
+        processes.first().and_then(|pid| read_to_string(format!("/proc/{pid}/net/dev")).ok());
+    Some(CgroupUsage {
+        busy_ms,
+        memory_bytes: memory_bytes.unwrap_or_else(process_total),
+        pids: pids.and_then(|text| text.trim().parse().ok()),
+        network: devices.and_then(|text| network_usage(&text)),
+    })
+}
+
+/// Parses `/proc/net/dev`, which has eight counters for each direction.
+fn network_usage(devices: &str) -> Option<NetworkUsage> {
+    let line = devices.lines().find_map(|line| line.trim_start().strip_prefix("eth0:"))?;
+    let mut bytes = line.split_whitespace().step_by(8).map(|count| count.parse().ok());
+    Some(NetworkUsage { received_bytes: bytes.next()??, sent_bytes: bytes.next()?? })
 }
 
 fn read_v1(cgroup: &TaskCgroup<'_>) -> Option<(u64, Option<u64>)> {

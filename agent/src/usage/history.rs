@@ -143,6 +143,8 @@ mod tests {
 
     fn usage_report(busy_ms: u64, requests: u64) -> UsageReport {
         let task = |id: &str, divisor| TaskUsage {
+            pids: None,
+            network: None,
             id: TaskId::new(id),
             app: AppId::new("/web"),
             busy_ms: busy_ms / divisor,

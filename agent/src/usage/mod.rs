@@ -8,7 +8,7 @@ pub use host::measure as measure_host;
 use crate::hardware::Hardware;
 use crate::reconciler::ReconcilerHandle;
 use crate::runtime::Runtime;
-use bramble_core::model::AppId;
+use bramble_core::model::{AppId, TaskNetwork};
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::gateway::{AppTraffic, FromGateway, GATEWAY_SOCKET, ToGateway};
 use bramble_protocol::usage::{HostUsage, Span, TaskUsage, UsageReport, UsageStep};
@@ -61,11 +61,19 @@ impl UsageMeter {
                 } else {
                     pod.iter().map(|container| container.task_id.clone()).collect()
                 };
-                ids.into_iter().map(move |id| (id, app.clone()))
+                let is_on_host = assignment.spec.network == TaskNetwork::Host;
+                ids.into_iter().map(move |id| (id, app.clone(), is_on_host))
             });
-            let used = ids.filter_map(|(id, app)| {
+            let used = ids.filter_map(|(id, app, is_on_host)| {
                 let used = meter.runtime.usage(id.as_str())?;
-                Some(TaskUsage { id, app, busy_ms: used.busy_ms, memory_bytes: used.memory_bytes })
+                Some(TaskUsage {
+                    id,
+                    app,
+                    busy_ms: used.busy_ms,
+                    memory_bytes: used.memory_bytes,
+                    pids: used.pids,
+                    network: used.network.filter(|_| !is_on_host),
+                })
             });
             (measure_host(&meter.data_dir, &meter.sysfs), used.collect())
         };

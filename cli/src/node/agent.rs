@@ -3,7 +3,7 @@
 use super::directories;
 use crate::config::{NodeConfig, short_name};
 use anyhow::Result;
-use bramble_agent::config::{KvListeners, LOG_BYTES_MAX};
+use bramble_agent::config::{DockerListener, KvListeners, LOG_BYTES_MAX};
 use bramble_agent::{Agent, AgentConfig, AgentHandle};
 use bramble_client::output::print_best_effort;
 use bramble_net::{Endpoint, Identity, Links};
@@ -36,8 +36,13 @@ impl RunningAgent {
         endpoint: Arc<Endpoint>,
         links: Arc<Links>,
         kv_server: UnboundedSender<KvListeners>,
+        docker_server: UnboundedSender<DockerListener>,
     ) -> Result<Self> {
-        let config = AgentConfig { kv_server: Some(kv_server), ..agent_config(config)? };
+        let config = AgentConfig {
+            kv_server: Some(kv_server),
+            docker_server: Some(docker_server),
+            ..agent_config(config)?
+        };
         let opened = Agent::open(config, &identity.key).await?;
         let shutdown = CancellationToken::new();
         let handle = opened.handle();
@@ -98,6 +103,7 @@ fn agent_config(config: &NodeConfig) -> Result<AgentConfig> {
         allow_host_volumes: config.allow_host_volumes,
         allow_privileged: config.allow_privileged,
         kv_server: None,
+        docker_server: None,
         host_kv: config.host_kv,
         bridge: bridge_name(&config.cgroup_parent),
         subnet: None,

@@ -98,7 +98,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let agents = Arc::new(OnceLock::new());
     let mut api = api_config(&config, agents.clone())?;
     let listeners = api::bind(&api).await?;
-    let http = listeners.http();
+    let (http, docker_server) = (listeners.http(), listeners.docker_server());
     let port = Port::bind(config.quic)?;
     let (kv_server, kv_sockets) = kv::bind(&config)?;
     let key = node_key(&config.data_dir)?;
@@ -184,9 +184,15 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let agent = match role {
         NodeRole::Master => None,
         NodeRole::Full | NodeRole::Agent => {
-            let agent =
-                RunningAgent::start(&config, &identity, endpoint.clone(), links.clone(), kv_server)
-                    .await?;
+            let agent = RunningAgent::start(
+                &config,
+                &identity,
+                endpoint.clone(),
+                links.clone(),
+                kv_server,
+                docker_server,
+            )
+            .await?;
             // This cannot fail, because the cell is only set here.
             let _ = agents.set(agent.handle());
             Some(agent)

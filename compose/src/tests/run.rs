@@ -184,7 +184,10 @@ fn differences_from_docker_are_noted() {
     for (line, fragments) in [
         ("docker run -d -p 127.0.0.1:81:80 x", vec!["81 of x", "only"]),
         ("docker run -d -p 10000-20000:10000-20000/udp x", vec!["10000-20000", "host networking"]),
-        ("docker run -d -v /var/run/docker.sock:/var/run/docker.sock x", vec!["no Docker daemon"]),
+        (
+            "docker run -d -v /var/run/docker.sock:/var/run/docker.sock x",
+            vec!["the Docker socket requires"],
+        ),
         ("docker run -d -v /etc/localtime:/etc/localtime:ro x", vec!["TZ"]),
         ("docker run -d -v /srv:/srv x", vec!["/srv of x", "allow-host-volumes"]),
         ("docker run -d --device /dev/ttyUSB0 x", vec!["/dev/ttyUSB0", "allow-host-volumes"]),

@@ -126,9 +126,42 @@ pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), Api
     }
     let affected = call.api().store.read(|state| affected_paths(state, command));
     affected.iter().try_for_each(|path| permit_path(login, path))?;
+    if call.api().store.read(|state| defines_docker_socket(state, command)) {
+        permit_docker_socket(login)?;
+    }
     match call.api().store.read(|state| denied_network(state, &login.permissions, command)) {
         Some(network) => Err(ApiError::NetworkDenied { user: login.name.clone(), network }),
         None => Ok(()),
+    }
+}
+
+/// Whoever controls a task with the Docker socket can read every app and its logs.
+fn permit_docker_socket(login: &Login) -> Result<(), ApiError> {
+    require_role(login, Role::View, CLUSTER_SCOPE).map_err(|_| {
+        ApiError::Forbidden("the app mounts the Docker socket, which shows all apps and their logs. This needs the role view for /")
+    })
+}
+
+/// Returns whether a command deploys a definition that mounts the Docker socket. Jobs need no check, because
+/// only a user with a role for the whole cluster can define one.
+fn defines_docker_socket(state: &State, command: &Command) -> bool {
+    let (Command::ChangeApps { changes, .. } | Command::ChangeGroup { apps: changes, .. }) =
+        command
+    else {
+        return false;
+    };
+    changes.iter().any(|change| {
+        let current = state.apps.get(change.app_id()).map(|record| &*record.app);
+        let is_changed = |app: &&App| current.is_none_or(|current| !current.has_config_of(app));
+        definition_of(state, change).filter(is_changed).is_some_and(App::mounts_docker_socket)
+    })
+}
+
+fn definition_of<'a>(state: &'a State, change: &'a AppChange) -> Option<&'a App> {
+    match change {
+        AppChange::Create(app) | AppChange::Update(app) => Some(app),
+        AppChange::Reuse { id, version, .. } => state.definition(id, *version),
+        AppChange::Restart(_) | AppChange::Remove(_) => None,
     }
 }
 
@@ -210,7 +243,15 @@ fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
 /// The user lacks the permission.
 pub(super) fn permit_task(call: &RequestContext, task: &TaskId) -> Result<(), ApiError> {
     let Some(login) = call.principal.user() else { return Ok(()) };
-    require_role(login, Role::Operate, &app_of(task.as_str()))
+    require_role(login, Role::Operate, &app_of(task.as_str()))?;
+    let has_socket = |state: &State| {
+        Some(state.app_of(state.instances.get(&task.instance()?)?)?.mounts_docker_socket())
+    };
+    if call.shared.api.store.read(has_socket) == Some(true) {
+        permit_docker_socket(login)
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns the path of the app that a task id belongs to.
@@ -408,11 +449,7 @@ fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) 
 
 /// Returns the app's path and the secrets, volumes, keys and hosts that the change newly references.
 fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
-    let definition = match change {
-        AppChange::Create(app) | AppChange::Update(app) => Some(app),
-        AppChange::Reuse { id, version, .. } => state.definition(id, *version),
-        AppChange::Restart(_) | AppChange::Remove(_) => None,
-    };
+    let definition = definition_of(state, change);
     let existing_secrets = state.apps.get(change.app_id()).map(|record| secrets(&record.app));
     let existing_secrets = existing_secrets.unwrap_or_default();
     let new_secrets = definition

@@ -49,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) shutdown: CancellationToken,
     /// Limits the number of streams that continue after their handler has returned.
     pub(crate) streams: Arc<Semaphore>,
+    pub(crate) docker_streams: super::docker::Streams,
     pub(crate) edit_locks: EditLocks,
     pub(crate) leaderless_since: LeaderlessSince,
     pub(crate) logins: Arc<Logins>,

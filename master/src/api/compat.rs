@@ -33,6 +33,9 @@ pub(super) fn check_definition(state: &State, app: &App) -> Result<(), ApiError>
         Err(ApiError::UpgradeFirst("bound paths"))
     } else if state.level < level::DOCKER_LIFECYCLE && restricts_access(app) {
         Err(ApiError::UpgradeFirst("forward authentication and bound ports"))
+    } else if app.mounts_docker_socket() && !state.all_nodes_support(level::DOCKER_LIFECYCLE) {
+        let message = "the Docker socket requires all nodes to be upgraded";
+        Err(ApiError::NotValid { details: vec![FieldError::new("/container/volumes", message)] })
     } else {
         Ok(())
     }

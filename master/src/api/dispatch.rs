@@ -57,6 +57,7 @@ pub(crate) fn router(
         started: Instant::now(),
         shutdown,
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+        docker_streams: <_>::default(),
         edit_locks: EditLocks::default(),
         leaderless_since: LeaderlessSince::default(),
         logins: <_>::default(),

@@ -180,6 +180,11 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
         segments.insert(0, "v1".into());
     }
     mesos_alias(&mut segments);
+    // Docker's clients may name any version of the API.
+    if matches!(&segments[..], [first, version, ..] if first == "docker" && version.starts_with("v1."))
+    {
+        segments.remove(1);
+    }
     let mut candidates = endpoints::all().filter(|resource| {
         resource.behavior != PathBehavior::OwnMethodsOnly || resource.endpoint(method).is_some()
     });

@@ -2,6 +2,7 @@
 //! each method. The first matching path wins. The doc comments of `/v1/bramble` become the
 //! summaries in `docs/reference/openapi.json`.
 
+mod docker;
 mod schedulers;
 mod web_ui;
 
@@ -16,7 +17,7 @@ use super::{jobs, metrics, native, static_pages};
 use http::Method;
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Resource> {
-    web_ui::RESOURCES.iter().chain(RESOURCES).chain(schedulers::RESOURCES)
+    web_ui::RESOURCES.iter().chain(RESOURCES).chain(schedulers::RESOURCES).chain(docker::RESOURCES)
 }
 
 resources! {

@@ -84,6 +84,9 @@ pub(crate) enum ApiError {
     Node(String),
     #[error("image '{0}' not found on any connected agent")]
     ImageUnknown(String),
+    /// An error of the Docker API, whose clients decide by the status.
+    #[error("{1}")]
+    Docker(StatusCode, String),
     #[error("There is no leader")]
     NoLeader,
     /// Signals to the forwarding node that nothing was changed and that it must retry on the
@@ -308,6 +311,7 @@ impl ApiError {
             | E::NoAgent
             | E::ProposeTimeout
             | E::AgentTimeout => StatusCode::SERVICE_UNAVAILABLE,
+            E::Docker(status, _) => *status,
             E::Artifact(error) => artifact_status(error),
             E::Administration(error) => administration_status(error),
             E::Vault(_) | E::Backup(_) => StatusCode::INTERNAL_SERVER_ERROR,

@@ -21,6 +21,9 @@ pub(crate) const VIEWS_MAX: usize = 512;
 pub(crate) const STREAMS_MAX: usize = 128;
 /// Maximum number of connections per listener. Additional connections wait in the kernel's backlog.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
+/// The same for each Docker socket.
+pub(crate) const DOCKER_CONNECTIONS_MAX: usize = 256;
+
 /// Timeout for committing a change to the Raft log.
 pub(crate) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for an agent's response to a stream request or a listing.

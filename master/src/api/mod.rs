@@ -12,6 +12,7 @@ mod call;
 mod change;
 mod compat;
 mod dispatch;
+mod docker;
 mod edit_locks;
 mod endpoint;
 mod endpoints;

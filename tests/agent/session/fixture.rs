@@ -64,6 +64,7 @@ impl Fixture {
             own_ports: vec![],
             api_port: None,
             kv_server: None,
+            docker_server: None,
             host_kv: false,
             name: "box".into(),
             attributes: BTreeMap::new(),

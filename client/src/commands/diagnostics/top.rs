@@ -171,6 +171,8 @@ mod tests {
     fn shows_the_difference_between_samples() {
         let at = |busy_ms, requests| {
             let task = TaskUsage {
+                pids: None,
+                network: None,
                 id: TaskId::new("a"),
                 app: AppId::new("/web"),
                 busy_ms: busy_ms / 2,

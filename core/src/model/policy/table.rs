@@ -335,6 +335,14 @@ labels! {
         LABEL_PROJECT = "com.docker.compose.project", "A name";
         project() -> Option<&'a str> = Ok::<_, String>, Warn, in_place(PROJECT_LABEL);
 
+        /// The name of the app's container in the [Docker API](../guides/docker-socket.md). A service gets it from
+        /// `container_name`.
+        LABEL_CONTAINER_NAME = "BRAMBLE_CONTAINER_NAME", "A name";
+        container_name() -> Option<&'a str> = parse::text, Warn, in_place(DOCKER_LIFECYCLE);
+        /// Decides whether a service's mount of `docker.sock` gets the [Docker socket](../guides/docker-socket.md).
+        /// Only the translation of Compose files and `docker run` reads it.
+        LABEL_DOCKER_SOCKET = "BRAMBLE_DOCKER_SOCKET", "`true`, `false`";
+        wants_docker_socket() -> bool = parse::boolean, Warn, in_place(DOCKER_LIFECYCLE);
         /// The directory that a project without a name was deployed from.
         LABEL_WORKING_DIR = "com.docker.compose.project.working_dir", "A path";
         working_dir() -> Option<&'a str> = Ok::<_, String>, Warn, in_place(WORKING_DIR_LABEL);

@@ -15,6 +15,8 @@ pub const PROVIDER_LOAN: &str = "bramble-loan";
 /// The provider of a project's local paths. The node permits them without `allow-host-volumes` if root has
 /// bound them there.
 pub const PROVIDER_BIND: &str = "bind";
+/// The provider of the cluster's read-only Docker socket.
+pub const PROVIDER_DOCKER_SOCKET: &str = "docker-socket";
 /// A named volume with this suffix holds one file, [`FILE_VOLUME_ENTRY`], which is mounted instead of the
 /// volume. No task can then replace the file by a symlink.
 pub const FILE_VOLUME_SUFFIX: &str = ".bramble-file";
@@ -40,6 +42,7 @@ pub enum ExternalSource<'a> {
     Loan(&'a str),
     /// A path on the node.
     Bind(&'a str),
+    DockerSocket,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,9 +99,14 @@ impl Volume {
                 Err(("name", "must be an absolute path without '..' segments".into()))
             }
             PROVIDER_BIND => Ok(ExternalSource::Bind(name)),
+            PROVIDER_DOCKER_SOCKET => Ok(ExternalSource::DockerSocket),
             PROVIDER_LOAN => Ok(ExternalSource::Loan(name)),
             _ => NetworkShare::parse(kind, name, options).map(ExternalSource::Share),
         })
+    }
+
+    pub fn is_docker_socket(&self) -> bool {
+        matches!(self, Volume::External { provider: Some(provider), .. } if provider == PROVIDER_DOCKER_SOCKET)
     }
 
     fn is_writable_external(&self) -> bool {
@@ -264,6 +272,10 @@ impl App {
         pins.next()?.value.as_deref()
     }
 
+    pub fn mounts_docker_socket(&self) -> bool {
+        self.container.iter().flat_map(|container| &container.volumes).any(Volume::is_docker_socket)
+    }
+
     pub fn has_external_volumes(&self) -> bool {
         self.external_sources().next().is_some()
     }
@@ -276,7 +288,8 @@ impl App {
     /// Whether the app writes to a named volume or a share.
     pub fn writes_shared_data(&self) -> bool {
         self.external_sources().any(|(volume, source)| {
-            volume.is_writable_external() && !matches!(source, ExternalSource::Files(_))
+            volume.is_writable_external()
+                && !matches!(source, ExternalSource::Files(_) | ExternalSource::DockerSocket)
         })
     }
 

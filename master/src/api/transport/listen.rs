@@ -5,7 +5,9 @@
 
 use crate::api::access::{self, Peer};
 use crate::api::call::Hangup;
-use crate::api::limits::{CONNECTIONS_MAX, HEADER_TIMEOUT, SHUTDOWN_TIMEOUT};
+use crate::api::limits::{
+    CONNECTIONS_MAX, DOCKER_CONNECTIONS_MAX, HEADER_TIMEOUT, SHUTDOWN_TIMEOUT,
+};
 use crate::api::local_access::{ConnectionTask, LocalAccess, LocalClient};
 use crate::api::relay::{self, Origin};
 use crate::api::{ApiConfig, ServeError, TlsSource};
@@ -37,6 +39,9 @@ use tokio_util::task::TaskTracker;
 
 /// File mode of the local socket: its owner may administer the node without further proof.
 const SOCKET_MODE: u32 = 0o600;
+/// The name of the node's Docker socket, beside the local socket. It is not `docker.sock`, which a run
+/// directory such as `/run` may already have.
+const DOCKER_SOCKET: &str = "docker-api.sock";
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 /// Delay after a failed accept (usually file descriptor exhaustion), so that the loop does not
@@ -68,12 +73,17 @@ pub enum BindError {
     },
 }
 
+/// A task's Docker socket, which is served until the token is cancelled.
+type TaskSocket = (std::os::unix::net::UnixListener, CancellationToken);
+
 /// The bound sockets. Dropping them frees the port.
 #[derive(Debug)]
 pub struct Listeners {
     pub(crate) tcp: TcpListener,
     additional: Vec<TcpListener>,
     pub(crate) unix: UnixListener,
+    docker: UnixListener,
+    task_sockets: (mpsc::UnboundedSender<TaskSocket>, mpsc::UnboundedReceiver<TaskSocket>),
     socket: PathBuf,
     http: SocketAddr,
     open_to_external: bool,
@@ -81,6 +91,11 @@ pub struct Listeners {
 }
 
 impl Listeners {
+    /// Returns the queue for the Docker sockets of this node's tasks.
+    pub fn docker_server(&self) -> mpsc::UnboundedSender<TaskSocket> {
+        self.task_sockets.0.clone()
+    }
+
     /// Returns the bound HTTP address, with the actual port if 0 was configured.
     pub fn http(&self) -> SocketAddr {
         self.http
@@ -107,13 +122,17 @@ pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
     if std::os::unix::net::UnixStream::connect(path).is_ok() {
         return Err(BindError::SocketInUse { path: path.to_path_buf() });
     }
-    let unix = bind_private(path)
-        .map_err(|source| BindError::Socket { path: path.to_path_buf(), source })?;
+    let bound = |path: &Path| {
+        bind_private(path).map_err(|source| BindError::Socket { path: path.into(), source })
+    };
+    let (unix, docker) = (bound(path)?, bound(&path.with_file_name(DOCKER_SOCKET))?);
     let (open_to_external, local_access) = (config.open_to_external, config.local_access.clone());
     Ok(Listeners {
         tcp,
         additional,
         unix,
+        docker,
+        task_sockets: mpsc::unbounded_channel(),
         socket: path.to_path_buf(),
         http,
         open_to_external,
@@ -175,8 +194,17 @@ pub(crate) async fn run(
     (router, tls): (Router, TlsSource),
     shutdown: CancellationToken,
 ) -> Result<(), ServeError> {
-    let Listeners { tcp, additional, unix, socket, http, open_to_external, local_access } =
-        listeners;
+    let Listeners {
+        tcp,
+        additional,
+        unix,
+        docker,
+        task_sockets,
+        socket,
+        http,
+        open_to_external,
+        local_access,
+    } = listeners;
     let tracker = TaskTracker::new();
     let server = Server {
         router,
@@ -190,14 +218,18 @@ pub(crate) async fn run(
     let accept_tcp = additional.into_iter().chain([tcp]).map(|tcp| server.accept_tcp(tcp));
     tokio::join!(
         futures_util::future::join_all(accept_tcp),
-        server.accept_unix(unix),
+        server.accept_unix(unix, Source::Client(Peer::Unix), CONNECTIONS_MAX),
+        server.accept_unix(docker, Source::Docker, DOCKER_CONNECTIONS_MAX),
+        server.accept_task_sockets(task_sockets.1),
         server.accept_relayed(relayed)
     );
     tracker.close();
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, tracker.wait()).await.is_err() {
         tracing::warn!(connections = tracker.len(), "shutdown timed out, closing open connections");
     }
-    fs::remove_file(&socket).map_err(|source| ServeError::RemoveSocket { path: socket, source })
+    [socket.with_file_name(DOCKER_SOCKET), socket].into_iter().try_for_each(|path| {
+        fs::remove_file(&path).map_err(|source| ServeError::RemoveSocket { path, source })
+    })
 }
 
 /// The other end of a connection.
@@ -208,6 +240,8 @@ enum Source {
     Secure(Peer),
     /// A node of the cluster, which identifies the original client of each request.
     Node,
+    /// A client of a Docker socket, who may read all of the Docker API and nothing else.
+    Docker,
 }
 
 impl Source {
@@ -224,10 +258,12 @@ impl Source {
                 })
             }
             Source::Node => relay::origin(headers),
+            Source::Docker => Source::Client(Peer::Unix).origin(headers),
         }
     }
 }
 
+#[derive(Clone)]
 struct Server {
     router: Router,
     tls: TlsSource,
@@ -270,15 +306,36 @@ impl Server {
         }
     }
 
-    async fn accept_unix(&self, listener: UnixListener) {
-        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    async fn accept_task_sockets(&self, mut sockets: mpsc::UnboundedReceiver<TaskSocket>) {
+        while let Some(Some((listener, closed))) =
+            self.shutdown.run_until_cancelled(sockets.recv()).await
+        {
+            let listener = match listener
+                .set_nonblocking(true)
+                .and_then(|()| UnixListener::from_std(listener))
+            {
+                Ok(listener) => listener,
+                Err(error) => {
+                    tracing::error!(%error, "failed to serve a task's Docker socket");
+                    continue;
+                }
+            };
+            let server = self.clone();
+            tokio::spawn(closed.run_until_cancelled_owned(async move {
+                server.accept_unix(listener, Source::Docker, DOCKER_CONNECTIONS_MAX).await;
+            }));
+        }
+    }
+
+    async fn accept_unix(&self, listener: UnixListener, source: Source, connections_max: usize) {
+        let permits = Arc::new(Semaphore::new(connections_max));
         while let Some(permit) = self.permit(&permits).await {
             let accepted = tokio::select! {
                 () = self.shutdown.cancelled() => return,
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((stream, _)) => self.spawn(stream, ready(Source::Client(Peer::Unix)), permit),
+                Ok((stream, _)) => self.spawn(stream, ready(source), permit),
                 Err(error) => self.pause(&error).await,
             }
         }
@@ -363,6 +420,9 @@ where
     let task = ConnectionTask::default();
     let hung_up = hangup.0.clone();
     let service = hyper::service::service_fn(move |mut request: http::Request<Incoming>| {
+        if matches!(source, Source::Docker) {
+            super::docker::confine(&mut request);
+        }
         if let Some(origin) = source.origin(request.headers_mut()) {
             request.extensions_mut().insert(origin);
         }

@@ -4,6 +4,7 @@ pub(super) mod accept;
 pub(super) mod body;
 pub(super) mod compress;
 pub(super) mod cors;
+mod docker;
 pub(super) mod listen;
 pub(super) mod path;
 pub(super) mod query;

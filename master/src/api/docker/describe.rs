@@ -1,0 +1,209 @@
+//! The JSON of a container, in a list and in detail. It has no environment variables and no arguments, because
+//! both often hold credentials.
+
+use super::container::{Container, Status, hash, id_of};
+use super::labels;
+use bramble_core::model::{ExitReason, ExternalSource, PodCommand, Time, Volume, VolumeMode};
+use serde_json::{Map, Value, json};
+
+/// The zero value of Go's time.
+pub(super) const NEVER: &str = "0001-01-01T00:00:00Z";
+
+pub(super) fn summary(container: &Container<'_>, now: Time) -> Value {
+    let ports = ports(container).into_iter().map(|(private, protocol, public)| match public {
+        Some(public) => {
+            json!({"PrivatePort": private, "Type": protocol, "IP": "0.0.0.0", "PublicPort": public})
+        }
+        None => json!({"PrivatePort": private, "Type": protocol}),
+    });
+    let networks = networks(container);
+    json!({
+        "Id": container.id(), "Names": [format!("/{}", container.name())], "Image": container.image(),
+        "ImageID": container.image_id(), "Command": program(container), "Created": container.created_at().0 / 1000,
+        "State": container.status().as_str(), "Status": status_text(container, now),
+        "Ports": ports.collect::<Vec<_>>(), "Labels": labels::of(container), "Mounts": mounts(container),
+        "HostConfig": {"NetworkMode": network_mode(container)}, "NetworkSettings": {"Networks": networks},
+    })
+}
+
+pub(super) fn details(container: &Container<'_>) -> Value {
+    let (mut bindings, mut exposed) = (Map::new(), Map::new());
+    for (private, protocol, public) in ports(container) {
+        let key = format!("{private}/{protocol}");
+        let binding = bindings.entry(&key).or_insert(Value::Null);
+        if let Some(public) = public.filter(|_| binding.is_null()) {
+            *binding = json!([{"HostIp": "0.0.0.0", "HostPort": public.to_string()}]);
+        }
+        exposed.insert(key, json!({}));
+    }
+    let ((cpus_milli, mem_bytes), app) = (container.limits(), container.app);
+    let restarts = container.instance.incarnation.saturating_sub(1)
+        + container.task().map_or(0, |task| task.restarts);
+    let on_host = container.task().filter(|_| app.is_host_network()).map(|task| task.host.clone());
+    let hostname = app
+        .docker_parameters()
+        .hostname
+        .or(on_host)
+        .unwrap_or_else(|| container.instance.id.hostname());
+    json!({
+        "Id": container.id(), "Name": format!("/{}", container.name()), "Image": container.image_id(),
+        "Created": container.created_at().to_timestamp(), "Path": program(container), "Args": [],
+        "RestartCount": restarts, "Platform": "linux", "State": state(container), "Mounts": mounts(container),
+        // Logs are always multiplexed, which clients expect only without a terminal.
+        "Config": {
+            "Hostname": hostname, "Image": container.image(), "Labels": labels::of(container), "Tty": false,
+            "Cmd": [], "Env": [], "ExposedPorts": exposed,
+        },
+        "HostConfig": {
+            "NetworkMode": network_mode(container), "Memory": mem_bytes.unwrap_or(0),
+            "NanoCpus": cpus_milli.unwrap_or(0).saturating_mul(1_000_000), "PortBindings": bindings,
+            "LogConfig": {"Type": "local", "Config": {}},
+            "RestartPolicy": {"Name": if app.policy().runs_to_completion() { "on-failure" } else { "always" }},
+        },
+        "NetworkSettings": {"Ports": bindings, "Networks": networks(container)},
+    })
+}
+
+fn state(container: &Container<'_>) -> Value {
+    let status = container.status();
+    let exit = container.last_exit().filter(|_| status != Status::Running);
+    let time = |time: Option<Time>| time.map_or(NEVER.into(), Time::to_timestamp);
+    let started_at =
+        container.task().and_then(|task| task.started_at).or(exit.and_then(|exit| exit.started_at));
+    let mut state = json!({
+        "Status": status.as_str(), "Running": status == Status::Running, "Paused": false,
+        "Restarting": status == Status::Restarting, "Dead": status == Status::Dead, "Pid": 0, "Error": "",
+        "OOMKilled": exit.is_some_and(|exit| exit.reason == Some(ExitReason::OutOfMemory)),
+        "ExitCode": exit.and_then(|exit| exit.exit_code).unwrap_or(0),
+        "StartedAt": time(started_at), "FinishedAt": time(exit.map(|exit| exit.at)),
+    });
+    if let Some(health) = container.health() {
+        state["Health"] = json!({"Status": health, "Log": []});
+    }
+    state
+}
+
+fn status_text(container: &Container<'_>, now: Time) -> String {
+    let since = |time: Time| duration(now.since_ms(time) / 1000);
+    let ended = |word: &str| {
+        let code = container.last_exit().and_then(|exit| exit.exit_code).unwrap_or(0);
+        format!("{word} ({code}) {} ago", since(container.instance.since))
+    };
+    match container.status() {
+        Status::Created => "Created".into(),
+        Status::Dead => "Dead".into(),
+        Status::Exited => ended("Exited"),
+        Status::Restarting => ended("Restarting"),
+        Status::Running => {
+            let up = since(container.task().and_then(|task| task.started_at).unwrap_or(now));
+            match container.health() {
+                None => format!("Up {up}"),
+                Some("starting") => format!("Up {up} (health: starting)"),
+                Some(health) => format!("Up {up} ({health})"),
+            }
+        }
+    }
+}
+
+/// Words a duration as `docker ps` does.
+fn duration(seconds: u64) -> String {
+    let hours = (seconds + 1800) / 3600;
+    match (seconds, hours) {
+        (0, _) => "Less than a second".into(),
+        (1, _) => "1 second".into(),
+        (..60, _) => format!("{seconds} seconds"),
+        (..120, _) => "About a minute".into(),
+        (..3600, _) => format!("{} minutes", seconds / 60),
+        (_, 1) => "About an hour".into(),
+        (_, ..48) => format!("{hours} hours"),
+        (_, ..336) => format!("{} days", hours / 24),
+        (_, ..1440) => format!("{} weeks", hours / 168),
+        _ => format!("{} months", hours / 720),
+    }
+}
+
+/// Returns the executable, if the definition names it.
+fn program(container: &Container<'_>) -> String {
+    let (is_shell, arguments) =
+        match container.member.map(|member| member.exec.as_ref().map(|exec| &exec.command)) {
+            None => (container.app.cmd.is_some(), container.app.args.as_ref()),
+            Some(Some(PodCommand::Argv(arguments))) => (false, Some(arguments)),
+            Some(command) => (command.is_some(), None),
+        };
+    let is_program = |word: &&String| {
+        !word.starts_with('-')
+            && word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c))
+    };
+    let first = arguments.and_then(|arguments| arguments.first()).filter(is_program);
+    if is_shell { "/bin/sh".into() } else { first.cloned().unwrap_or_default() }
+}
+
+/// Returns each container port with its protocol and its host port. On the host network, Docker has none.
+fn ports(container: &Container<'_>) -> Vec<(u16, &'static str, Option<u16>)> {
+    let (app, allocated) = (container.app, container.task().map_or(&[][..], |task| &task.ports));
+    if app.is_host_network() {
+        return Vec::new();
+    }
+    let definitions: Vec<_> = match &app.pod {
+        Some(pod) => pod
+            .endpoints()
+            .map(|(owner, port)| (Some(&owner.name), port.protocol, port.host_port))
+            .collect(),
+        None => {
+            app.port_mappings().iter().map(|port| (None, port.protocol, port.host_port)).collect()
+        }
+    };
+    let (mut host_ports, mut ports) = (allocated.iter().copied(), Vec::new());
+    for ((owner, protocol, host_port), private) in
+        definitions.into_iter().zip(app.listen_ports(allocated))
+    {
+        let public = host_port.and_then(|_| host_ports.next());
+        if owner == container.member.map(|member| &member.name) {
+            ports.extend(protocol.as_str().split(',').map(|protocol| (private, protocol, public)));
+        }
+    }
+    ports
+}
+
+fn network_mode(container: &Container<'_>) -> String {
+    match container.task().and_then(|task| task.network_of.as_ref()?.instance()) {
+        Some(owner) => format!("container:{}", id_of(&owner, None)),
+        None => {
+            container.networks().into_iter().next().map_or("none".into(), |first| first.network)
+        }
+    }
+}
+
+fn networks(container: &Container<'_>) -> Map<String, Value> {
+    let has_address = container.status() == Status::Running && !container.app.is_host_network();
+    let address = container
+        .task()
+        .and_then(|task| task.ip.as_deref())
+        .filter(|_| has_address)
+        .unwrap_or_default();
+    let networks = container.networks().into_iter().map(|joined| {
+        let settings = json!({"NetworkID": hash(&joined.network), "IPAddress": address, "Aliases": joined.names});
+        (joined.network, settings)
+    });
+    networks.collect()
+}
+
+/// Omits the sources of network shares, whose options may hold a password.
+fn mounts(container: &Container<'_>) -> Vec<Value> {
+    let volumes = container.app.container.iter().flat_map(|container| &container.volumes);
+    let mounts = volumes.filter_map(|volume| {
+        let (kind, name, source, destination, mode) = match volume {
+            Volume::Host { container_path, host_path, mode } => ("bind", "", host_path.as_str(), container_path, mode),
+            Volume::Persistent { container_path, mode, .. } => ("volume", "", "", container_path, mode),
+            Volume::External { container_path, mode, .. } => match volume.external_source()?.ok()? {
+                ExternalSource::Named(named) => ("volume", named.name, "", container_path, mode),
+                ExternalSource::Bind(path) => ("bind", "", path, container_path, mode),
+                _ => ("volume", "", "", container_path, mode),
+            },
+            Volume::Secret { .. } => return None,
+        };
+        let is_writable = *mode == VolumeMode::ReadWrite;
+        Some(json!({"Type": kind, "Name": name, "Source": source, "Destination": destination, "RW": is_writable}))
+    });
+    mounts.collect()
+}
