@@ -129,9 +129,9 @@ impl AgentHandle {
         self.network.close().await.map(drop).map_err(AgentError::CloseNetwork)
     }
 
-    /// Returns this node's API certificate, if the leader has sent one.
-    pub fn api_certificate(&self) -> Option<Secret> {
-        self.gateway.api_certificate()
+    /// Returns the certificates of this node's API, by host.
+    pub fn api_certificates(&self) -> std::collections::BTreeMap<String, Secret> {
+        self.gateway.api_certificates()
     }
 
     /// Stops the gateway. Call this after the agent has exited, when nothing needs the gateway.

@@ -15,7 +15,7 @@ use crate::runtime::Runtime;
 use bramble_core::model::{AdvertisedAddress, HostAlert, TunnelEndpoint};
 use bramble_core::services::{PortExposure, ServiceTable};
 use bramble_net::{Directory, NodeKey, read_frame, remove_table, write_frame};
-use bramble_protocol::API_HOST;
+use bramble_protocol::api_host;
 use bramble_protocol::gateway::{
     FromGateway, GATEWAY_SOCKET, NodeNetwork, OverlayIdentity, OverlayStatus, PortForward,
     ToGateway,
@@ -172,9 +172,10 @@ impl Gateway {
         self.certificates.send_modify(|current| update.apply(current));
     }
 
-    /// Returns this node's API certificate, if the leader has sent one.
-    pub fn api_certificate(&self) -> Option<Secret> {
-        self.certificates.borrow().get(API_HOST).cloned()
+    /// Returns the certificates of this node's API that the leader has sent, by host.
+    pub fn api_certificates(&self) -> BTreeMap<String, Secret> {
+        let all = self.certificates.borrow();
+        all.iter().filter_map(|(key, pem)| Some((api_host(key)?.into(), pem.clone()))).collect()
     }
 
     /// Returns whether the gateway routes connections to service ports.
@@ -378,7 +379,7 @@ impl Gateway {
             }
             if certificates.has_changed().unwrap_or(false) {
                 let mut all = certificates.borrow_and_update().clone();
-                all.remove(API_HOST);
+                all.retain(|key, _| api_host(key).is_none());
                 let message = ToGateway::Certificates(all);
                 write_frame(&mut send, &message).await.map_err(io::Error::other)?;
             }

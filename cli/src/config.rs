@@ -1,6 +1,7 @@
 //! Node settings and their origins. Precedence: flags, `BRAMBLE_*` variables, the TOML file,
 //! defaults.
 
+mod acme;
 mod args;
 
 pub use args::NodeArgs;
@@ -12,7 +13,7 @@ use bramble_client::commands::RUN_DIR;
 use bramble_core::services::PortExposure;
 use bramble_core::text;
 use bramble_master::acme::AcmeServer;
-use bramble_net::{JoinToken, certificate_of};
+use bramble_net::JoinToken;
 use bramble_protocol::secret::Secret;
 use clap::Arg;
 use std::collections::BTreeMap;
@@ -60,6 +61,10 @@ const KEYS: [(&str, &str); 37] = [
     ("acme", ""),
     ("acme-mail", ""),
     ("acme-authority", ""),
+    ("acme-hosts", ""),
+    ("acme-dns", ""),
+    ("acme-dns-servers", ""),
+    ("acme-dns-timeout", "10m"),
     ("webhook", ""),
     ("cgroup-parent", ""),
     // Matches Mesos: five pings at 15 s intervals. A restarted agent reconnects within a second or
@@ -298,47 +303,6 @@ impl Settings {
             Some(_) => Ok(Some(url.to_string())),
             None => bail!("invalid webhook URL: expected http://HOST/PATH or https://HOST/PATH"),
         }
-    }
-
-    fn acme(&self) -> Result<Option<AcmeServer>> {
-        let text = |key| Some(self.get(key).trim()).filter(|text| !text.is_empty());
-        let (mail, ca) = (text("acme-mail"), text("acme-authority"));
-        let Some(directory) = text("acme") else {
-            match mail.or(ca) {
-                Some(_) => {
-                    bail!("acme-mail and acme-authority require acme to be set")
-                }
-                None => return Ok(None),
-            }
-        };
-        let host =
-            directory.parse::<http::Uri>().ok().filter(|uri| uri.scheme_str() == Some("https"));
-        if host.is_none_or(|uri| uri.host().is_none_or(str::is_empty)) {
-            bail!(
-                "invalid acme {directory:?}: expected an ACME directory URL that starts \
-                 with https://"
-            );
-        }
-        let is_valid = |mail: &str| mail.contains('@') && !mail.contains([' ', ',', ':', '?']);
-        if let Some(mail) = mail.filter(|mail| !is_valid(mail)) {
-            bail!(
-                "invalid acme-mail {mail:?}: expected one email address, for example \
-                 me@example.com"
-            );
-        }
-        let ca = ca.map(PathBuf::from);
-        if let Some(path) = &ca {
-            let text = std::fs::read_to_string(path)
-                .with_context(|| format!("failed to read acme-authority {}", path.display()))?;
-            if certificate_of(&text).is_none() {
-                bail!("acme-authority {} contains no PEM certificate", path.display());
-            }
-        }
-        Ok(Some(AcmeServer {
-            directory: directory.to_string(),
-            email: mail.map(str::to_string),
-            ca_file: ca,
-        }))
     }
 
     fn name(&self) -> Result<String> {

@@ -1,18 +1,24 @@
 //! Orders certificates from an ACME server (RFC 8555) for route hosts whose apps do not specify a
 //! certificate.
 //!
-//! Orders run one at a time. Every node's gateway responds to the HTTP-01 challenge on port 80. The
+//! Orders run one at a time. Every node's gateway responds to the HTTP-01 challenge on port 80, unless
+//! a DNS provider is configured. The
 //! account, the certificates and the history of recent orders are stored as secrets, so a new leader
 //! continues where the previous leader stopped.
 
 mod certificate;
 mod client;
+mod dns;
 mod history;
 mod order;
 mod problems;
+mod settings;
+
+pub use settings::{AcmeServer, DnsChallenge, dns_server, host_error};
 
 use crate::alert_board::AlertBoard;
 use crate::dispatcher::{Dispatcher, Origin, ServedCertificate};
+use crate::propose::Propose;
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::alerts::AlertKind;
@@ -23,10 +29,9 @@ use bramble_protocol::native::HostCertificate;
 use bramble_protocol::{API_HOST, acme_certificate_secret, timestamp};
 use certificate::{Need, StoredCertificate};
 use history::History;
-use order::{ORDER_TIMEOUT, OrderError, Orderer};
+use order::{OrderError, Orderer};
 use problems::Orders;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -40,22 +45,14 @@ const ALERT_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause after a failure to store the history.
 const STORAGE_RETRY: Duration = Duration::from_secs(60);
 
-/// The configured ACME server.
-#[derive(Clone, Debug)]
-pub struct AcmeServer {
-    /// The directory URL.
-    pub directory: String,
-    /// Contact email address for warnings from the server.
-    pub email: Option<String>,
-    /// PEM file with the CA certificate that verifies the server's own HTTPS certificate.
-    pub ca_file: Option<PathBuf>,
-}
-
 impl AcmeServer {
     /// Identifies these settings in the history, so that corrected settings are tried at once.
-    fn history_key(&self) -> String {
+    fn history_key(&self, state: &State) -> String {
         let ca_file = self.ca_file.as_ref().map(|path| path.display().to_string());
-        let parts = [Some(self.directory.clone()), self.email.clone(), ca_file];
+        let dns = self.dns.as_ref().map(|dns| {
+            format!("{} {:?} {:?}", dns.provider.revision(state), dns.servers, dns.timeout)
+        });
+        let parts = [Some(self.directory.clone()), self.email.clone(), ca_file, dns];
         parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
     }
 }
@@ -66,6 +63,7 @@ pub struct Acme {
     dispatcher: Arc<Dispatcher>,
     store: Arc<Store>,
     vault: Arc<Vault>,
+    propose: Arc<dyn Propose>,
     /// Why the history cannot be stored. No order starts until it can.
     storage_error: watch::Sender<Option<String>>,
 }
@@ -76,8 +74,13 @@ impl Acme {
         dispatcher: Arc<Dispatcher>,
         store: Arc<Store>,
         vault: Arc<Vault>,
+        propose: Arc<dyn Propose>,
     ) -> Acme {
-        Acme { server, dispatcher, store, vault, storage_error: watch::Sender::default() }
+        dispatcher
+            .certificates()
+            .acme_hosts
+            .get_or_init(|| server.iter().flat_map(|server| server.hosts.clone()).collect());
+        Acme { server, dispatcher, store, vault, propose, storage_error: watch::Sender::default() }
     }
 
     /// Returns the certificates that gateways serve, with their problems.
@@ -85,7 +88,8 @@ impl Acme {
         let certificates = self.dispatcher.certificates().subscribe().borrow().clone();
         let history = self.store.read(|state| self.history(state));
         let storage_error = self.storage_error.borrow().clone();
-        let (key, date) = (self.server.as_ref().map(AcmeServer::history_key), self.store.date());
+        let (key, date) =
+            (self.server.as_ref().map(|server| self.history_key(server)), self.store.date());
         let to_view = |(host, served): (&String, &ServedCertificate)| {
             let (origin, secret) = match &served.origin {
                 Origin::Secret(name) => ("secret", Some(name.clone())),
@@ -96,7 +100,12 @@ impl Acme {
                 (Some(server), Some(key)) => {
                     let need = self.store.read(|state| self.need(state, server, host));
                     let obstacle = history.obstacle(key, host, need, self.store.now());
-                    Orders::On(storage_error.clone().filter(|_| need.is_due()).or(obstacle))
+                    let obstacle = storage_error.clone().filter(|_| need.is_due()).or(obstacle);
+                    // The wildcard's own entry reports its orders.
+                    Orders::On {
+                        obstacle: obstacle.filter(|_| served.wildcard.is_none()),
+                        by_dns: server.dns.is_some(),
+                    }
                 }
                 _ => Orders::Off,
             };
@@ -154,12 +163,19 @@ impl Acme {
         }
     }
 
-    /// Completes once the served certificates or the history differ from those at this call. Users
+    fn history_key(&self, server: &AcmeServer) -> String {
+        self.store.read(|state| server.history_key(state))
+    }
+
+    /// Completes once the served certificates, the history or its key differ from those at this call. Users
     /// remove the history to retry at once.
     fn changed(&self) -> impl Future<Output = ()> {
         let (mut certificates, mut changes) =
             (self.dispatcher.certificates().subscribe(), self.store.watch());
-        let history_version = |state: &State| Some(state.secrets.get(ACME_ORDERS)?.version);
+        let history_version = |state: &State| {
+            let key = self.server.as_ref().map(|server| server.history_key(state));
+            (state.secrets.get(ACME_ORDERS).map(|secret| secret.version), key)
+        };
         let version = self.store.read(history_version);
         // Neither wait can fail, because `self` owns the senders.
         async move {
@@ -200,9 +216,11 @@ impl Acme {
         hosts: &'a BTreeMap<String, ServedCertificate>,
     ) -> Option<(Duration, &'a str, Need)> {
         let history = self.store.read(|state| self.history(state));
-        let (key, now) = (server.history_key(), self.store.now());
-        let due =
-            hosts.iter().filter(|(host, served)| is_ordered(host, served)).map(|(host, _)| {
+        let (key, now) = (self.history_key(server), self.store.now());
+        let due = hosts
+            .iter()
+            .filter(|(host, served)| is_ordered(host, served, server.dns.is_some()))
+            .map(|(host, _)| {
                 let need = self.store.read(|state| self.need(state, server, host));
                 (history.wait(&key, host, need, now), host.as_str(), need)
             });
@@ -252,16 +270,16 @@ impl Acme {
     /// # Errors
     /// The history cannot be stored.
     async fn attempt(&self, server: &AcmeServer, host: &str, need: Need) -> Result<(), VaultError> {
-        let key = server.history_key();
+        let key = self.history_key(server);
         // The attempt counts as failed until it succeeds, so a leader that crashes during every
         // order still backs off.
         self.update_history(|history, now| history.begin(&key, host, now)).await?;
         self.set_storage_error(None);
         let (dispatcher, store, vault) = (&*self.dispatcher, &*self.store, &*self.vault);
-        let orderer = Orderer { server, dispatcher, store, vault };
-        let ordered = timeout(ORDER_TIMEOUT, orderer.order(host)).await;
-        dispatcher.clear_challenge();
-        let ordered = ordered.unwrap_or(Err(OrderError::Timeout));
+        let ordered = Box::pin(
+            Orderer { server, dispatcher, store, vault, propose: &*self.propose }.order(host),
+        )
+        .await;
         let was_issued = ordered.is_ok();
         let stored = async {
             let pem = ordered?;
@@ -293,8 +311,10 @@ impl Acme {
 
 /// Returns whether a host gets its certificate from the ACME server. A host whose app names a
 /// secret never does, even if the secret is unusable: the ordered certificate would not be served.
-fn is_ordered(host: &str, served: &ServedCertificate) -> bool {
-    served.secrets.is_empty() && problems::not_orderable(host).is_none()
+fn is_ordered(host: &str, served: &ServedCertificate, by_dns: bool) -> bool {
+    served.secrets.is_empty()
+        && served.wildcard.is_none()
+        && problems::not_orderable(host, by_dns).is_none()
 }
 
 #[cfg(test)]
@@ -308,13 +328,17 @@ mod tests {
             pem: Err(String::new()),
             secrets: secrets.iter().map(ToString::to_string).collect(),
             secret_error: None,
+            wildcard: None,
         };
-        assert!(is_ordered("shop.example.com", &served(&[])));
-        assert!(!is_ordered("shop.example.com", &served(&["typo"])));
+        assert!(is_ordered("shop.example.com", &served(&[]), false));
+        assert!(!is_ordered("shop.example.com", &served(&["typo"]), false));
+        assert!(is_ordered("*.example.com", &served(&[]), true));
+        let covered = ServedCertificate { wildcard: Some("*.example.com".into()), ..served(&[]) };
+        assert!(!is_ordered("shop.example.com", &covered, true));
         for host in
             [API_HOST, "shop", "*.example.com", "10.0.0.1", "::1", "a.test:8443", "a b.test"]
         {
-            assert!(!is_ordered(host, &served(&[])), "{host}");
+            assert!(!is_ordered(host, &served(&[]), false), "{host}");
         }
     }
 }

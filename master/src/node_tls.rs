@@ -3,8 +3,9 @@
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::model::State;
-use bramble_net::{HttpsCa, HttpsCaError, web_server_with};
-use bramble_protocol::HTTPS_CA_SECRET;
+use bramble_net::{HttpsCa, HttpsCaError, certified_key, web_server_by_host};
+use bramble_protocol::secret::Secret;
+use bramble_protocol::{API_HOST, HTTPS_CA_SECRET, acme_certificate_secret};
 use nix::ifaddrs::getifaddrs;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -52,12 +53,14 @@ pub struct ApiTls {
     pub vault: Arc<Vault>,
     /// The node's name.
     pub name: String,
+    /// The hosts whose ACME certificates it serves too.
+    pub acme_hosts: Vec<String>,
     pub cached: Mutex<Option<CachedTlsConfig>>,
 }
 
 /// The current TLS configuration and the inputs it was built from.
 pub struct CachedTlsConfig {
-    cache_key: (u64, Vec<String>, u64),
+    cache_key: (u64, Vec<String>, u64, Vec<(String, Secret)>),
     config: Arc<ServerConfig>,
 }
 
@@ -71,7 +74,12 @@ impl ApiTls {
             Some((version, self.vault.open(state, HTTPS_CA_SECRET), state.settings.cluster_address))
         })?;
         let names = names_of(&self.name, api_addresses(cluster_address));
-        let cache_key = (version, names, now / DAY_MS / RENEW_DAYS);
+        let ordered = self.acme_hosts.iter().filter_map(|host| {
+            let pem =
+                self.store.read(|state| self.vault.open(state, &acme_certificate_secret(host)));
+            Some((host.clone(), pem.ok()??))
+        });
+        let cache_key = (version, names, now / DAY_MS / RENEW_DAYS, ordered.collect::<Vec<_>>());
         let mut cached = self.cached.lock();
         if let Some(cached) = cached.as_ref().filter(|cached| cached.cache_key == cache_key) {
             return Some(cached.config.clone());
@@ -82,7 +90,10 @@ impl ApiTls {
         let issued = issued.inspect_err(
             |error| tracing::warn!(%error, "failed to issue HTTPS certificate for the API"),
         );
-        let config = web_server_with(issued.ok()?.expose()).ok()?;
+        let (issued, ordered) =
+            (issued.ok()?, cache_key.3.iter().map(|(host, pem)| (host.as_str(), pem.expose())));
+        let usable = ordered.filter(|(_, pem)| certified_key(pem).is_ok());
+        let config = web_server_by_host(usable.chain([(API_HOST, issued.expose())])).ok()?;
         *cached = Some(CachedTlsConfig { cache_key, config: config.clone() });
         Some(config)
     }

@@ -242,7 +242,14 @@ impl Master {
             update_grace: config.update_grace,
             rebalance: config.rebalance,
         };
-        let acme = Acme::new(config.acme, dispatcher.clone(), store.clone(), vault.clone());
+        let acme_hosts = config.acme.iter().flat_map(|server| server.hosts.clone()).collect();
+        let acme = Acme::new(
+            config.acme,
+            dispatcher.clone(),
+            store.clone(),
+            vault.clone(),
+            propose.clone(),
+        );
         let acme = Arc::new(acme);
         let hub = Arc::new(Hub::new(store.clock().clone()));
         let alert_board = Arc::new(AlertBoard::default());
@@ -294,6 +301,7 @@ impl Master {
             store: store.clone(),
             vault: vault.clone(),
             name: config.name.clone(),
+            acme_hosts,
             cached: Mutex::default(),
         };
         let api = Api {

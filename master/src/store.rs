@@ -10,6 +10,7 @@ use bramble_core::model::{KeyChange, SpaceId, State, Time};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 
 /// Maximum number of changes buffered for a slow subscriber. A subscriber that falls further behind
@@ -99,6 +100,25 @@ impl Store {
     /// Subscribes to state changes, except those of keys. The value is the index of the last one.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
+    }
+
+    /// Waits until `probe` returns a value. Returns `None` after `timeout`.
+    pub async fn wait_for<T>(
+        &self,
+        timeout: Duration,
+        probe: impl Fn(&State) -> Option<T>,
+    ) -> Option<T> {
+        let mut changes = self.watch();
+        let waiting = async {
+            loop {
+                changes.mark_unchanged();
+                if let Some(value) = self.read(&probe) {
+                    return Some(value);
+                }
+                changes.changed().await.ok()?;
+            }
+        };
+        tokio::time::timeout(timeout, waiting).await.ok().flatten()
     }
 
     /// Returns the index of the last change that [`Store::watch`] reports. May be called while the

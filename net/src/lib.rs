@@ -63,7 +63,9 @@ pub use pki::certificate::{CertificateError, Peer, cluster_id_of, peer_of};
 pub use pki::https_ca::{HttpsCa, HttpsCaError, certificate_of, validity};
 pub use pki::identity::{Identity, IdentityError, NodeKey, node_id_of};
 pub use pki::token::{JoinToken, TokenError, short_ca};
-pub use pki::web_tls::{WebTlsError, certified_key, web_server, web_server_with};
+pub use pki::web_tls::{
+    HostKeys, WebTlsError, certified_key, web_server, web_server_by_host, web_server_with,
+};
 pub use port::Port;
 pub use probe::{NodeProbeResult, probe};
 pub use silence::wait_for_silence;

@@ -32,21 +32,33 @@ pub const FIRST_USER_CODE: &str = "first-user-code";
 /// Placeholder host name for the API certificate that all nodes share.
 pub const API_HOST: &str = "";
 
+/// Precedes a host whose certificate the API serves to clients that ask for that name.
+pub const API_HOST_PREFIX: &str = "api/";
+
+/// Returns the host for which the API serves the certificate with this key, or `None` if it is a gateway's.
+pub fn api_host(key: &str) -> Option<&str> {
+    key.strip_prefix(API_HOST_PREFIX).or((key == API_HOST).then_some(key))
+}
+
 /// Name of the secret with the key of the ACME account.
 pub const ACME_ACCOUNT: &str = "acme-account";
+
+/// Name of the secret with the credentials of the DNS provider for ACME challenges.
+pub const ACME_DNS: &str = "acme-dns";
 
 /// Name of the secret with the history of ACME orders.
 pub const ACME_ORDERS: &str = "acme-orders";
 
 /// Whether a secret belongs to the cluster itself. Only administrators may change or mount one.
 pub fn is_cluster_secret(name: &str) -> bool {
-    [HTTPS_CA_SECRET, FIRST_USER_CODE, ACME_ACCOUNT, ACME_ORDERS].contains(&name)
+    [HTTPS_CA_SECRET, FIRST_USER_CODE, ACME_ACCOUNT, ACME_DNS, ACME_ORDERS].contains(&name)
         || name.starts_with(backup::SECRETS_PREFIX)
 }
 
 /// Returns the name of the secret that holds a host's ACME certificate.
 pub fn acme_certificate_secret(host: &str) -> String {
-    format!("acme-certificate/{host}")
+    // Names of secrets cannot contain `*`.
+    format!("acme-certificate/{}", host.replace('*', "_"))
 }
 
 /// The file in a node's run directory with its agent's current alerts, as CBOR. `bramble doctor`

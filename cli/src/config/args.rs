@@ -99,6 +99,19 @@ pub struct NodeArgs {
     /// CA certificate for verifying the ACME server, if the host does not trust it
     #[arg(long, value_name = "FILE")]
     pub(super) acme_authority: Option<String>,
+    /// Hostnames and wildcards that get an ACME certificate even without a route, separated by commas. The web
+    /// UI serves these certificates too
+    #[arg(long, value_name = "HOSTS")]
+    pub(super) acme_hosts: Option<String>,
+    /// Use the DNS-01 challenge with this provider: `cloudflare`, `rfc2136:SERVER` or `job:NAME`
+    #[arg(long, value_name = "PROVIDER")]
+    pub(super) acme_dns: Option<String>,
+    /// DNS servers that must have the challenge's record, separated by commas [default: the zone's name servers]
+    #[arg(long, value_name = "SERVERS")]
+    pub(super) acme_dns_servers: Option<String>,
+    /// How long the challenge's record may take to reach those servers [default: 10m]
+    #[arg(long, value_name = "TIME")]
+    pub(super) acme_dns_timeout: Option<String>,
     /// Webhook URL that receives alerts as JSON POST requests. Set on all masters
     #[arg(long, value_name = "URL")]
     pub(super) webhook: Option<String>,
@@ -160,6 +173,10 @@ impl NodeArgs {
             "acme" => self.acme.clone(),
             "acme-mail" => self.acme_mail.clone(),
             "acme-authority" => self.acme_authority.clone(),
+            "acme-hosts" => self.acme_hosts.clone(),
+            "acme-dns" => self.acme_dns.clone(),
+            "acme-dns-servers" => self.acme_dns_servers.clone(),
+            "acme-dns-timeout" => self.acme_dns_timeout.clone(),
             "webhook" => self.webhook.clone(),
             "agent-timeout" => self.agent_timeout.clone(),
             "voter-grace" => self.voter_grace.clone(),

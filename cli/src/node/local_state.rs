@@ -8,11 +8,10 @@ use bramble_core::model::{
     TaskState, Time,
 };
 use bramble_master::api::{BindSink, LocalStateSource, TlsSource, UsageSource};
-use bramble_net::web_server_with;
-use bramble_protocol::secret::Secret;
+use bramble_net::web_server_by_host;
 use bramble_protocol::usage::UsageReport;
 use parking_lot::Mutex;
-use rustls::ServerConfig;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -63,19 +62,19 @@ pub fn bind_sink(agent: Arc<OnceLock<AgentHandle>>) -> BindSink {
     })
 }
 
-/// Returns the TLS configuration source for the API of an agent-only node. It uses the certificate
+/// Returns the TLS configuration source for the API of an agent-only node. It uses the certificates
 /// that the agent received from the leader.
 pub fn https(agent: Arc<OnceLock<AgentHandle>>) -> TlsSource {
-    let cache: Mutex<Option<(Secret, Arc<ServerConfig>)>> = Mutex::default();
+    let cache = Mutex::new((BTreeMap::new(), None));
     Arc::new(move || {
-        let pem = agent.get()?.api_certificate()?;
-        let mut cache = cache.lock();
-        if let Some((_, config)) = cache.as_ref().filter(|(cached_pem, _)| *cached_pem == pem) {
-            return Some(config.clone());
+        let (certificates, mut cache) = (agent.get()?.api_certificates(), cache.lock());
+        if cache.0 != certificates {
+            let config = web_server_by_host(
+                certificates.iter().map(|(host, pem)| (host.as_str(), pem.expose())),
+            );
+            *cache = (certificates, config.ok());
         }
-        let config = web_server_with(pem.expose()).ok()?;
-        *cache = Some((pem, config.clone()));
-        Some(config)
+        cache.1.clone()
     })
 }
 

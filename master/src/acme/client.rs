@@ -13,7 +13,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 /// Timeout for a single request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Error)]
 pub(super) enum ClientError {
@@ -61,7 +61,7 @@ impl HttpClient for Client {
 }
 
 /// Formats an error with its chain of causes, because only the root cause is informative.
-fn describe(error: &reqwest::Error) -> String {
+pub(super) fn describe(error: &reqwest::Error) -> String {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
     while let Some(next) = cause {

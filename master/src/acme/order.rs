@@ -2,7 +2,9 @@
 
 use super::AcmeServer;
 use super::client::{Client, ClientError};
+use super::dns::{Proof, Solver};
 use crate::dispatcher::Dispatcher;
+use crate::propose::Propose;
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::model::State;
@@ -16,9 +18,11 @@ use instant_acme::{
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use thiserror::Error;
+use tokio::time::timeout;
 
-/// Timeout for one order.
-pub(super) const ORDER_TIMEOUT: Duration = Duration::from_secs(120);
+/// Timeout for one order, and what the DNS-01 challenge may add besides the wait for propagation.
+const DNS_PROVIDER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Prefix of the error types that RFC 8555 defines.
 const ERROR_NAMESPACE: &str = "urn:ietf:params:acme:error:";
 
@@ -28,10 +32,10 @@ pub(super) enum OrderError {
     Server(#[from] instant_acme::Error),
     #[error("{0}")]
     Client(#[from] ClientError),
-    #[error("the ACME server does not offer the HTTP-01 challenge")]
-    NoHttp,
-    #[error("the HTTP-01 challenge failed: {0}")]
-    ChallengeFailed(String),
+    #[error("the ACME server does not offer the {0} challenge")]
+    NotOffered(&'static str),
+    #[error("the {0} challenge failed: {1}")]
+    ChallengeFailed(&'static str, String),
     #[error("the ACME order timed out")]
     Timeout,
     #[error("the ACME server issued a certificate that {0}")]
@@ -82,29 +86,66 @@ pub(super) struct Orderer<'a> {
     pub dispatcher: &'a Dispatcher,
     pub store: &'a Store,
     pub vault: &'a Vault,
+    pub propose: &'a dyn Propose,
 }
 
 impl Orderer<'_> {
     /// Orders a certificate and returns its chain and private key in PEM.
     pub async fn order(&self, host: &str) -> Result<Secret, OrderError> {
+        let for_dns =
+            self.server.dns.as_ref().map(|dns| dns.timeout.saturating_add(DNS_PROVIDER_TIMEOUT));
+        let mut proof = None;
+        let ordered = timeout(
+            ORDER_TIMEOUT.saturating_add(for_dns.unwrap_or_default()),
+            self.try_order(host, &mut proof),
+        )
+        .await;
+        self.dispatcher.clear_challenge();
+        if let Some((solver, proof)) = self.solver().zip(proof)
+            && let Err(error) = solver.withdraw(&proof).await
+        {
+            tracing::warn!(host, error, "failed to remove the TXT record of an ACME challenge");
+        }
+        ordered.unwrap_or(Err(OrderError::Timeout))
+    }
+
+    fn solver(&self) -> Option<Solver<'_>> {
+        let Orderer { server, store, vault, propose, .. } = *self;
+        Some(Solver { settings: server.dns.as_ref()?, store, vault, propose })
+    }
+
+    /// Sets `proof` before it publishes a DNS record, which the caller removes.
+    async fn try_order(&self, host: &str, proof: &mut Option<Proof>) -> Result<Secret, OrderError> {
         let stored = self.store.read(|state| stored_account(self.vault, state))?;
         if let Some(stored) = stored.filter(|stored| stored.server == self.server.directory) {
             let builder = Account::builder_with_http(self.client()?);
-            match self.order_as(&builder.from_credentials(stored.account).await?, host).await {
+            match self.order_as(&builder.from_credentials(stored.account).await?, host, proof).await
+            {
                 Err(error) if error.has_type("accountDoesNotExist") => {
                     tracing::warn!("the ACME server no longer knows the account, replacing it");
                 }
                 outcome => return outcome,
             }
         }
-        self.order_as(&self.create_account().await?, host).await
+        self.order_as(&self.create_account().await?, host, proof).await
     }
 
     fn client(&self) -> Result<Box<Client>, ClientError> {
         Client::new(self.server.ca_file.as_deref()).map(Box::new)
     }
 
-    async fn order_as(&self, account: &Account, host: &str) -> Result<Secret, OrderError> {
+    async fn order_as(
+        &self,
+        account: &Account,
+        host: &str,
+        proof: &mut Option<Proof>,
+    ) -> Result<Secret, OrderError> {
+        let (kind, name) = if self.server.dns.is_some() {
+            (ChallengeType::Dns01, "DNS-01")
+        } else {
+            (ChallengeType::Http01, "HTTP-01")
+        };
+        let failed = |reason| OrderError::ChallengeFailed(name, reason);
         let names = [Identifier::Dns(host.to_string())];
         let mut order = account.new_order(&NewOrder::new(&names)).await?;
         let mut authorizations = order.authorizations();
@@ -113,19 +154,26 @@ impl Orderer<'_> {
             if authorization.status == AuthorizationStatus::Valid {
                 continue;
             }
-            let challenge = authorization.challenge(ChallengeType::Http01);
-            let mut challenge = challenge.ok_or(OrderError::NoHttp)?;
-            let thumbprint = account.key_thumbprint().to_string();
-            self.dispatcher
-                .publish_challenge(AcmeChallenge { host: host.to_string(), thumbprint })
-                .await;
+            let mut challenge =
+                authorization.challenge(kind.clone()).ok_or(OrderError::NotOffered(name))?;
+            if let Some(solver) = self.solver() {
+                let record = Proof::new(host, challenge.key_authorization().dns_value())
+                    .await
+                    .map_err(failed)?;
+                Box::pin(solver.publish(proof.insert(record))).await.map_err(failed)?;
+            } else {
+                let thumbprint = account.key_thumbprint().to_string();
+                self.dispatcher
+                    .publish_challenge(AcmeChallenge { host: host.to_string(), thumbprint })
+                    .await;
+            }
             challenge.set_ready().await?;
         }
         let retry_policy = RetryPolicy::default().timeout(ORDER_TIMEOUT);
         if order.poll_ready(&retry_policy).await? != OrderStatus::Ready {
             // The reason is only available after fetching the authorization again.
             let order = account.order(order.url().to_string()).await?;
-            return Err(OrderError::ChallengeFailed(challenge_error(order).await));
+            return Err(failed(challenge_error(order).await));
         }
         let key = order.finalize().await?;
         let chain = order.poll_certificate(&retry_policy).await?;

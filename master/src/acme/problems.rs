@@ -7,7 +7,6 @@ use bramble_net::{certificate_pem, certified_key, validity};
 use bramble_protocol::ACME_ORDERS;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::{HTTPS_CA_SECRET, acme_certificate_secret, timestamp};
-use rustls::pki_types::ServerName;
 
 /// A certificate that bramble does not renew is reported this long before it expires, or in the
 /// last quarter of its lifetime if that is shorter.
@@ -26,7 +25,7 @@ pub(super) enum Orders {
     /// The leader has no ACME server.
     Off,
     /// Holds the reason why a due order has not succeeded, if any.
-    On(Option<String>),
+    On { obstacle: Option<String>, by_dns: bool },
 }
 
 fn problem(what: String, remedy: String) -> Option<Problem> {
@@ -54,7 +53,7 @@ pub(super) fn find(
         return of_secret(host, name, served, pem, date);
     }
     let of_acme = match orders {
-        Orders::On(obstacle) => not_orderable(host).or_else(|| {
+        Orders::On { obstacle, by_dns } => not_orderable(host, by_dns).or_else(|| {
             let what = match expiry(pem.expose(), date).filter(|_| served.origin == Origin::Acme) {
                 Some(expiry) => {
                     let cause = obstacle.unwrap_or_else(|| "check the leader's clock".into());
@@ -62,10 +61,12 @@ pub(super) fn find(
                 }
                 None => obstacle?,
             };
-            let remedy = format!(
-                "check the acme settings, and that the ACME server reaches port 80 of {host}. To \
-                 retry now, run `bramble secret rm {ACME_ORDERS}`"
-            );
+            let needs = if by_dns {
+                "the DNS provider's credentials or job".into()
+            } else {
+                format!("that the ACME server reaches port 80 of {host}")
+            };
+            let remedy = format!("check the acme settings, and {needs}. To retry now, run `bramble secret rm {ACME_ORDERS}`");
             problem(what, remedy)
         }),
         Orders::Off if served.origin == Origin::Acme => {
@@ -131,22 +132,17 @@ fn expiry(pem: &[u8], date: Time) -> Option<String> {
     }
 }
 
-/// Returns why the HTTP-01 challenge cannot validate a host.
-pub(super) fn not_orderable(host: &str) -> Option<Problem> {
-    if host.contains('*') {
-        let what = "not ordered from the ACME server: a wildcard needs the DNS-01 challenge, and \
-                    bramble supports only HTTP-01";
+/// Returns why no certificate can be ordered for a host.
+pub(super) fn not_orderable(host: &str, by_dns: bool) -> Option<Problem> {
+    if host.contains('*') && !by_dns {
+        let what = "not ordered from the ACME server: a wildcard needs the DNS-01 challenge";
         let remedy = format!(
-            "list the hostnames instead of the wildcard, or store a wildcard certificate in a \
-             secret and name it in the {LABEL_CERTIFICATE} label"
+            "set acme-dns on all masters, or store a wildcard certificate in a secret and name it in the \
+             {LABEL_CERTIFICATE} label"
         );
         return problem(what.into(), remedy);
     }
-    let reason = match ServerName::try_from(host) {
-        Ok(ServerName::DnsName(_)) if host.contains('.') => return None,
-        Ok(ServerName::DnsName(_)) => "the name has no dot",
-        _ => "the host is not a DNS name",
-    };
+    let reason = super::host_error(host)?;
     // The cluster's CA is the normal source for such hosts.
     Some(Problem { what: format!("not ordered from the ACME server: {reason}"), remedy: None })
 }
@@ -161,7 +157,13 @@ mod tests {
             Origin::Secret(secret) => vec![secret.clone()],
             _ => Vec::new(),
         };
-        ServedCertificate { origin, pem: Ok(issue(name)), secrets, secret_error: None }
+        ServedCertificate {
+            origin,
+            pem: Ok(issue(name)),
+            secrets,
+            secret_error: None,
+            wildcard: None,
+        }
     }
 
     fn after(days: u64) -> Time {
@@ -172,12 +174,23 @@ mod tests {
     fn working_certificates_have_no_problem() {
         for origin in [Origin::Secret("tls".into()), Origin::Acme, Origin::Cluster] {
             assert!(
-                find("a.test", &served(origin, "a.test"), Orders::On(None), after(700)).is_none()
+                find(
+                    "a.test",
+                    &served(origin, "a.test"),
+                    Orders::On { obstacle: None, by_dns: false },
+                    after(700)
+                )
+                .is_none()
             );
         }
         let wildcard = served(Origin::Cluster, "*.w.test");
         assert!(find("*.w.test", &wildcard, Orders::Off, after(0)).is_none());
-        let local = find("nas", &served(Origin::Cluster, "nas"), Orders::On(None), after(0));
+        let local = find(
+            "nas",
+            &served(Origin::Cluster, "nas"),
+            Orders::On { obstacle: None, by_dns: false },
+            after(0),
+        );
         assert!(local.is_some_and(|local| local.what.contains("no dot") && local.remedy.is_none()));
     }
 
@@ -192,7 +205,7 @@ mod tests {
         };
         let two = ServedCertificate { secrets: vec!["tls".into(), "other".into()], ..own.clone() };
         let none = ServedCertificate { pem: Err("no key".into()), ..cluster.clone() };
-        let failed = || Orders::On(Some("refused".into()));
+        let failed = || Orders::On { obstacle: Some("refused".into()), by_dns: false };
         for (host, served, orders, date, expected) in [
             ("a.test", &missing, failed(), after(0), "typo does not exist"),
             ("b.test", &own, Orders::Off, after(0), "not valid for this host"),
@@ -205,7 +218,13 @@ mod tests {
             ("a.test", &cluster, Orders::Off, after(40_000), "CA expired at"),
             ("a.test", &acme, failed(), after(801), "Z: refused"),
             ("a.test", &acme, Orders::Off, after(0), "no acme setting"),
-            ("*.w.test", &cluster, Orders::On(None), after(0), "DNS-01"),
+            (
+                "*.w.test",
+                &cluster,
+                Orders::On { obstacle: None, by_dns: false },
+                after(0),
+                "DNS-01",
+            ),
         ] {
             let problem = find(host, served, orders, date).expect(expected);
             assert!(

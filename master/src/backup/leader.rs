@@ -6,7 +6,7 @@ use crate::store::Store;
 use crate::streams::{AgentStream, OpenStream, StreamError};
 use crate::vault::Vault;
 use bramble_core::command::Command;
-use bramble_core::model::{AgentId, State, VolumeId};
+use bramble_core::model::{AgentId, VolumeId};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::volume::VolumeRequest;
 use std::sync::Arc;
@@ -71,24 +71,5 @@ impl Leader {
             }
         };
         self.open(&directory.agent_id, request).await
-    }
-
-    /// Waits until `probe` returns a value. Returns `None` after `timeout`.
-    pub async fn wait_for<T>(
-        &self,
-        timeout: Duration,
-        probe: impl Fn(&State) -> Option<T>,
-    ) -> Option<T> {
-        let mut changes = self.store.watch();
-        let waiting = async {
-            loop {
-                changes.mark_unchanged();
-                if let Some(value) = self.store.read(&probe) {
-                    return Some(value);
-                }
-                changes.changed().await.ok()?;
-            }
-        };
-        tokio::time::timeout(timeout, waiting).await.ok().flatten()
     }
 }

@@ -69,7 +69,7 @@ impl Pause<'_> {
         let Self { leader, is_paused, guard } = self;
         let has_lasted = leader.store.read(&is_paused);
         drop(guard);
-        leader.wait_for(RESUME_TIMEOUT, |state| (!is_paused(state)).then_some(())).await;
+        leader.store.wait_for(RESUME_TIMEOUT, |state| (!is_paused(state)).then_some(())).await;
         has_lasted
     }
 }

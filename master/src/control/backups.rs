@@ -96,7 +96,7 @@ async fn take_backup(
         started_at,
     );
     let repository = &schedule.settings.repository;
-    let replaced = leader.wait_for(Duration::MAX, |state| {
+    let replaced = leader.store.wait_for(Duration::MAX, |state| {
         state
             .backups
             .as_ref()

@@ -90,6 +90,9 @@ async fn update(leader: &Leader, id: &AppId, date: Time) -> Outcome<()> {
     leader
         .commit(Command::ChangeApps { deployment_id, changes: vec![change], force: false })
         .await?;
-    leader.wait_for(ROLLOUT_TIMEOUT, |state| state.locked_by([id]).is_empty().then_some(())).await;
+    leader
+        .store
+        .wait_for(ROLLOUT_TIMEOUT, |state| state.locked_by([id]).is_empty().then_some(()))
+        .await;
     Ok(())
 }

@@ -9,10 +9,12 @@ use bramble_core::model::{State, Time};
 use bramble_core::services::ServiceTable;
 use bramble_net::{WebTlsError, certified_key};
 use bramble_protocol::secret::Secret;
-use bramble_protocol::{API_HOST, HTTPS_CA_SECRET, acme_certificate_secret, is_cluster_secret};
+use bramble_protocol::{
+    API_HOST, API_HOST_PREFIX, HTTPS_CA_SECRET, acme_certificate_secret, is_cluster_secret,
+};
 use rustls::pki_types::pem;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, watch};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -40,12 +42,16 @@ pub struct ServedCertificate {
     pub secrets: Vec<String>,
     /// Why the host's secret is not used, so that the cluster's HTTPS CA stands in.
     pub secret_error: Option<String>,
+    /// The wildcard in `acme-hosts` that covers the host, which then needs no order of its own.
+    pub wildcard: Option<String>,
 }
 
 /// Resolves and caches the certificate of each host.
 #[derive(Default)]
 pub struct Certificates {
     cache: Mutex<CertificateCache>,
+    /// The setting `acme-hosts`: hosts that have a certificate even without a route.
+    pub acme_hosts: OnceLock<Vec<String>>,
     /// The current certificates by host.
     current: watch::Sender<Arc<BTreeMap<String, ServedCertificate>>>,
 }
@@ -81,9 +87,10 @@ struct Sources {
 }
 
 impl Sources {
-    fn of(table: &ServiceTable, state: &State, date: Time) -> Sources {
+    fn of(table: &ServiceTable, acme_hosts: &[String], state: &State, date: Time) -> Sources {
         let ports = table.services.values().flat_map(|service| &service.ports);
-        let mut hosts: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut hosts: BTreeMap<String, Vec<String>> =
+            acme_hosts.iter().map(|host| (host.clone(), Vec::new())).collect();
         for route in ports.filter_map(|port| port.http.as_ref()) {
             for host in &route.hosts {
                 let secrets = hosts.entry(host.clone()).or_default();
@@ -100,6 +107,7 @@ impl Sources {
             None => version(&acme_certificate_secret(host)),
         };
         let mut versions: Vec<_> = hosts.iter().map(version_of).collect();
+        versions.extend(acme_hosts.iter().map(|host| version(&acme_certificate_secret(host))));
         versions.push(version(HTTPS_CA_SECRET));
         let names = table.nodes.iter().flat_map(|node| names_of(&node.name, [node.ip]));
         let names = names.chain(table.cluster.cluster_address.map(|ip| ip.to_string()));
@@ -137,28 +145,42 @@ impl Certificates {
     ) -> Arc<BTreeMap<String, Secret>> {
         let (store, vault) = (&*dispatcher.store, &*dispatcher.vault);
         let mut cache = self.cache.lock().await;
-        let date = store.date();
-        let sources = store.read(|state| Sources::of(table, state, date));
+        let (date, acme_hosts) =
+            (store.date(), self.acme_hosts.get().map_or(&[][..], Vec::as_slice));
+        let sources = store.read(|state| Sources::of(table, acme_hosts, state, date));
         if cache.sources.as_ref() == Some(&sources) {
             return cache.current.clone();
         }
         let mut resolved = BTreeMap::new();
         for (host, secrets) in &sources.hosts {
-            resolved.insert(host.clone(), cache.certificate(store, vault, host, secrets).await);
+            let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
+            let wildcard = wildcard
+                .filter(|wildcard| acme_hosts.contains(wildcard) && !acme_hosts.contains(host));
+            resolved.insert(
+                host.clone(),
+                cache.certificate(store, vault, host, secrets, wildcard).await,
+            );
         }
         if !sources.nodes.is_empty() {
             let pem = cache.issue(store, vault, API_HOST, &sources.nodes).await;
             let (origin, secrets) = (Origin::Cluster, Vec::new());
-            let served = ServedCertificate { origin, pem, secrets, secret_error: None };
+            let served =
+                ServedCertificate { origin, pem, secrets, secret_error: None, wildcard: None };
             resolved.insert(API_HOST.into(), served);
         }
         cache.issued.retain(|host, _| resolved.contains_key(host));
         let usable = resolved
             .iter()
             .filter_map(|(host, served)| Some((host.clone(), served.pem.clone().ok()?)));
-        cache.current = Arc::new(usable.collect());
+        let of_api = acme_hosts.iter().filter(|_| !sources.nodes.is_empty()).filter_map(|host| {
+            let pem =
+                store.read(|state| vault.open(state, &acme_certificate_secret(host))).ok()??;
+            certified_key(pem.expose()).is_ok().then(|| (format!("{API_HOST_PREFIX}{host}"), pem))
+        });
+        cache.current = Arc::new(usable.chain(of_api).collect());
         // Missing certificates are retried at the next state change.
-        cache.sources = Some(sources).filter(|_| cache.current.len() == resolved.len());
+        cache.sources =
+            Some(sources).filter(|_| resolved.values().all(|served| served.pem.is_ok()));
         self.current.send_replace(resolved.into());
         cache.current.clone()
     }
@@ -173,16 +195,27 @@ impl CertificateCache {
         vault: &Vault,
         host: &str,
         secrets: &[String],
+        wildcard: Option<String>,
     ) -> ServedCertificate {
+        // The host keeps its own certificate until that of its wildcard has been issued.
+        let of_wildcard = wildcard.as_deref().map(acme_certificate_secret);
+        let of_wildcard =
+            of_wildcard.filter(|name| store.read(|state| state.secrets.contains_key(name)));
         let (origin, name) = match secrets.first() {
             Some(name) => (Origin::Secret(name.clone()), name.clone()),
-            None => (Origin::Acme, acme_certificate_secret(host)),
+            None => (Origin::Acme, of_wildcard.unwrap_or_else(|| acme_certificate_secret(host))),
         };
         let secrets = secrets.to_vec();
         let secret_error = match store.read(|state| vault.open(state, &name)) {
             Ok(Some(pem)) => match check_secret(&name, &pem) {
                 Ok(()) => {
-                    return ServedCertificate { origin, pem: Ok(pem), secrets, secret_error: None };
+                    return ServedCertificate {
+                        origin,
+                        pem: Ok(pem),
+                        secrets,
+                        secret_error: None,
+                        wildcard,
+                    };
                 }
                 Err(reason) => Some(format!("the secret {name} {reason}")),
             },
@@ -194,7 +227,7 @@ impl CertificateCache {
             tracing::warn!(host, %error, "failed to load host certificate, falling back to the cluster CA");
         }
         let pem = self.issue(store, vault, host, &[host.to_string()]).await;
-        ServedCertificate { origin: Origin::Cluster, pem, secrets, secret_error }
+        ServedCertificate { origin: Origin::Cluster, pem, secrets, secret_error, wildcard }
     }
 
     /// Issues a certificate from the cluster's HTTPS CA, which is created on first use.
@@ -264,7 +297,7 @@ mod tests {
     #[test]
     fn the_passing_of_time_alone_renews_certificates() {
         let (table, state) = (ServiceTable::default(), State::default());
-        let on = |day: u64, ms: u64| Sources::of(&table, &state, Time(day * DAY_MS + ms));
+        let on = |day: u64, ms: u64| Sources::of(&table, &[], &state, Time(day * DAY_MS + ms));
         assert_eq!(on(20_000, 0), on(20_000, DAY_MS - 1));
         assert_ne!(on(20_000, 0), on(20_000 + RENEW_AFTER_DAYS, 0));
         assert!(is_fresh(20_000, 20_000 + RENEW_AFTER_DAYS - 1));

@@ -1,11 +1,13 @@
 //! TLS for HTTPS: server configurations.
 
+use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::crypto::ring::{default_provider, sign::any_supported_type};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::ResolvesServerCert;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use thiserror::Error;
 
@@ -55,6 +57,42 @@ pub fn web_server(
 /// # Errors
 /// See [`certified_key`].
 pub fn web_server_with(pem: &[u8]) -> Result<Arc<ServerConfig>, WebTlsError> {
-    let keys = SingleCertAndKey::from(certified_key(pem)?);
+    web_server_by_host([("", pem)])
+}
+
+/// Like [`web_server_with`], with a certificate for each host. The empty host is the default.
+///
+/// # Errors
+/// See [`certified_key`].
+pub fn web_server_by_host<'a>(
+    certificates: impl IntoIterator<Item = (&'a str, &'a [u8])>,
+) -> Result<Arc<ServerConfig>, WebTlsError> {
+    let keys = certificates
+        .into_iter()
+        .map(|(host, pem)| Ok((host.into(), Arc::new(certified_key(pem)?))));
+    let keys = HostKeys(RwLock::new(keys.collect::<Result<_, WebTlsError>>()?));
     Ok(Arc::new(web_server(Arc::new(keys), &[b"http/1.1"])?))
+}
+
+/// Certificates by host, which may be a wildcard.
+#[derive(Debug, Default)]
+pub struct HostKeys(RwLock<BTreeMap<String, Arc<CertifiedKey>>>);
+
+impl HostKeys {
+    pub fn replace(&self, keys: BTreeMap<String, Arc<CertifiedKey>>) {
+        *self.0.write() = keys;
+    }
+}
+
+impl ResolvesServerCert for HostKeys {
+    /// Prefers the host's own certificate to that of its wildcard. Falls back to the first
+    /// certificate if the client sends no SNI or an unknown host, since the client may accept it.
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let keys = self.0.read();
+        let by_sni = hello.server_name().and_then(|host| {
+            let host = host.trim_end_matches('.').to_ascii_lowercase();
+            keys.get(&host).or_else(|| keys.get(&format!("*.{}", host.split_once('.')?.1)))
+        });
+        by_sni.or_else(|| keys.values().next()).cloned()
+    }
 }

@@ -1,11 +1,9 @@
 //! TLS termination with one certificate per host.
 
-use bramble_net::{WebTlsError, certified_key, web_server};
+use bramble_net::{HostKeys, WebTlsError, certified_key, web_server};
 use bramble_protocol::secret::Secret;
-use parking_lot::RwLock;
 use rustls::ServerConfig;
-use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
-use rustls::sign::CertifiedKey;
+use rustls::server::Acceptor;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -14,29 +12,13 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// The TLS server configuration and its certificates.
 pub(super) struct Tls {
-    keys: Arc<Keys>,
+    keys: Arc<HostKeys>,
     pub config: Arc<ServerConfig>,
-}
-
-#[derive(Debug, Default)]
-struct Keys(RwLock<BTreeMap<String, Arc<CertifiedKey>>>);
-
-impl ResolvesServerCert for Keys {
-    /// Prefers the host's own certificate to that of its wildcard. Falls back to an arbitrary
-    /// certificate if the client sends no SNI or an unknown host, since the client may accept it.
-    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let keys = self.0.read();
-        let by_sni = hello.server_name().and_then(|host| {
-            let host = host.trim_end_matches('.').to_ascii_lowercase();
-            keys.get(&host).or_else(|| keys.get(&format!("*.{}", host.split_once('.')?.1)))
-        });
-        by_sni.or_else(|| keys.values().next()).cloned()
-    }
 }
 
 impl Tls {
     pub fn new() -> Result<Tls, WebTlsError> {
-        let keys = Arc::new(Keys::default());
+        let keys = Arc::new(HostKeys::default());
         Ok(Tls { config: web_server(keys.clone(), &PROTOCOLS)?.into(), keys })
     }
 
@@ -51,7 +33,7 @@ impl Tls {
                 }
             }
         }
-        *self.keys.0.write() = keys;
+        self.keys.replace(keys);
     }
 }
 

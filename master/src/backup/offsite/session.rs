@@ -193,12 +193,12 @@ impl Session {
         let is_placed = |state: &State| {
             state.instances.get(run).is_none_or(|run| run.task.is_some()).then_some(())
         };
-        leader.wait_for(SCHEDULING_TIMEOUT, is_placed).await.ok_or_else(|| {
+        leader.store.wait_for(SCHEDULING_TIMEOUT, is_placed).await.ok_or_else(|| {
             let (place, mib) = (node.or(repository.node.as_deref()).unwrap_or("the cluster"), repository.memory_mib);
             let setting = if repository.node.is_some() { ", and allow-host-volumes for its repository" } else { "" };
             format!("{place} cannot run restic, which needs 0.1 CPUs and {mib} MiB on a node that is not drained{setting}")
         })?;
-        let started = leader.wait_for(START_TIMEOUT, |state| {
+        let started = leader.store.wait_for(START_TIMEOUT, |state| {
             let Some(instance) = state.instances.get(run) else {
                 let past = state
                     .jobs
@@ -257,6 +257,7 @@ impl Session {
     pub async fn stop(self) {
         if let Ok(_running) = self.spawn_script(END, &[]).await {
             self.leader
+                .store
                 .wait_for(STOP_TIMEOUT, |state| {
                     state.instances.get(&self.run).is_none().then_some(())
                 })

@@ -1,0 +1,137 @@
+//! The DNS-01 challenge: publishes a TXT record through a provider, and waits until the zone's own servers have
+//! it. Errors are messages for the user.
+
+mod cloudflare;
+mod job;
+mod query;
+mod rfc2136;
+
+use super::settings::{DnsChallenge, DnsProvider};
+use crate::propose::Propose;
+use crate::store::Store;
+use crate::vault::Vault;
+use bramble_core::model::{JobName, State};
+use bramble_protocol::ACME_DNS;
+use cloudflare::Cloudflare;
+use hickory_proto::rr::Name;
+use rfc2136::Rfc2136;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Short, so that the ACME server does not cache the value of an earlier order.
+const TTL_SECONDS: u32 = 60;
+
+/// The record that proves control of a host.
+#[derive(Clone, Debug)]
+pub(super) struct Proof {
+    host: String,
+    name: Name,
+    value: String,
+}
+
+impl Proof {
+    /// Follows a CNAME, by which a zone delegates its challenges to another.
+    pub async fn new(host: &str, value: String) -> Result<Self, String> {
+        let name = Name::from_ascii(format!("_acme-challenge.{}.", host.trim_start_matches("*.")));
+        let name = query::canonical_name(name.map_err(|error| error.to_string())?).await;
+        Ok(Self { host: host.into(), name, value })
+    }
+
+    fn record_name(&self) -> String {
+        text_of(&self.name)
+    }
+}
+
+fn text_of(name: &Name) -> String {
+    name.to_ascii().trim_end_matches('.').into()
+}
+
+impl DnsProvider {
+    /// Returns a text that changes with the credentials or the job, so that a correction is tried at once.
+    pub(super) fn revision(&self, state: &State) -> String {
+        let changed_at = match self {
+            DnsProvider::Job(name) => {
+                state.jobs.get(&JobName::new(name)).map(|record| record.job.app.version)
+            }
+            _ => state.secrets.get(ACME_DNS).map(|secret| secret.changed_at),
+        };
+        format!("{self:?} {}", changed_at.unwrap_or_default().0)
+    }
+}
+
+pub(super) struct Solver<'a> {
+    pub settings: &'a DnsChallenge,
+    pub store: &'a Store,
+    pub vault: &'a Vault,
+    pub propose: &'a dyn Propose,
+}
+
+impl Solver<'_> {
+    fn credentials(&self) -> Result<String, String> {
+        let secret = self
+            .store
+            .read(|state| self.vault.open(state, ACME_DNS))
+            .map_err(|error| error.to_string())?;
+        let secret = secret
+            .ok_or(format!("the secret {ACME_DNS} with the DNS credentials does not exist"))?;
+        let text = bramble_core::text::read(secret.expose())
+            .map_err(|_| format!("the secret {ACME_DNS} is not text"))?;
+        Ok(text.trim().into())
+    }
+
+    /// Adds the record to those with the same name, and returns once the ACME server can see it.
+    pub async fn publish(&self, proof: &Proof) -> Result<(), String> {
+        let servers = match &self.settings.provider {
+            DnsProvider::Rfc2136(server) => {
+                Rfc2136::new(server, &self.credentials()?, self.store)?.add(proof).await?
+            }
+            DnsProvider::Cloudflare(api) => {
+                Cloudflare::new(api, self.credentials()?)?.add(proof).await?
+            }
+            DnsProvider::Job(name) => {
+                job::run(self, name, "present", proof).await.map(|()| Vec::new())?
+            }
+        };
+        let servers = match (self.settings.servers.clone(), servers) {
+            (configured, _) if !configured.is_empty() => configured,
+            (_, of_provider) if !of_provider.is_empty() => of_provider,
+            _ => query::name_servers(&proof.name).await?,
+        };
+        self.wait(servers, proof).await
+    }
+
+    /// Asks the authoritative servers, because the resolver of a home network often overrides the zone.
+    async fn wait(&self, mut servers: Vec<String>, proof: &Proof) -> Result<(), String> {
+        let deadline = Instant::now() + self.settings.timeout;
+        while let Some(server) = servers.last() {
+            match query::has_record(server, proof).await {
+                Ok(true) => _ = servers.pop(),
+                _ if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                Ok(false) => {
+                    let (name, seconds) = (proof.record_name(), self.settings.timeout.as_secs());
+                    return Err(format!(
+                        "{server} still lacks the TXT record {name} after {seconds} s; raise acme-dns-timeout if it is slow"
+                    ));
+                }
+                Err(error) => {
+                    return Err(format!("{error}; name the servers to check in acme-dns-servers"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the record, if it exists.
+    pub async fn withdraw(&self, proof: &Proof) -> Result<(), String> {
+        match &self.settings.provider {
+            DnsProvider::Rfc2136(server) => {
+                Rfc2136::new(server, &self.credentials()?, self.store)?.remove(proof).await
+            }
+            DnsProvider::Cloudflare(api) => {
+                Cloudflare::new(api, self.credentials()?)?.remove(proof).await
+            }
+            DnsProvider::Job(name) => job::run(self, name, "cleanup", proof).await,
+        }
+    }
+}
