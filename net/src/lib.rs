@@ -45,6 +45,7 @@ pub use join::{
 pub use kernel::cluster_address;
 pub use kernel::conntrack::{Flow, delete_flows, delete_flows_where};
 pub use kernel::firewall::{Firewall, Hook};
+pub use kernel::firewall_drops::DropCounters;
 pub use kernel::forwarding::{ForwardFilter, enable_forwarding, restore_forwarding};
 pub use kernel::netlink::{
     InterfaceAddress, Netlink, NetlinkError, Route, disable_ipv6, hardware_address,

@@ -128,7 +128,7 @@ tree() {
     printf 'root:x:0:\nnogroup:x:65534:\n' > "$root/etc/group"
     printf '127.0.0.1 localhost\n' > "$root/etc/hosts"
     for name in overlay veth bridge nf_tables nft_chain_nat nft_nat nft_masq nft_ct nft_fib_inet \
-        nft_reject_inet nft_reject_ipv4 nft_redir nft_numgen af_packet nft_meta_bridge tun wireguard; do
+        nft_reject_inet nft_reject_ipv4 nft_redir nft_numgen nft_objref af_packet nft_meta_bridge tun wireguard; do
         module "$version" "$name"
     done
     install -m 755 tests/vm/init "$root/init"

@@ -3,7 +3,7 @@
 use super::link::{create_veth, finish_veth};
 use super::publish::{NftPublisher, PortMaps, Transport};
 use super::{BridgeError, NetworkError, PublishError, Subnet, redirect_dns};
-use bramble_net::{ForwardFilter, Netlink, OwnedTable};
+use bramble_net::{DropCounters, ForwardFilter, Netlink, OwnedTable};
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsFd;
@@ -35,6 +35,7 @@ pub async fn self_test() -> Result<(), NetworkError> {
     redirected.map_err(rejected).map_err(NetworkError::Publish)?;
     let filtered = ForwardFilter::new(std::path::Path::new(""), BRIDGE).write().await;
     filtered.map_err(rejected).map_err(NetworkError::Publish)?;
+    DropCounters::new(BRIDGE).write().await.map_err(rejected).map_err(NetworkError::Publish)?;
     let other_nodes = vec![(Ipv4Addr::new(10, 228, 0, 0), Ipv4Addr::new(10, 228, 255, 255))];
     let target = SocketAddrV4::new(container, 80);
     let maps = PortMaps::from([((Transport::Tcp, 80), target), ((Transport::Udp, 80), target)]);

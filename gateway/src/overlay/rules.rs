@@ -212,7 +212,7 @@ table {TABLE} {{
     goto refuse
   }}
   chain forwarded {{
-    type filter hook forward priority -1; policy accept;
+    type filter hook forward priority -3; policy accept;
     iifname {task} goto tasks
     oifname {task} goto tasks
     iifname {tunnel} goto tasks
@@ -239,7 +239,7 @@ table {TABLE} {{
     goto refuse
   }}
   chain to_host {{
-    type filter hook input priority -1; policy accept;
+    type filter hook input priority -3; policy accept;
     iifname {tunnel} goto to_host_restricted
     ip saddr @internal goto to_host_restricted
   }}

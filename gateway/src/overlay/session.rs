@@ -313,6 +313,8 @@ impl Session {
     pub fn status(&self, desired: &Desired) -> OverlayStatus {
         let is_plain = desired.table.cluster.transport == OverlayTransport::Plain;
         let mut problems = self.firewall.alerts(ALL_INTERFACES);
+        problems
+            .extend(self.firewall.inbound_alert().filter(|_| is_plain && self.tunnels.is_some()));
         problems.extend(self.failure.iter().chain(&self.tunnel_failure).cloned());
         problems.extend(self.overlap(desired).map(|error| error.alert()));
         let mut report = |kind, describe: &dyn Fn(&Tunnel) -> Option<String>| {

@@ -73,7 +73,7 @@ const VIP_HOOKS: &str = "\
     ip daddr . meta l4proto . th dport @literal_vips goto refuse
   }
   chain vip_forwarded {
-    type filter hook forward priority -2; policy accept;
+    type filter hook forward priority -4; policy accept;
     ip daddr @vip_addresses goto refuse
     ip daddr . meta l4proto . th dport @literal_vips goto refuse
   }

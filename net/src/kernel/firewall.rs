@@ -24,6 +24,30 @@ pub enum Hook {
     Forward,
 }
 
+/// A kind of traffic that containers need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Path {
+    ToHost,
+    Outbound,
+    /// From a task on another node, by plain routing. It arrives on the host's own interface.
+    Inbound,
+}
+
+impl Path {
+    pub(super) fn hook(self) -> Hook {
+        if self == Path::ToHost { Hook::Input } else { Hook::Forward }
+    }
+
+    fn alert(self, detail: String, command: String) -> HostAlert {
+        let kind = match self {
+            Path::ToHost => HostAlertKind::InputBlocked,
+            Path::Outbound => HostAlertKind::ForwardBlocked,
+            Path::Inbound => HostAlertKind::InboundBlocked,
+        };
+        HostAlert { kind, detail, command }
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Chain {
     /// Family and name, for example `ip filter`.
@@ -36,6 +60,23 @@ struct Chain {
     /// Input interfaces that a rule accepts or sends to another chain. A trailing `*` is a
     /// wildcard.
     interfaces: BTreeSet<String>,
+    /// The same for output interfaces, and the jumps, of the rules that packets from other hosts can match.
+    outputs: BTreeSet<String>,
+    inbound_jumps: BTreeSet<String>,
+    /// Whether any rule drops or rejects.
+    has_denial: bool,
+}
+
+impl Chain {
+    /// Records a rule that accepts packets or, with a target, sends them to another chain.
+    fn add_exception(&mut self, inputs: Vec<String>, outputs: Vec<String>, target: Option<String>) {
+        if inputs.is_empty() || inputs.iter().any(|name| !name.starts_with("bramble")) {
+            self.outputs.extend(outputs);
+            self.inbound_jumps.extend(target.clone());
+        }
+        self.interfaces.extend(inputs);
+        self.jumps.extend(target);
+    }
 }
 
 /// The filter chains installed by other software, as of the last [`Firewall::refresh`].
@@ -74,21 +115,46 @@ impl Firewall {
 
     /// Returns an alert for each hook at which traffic from `bridge` is dropped.
     pub fn alerts(&self, bridge: &str) -> Vec<HostAlert> {
-        let alert = |(hook, kind)| {
-            let chain = self.blocking(hook, bridge)?;
-            let detail = format!("chain {} in {}", chain.name, chain.table);
-            Some(HostAlert { kind, detail, command: allow_command(chain, hook, bridge) })
-        };
-        [(Hook::Input, HostAlertKind::InputBlocked), (Hook::Forward, HostAlertKind::ForwardBlocked)]
+        [Path::ToHost, Path::Outbound]
             .into_iter()
-            .filter_map(alert)
+            .filter_map(|path| self.alert(path, bridge))
             .collect()
+    }
+
+    /// Returns an alert if the packets that plain routing brings from other nodes are dropped.
+    pub fn inbound_alert(&self) -> Option<HostAlert> {
+        self.alert(Path::Inbound, ALL_INTERFACES)
+    }
+
+    fn alert(&self, path: Path, bridge: &str) -> Option<HostAlert> {
+        let chain = self.blocking(path, bridge)?;
+        Some(path.alert(
+            format!("chain {} in {}", chain.name, chain.table),
+            allow_command(chain, path, bridge),
+        ))
+    }
+
+    /// Returns the alert for traffic that was seen to be dropped, unless the rules already show that.
+    pub(super) fn alert_for_drops(&self, path: Path, bridge: &str) -> Option<HostAlert> {
+        let chains = self.chains.iter().filter(|chain| chain.hook == Some(path.hook()));
+        let suspect = chains
+            .max_by_key(|chain| (chain.default_deny, chain.has_denial, !chain.jumps.is_empty()))?;
+        let detail =
+            format!("seen in traffic; probably chain {} in {}", suspect.name, suspect.table);
+        self.blocking(path, bridge)
+            .is_none()
+            .then(|| path.alert(detail, allow_command(suspect, path, bridge)))
+    }
+
+    /// Returns whether other software filters incoming or forwarded packets at all.
+    pub(super) fn is_present(&self) -> bool {
+        self.chains.iter().any(|chain| chain.default_deny || chain.has_denial)
     }
 
     /// Allows outbound connections from `bridge` and their replies, if Docker is installed and that
     /// traffic is dropped. Inbound connections from other hosts stay blocked.
     pub async fn add_docker_rules(&mut self, bridge: &str) {
-        let Some(forward) = self.blocking(Hook::Forward, bridge) else { return };
+        let Some(forward) = self.blocking(Path::Outbound, bridge) else { return };
         if !forward.jumps.contains(DOCKER_CHAIN) {
             return;
         }
@@ -116,13 +182,15 @@ impl Firewall {
 
     /// Returns a default-deny chain at this hook that has no rule for `bridge`, either directly or
     /// through a jump.
-    fn blocking(&self, hook: Hook, bridge: &str) -> Option<&Chain> {
-        self.denying(hook).find(|chain| !self.allows(chain, bridge, &mut BTreeSet::new()))
+    fn blocking(&self, path: Path, bridge: &str) -> Option<&Chain> {
+        self.denying(path.hook())
+            .find(|chain| !self.allows(chain, path, bridge, &mut BTreeSet::new()))
     }
 
     fn allows<'a>(
         &'a self,
         chain: &'a Chain,
+        path: Path,
         bridge: &str,
         visited: &mut BTreeSet<&'a str>,
     ) -> bool {
@@ -130,15 +198,18 @@ impl Firewall {
             Some(prefix) => bridge.starts_with(prefix),
             None => pattern == bridge,
         };
-        let is_target =
-            |next: &&Chain| next.table == chain.table && chain.jumps.contains(&next.name);
+        let (interfaces, jumps) = match path {
+            Path::Inbound => (&chain.outputs, &chain.inbound_jumps),
+            _ => (&chain.interfaces, &chain.jumps),
+        };
+        let is_target = |next: &&Chain| next.table == chain.table && jumps.contains(&next.name);
         visited.insert(&chain.name)
-            && (chain.interfaces.iter().any(matches)
+            && (interfaces.iter().any(matches)
                 || self
                     .chains
                     .iter()
                     .filter(is_target)
-                    .any(|next| self.allows(next, bridge, visited)))
+                    .any(|next| self.allows(next, path, bridge, visited)))
     }
 }
 
@@ -158,7 +229,7 @@ async fn iptables(action: &str, rule: &str) -> bool {
 }
 
 /// Returns the command that allows traffic from `bridge`, using the tool that manages the chain.
-fn allow_command(chain: &Chain, hook: Hook, bridge: &str) -> String {
+fn allow_command(chain: &Chain, path: Path, bridge: &str) -> String {
     let Chain { table, name, .. } = chain;
     let ufw = chain.jumps.iter().any(|target| target.starts_with("ufw-"));
     let iptables = ["ip filter", LEGACY_TABLE].contains(&table.as_str())
@@ -167,7 +238,21 @@ fn allow_command(chain: &Chain, hook: Hook, bridge: &str) -> String {
         Some(prefix) => (format!("'\"{prefix}*\"'"), ""),
         None => (bridge.to_string(), " ct state established,related"),
     };
-    match hook {
+    match path.hook() {
+        // A policy for the trusted zone would also open that zone's other interfaces.
+        _ if table == "inet firewalld" && path == Path::Inbound => {
+            let steps = [
+                "--new-zone=bramble",
+                "--zone=bramble --set-target=ACCEPT",
+                &format!("--zone=bramble --change-interface={bridge}"),
+                "--new-policy=to-bramble",
+                "--policy=to-bramble --add-ingress-zone=ANY",
+                "--policy=to-bramble --add-egress-zone=bramble",
+                "--policy=to-bramble --set-target=ACCEPT",
+            ];
+            steps.map(|step| format!("firewall-cmd --permanent {step}; ")).concat()
+                + "firewall-cmd --reload"
+        }
         _ if table == "inet firewalld" => format!(
             "firewall-cmd --permanent --zone=trusted --add-interface={bridge} && firewall-cmd --reload"
         ),
@@ -237,18 +322,28 @@ fn parse_nftables(listing: &Value) -> Vec<Chain> {
         let denies = part("drop").or(part("reject")).is_some()
             || extensions().any(|xt| xt["name"] == "REJECT");
         chain.default_deny |= unconditional && denies;
+        chain.has_denial |= denies;
+        let interfaces = |keys: [&str; 2]| {
+            let conditions = parts.iter().map(|part| &part["match"]).filter(|condition| {
+                condition["op"] == "=="
+                    && keys.iter().any(|key| condition["left"]["meta"]["key"] == *key)
+            });
+            let values = conditions.flat_map(|condition| {
+                condition["right"]["set"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .chain([&condition["right"]])
+            });
+            values.filter_map(Value::as_str).map(String::from).collect()
+        };
         if target.is_some() || part("accept").is_some() {
-            for condition in
-                parts.iter().map(|part| &part["match"]).filter(|condition| condition["op"] == "==")
-            {
-                if matches!(condition["left"]["meta"]["key"].as_str(), Some("iifname" | "iif")) {
-                    let set = condition["right"]["set"].as_array().into_iter().flatten();
-                    let names = set.chain([&condition["right"]]).filter_map(Value::as_str);
-                    chain.interfaces.extend(names.map(String::from));
-                }
-            }
+            chain.add_exception(
+                interfaces(["iifname", "iif"]),
+                interfaces(["oifname", "oif"]),
+                target,
+            );
         }
-        chain.jumps.extend(target);
     }
     chains
 }
@@ -289,13 +384,19 @@ fn parse_legacy(listing: &str) -> Vec<Chain> {
                 let value = |flag| rule.windows(2).find(|pair| pair[0] == flag).map(|pair| pair[1]);
                 match value("-j").or(value("-g")) {
                     Some("DROP" | "REJECT") => {
+                        chain.has_denial = true;
                         chain.default_deny |= matches!(rule, ["-j", ..] | ["-m", "comment", ..])
                             && !rule[2..].contains(&"-m");
                     }
                     Some("LOG" | "RETURN") | None => {}
                     Some(target) => {
-                        chain.jumps.insert(target.into());
-                        chain.interfaces.extend(value("-i").map(|name| name.replace('+', "*")));
+                        let interfaces =
+                            |flag| Vec::from_iter(value(flag).map(|name| name.replace('+', "*")));
+                        chain.add_exception(
+                            interfaces("-i"),
+                            interfaces("-o"),
+                            Some(target.into()),
+                        );
                     }
                 }
             }
@@ -343,6 +444,34 @@ mod tests {
             let chains = parse_nftables(&json!({"nftables": [{"chain": chain}, {"rule": rule}]}));
             assert_eq!(chains[0].default_deny, denies, "{expr}");
         }
+    }
+
+    /// The chains are those of firewalld 1.3 with the tasks' interfaces in the trusted zone.
+    #[test]
+    fn a_trusted_zone_does_not_admit_packets_from_other_nodes() {
+        let chain = |name: &str, hook: Value| json!({"chain": {"family": "inet", "table": "firewalld", "name": name, "hook": hook}});
+        let rule = |chain: &str, expr: Value| json!({"rule": {"family": "inet", "table": "firewalld", "chain": chain, "expr": expr}});
+        let on = |key: &str| json!({"match": {"op": "==", "left": {"meta": {"key": key}}, "right": "bramble-*"}});
+        let mut items =
+            Vec::from(["trusted", "public", "policies"].map(|name| chain(name, Value::Null)));
+        items.extend([
+            chain("forward", "forward".into()),
+            rule("forward", json!([on("iifname"), {"goto": {"target": "trusted"}}])),
+            rule("forward", json!([{"goto": {"target": "public"}}])),
+            rule("forward", json!([{"reject": null}])),
+            rule("trusted", json!([on("oifname"), {"accept": null}])),
+            rule("public", json!([{"jump": {"target": "policies"}}])),
+        ]);
+        let firewall = |items: &[Value]| Firewall {
+            chains: parse_nftables(&json!({"nftables": items})),
+            last_read: None,
+        };
+        assert_eq!(firewall(&items).alerts(ALL_INTERFACES), []);
+        assert!(
+            firewall(&items).inbound_alert().unwrap().command.contains("--add-egress-zone=bramble")
+        );
+        items.push(rule("policies", json!([on("oifname"), {"jump": {"target": "to-bramble"}}])));
+        assert_eq!(firewall(&items).inbound_alert(), None);
     }
 
     #[test]

@@ -4,6 +4,7 @@ pub(super) mod address_watcher;
 pub mod cluster_address;
 pub(super) mod conntrack;
 pub(super) mod firewall;
+pub(super) mod firewall_drops;
 pub(super) mod forwarding;
 pub(super) mod netlink;
 pub(super) mod nft;

@@ -28,6 +28,7 @@ pub(super) enum Message {
     Set = 10,
     Elements = 13,
     Generation = 16,
+    Object = 19,
 }
 
 #[derive(Debug, Error)]

@@ -11,7 +11,7 @@ pub use proxy::ProxyPublisher;
 
 use super::PublishMode;
 use bramble_core::model::HostAlert;
-use bramble_net::{Firewall, Hook, NftError};
+use bramble_net::{DropCounters, Firewall, Hook, NftError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -84,6 +84,7 @@ struct Active {
     ipv6_proxy: ProxyPublisher,
     publish_mode: PublishMode,
     firewall: Firewall,
+    drops: DropCounters,
     /// Whether this process has written the complete table.
     table_written: bool,
     /// Why the last attempt to write the table failed.
@@ -100,6 +101,9 @@ impl Active {
         let refreshed = self.firewall.refresh().await;
         if refreshed {
             self.firewall.add_docker_rules(self.nft.bridge()).await;
+            if let Err(error) = self.drops.maintain(&self.firewall).await {
+                tracing::debug!(%error, "failed to set up the counters that find a blocking firewall");
+            }
         }
         refreshed
     }
@@ -156,6 +160,7 @@ impl PortPublisher {
             changes: port_maps,
             desired: Mutex::new(DesiredPorts { maps: PortMaps::new(), generation: 0 }),
             active: tokio::sync::Mutex::new(Active {
+                drops: DropCounters::new(nft.bridge()),
                 nft,
                 proxy: ProxyPublisher::new(),
                 ipv6_proxy: ProxyPublisher::of_ipv6(),
@@ -241,8 +246,9 @@ impl PortPublisher {
 
     /// Returns alerts for problems that break container networking.
     pub async fn alerts(&self) -> Vec<HostAlert> {
-        let active = self.active.lock().await;
+        let active = &mut *self.active.lock().await;
         let mut alerts = active.firewall.alerts(active.nft.bridge());
+        alerts.extend(active.drops.alerts(&active.firewall));
         alerts.extend(active.table_alert.clone());
         alerts
     }
@@ -259,6 +265,7 @@ impl PortPublisher {
         active.firewall.refresh().await;
         active.firewall.remove_docker_rules(active.nft.bridge()).await;
         active.nft.close().await;
+        active.drops.remove().await;
         active.is_closed = true;
         Ok(())
     }

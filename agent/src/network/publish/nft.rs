@@ -52,7 +52,7 @@ impl NftPublisher {
         );
         format!(
             "  chain elsewhere {{
-    type filter hook forward priority 0; policy accept;
+    type filter hook forward priority -3; policy accept;
     iifname \"{bridge}\" {reject_rule}
   }}
   chain elsewhere_from_host {{

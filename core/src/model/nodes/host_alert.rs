@@ -60,6 +60,8 @@ pub enum HostAlertKind {
     RoutesDeleted,
     /// A Raspberry Pi has no frequency scaling, so its CPU stays at the idle clock.
     NoFrequencyScaling,
+    /// A firewall drops the packets that plain routing brings from tasks on other nodes.
+    InboundBlocked,
     /// A kind introduced by a newer version.
     #[serde(other)]
     Unknown,
@@ -80,6 +82,9 @@ impl HostAlert {
             HostAlertKind::ForwardBlocked => format!(
                 "the firewall ({detail}) drops forwarded packets, so containers cannot reach \
                  other hosts"
+            ),
+            HostAlertKind::InboundBlocked => format!(
+                "the firewall ({detail}) drops packets from other nodes to its tasks, so tasks there cannot reach them"
             ),
             HostAlertKind::InputBlocked => format!(
                 "the firewall ({detail}) drops packets from containers, so they cannot use DNS or \
@@ -148,6 +153,7 @@ impl HostAlert {
                 "find the missing kernel module; after a kernel upgrade, reboot"
             }
             HostAlertKind::ForwardBlocked => "allow traffic from the containers' interfaces",
+            HostAlertKind::InboundBlocked => "allow forwarded traffic to the tasks' interfaces",
             HostAlertKind::InputBlocked => {
                 "open UDP ports 7443, 7444 and 5353 and the task ports to other nodes, and allow traffic \
                  from the container bridge"
