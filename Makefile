@@ -75,6 +75,8 @@ bench: release ## Measure speed and memory
 	@# Nomad is optional, and conda-forge does not have it for every CPU.
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *nomad* ]] || ! command -v micromamba >/dev/null || \
 		tests/conformance/install.sh nomad target/conformance || echo "Nomad could not be installed."
+	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *coexistence* ]] || ! command -v micromamba >/dev/null || \
+		tests/conformance/install.sh docker-cli target/conformance || echo "Docker's CLI could not be installed."
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *docker* ]] || ! command -v apt-get >/dev/null || \
 		{ $(ROOT) tests/oracle/install.sh servers && \
 		$(ROOT) tests/bench/debian-root.sh target/conformance/docker/debian.tar python3,perl; } || echo "Docker could not be installed."

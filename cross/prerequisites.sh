@@ -113,6 +113,8 @@ test-full)
     need nghttp nghttp2-client "a client that shows response trailers"
     need pebble pebble "an ACME test server"
     need pebble-challtestsrv pebble "DNS for the ACME test server"
+    need knotd knot "a DNS server that accepts updates"
+    need knsupdate knot-dnsutils "updates it from a job"
     need prometheus prometheus "tests service discovery through the API"
     need node nodejs "runs a third-party client"
     need npm npm "installs a third-party client for the tests"

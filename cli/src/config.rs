@@ -30,7 +30,7 @@ const CONFIG_FILE: &str = "/etc/bramble/bramble.toml";
 
 /// Default for `--data-dir`.
 pub const DATA_DIR: &str = "/var/lib/bramble";
-const KEYS: [(&str, &str); 37] = [
+const KEYS: [(&str, &str); 41] = [
     ("data-dir", DATA_DIR),
     ("run-dir", RUN_DIR),
     ("http", "[::]:8080"),

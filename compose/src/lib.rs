@@ -41,6 +41,7 @@ mod plan;
 mod port_checks;
 mod ports;
 mod published;
+mod restrictions;
 mod routes;
 mod run;
 mod service;

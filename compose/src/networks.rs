@@ -17,6 +17,9 @@ use std::collections::BTreeSet;
 /// Maximum number of aliases or links per container. More than this indicates a mistake.
 const ALIASES_MAX: usize = 100;
 
+/// Stands in for the bridge; see [`AppDraft::leave_bridge`].
+const RUN_NETWORK: &str = "run.bridge";
+
 impl AppDraft {
     pub(crate) fn add_alias(&mut self, name: &str, network: Option<&str>) {
         self.aliases.push(Alias { name: name.into(), network: network.map(str::to_string) });
@@ -78,6 +81,25 @@ impl AppDraft {
         for name in self.named_networks.clone() {
             let internal = cluster.networks.get(&name) == Some(&true);
             self.attach(&name, Membership::new(name.clone(), internal, true), LOCATION)?;
+        }
+        Ok(())
+    }
+
+    /// Moves a container with a port that is bound to an address from the bridge to a network. On the bridge, the
+    /// task's host port would be open to other hosts. Links need the bridge.
+    pub(crate) fn leave_bridge(
+        &mut self,
+        addressing: Addressing<'_>,
+    ) -> Result<(), TranslateError> {
+        let is_possible = matches!(addressing, Addressing::Networks(cluster) if cluster.is_current);
+        let is_on_bridge = self.memberships.is_empty() && !self.is_host_network();
+        self.has_bound_port = self
+            .published
+            .iter()
+            .any(|port| port.address.is_some_and(|address| !address.is_unspecified()));
+        self.has_bound_port &= is_on_bridge && self.links.is_empty();
+        if is_possible && self.has_bound_port {
+            self.attach("", Membership::new(RUN_NETWORK.into(), false, false), "--publish")?;
         }
         Ok(())
     }

@@ -158,7 +158,7 @@ const UNSUPPORTED: [(&str, &str); 36] = [
     ),
     ("storage-opt", "ignored: container storage limits are not supported"),
     ("uidmap", USERNS_NOTE),
-    ("use-api-socket", "ignored: bramble has no Docker daemon"),
+    ("use-api-socket", "ignored: mount /var/run/docker.sock for a read-only Docker socket"),
     ("userns", USERNS_NOTE),
     ("uts", "ignored: set hostname instead"),
     ("volumes-from", "ignored: add the volume to the app directly"),

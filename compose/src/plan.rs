@@ -51,7 +51,8 @@ pub fn plan(input: Input<'_>, cluster: &Cluster) -> Result<Plan, TranslateError>
             "to bind them, run `bramble compose up -d` as root on a node",
         ));
     }
-    let on_bridge = input.translate(Addressing::ServicePorts, cluster)?;
+    let mut on_bridge = input.translate(Addressing::ServicePorts, cluster)?;
+    on_bridge.drafts.iter_mut().for_each(|draft| draft.has_bound_port &= cluster.is_current);
     if let Some(location) =
         on_bridge.drafts.iter().find_map(|draft| draft.unsupported_volume.as_ref())
     {
@@ -128,7 +129,7 @@ impl Input<'_> {
         if self.is_project() {
             draft.network_mode != NetworkMode::Host
         } else {
-            !draft.named_networks.is_empty() || draft.is_isolated()
+            !draft.named_networks.is_empty() || draft.is_isolated() || draft.has_bound_port
         }
     }
 

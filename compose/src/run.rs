@@ -49,6 +49,9 @@ pub(crate) fn lines(
             draft.name = names.find(|name| !is_used(name)).unwrap_or_default();
         }
         draft.attach_named_networks(addressing)?;
+        if runs.len() == 1 {
+            draft.leave_bridge(addressing)?;
+        }
         drafts.push(draft);
     }
     let mut notes = Notes::default();
@@ -56,6 +59,21 @@ pub(crate) fn lines(
         let arguments = line.split_once("network create").map_or("", |(_, arguments)| arguments);
         arguments.split(['&', ';']).next().is_some_and(|arguments| arguments.contains(" -"))
     };
+    if let Addressing::Networks(cluster) = addressing {
+        let internal = text
+            .lines()
+            .filter(|line| line.contains("network create") && line.contains("--internal"));
+        let words: Vec<&str> = internal.flat_map(|line| line.split([' ', ';', '&'])).collect();
+        let mut joined = drafts.iter().flat_map(|draft| &draft.named_networks);
+        if let Some(name) = joined.find(|name| {
+            words.contains(&name.as_str()) && cluster.networks.get(*name) != Some(&true)
+        }) {
+            let problem = format!(
+                "the network {name} would not be internal. First run `bramble network create --internal {name}`"
+            );
+            return Err(TranslateError::at("network create --internal", problem));
+        }
+    }
     if let Some(line) = text.lines().find(has_options) {
         notes.add(format!(
             "{}: the options are ignored, because networks are created on first use. For an \
@@ -76,6 +94,9 @@ pub(crate) fn words(
     let words: Vec<Word> = words.iter().map(word).collect();
     let mut draft = draft(&words)?;
     draft.attach_named_networks(addressing)?;
+    if !is_one_off {
+        draft.leave_bridge(addressing)?;
+    }
     // A run gets a generated name. Its image's name must not resolve, because a client often has
     // the same image as its server.
     if is_one_off && draft.name != ids::of_image(&draft.image) {
@@ -325,6 +346,9 @@ fn draft(words: &[Word]) -> Result<AppDraft, TranslateError> {
 impl AppDraft {
     fn apply_parsed(&mut self, option: &ParsedOption) -> Result<(), TranslateError> {
         let location = format!("--{}", option.name);
+        if let Some(problem) = crate::restrictions::of_option(&option.name, &option.value) {
+            return Err(TranslateError::at(&location, problem));
+        }
         let is_path = ["volume", "mount"].contains(&option.name.as_str());
         match &option.placeholder {
             Some(placeholder) if !is_path => {

@@ -110,6 +110,9 @@ fn visit(
                 return Err(TranslateError::at(&location, format!("not supported. {details}")));
             }
             Some((Support::Ignored, details)) if !is_default => {
+                if let Some(problem) = crate::restrictions::of_key(&path, &value) {
+                    return Err(TranslateError::at(&location, problem));
+                }
                 notes.ignore(location, details);
                 continue;
             }

@@ -1,5 +1,6 @@
 //! Tests of translating `docker run` commands and Compose files into apps.
 
+mod access;
 mod compose;
 mod files;
 mod loading;

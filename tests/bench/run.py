@@ -3,7 +3,7 @@
 
 usage: run.py BINARY [--quick] [--idle SECONDS] [--generator PATH]
               [--only one|many|gateway|services|jobs|frameworks|scaling|network|volumes|backup|kv|slow|
-                      nomad|docker|docker-compose|scale|scale-10000]
+                      nomad|docker|docker-compose|coexistence|scale|scale-10000]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
 HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`),
@@ -13,6 +13,7 @@ wireguard-go (`network`), replicated volumes beside rsync (`volumes`), and the k
 `scale` and `scale-10000`, with simulated agents, run only on request.
 `nomad` compares one node with HashiCorp Nomad, if Nomad is installed, and `docker` a cold deploy with
 Docker. `docker-compose` compares `compose up`, and measures service addresses.
+`coexistence` measures self-repair, a VPS in front of home nodes, and `docker ps`.
 `--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
 idle nodes are measured.
 
@@ -38,6 +39,7 @@ import time
 sys.dont_write_bytecode = True
 import backup  # noqa: E402
 import cluster  # noqa: E402
+import coexistence  # noqa: E402
 import compose  # noqa: E402
 import docker  # noqa: E402
 import frameworks  # noqa: E402
@@ -60,7 +62,7 @@ parser.add_argument("--quick", action="store_true")
 parser.add_argument("--only",
                     choices=["one", "many", "gateway", "services", "jobs", "scaling", "network", "volumes",
                              "backup", "frameworks", "kv", "slow", "nomad", "docker", "docker-compose",
-                             "scale", "scale-10000"])
+                             "coexistence", "scale", "scale-10000"])
 parser.add_argument("--generator", default="target/release/bramble-load", type=os.path.abspath)
 parser.add_argument("--idle", type=int, metavar="SECONDS")
 OPTIONS = parser.parse_args()
@@ -353,6 +355,8 @@ def main():
         if OPTIONS.only in (None, "docker-compose"):
             in_a_directory(compose.measure, binary, rows)
             in_a_directory(service_addresses.measure, binary, rows)
+        if OPTIONS.only in (None, "coexistence"):
+            in_a_directory(functools.partial(coexistence.measure, generator=OPTIONS.generator), binary, rows)
         if OPTIONS.only in ("scale", "scale-10000"):
             size = scale.HUGE if OPTIONS.only == "scale-10000" else scale.LARGE
             measure_it = functools.partial(scale.measure, generator=OPTIONS.generator, size=size)

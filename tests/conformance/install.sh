@@ -3,7 +3,7 @@
 # directory below DIRECTORY. The versions are pinned beside this script.
 set -euo pipefail
 
-client=${1:?python, dcos, shpkpr, chronos, etcd, openapi, page, npm, compose, mesos, nomad, rclone or cargo-deny}
+client=${1:?python, dcos, shpkpr, chronos, etcd, openapi, page, npm, compose, mesos, nomad, rclone, docker-py, docker-cli, traefik or cargo-deny}
 directory=${2:?a directory}
 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$directory"
@@ -12,10 +12,10 @@ exec 9>"$directory/$client.lock"
 flock 9
 
 case $client in
-python | dcos | shpkpr | chronos | etcd | openapi | mesos) pins=("$here/$client/requirements.txt") ;;
+python | dcos | shpkpr | chronos | etcd | openapi | mesos | docker-py) pins=("$here/$client/requirements.txt") ;;
 page) pins=("$here/page/requirements.txt" "$here/page/package.json" "$here/page/package-lock.json") ;;
 npm) pins=("$here/npm/package.json" "$here/npm/package-lock.json") ;;
-compose | nomad | rclone | cargo-deny) pins=("$here/$client/version") ;;
+compose | nomad | rclone | cargo-deny | docker-cli | traefik) pins=("$here/$client/version") ;;
 *) echo "no such client: $client" >&2 && exit 2 ;;
 esac
 wanted=$(cat "${pins[@]}" | sha256sum)
@@ -46,7 +46,7 @@ chronos | etcd)
         --no-deps --no-binary chronos-python,python-etcd --require-hashes --target "$place.new" \
         --requirement "${pins[0]}"
     ;;
-openapi)
+openapi | docker-py)
     python3 -m pip install --quiet --disable-pip-version-check --no-cache-dir --no-deps --only-binary :all: \
         --target "$place.new" --requirement "${pins[0]}"
     ;;
@@ -59,11 +59,11 @@ mesos)
     echo "$wanted" >"$place/pins"
     exit
     ;;
-compose | nomad | rclone | cargo-deny)
+compose | nomad | rclone | cargo-deny | docker-cli | traefik)
     # Debian 12 has only version 1 of Docker Compose, which follows other rules.
     program=${client/compose/docker-compose}
     conda_forge "$place.new/prefix" --no-deps "$program=$(<"${pins[0]}")"
-    cp "$place.new/prefix/bin/$program" "$place.new/"
+    cp "$place.new/prefix/bin/${program%-cli}" "$place.new/"
     rm -r "$place.new/prefix"
     ;;
 npm | page)

@@ -1,5 +1,7 @@
 //! HTTPS certificates from an ACME server, and the problems that certificates can have.
 
+mod dns;
+
 use bramble_tests::{Node, Server, e2e, eventually, require_programs, succeed};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -29,6 +31,15 @@ fn self_signed_certificate(node: &Node, directory: &Path) {
 
 /// Starts an ACME server on port 14000, and a DNS server that resolves every host to this node.
 fn servers(node: &Node, valid_s: u64) -> [Server; 2] {
+    let mut dns_server = Server::command(node, "pebble-challtestsrv");
+    dns_server.args(["-defaultIPv4", "127.0.0.1", "-defaultIPv6", "", "-dns01", "127.0.0.1:8053"]);
+    dns_server.args(["-http01", "", "-https01", "", "-tlsalpn01", ""]);
+    let dns_server =
+        Server::start(node, dns_server, &node.root().join("names.log"), "http://127.0.0.1:8055/");
+    [dns_server, pebble(node, valid_s, "127.0.0.1:8053")]
+}
+
+fn pebble(node: &Node, valid_s: u64, dns_server: &str) -> Server {
     let directory = node.root();
     let config = json!({"pebble": {
         "listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
@@ -36,22 +47,15 @@ fn servers(node: &Node, valid_s: u64) -> [Server; 2] {
         "httpPort": 80, "tlsPort": 443, "certificateValidityPeriod": valid_s}});
     let file = directory.join("pebble.json");
     fs::write(&file, config.to_string()).expect("the file is written");
-    let mut dns_server = Server::command(node, "pebble-challtestsrv");
-    dns_server.args(["-defaultIPv4", "127.0.0.1", "-defaultIPv6", "", "-dns01", "127.0.0.1:8053"]);
-    dns_server.args(["-http01", "", "-https01", "", "-tlsalpn01", ""]);
     // Pebble logs to its standard output.
     let mut pebble = Server::command(node, "sh");
     pebble.args(["-c", r#"exec pebble "$@" > "$0""#]).arg(directory.join("pebble.out"));
-    pebble.arg("-config").arg(&file).args(["-dnsserver", "127.0.0.1:8053"]);
+    pebble.arg("-config").arg(&file).args(["-dnsserver", dns_server]);
     // By default, Pebble sleeps for several seconds before each validation.
     pebble.env("PEBBLE_VA_NOSLEEP", "1");
     // It also rejects some valid requests at random.
     pebble.env("PEBBLE_WFE_NONCEREJECT", "0");
-    let start = |command, name: &str, url| Server::start(node, command, &directory.join(name), url);
-    [
-        start(dns_server, "names.log", "http://127.0.0.1:8055/"),
-        start(pebble, "pebble.log", DIRECTORY),
-    ]
+    Server::start(node, pebble, &directory.join("pebble.log"), DIRECTORY)
 }
 
 fn certificate(node: &Node, host: &str) -> Option<Value> {

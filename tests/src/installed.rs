@@ -42,6 +42,21 @@ impl Client {
         Self::install("compose", &[])
     }
 
+    /// Docker's CLI from conda-forge.
+    pub fn docker_cli() -> Self {
+        Self::install("docker-cli", &[])
+    }
+
+    /// Docker's SDK from PyPI, for the host's own Python.
+    pub fn docker_py() -> Self {
+        Self::install("docker-py", &["python3"])
+    }
+
+    /// Traefik from conda-forge.
+    pub fn traefik() -> Self {
+        Self::install("traefik", &[])
+    }
+
     /// Mesos frameworks from PyPI, with their own Python.
     pub fn mesos() -> Self {
         Self::install("mesos", &[])
@@ -95,7 +110,8 @@ impl Client {
         let mut command = Server::command(node, "timeout");
         command.args(["--kill-after=5", SCRIPT_SECONDS_MAX]);
         match self.name {
-            "python" | "dcos" | "shpkpr" | "chronos" | "etcd" | "openapi" | "page" => command
+            "python" | "dcos" | "shpkpr" | "chronos" | "etcd" | "openapi" | "page"
+            | "docker-py" => command
                 .env("PYTHONPATH", &self.directory)
                 .env("PYTHONDONTWRITEBYTECODE", "1")
                 .arg("python3"),

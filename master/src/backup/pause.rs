@@ -26,7 +26,7 @@ impl Leader {
         let guard = self.offers.pauses.hold(Paused::Volume(id.clone()));
         let begin = VolumeChange::Begin { id: id.clone(), kind: OperationKind::Pause };
         let operation = self.commit(Command::ChangeVolume(begin)).await?.index;
-        let stopped = self.wait_for(PAUSE_TIMEOUT, |state| {
+        let stopped = self.store.wait_for(PAUSE_TIMEOUT, |state| {
             let current = state.volumes.get(id).and_then(|volume| volume.operation.as_ref());
             let Some(current) = current.filter(|current| current.id == operation) else {
                 return Some(
@@ -52,7 +52,7 @@ impl Leader {
     pub async fn pause_apps(&self, apps: &BTreeSet<AppId>) -> Outcome<Pause<'_>> {
         let guard = self.offers.pauses.hold(Paused::Apps);
         self.commit(Command::ChangeVolume(VolumeChange::PauseApps { apps: apps.clone() })).await?;
-        let stopped = self.wait_for(PAUSE_TIMEOUT, |state| {
+        let stopped = self.store.wait_for(PAUSE_TIMEOUT, |state| {
             let mut instances = apps.iter().flat_map(|id| state.instances_of(id));
             instances.all(|instance| instance.task.is_none()).then_some(())
         });

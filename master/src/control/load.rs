@@ -133,8 +133,14 @@ mod tests {
         state.instances.insert(id, instance);
         let started_at = Instant::now();
         let after = |ms: u64| {
-            let used =
-                TaskUsage { id: task_id.clone(), app: app.clone(), busy_ms: ms, memory_bytes: 0 };
+            let used = TaskUsage {
+                id: task_id.clone(),
+                app: app.clone(),
+                busy_ms: ms,
+                memory_bytes: 0,
+                pids: None,
+                network: None,
+            };
             let waiting = AppTraffic { in_flight_ms: Some(8 * ms), ..AppTraffic::default() };
             let (tasks, traffic) = (vec![used], [(app.clone(), waiting)].into());
             let report = UsageReport { tasks, traffic, ..UsageReport::default() };

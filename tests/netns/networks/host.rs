@@ -144,3 +144,32 @@ fn a_link_local_dns_server_is_queried_on_its_interface() {
             .then_some(())
     });
 }
+
+#[e2e(slots = 2, seconds = 40)]
+fn doctor_finds_a_firewall_by_the_traffic_that_it_drops() {
+    let cluster = Cluster::form(1, 1);
+    let master = cluster.lab.node(0);
+    master.succeeds(&["settings", "network-transport=plain"]);
+    let db = deploy(&cluster, &server(&cluster, "/db", &["back"], &[0, 1]));
+    wait_connected(&cluster, [&db[&0], &db[&1]]);
+    // No chain denies by default, so the rules alone show no problem.
+    let chain = "type filter hook forward priority 0; iifname eth0 ct state new ip saddr 10.0.0.0/8 reject;";
+    configure_host(
+        &cluster,
+        1,
+        &format!("nft 'table inet lan {{ chain through {{ {chain} }}; }}'"),
+    );
+    let report = cluster.wait_for("the alert", || {
+        assert!(!db[&0].reaches(&db[&1]));
+        Some(master.doctor().1)
+            .filter(|report| report.contains("seen in traffic; probably chain through in inet lan"))
+    });
+    let command = report
+        .split("Run on that node: ")
+        .nth(1)
+        .and_then(|rest| rest.lines().next())
+        .expect("a command");
+    configure_host(&cluster, 1, command);
+    wait_connected(&cluster, [&db[&0], &db[&1]]);
+    master.doctor_passes();
+}

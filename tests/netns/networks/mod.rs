@@ -1,7 +1,9 @@
 //! Cluster networks across real nodes. This module has the helpers that the tests share.
 
 mod access;
+mod docker_socket;
 mod faults;
+mod guides;
 mod host;
 mod isolation;
 mod lifecycle;

@@ -177,6 +177,8 @@ async fn handle_stream(
         }
         StreamRequest::Measure => {
             let task = TaskUsage {
+                pids: None,
+                network: None,
                 id: TaskId::new("web"),
                 app: AppId::new("/web"),
                 busy_ms: 500,

@@ -1,0 +1,83 @@
+//! Tests of the Docker socket, and of restrictions that must not be dropped.
+
+use super::*;
+
+const MONITOR: &str = "services: {a: {image: x, volumes: ['/var/run/docker.sock:/tmp/d.sock']}}";
+
+fn current(apps: Vec<Value>) -> Cluster {
+    Cluster { is_current: true, storage: Some(<_>::default()), apps, ..cluster() }
+}
+
+fn has_socket(translation: &Translation) -> bool {
+    let mount = &translation.apps[0]["container"]["volumes"][0];
+    mount["external"]["provider"] == "docker-socket" && mount["containerPath"] == "/tmp/d.sock"
+}
+
+#[test]
+fn a_new_service_gets_the_socket_and_says_so_once() {
+    let first = planned(file(MONITOR, "p"), &current(Vec::new())).unwrap();
+    assert!(has_socket(&first));
+    noted(&first, &["read-only Docker socket"]);
+    let second = planned(file(MONITOR, "p"), &current(first.apps)).unwrap();
+    assert!(has_socket(&second) && second.notes.is_empty(), "{second:?}");
+}
+
+#[test]
+fn a_service_of_an_earlier_release_gets_the_socket_only_with_the_label() {
+    let mut deployed = planned(file(MONITOR, "p"), &cluster()).unwrap();
+    for _ in 0..3 {
+        deployed = planned(file(MONITOR, "p"), &current(deployed.apps)).unwrap();
+        assert!(!has_socket(&deployed));
+        noted(&deployed, &["BRAMBLE_DOCKER_SOCKET=true"]);
+    }
+    let opted_in = MONITOR.replace("image: x", "image: x, labels: [BRAMBLE_DOCKER_SOCKET=true]");
+    assert!(has_socket(&planned(file(&opted_in, "p"), &current(deployed.apps)).unwrap()));
+}
+
+#[test]
+fn traefik_on_port_80_keeps_the_labels_to_itself() {
+    let site = "services: {web: {image: x, expose: [80], labels: ['traefik.http.routers.a.rule=Host(`a.test`)']}}";
+    for (port, is_routed) in [(80, false), (8000, true)] {
+        let proxy =
+            MONITOR.replace("image: x", &format!("image: 'traefik:3', ports: ['{port}:80']"));
+        let proxy = planned(file(&proxy, "proxy"), &current(Vec::new())).unwrap();
+        let site = planned(file(site, "site"), &current(proxy.apps)).unwrap();
+        assert_eq!(site.apps[0]["labels"]["HAPROXY_0_VHOST"] == "a.test", is_routed, "{port}");
+    }
+}
+
+#[test]
+fn a_restriction_that_cannot_be_enforced_is_an_error() {
+    let network =
+        "services: {a: {image: x}}\nnetworks: {default: {driver_opts: {com.docker.network.bridge.";
+    for (text, problem) in [
+        ("services: {a: {image: x, runtime: runsc}}".into(), "without that sandbox"),
+        ("services: {a: {image: x, volumes: [{type: volume, target: /a, volume: {subpath: b}}]}}".into(), "whole volume"),
+        (format!("{network}host_binding_ipv4: 127.0.0.1}}}}}}"), "each entry of `ports`"),
+        (format!("{network}enable_icc: false}}}}}}"), "its own network"),
+    ] {
+        let project = Project::load(Sources::of(&[("", &text)]));
+        let plan = project.and_then(|project| planned(Input::Compose { project: &project, name: "p" }, &current(Vec::new())));
+        refused(plan, &text, problem);
+    }
+    for (line, problem) in [
+        ("docker run -d --runtime io.containerd.kata.v2 x", "without that sandbox"),
+        ("docker run -d --mount src=v,dst=/a,volume-subpath=b x", "whole volume"),
+        (
+            "docker network create --internal n\ndocker run -d --network n x",
+            "would not be internal",
+        ),
+    ] {
+        refused(planned(Input::RunLines(line), &current(Vec::new())), line, problem);
+    }
+}
+
+#[test]
+fn a_container_with_a_bound_port_has_no_open_host_port() {
+    for address in ["127.0.0.1", "100.64.0.7"] {
+        let line = format!("docker run -d -p {address}:5432:5432 x");
+        let app = planned(Input::RunLines(&line), &current(Vec::new())).unwrap().apps.remove(0);
+        assert_eq!(app["networks"][0]["name"], "run.bridge");
+        assert!(app["container"]["portMappings"][0]["hostPort"].is_null(), "{app}");
+    }
+}
