@@ -23,8 +23,9 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 /// Largest update file that is accepted, in bytes.
 const UPDATE_BYTES_MAX: u64 = 1 << 30;
-/// Timeout for requests about the slots.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for requests about the slots, which write to the boot partition. A master waits for
+/// 10 seconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(9);
 /// Timeout for writing and verifying the spare slot, or formatting a disk. A slow SD card writes 4 MB per second.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(900);
 /// Number of bytes between syncs of an update file. It is small because other writes, such as to a

@@ -92,13 +92,14 @@ impl NodeUpdate<'_> {
         // A node that an operator drained stays drained.
         let will_undrain = self.stage.drained.load(Ordering::Relaxed);
         let reboot = self.client.try_os_image(&self.id, self.is_local, !will_undrain);
-        let result = with_timeout(read(reboot)).await;
-        if let Err(error) = result
-            && !self.is_rebooting().await
-        {
-            self.stage.restarts.store(false, Ordering::Relaxed);
-            return Err(self.undrain_after_error(error).await);
-        }
+        let request_error = match with_timeout(read(reboot)).await {
+            Ok(_) => None,
+            Err(error) if self.is_rebooting().await => Some(error),
+            Err(error) => {
+                self.stage.restarts.store(false, Ordering::Relaxed);
+                return Err(self.undrain_after_error(error).await);
+            }
+        };
         if self.is_local {
             self.report(
                 "this is the local node; it confirms its new image automatically after the \
@@ -109,12 +110,7 @@ impl NodeUpdate<'_> {
         match self.wait(spare_slot).await? {
             BootState::New => {}
             BootState::FellBack => {
-                let error = anyhow!(
-                    "{} reverted to slot {}: the new image failed to boot or to rejoin the \
-                     cluster. See its status.txt and console for details",
-                    self.host,
-                    self.slots.slot
-                );
+                let error = old_slot_error(&self.host, &self.slots.slot, request_error);
                 return Err(self.undrain_after_error(error).await);
             }
             BootState::NotYet => {
@@ -438,6 +434,21 @@ async fn poll<T: DeserializeOwned>(request: impl Future<Output = ApiResult<T>>) 
     with_timeout(read(request)).await.ok()
 }
 
+/// Describes a node that runs its old slot after it was unreachable. If the reboot request failed,
+/// the node may have been overloaded and never have tried the new image.
+fn old_slot_error(host: &str, slot: &str, request_error: Option<Error>) -> Error {
+    match request_error {
+        Some(error) => anyhow!(
+            "{host} still runs slot {slot} and did not acknowledge the reboot request: {error:#}. \
+             Run the update again"
+        ),
+        None => anyhow!(
+            "{host} reverted to slot {slot}: the new image failed to boot or to rejoin the \
+             cluster. See its status.txt and console for details"
+        ),
+    }
+}
+
 /// Derives the boot state from a node's slots. The old slot indicates a fallback only if the node
 /// was unreachable in between (`went_down`); otherwise, the node has not rebooted yet.
 fn boot_state(
@@ -457,6 +468,13 @@ fn boot_state(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_image_is_blamed_only_if_the_node_acknowledged_the_reboot() {
+        assert!(old_slot_error("pi", "a", None).to_string().contains("failed to boot"));
+        let message = old_slot_error("pi", "a", Some(anyhow!("timed out"))).to_string();
+        assert!(message.contains("timed out") && !message.contains("failed to boot"), "{message}");
+    }
 
     #[test]
     fn a_node_is_new_only_on_its_spare_slot() {
