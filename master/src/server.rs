@@ -386,7 +386,8 @@ impl Master {
         if !self.authorize(&link) {
             return;
         }
-        if let Some(peer) = link.peer.as_ref().filter(|_| self.is_master(&link)) {
+        // The certificate decides, because a new master accepts its first links before it has any state.
+        if let Some(peer) = link.peer.as_ref().filter(|peer| peer.is_master()) {
             let directory = self.peer_server.directory.clone();
             let (id, role, connection) = (peer.node_id.clone(), peer.role, link.connection.clone());
             let follow = async move { directory.follow(&id, role, &connection).await };

@@ -114,10 +114,10 @@ impl Directory {
     /// Records each new address of an incoming link until it closes. QUIC keeps a link whose NAT router gets
     /// another address, so no new handshake reports that address.
     pub async fn follow(&self, node_id: &NodeId, role: NodeRole, link: &Connection) {
-        let mut recorded = link.remote_address();
+        let mut recorded = None;
         while timeout(MIGRATION_POLL_INTERVAL, link.closed()).await.is_err() {
             let current = link.remote_address();
-            if std::mem::replace(&mut recorded, current) != current {
+            if recorded.replace(current) != Some(current) {
                 self.record(node_id, role, current);
             }
         }
