@@ -230,9 +230,10 @@ impl PortPublisher {
         let stale = {
             let mut active = self.active.lock().await;
             let denied = active.firewall.denies(Hook::Forward);
-            active.generation != 0
-                && !active.is_closed
+            // Tasks on internal networks need no table, but a firewall can block them too.
+            !active.is_closed
                 && active.refresh_firewall().await
+                && active.generation != 0
                 && (active.nft.is_lost()
                     || active.table_alert.is_some()
                     || denied != active.firewall.denies(Hook::Forward))
