@@ -24,7 +24,7 @@ mod logins;
 mod membership;
 mod networks;
 mod outages;
-mod overlay_ports;
+pub(crate) mod overlay_ports;
 mod patroni;
 mod reachability;
 mod routes;

@@ -1,7 +1,9 @@
 //! A small image made from Debian's static busybox: no registry is needed.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Builds a `docker save` archive around busybox.
 pub struct BusyboxImage {
@@ -20,7 +22,7 @@ pub struct BusyboxImage {
     /// Symbolic links: path in the image, and target.
     pub links: Vec<(String, String)>,
     /// The absolute paths of programs and libraries to copy from the host.
-    pub programs: Vec<String>,
+    pub programs: BTreeSet<String>,
 }
 
 impl BusyboxImage {
@@ -37,7 +39,7 @@ impl BusyboxImage {
             architecture: host_architecture().into(),
             files: Vec::new(),
             links: Vec::new(),
-            programs: Vec::new(),
+            programs: BTreeSet::new(),
         }
     }
 
@@ -45,6 +47,14 @@ impl BusyboxImage {
     pub fn file(mut self, path: &str, content: &[u8]) -> Self {
         self.files.push((path.into(), content.to_vec()));
         self
+    }
+
+    /// Copies a program from the host, with its libraries and dynamic loader.
+    pub fn add_program(&mut self, path: &str) {
+        let libraries = Command::new("ldd").arg(path).output().expect("ldd runs").stdout;
+        let libraries = String::from_utf8_lossy(&libraries);
+        let paths = libraries.split_whitespace().filter(|word| word.starts_with('/'));
+        self.programs.extend(paths.chain([path]).map(str::to_string));
     }
 
     fn layer(&self) -> Vec<u8> {

@@ -11,18 +11,9 @@ pub fn restic_image(programs: &[&str]) -> BusyboxImage {
     (image.entrypoint, image.environment) =
         (vec!["/usr/bin/restic".into()], vec!["PATH=/bin:/usr/bin".into()]);
     image.links.extend(["wc", "kill"].map(|applet| (format!("bin/{applet}"), "busybox".into())));
-    let mut paths = Vec::new();
     for program in programs.iter().map(|name| format!("/usr/bin/{name}")) {
-        let libraries = Command::new("ldd").arg(&program).output().expect("ldd runs").stdout;
-        let libraries = String::from_utf8_lossy(&libraries);
-        paths.extend(
-            libraries.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_string),
-        );
-        paths.push(program);
+        image.add_program(&program);
     }
-    paths.sort();
-    paths.dedup();
-    image.programs = paths;
     image
 }
 

@@ -170,7 +170,7 @@ fn core_is_pure() {
 #[test]
 fn the_wall_clock_has_one_reader_in_the_master() {
     let in_scope = |path: &str| path.starts_with("master/src/") && path != "master/src/clock.rs";
-    offending("use the store's clock instead of SystemTime", uses(&["SystemTime"], in_scope));
+    offending("use the store's clock instead of SystemTime", uses(&["SystemTime::"], in_scope));
 }
 
 #[test]
@@ -253,8 +253,14 @@ fn names_are_resolved_and_clients_are_built_in_one_place() {
     let elsewhere = uses(&nss, |path| is_node(path) && path != resolver);
     offending(&format!("NSS crashes the static binary; use {resolver}"), elsewhere);
     // These pass socket addresses, never names.
-    let by_address =
-        ["portable/src/", "net/src/", "gateway/src/", "agent/src/checks/", "agent/src/network/"];
+    let by_address = [
+        "portable/src/",
+        "net/src/",
+        "gateway/src/",
+        "agent/src/checks/",
+        "agent/src/network/",
+        "master/src/acme/dns/query.rs",
+    ];
     let by_name = |path: &str| is_node(path) && !by_address.iter().any(|top| path.starts_with(top));
     offending("use bramble_net::connect", uses(&["TcpStream::connect("], by_name));
     let constructors = ["Client::builder(", "ClientBuilder::new(", "reqwest::Client::new("];

@@ -3,16 +3,16 @@
 
 use super::error::RuntimeError;
 use super::run_dir::make_private;
+use super::sockets::{connect_in, receive_descriptors};
 use bramble_protocol::codec;
 use bramble_protocol::executor::{
     ATTACH_FILE, CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, LOG_FILE,
 };
 use bramble_protocol::message::{Builtin, ExecOptions};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
-use nix::sys::socket::{ControlMessageOwned, MsgFlags, UnixAddr, recvmsg};
 use std::fs::{self, File};
-use std::io::{self, IoSliceMut, Read, Write};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::io::{self, Read, Write};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::Stdio;
@@ -180,7 +180,7 @@ impl ExecLauncher<'_> {
 
 /// Takes over the standard streams of an interactive run from its executor.
 async fn attach(task_dir: &Path, request: &ExecRequest) -> io::Result<ExecSession> {
-    let executor = super::handle::connect_in(task_dir, ATTACH_FILE).await?;
+    let executor = connect_in(task_dir, ATTACH_FILE).await?;
     let (streams, terminal) = match <[OwnedFd; 3]>::try_from(receive_descriptors(&executor).await?)
     {
         Ok([stdin, stdout, stderr]) => {
@@ -211,35 +211,6 @@ async fn receive_terminal(listener: &UnixListener) -> io::Result<Terminal> {
         let (sender, _) = listener.accept().await?;
         if let Some(fd) = receive_descriptors(&sender).await?.pop() {
             return Terminal::new(fd);
-        }
-    }
-}
-
-pub(super) async fn receive_descriptors(sender: &UnixStream) -> io::Result<Vec<OwnedFd>> {
-    loop {
-        sender.readable().await?;
-        let received = sender.try_io(tokio::io::Interest::READABLE, || {
-            let mut bytes = [0u8; 64];
-            let mut parts = [IoSliceMut::new(&mut bytes)];
-            let mut space = nix::cmsg_space!([RawFd; 3]);
-            let flags = MsgFlags::MSG_CMSG_CLOEXEC;
-            let fd = sender.as_raw_fd();
-            let message = recvmsg::<UnixAddr>(fd, &mut parts, Some(&mut space), flags)?;
-            for control in message.cmsgs()? {
-                if let ControlMessageOwned::ScmRights(descriptors) = control {
-                    // SAFETY: the kernel has just installed these descriptors for us.
-                    #[allow(unsafe_code)]
-                    return Ok(descriptors
-                        .into_iter()
-                        .map(|fd| unsafe { OwnedFd::from_raw_fd(fd) })
-                        .collect());
-                }
-            }
-            Ok(Vec::new())
-        });
-        match received {
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-            other => return other,
         }
     }
 }

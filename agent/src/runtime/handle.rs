@@ -3,20 +3,18 @@
 
 use super::error::RuntimeError;
 use super::process;
+use super::sockets::{connect_in, receive_descriptors};
 use bramble_protocol::codec::{self, FRAME_HEADER_BYTES};
 use bramble_protocol::executor::{
     DOCKER_HANDOVER_FILE, EXIT_FILE, ExecutorSpec, ExitRecord, FromExecutor, PID_FILE, ProcessKey,
     SOCKET_FILE, SPEC_FILE, ToExecutor,
 };
 use serde::de::DeserializeOwned;
-use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Mutex, watch};
 
@@ -70,9 +68,7 @@ impl TaskHandle {
     /// The task has no such socket, or has exited.
     pub async fn docker_socket(&self) -> io::Result<std::os::unix::net::UnixListener> {
         let executor = connect_in(&self.dir, DOCKER_HANDOVER_FILE).await?;
-        let received =
-            tokio::time::timeout(HANDOVER_TIMEOUT, super::exec::receive_descriptors(&executor))
-                .await;
+        let received = tokio::time::timeout(HANDOVER_TIMEOUT, receive_descriptors(&executor)).await;
         Ok(received??.pop().ok_or(io::ErrorKind::UnexpectedEof)?.into())
     }
 
@@ -220,12 +216,6 @@ async fn wait_for_exit(key: Option<ProcessKey>) {
 
 async fn open(dir: &Path) -> io::Result<(OwnedReadHalf, OwnedWriteHalf)> {
     Ok(connect_in(dir, SOCKET_FILE).await?.into_split())
-}
-
-/// Connects through a directory descriptor, because the full path may be too long for a socket address.
-pub(super) async fn connect_in(dir: &Path, name: &str) -> io::Result<UnixStream> {
-    let handle = File::open(dir)?;
-    UnixStream::connect(format!("/proc/self/fd/{}/{name}", handle.as_raw_fd())).await
 }
 
 async fn receive(reader: &mut OwnedReadHalf) -> Result<FromExecutor, RuntimeError> {

@@ -20,6 +20,7 @@ pub mod process;
 mod resolv_conf;
 mod run_dir;
 pub mod seccomp;
+mod sockets;
 mod start;
 mod systemd;
 mod usage;

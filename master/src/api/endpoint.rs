@@ -287,10 +287,11 @@ mod tests {
         for resource in endpoints::all() {
             for endpoint in resource.endpoints {
                 let reads = endpoint.method == Method::GET;
-                // Plugin paths respond with 404 for every method.
+                // Plugin paths and unknown Docker paths reject every method.
                 let valid = reads
                     || endpoint.requirement > Requirement::ViewAll
-                    || resource.path.contains("plugin");
+                    || resource.path.contains("plugin")
+                    || resource.path == "/docker/{path*}";
                 assert!(valid, "{} {}", endpoint.method, resource.path);
             }
         }

@@ -44,7 +44,7 @@ fn docker_clients_and_traefik_see_the_whole_cluster() {
     master.load(&BusyboxImage::new("web", &["sh"]).file("www/index.html", b"hello"));
     let mut proxy = BusyboxImage::new("traefik", &[]);
     // The program brings its dynamic loader, which Traefik needs.
-    proxy.programs.push("/bin/true".into());
+    proxy.add_program("/usr/bin/true");
     proxy.links.push(("var/run".into(), "../run".into()));
     master.load(&proxy);
     let file = PROJECT.replace("TRAEFIK", traefik.canonicalize().unwrap().to_str().unwrap());

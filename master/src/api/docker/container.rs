@@ -1,5 +1,6 @@
 //! Presents an instance, or one container of a pod's instance, as a Docker container.
 
+use super::parameters::bad_request;
 use crate::api::error::ApiError;
 use bramble_core::model::{
     AgentId, App, Attachment, Goal, Instance, InstanceId, Limit, PodContainer, State, Task,
@@ -102,7 +103,7 @@ impl<'a> Container<'a> {
             [] => {
                 Err(ApiError::Docker(StatusCode::NOT_FOUND, format!("No such container: {name}")))
             }
-            _ => Err(ApiError::Argument(format!("multiple containers match {name}: use the ID"))),
+            _ => Err(bad_request(format!("multiple containers match {name}: use the ID"))),
         }
     }
 

@@ -40,7 +40,7 @@ type Lines = BoxStream<'static, io::Result<Line>>;
 pub(in crate::api) async fn logs(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let wanted = [flag(call, "stdout"), flag(call, "stderr")];
     if wanted == [false; 2] {
-        return Err(ApiError::Argument(
+        return Err(parameters::bad_request(
             "Bad parameters: you must choose at least one stream".into(),
         ));
     }

@@ -3,8 +3,13 @@
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use bramble_core::model::Time;
+use http::StatusCode;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+
+pub(super) fn bad_request(message: String) -> ApiError {
+    ApiError::Docker(StatusCode::BAD_REQUEST, message)
+}
 
 pub(super) fn flag(call: &RequestContext, name: &str) -> bool {
     let is_false = |value: &str| {
@@ -19,7 +24,7 @@ pub(super) fn time(call: &RequestContext, name: &str) -> Result<Option<Time>, Ap
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let milliseconds = format!("{seconds}{fraction:0<3.3}").parse::<i64>();
     let milliseconds = milliseconds
-        .map_err(|_| ApiError::Argument(format!("invalid value for {name}: expected Unix time")))?;
+        .map_err(|_| bad_request(format!("invalid value for {name}: expected Unix time")))?;
     Ok(u64::try_from(milliseconds).ok().filter(|milliseconds| *milliseconds > 0).map(Time))
 }
 
@@ -52,9 +57,9 @@ impl Filters {
     pub fn of(call: &RequestContext, supported: &[&str]) -> Result<Self, ApiError> {
         let text = call.query.get("filters").filter(|text| !text.is_empty()).unwrap_or("{}");
         let filters: BTreeMap<String, Values> = serde_json::from_str(text)
-            .map_err(|error| ApiError::Argument(format!("invalid filters: {error}")))?;
+            .map_err(|error| bad_request(format!("invalid filters: {error}")))?;
         if let Some(name) = filters.keys().find(|name| !supported.contains(&name.as_str())) {
-            return Err(ApiError::Argument(format!(
+            return Err(bad_request(format!(
                 "invalid filter '{name}': use one of {}",
                 supported.join(", ")
             )));

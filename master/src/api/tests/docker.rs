@@ -120,11 +120,17 @@ async fn only_a_user_who_may_view_everything_controls_an_app_with_the_socket() {
         send("joe", "PUT", "/v2/apps/shop/a?force=true", json!({"cmd": "sh"})).await,
         (403, true)
     );
-    let exec = json!({"command": ["sh"]});
-    assert_eq!(
-        send("joe", "POST", "/v1/bramble/tasks/shop/a/exec?command=sh", exec).await,
-        (403, true)
-    );
+    let login = basic("joe", "long-password");
+    let headers = [
+        ("Authorization", &*login),
+        ("Connection", "upgrade"),
+        ("Upgrade", bramble_protocol::native::EXEC_UPGRADE),
+    ];
+    let exec = Client::tcp(node.http)
+        .await
+        .request("POST", "/v1/bramble/tasks/shop/a/exec?arg=sh", &headers, "")
+        .await;
+    assert!(exec.status == 403 && exec.text.contains("Docker socket"), "{exec:?}");
     assert_eq!(
         send("joe", "PUT", "/v2/apps/shop/a?force=true", json!({"instances": 0})).await.0,
         200

@@ -526,7 +526,7 @@ mod tests {
         let mode = fs::metadata(&config.socket).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, SOCKET_MODE);
         let remaining: Vec<_> = fs::read_dir(directory.path()).unwrap().collect();
-        assert_eq!(remaining.len(), 1, "only the socket is left");
+        assert_eq!(remaining.len(), 2, "only the API socket and the Docker socket are left");
         assert!(matches!(bind(&config).await, Err(BindError::SocketInUse { .. })));
     }
 
