@@ -28,7 +28,11 @@ def measure(binary: str, root: str, rows: Rows, quick: bool, generator: str) -> 
 
 
 def row(name: str, times: list[float], target: str) -> tuple[str, str, str]:
-    return f"{name}, median of {len(times)} (max {max(times):.2f} s)", f"{statistics.median(times):.2f} s", target
+    return (
+        f"{name}, median of {len(times)} (max {max(times):.2f} s)",
+        f"{statistics.median(times):.2f} s",
+        target,
+    )
 
 
 def seconds_until(lab: Lab, what: str, is_reached: Callable[[], object]) -> float:
@@ -91,7 +95,10 @@ def home_address(binary: str, root: str, rounds: int) -> tuple[str, str, str]:
         lab.wait("three voters", lambda: lab.voters() == len(lab.hosts))
 
         def is_connected() -> bool:
-            is_written = vps.try_call("PUT", "/v1/bramble/secrets/a", {"value": "a"}, timeout=1)[0] in (200, 201)
+            is_written = vps.try_call("PUT", "/v1/bramble/secrets/a", {"value": "a"}, timeout=1)[0] in (
+                200,
+                201,
+            )
             status, usage = vps.try_call("GET", "/v1/bramble/usage", timeout=1)
             return is_written and status == 200 and len(usage) == len(lab.hosts)
 
@@ -108,7 +115,10 @@ def home_address(binary: str, root: str, rounds: int) -> tuple[str, str, str]:
     finally:
         # The lab can unplug only the hosts whose links are in this namespace.
         for host in home if router else []:
-            subprocess.run([*router.enter(), "ip", "link", "set", f"p{host.number}", "netns", str(os.getpid())], check=False)
+            subprocess.run(
+                [*router.enter(), "ip", "link", "set", f"p{host.number}", "netns", str(os.getpid())],
+                check=False,
+            )
         if router:
             router.power_off()
         lab.close()

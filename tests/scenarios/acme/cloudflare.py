@@ -22,31 +22,49 @@ def change_zone(*arguments: str) -> None:
 class Api(http.server.BaseHTTPRequestHandler):
     def handle_call(self) -> None:
         url = urllib.parse.urlsplit(self.path)
-        query, path = dict(urllib.parse.parse_qsl(url.query)), url.path.removeprefix("/client/v4").split("/")[1:]
+        query, path = (
+            dict(urllib.parse.parse_qsl(url.query)),
+            url.path.removeprefix("/client/v4").split("/")[1:],
+        )
         if self.headers["Authorization"] != "Bearer right-token":
             return self.respond(403, None, {"code": 9109, "message": "Invalid access token"})
-        match self.command, path:
-            case "GET", ["zones"]:
-                result = [ZONE] if query["name"] == ZONE["name"] else []
-            case _, ["zones", zone, *_] if zone != ZONE["id"]:
-                return self.respond(404, None, {"code": 7003, "message": "Could not route"})
-            case "GET", ["zones", _, "dns_records"]:
-                result = [record for record in records.values() if record["name"] == query["name"]]
-            case "POST", ["zones", _, "dns_records"]:
-                result = json.loads(self.rfile.read(int(self.headers["Content-Length"]))) | {"id": uuid.uuid4().hex}
-                records[result["id"]] = result
-                change_zone("zone-set", "lab.test", result["name"] + ".", str(result["ttl"]), result["type"], result["content"])
-            case "DELETE", ["zones", _, "dns_records", key]:
-                record, result = records.pop(key), {"id": key}
-                change_zone("zone-unset", "lab.test", record["name"] + ".", "TXT", record["content"])
-            case _:
-                return self.respond(404, None, {"code": 7000, "message": "No route for that URI"})
+        # Every second segment of the path is an ID.
+        request = self.command, path[::2]
+        if request == ("GET", ["zones"]):
+            result = [ZONE] if query["name"] == ZONE["name"] else []
+        elif path[:2] != ["zones", ZONE["id"]]:
+            return self.respond(404, None, {"code": 7003, "message": "Could not route"})
+        elif request == ("GET", ["zones", "dns_records"]):
+            result = [record for record in records.values() if record["name"] == query["name"]]
+        elif request == ("POST", ["zones", "dns_records"]):
+            result = json.loads(self.rfile.read(int(self.headers["Content-Length"]))) | {
+                "id": uuid.uuid4().hex
+            }
+            records[result["id"]] = result
+            change_zone(
+                "zone-set",
+                "lab.test",
+                result["name"] + ".",
+                str(result["ttl"]),
+                result["type"],
+                result["content"],
+            )
+        elif request == ("DELETE", ["zones", "dns_records"]):
+            record, result = records.pop(path[3]), {"id": path[3]}
+            change_zone("zone-unset", "lab.test", record["name"] + ".", "TXT", record["content"])
+        else:
+            return self.respond(404, None, {"code": 7000, "message": "No route for that URI"})
         return self.respond(200, result, None)
 
     def respond(self, status: int, result: object, error: object) -> None:
         self.send_response(status)
         self.end_headers()
-        body = {"success": error is None, "errors": [error] if error else [], "messages": [], "result": result}
+        body = {
+            "success": error is None,
+            "errors": [error] if error else [],
+            "messages": [],
+            "result": result,
+        }
         self.wfile.write(json.dumps(body).encode())
 
     do_GET = do_POST = do_DELETE = handle_call
