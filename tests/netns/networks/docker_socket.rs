@@ -62,6 +62,10 @@ fn docker_clients_and_traefik_see_the_whole_cluster() {
     };
     wait_routed(&cluster);
 
+    let mut events = Command::new(&cli);
+    events.args(["-H", &socket_url(cluster.lab.node(1))]);
+    events.args("events -f label=bramble.app=/shop/web --format {{.Action}}".split(' '));
+    let mut events = Process::spawn(events);
     let url = socket_url(cluster.lab.node(2));
     let docker = |arguments: &str| {
         let mut command = Command::new(&cli);
@@ -73,7 +77,8 @@ fn docker_clients_and_traefik_see_the_whole_cluster() {
     let hostname = master.shell("shop/web", "cat /etc/hostname");
     assert_eq!(succeed(docker("ps -q -f name=web")).trim(), hostname.trim());
     let stats = succeed(docker("stats --no-stream"));
-    assert!(stats.lines().count() == 3 && !stats.contains(" 0B / 0B"), "{stats}");
+    // Only block I/O is not measured.
+    assert!(stats.lines().count() == 3 && stats.matches(" 0B / 0B").count() == 2, "{stats}");
     let last = cluster.wait_for("the second line", || {
         Some(docker("logs --tail 1 shop-web-1").output().unwrap())
             .filter(|it| !it.stderr.is_empty())
@@ -91,8 +96,8 @@ fn docker_clients_and_traefik_see_the_whole_cluster() {
     cluster.lab.node_mut(2).stop(Signal::SIGKILL);
     cluster.lab.start([2]);
     cluster.wait_healthy();
-    let mut events =
-        Process::spawn(docker("events -f label=bramble.app=/shop/web --format {{.Action}}"));
+    cluster
+        .wait_for("the socket", || docker("ps").output().unwrap().status.success().then_some(()));
     let mut logs = Process::spawn(docker("logs -f shop-web-1"));
     assert_eq!(logs.line(), "first");
     let node_of_web = || {
@@ -105,11 +110,11 @@ fn docker_clients_and_traefik_see_the_whole_cluster() {
         "--wait",
     ]);
     assert_eq!(logs.line(), "");
-    let mut actions: Vec<String> = (0..4).map(|_| events.line()).collect();
-    actions.sort();
-    assert_eq!(actions, ["create", "destroy", "die", "start"]);
+    assert_eq!([events.line(), events.line()], ["die", "start"]);
     assert_ne!(node_of_web(), was_on_agent);
     wait_routed(&cluster);
+    cluster.lab.node(0).succeeds(&["rm", "shop/web"]);
+    assert_eq!([events.line(), events.line()], ["die", "destroy"]);
 }
 
 #[e2e(slots = 2)]
