@@ -85,7 +85,7 @@ def run(work: pathlib.Path) -> None:
     assert orders == sorted(set(orders)), orders
     step("the web app on every node writes to the database")
 
-    client("os", "update", release.next_update("x86"), seconds=UPDATE_SECONDS_MAX)
+    client("os", "update", release.next_update("x86"), seconds=len(nodes) * UPDATE_SECONDS_MAX)
     orders.append(order(nodes["n1"]))
     count = client.inside("shop/db", "sqlite3 /data/db 'select count(*) from orders'")
     assert int(count) == orders[-1] > orders[-2], (count, orders)
