@@ -59,7 +59,7 @@ def stale_ruleset(binary: str, root: str, rounds: int) -> tuple[str, str, str]:
         times = []
         for number in range(rounds):
             lab.wait("traffic", connects)
-            # Varies the phase of the node's periodic check.
+            # Up to 2 s, untimed: varies the phase of the node's periodic check.
             time.sleep(2 * number / rounds)
             host.inside("nft", "-f", str(saved))
             times.append(seconds_until(lab, "the repair", connects))
@@ -106,6 +106,7 @@ def home_address(binary: str, root: str, rounds: int) -> tuple[str, str, str]:
         for number in range(rounds):
             while lab.wait("a leader", lambda: lab.said_leader(vps)) in (vps.name, vps.address):
                 vps.try_call("DELETE", "/v2/leader")
+                # Untimed: allows one election before the next attempt.
                 time.sleep(2)
             lab.wait("all agents", is_connected)
             router.inside("ip", "address", "flush", "dev", "eth0")

@@ -135,7 +135,7 @@ pub(super) fn permit(call: &RequestContext, command: &Command) -> Result<(), Api
     }
 }
 
-/// Whoever controls a task with the Docker socket can read every app and its logs.
+/// Requires cluster-wide read access, because the Docker socket exposes every app and its logs.
 fn permit_docker_socket(login: &Login) -> Result<(), ApiError> {
     require_role(login, Role::View, CLUSTER_SCOPE).map_err(|_| {
         ApiError::Forbidden("the app mounts the Docker socket, which shows all apps and their logs. This needs the role view for /")

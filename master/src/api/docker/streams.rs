@@ -29,7 +29,7 @@ pub(crate) struct Streams {
     nodes: Mutex<BTreeMap<AgentId, Weak<NodeStreams>>>,
 }
 
-/// What the open streams of one node share.
+/// State shared by a node's open streams.
 pub(super) struct NodeStreams {
     logs: Arc<Semaphore>,
     /// The latest measurement of all its tasks.
