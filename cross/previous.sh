@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Build debug binaries of the releases in releases.txt, once, and link them into target/releases.
+# They never change, so all checkouts share them in the user's cache directory.
 #
 #   cross/previous.sh [NAME...]     default: all
 #
@@ -9,7 +10,9 @@ cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH"
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 releases=$target/releases
-mkdir -p "$releases"
+# The binaries are linked dynamically, so they belong to one distribution.
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/bramble/releases-$(uname -m)-$(getconf GNU_LIBC_VERSION | tr -d ' ')
+mkdir -p "$releases" "$cache"
 # safe.directory allows a checkout owned by another user.
 git() { command git -c safe.directory='*' "$@"; }
 
@@ -25,19 +28,21 @@ build() {
     env -u RUSTC_WORKSPACE_WRAPPER CARGO_BUILD_BUILD_DIR="$target" CARGO_TARGET_DIR="$source/target" \
         CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build ${JOBS:+-j "$JOBS"} --workspace \
         --exclude bramble-simulation --bin bramble --test tidy --manifest-path "$source/Cargo.toml"
-    mv "$source/target/debug/bramble" "$releases/bramble-$commit"
+    # A move between file systems is not atomic.
+    mv "$source/target/debug/bramble" "$cache/partial"
+    mv "$cache/partial" "$cache/bramble-$commit"
     rm -rf "$source"
 }
 
-exec 9> "$releases/lock"
+exec 9> "$cache/lock"
 flock 9
 mapfile -t names < <(awk '!/^#/ { print $1 }' cross/releases.txt)
 [[ $# -eq 0 ]] || names=("$@")
 for name in "${names[@]}"; do
     commit=$(sed -n "s/^$name //p" cross/releases.txt)
     [[ -n $commit ]] || { echo "cross/releases.txt has no release '$name'" >&2 && exit 2; }
-    if [[ ! -x $releases/bramble-$commit ]] && git cat-file -e "$commit^{commit}" 2>/dev/null; then
+    if [[ ! -x $cache/bramble-$commit ]] && git cat-file -e "$commit^{commit}" 2>/dev/null; then
         build "$commit"
     fi
-    ln -sf "bramble-$commit" "$releases/$name"
+    ln -sf "$cache/bramble-$commit" "$releases/$name"
 done

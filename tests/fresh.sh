@@ -9,7 +9,7 @@ set -euo pipefail
 top=$(cd "$(dirname "$0")/.." && pwd)
 cd "$top"
 
-# Switch to the new root, with the kernel file systems, the repository and Rust mounted in it.
+# Switch to the new root, with the kernel file systems, the repository, Rust and the cache mounted in it.
 inside() {
     local root=$1 directory
     shift
@@ -18,8 +18,8 @@ inside() {
     mount --rbind /dev "$root/dev"
     mount --rbind /sys "$root/sys"
     mount -t tmpfs -o mode=755 tmpfs "$root/run"
-    for directory in "$top" "$target" "$CARGO_HOME" "$RUSTUP_HOME"; do
-        mkdir -p "$root$directory"
+    for directory in "$top" "$target" "$CARGO_HOME" "$RUSTUP_HOME" "${XDG_CACHE_HOME:-$HOME/.cache}/bramble"; do
+        mkdir -p "$directory" "$root$directory"
         mount --bind "$directory" "$root$directory"
     done
     cp /etc/hosts /etc/resolv.conf "$root/etc/"
