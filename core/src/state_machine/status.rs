@@ -158,6 +158,9 @@ fn handle_exit(
         && record.app.policy().has_docker_lifecycle()
     {
         record.last_task = Some((task.id.clone(), task.agent_id.clone()));
+        if let Some(instance) = state.instances.get_mut(id) {
+            instance.exit_code = status.exit_code;
+        }
     }
     let later_restart = state.awaits_restart(&app_id);
     let stable = state.staged_rollout(&app_id).map(|rollout| rollout.stable);

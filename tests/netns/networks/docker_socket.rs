@@ -115,6 +115,10 @@ fn docker_clients_and_traefik_see_the_whole_cluster() {
     wait_routed(&cluster);
     cluster.lab.node(0).succeeds(&["rm", "shop/web"]);
     assert_eq!([events.line(), events.line()], ["die", "destroy"]);
+    cluster.lab.node(0).succeeds(&["stop", "shop/proxy"]);
+    cluster.wait_for("the exit code of SIGKILL", || {
+        succeed(docker("ps -a")).contains("Exited (137)").then_some(())
+    });
 }
 
 #[e2e(slots = 2)]

@@ -39,6 +39,9 @@ pub struct Instance {
     /// counts as running, and has no task.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub completed: bool,
+    /// The exit code of the last task, for an app with Docker's lifecycle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<i32>,
 }
 
 impl Instance {
@@ -58,6 +61,7 @@ impl Instance {
             owner: Owner::App,
             address: None,
             completed: false,
+            exit_code: None,
         }
     }
 }

@@ -184,6 +184,10 @@ impl<'a> Container<'a> {
         exits.iter().rev().find(|exit| exit.task_id.instance().as_ref() == Some(&self.instance.id))
     }
 
+    pub fn exit_code(&self) -> i32 {
+        self.instance.exit_code.or_else(|| self.last_exit()?.exit_code).unwrap_or(0)
+    }
+
     /// Returns the task that has the latest output, and its agent.
     pub fn last_run(&self) -> Option<(TaskId, AgentId)> {
         let current = self

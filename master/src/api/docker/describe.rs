@@ -4,26 +4,77 @@
 use super::container::{Container, Status, hash, id_of};
 use super::labels;
 use bramble_core::model::{ExitReason, ExternalSource, PodCommand, Time, Volume, VolumeMode};
+use serde::Serialize;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 /// The zero value of Go's time.
 pub(super) const NEVER: &str = "0001-01-01T00:00:00Z";
 
-pub(super) fn summary(container: &Container<'_>, now: Time) -> Value {
+/// An entry of the list. Unlike the details it is typed, because a `Value` for each container is slow to build.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Summary {
+    id: String,
+    names: [String; 1],
+    image: String,
+    #[serde(rename = "ImageID")]
+    image_id: String,
+    command: String,
+    created: u64,
+    state: &'static str,
+    status: String,
+    ports: Vec<Value>,
+    labels: BTreeMap<String, String>,
+    mounts: Vec<Value>,
+    host_config: HostConfig,
+    network_settings: NetworkSettings,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HostConfig {
+    network_mode: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NetworkSettings {
+    networks: BTreeMap<String, Endpoint>,
+}
+
+#[derive(Serialize)]
+struct Endpoint {
+    #[serde(rename = "NetworkID")]
+    network_id: String,
+    #[serde(rename = "IPAddress")]
+    address: String,
+    #[serde(rename = "Aliases")]
+    aliases: Vec<String>,
+}
+
+pub(super) fn summary(container: &Container<'_>, now: Time) -> Summary {
     let ports = ports(container).into_iter().map(|(private, protocol, public)| match public {
         Some(public) => {
             json!({"PrivatePort": private, "Type": protocol, "IP": "0.0.0.0", "PublicPort": public})
         }
         None => json!({"PrivatePort": private, "Type": protocol}),
     });
-    let networks = networks(container);
-    json!({
-        "Id": container.id(), "Names": [format!("/{}", container.name())], "Image": container.image(),
-        "ImageID": container.image_id(), "Command": program(container), "Created": container.created_at().0 / 1000,
-        "State": container.status().as_str(), "Status": status_text(container, now),
-        "Ports": ports.collect::<Vec<_>>(), "Labels": labels::of(container), "Mounts": mounts(container),
-        "HostConfig": {"NetworkMode": network_mode(container)}, "NetworkSettings": {"Networks": networks},
-    })
+    Summary {
+        id: container.id(),
+        names: [format!("/{}", container.name())],
+        image: container.image().into(),
+        image_id: container.image_id(),
+        command: program(container),
+        created: container.created_at().0 / 1000,
+        state: container.status().as_str(),
+        status: status_text(container, now),
+        ports: ports.collect(),
+        labels: labels::of(container),
+        mounts: mounts(container),
+        host_config: HostConfig { network_mode: network_mode(container) },
+        network_settings: NetworkSettings { networks: networks(container) },
+    }
 }
 
 pub(super) fn details(container: &Container<'_>) -> Value {
@@ -74,7 +125,7 @@ fn state(container: &Container<'_>) -> Value {
         "Status": status.as_str(), "Running": status == Status::Running, "Paused": false,
         "Restarting": status == Status::Restarting, "Dead": status == Status::Dead, "Pid": 0, "Error": "",
         "OOMKilled": exit.is_some_and(|exit| exit.reason == Some(ExitReason::OutOfMemory)),
-        "ExitCode": exit.and_then(|exit| exit.exit_code).unwrap_or(0),
+        "ExitCode": if status == Status::Running { 0 } else { container.exit_code() },
         "StartedAt": time(started_at), "FinishedAt": time(exit.map(|exit| exit.at)),
     });
     if let Some(health) = container.health() {
@@ -86,8 +137,7 @@ fn state(container: &Container<'_>) -> Value {
 fn status_text(container: &Container<'_>, now: Time) -> String {
     let since = |time: Time| duration(now.since_ms(time) / 1000);
     let ended = |word: &str| {
-        let code = container.last_exit().and_then(|exit| exit.exit_code).unwrap_or(0);
-        format!("{word} ({code}) {} ago", since(container.instance.since))
+        format!("{word} ({}) {} ago", container.exit_code(), since(container.instance.since))
     };
     match container.status() {
         Status::Created => "Created".into(),
@@ -174,7 +224,7 @@ fn network_mode(container: &Container<'_>) -> String {
     }
 }
 
-fn networks(container: &Container<'_>) -> Map<String, Value> {
+fn networks(container: &Container<'_>) -> BTreeMap<String, Endpoint> {
     let has_address = container.status() == Status::Running && !container.app.is_host_network();
     let address = container
         .task()
@@ -182,7 +232,11 @@ fn networks(container: &Container<'_>) -> Map<String, Value> {
         .filter(|_| has_address)
         .unwrap_or_default();
     let networks = container.networks().into_iter().map(|joined| {
-        let settings = json!({"NetworkID": hash(&joined.network), "IPAddress": address, "Aliases": joined.names});
+        let settings = Endpoint {
+            network_id: hash(&joined.network),
+            address: address.into(),
+            aliases: joined.names.into_iter().collect(),
+        };
         (joined.network, settings)
     });
     networks.collect()

@@ -24,7 +24,7 @@ use bramble_core::model::Resources;
 use container::{Container, Status};
 use http::{HeaderValue, StatusCode};
 use parameters::{Filters, flag};
-use serde_json::{Value, json};
+use serde_json::json;
 
 const API_VERSION: &str = "1.44";
 const API_VERSION_MIN: &str = "1.24";
@@ -74,7 +74,7 @@ pub(super) fn list(call: &RequestContext) -> Result<Reply, ApiError> {
     let limit = call.query.number::<usize>("limit").filter(|limit| *limit > 0);
     let with_stopped = flag(call, "all") || limit.is_some() || filters.has("status");
     let now = call.api().store.now();
-    let list: Vec<Value> = call.api().store.read(|state| {
+    let list: Vec<describe::Summary> = call.api().store.read(|state| {
         let is_listed = |container: &Container<'_>| {
             (with_stopped || matches!(container.status(), Status::Running | Status::Restarting))
                 && matches(&filters, container)
