@@ -2,8 +2,8 @@
 
 use crate::inventory::ResourceOverrides;
 use crate::network::Subnet;
+use bramble_core::model::ServiceAccess;
 use bramble_core::model::SpaceId;
-use bramble_core::services::PortExposure;
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -92,7 +92,7 @@ pub struct AgentConfig {
     pub docker_config: Option<PathBuf>,
     pub dns_access: DnsAccess,
     /// Clients that may connect to this node's service ports.
-    pub service_ports: PortExposure,
+    pub service_ports: ServiceAccess,
     /// Each log file is rotated at this size in bytes.
     pub log_bytes_max: u64,
     /// The sysfs mount point, normally `/sys`.

@@ -12,8 +12,9 @@ use crate::config::{AgentConfig, DnsAccess};
 use crate::network::{PortMaps, Transport};
 use crate::reconciler::Allocated;
 use crate::runtime::Runtime;
+use bramble_core::model::ServiceAccess;
 use bramble_core::model::{AdvertisedAddress, HostAlert, TunnelEndpoint};
-use bramble_core::services::{PortExposure, ServiceTable};
+use bramble_core::services::ServiceTable;
 use bramble_net::{Directory, NodeKey, read_frame, remove_table, write_frame};
 use bramble_protocol::api_host;
 use bramble_protocol::gateway::{
@@ -55,7 +56,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct Gateway {
     run_dir: PathBuf,
     dns_access: DnsAccess,
-    services: PortExposure,
+    services: ServiceAccess,
     /// Name of the nftables table that holds the service port rules.
     nft_table: String,
     table: watch::Sender<NumberedTable>,
@@ -123,7 +124,7 @@ impl Gateway {
 
     fn new(
         run_dir: PathBuf,
-        (dns_access, services): (DnsAccess, PortExposure),
+        (dns_access, services): (DnsAccess, ServiceAccess),
         nft_table: String,
         cache: GatewayCache,
         (identity, endpoint): (OverlayIdentity, TunnelEndpoint),
@@ -180,7 +181,7 @@ impl Gateway {
 
     /// Returns whether the gateway routes connections to service ports.
     pub fn routes_services(&self) -> bool {
-        self.services != PortExposure::Nobody
+        self.services != ServiceAccess::Off
     }
 
     /// Resets per-leader state at the start of a session.
@@ -215,7 +216,7 @@ impl Gateway {
 
     /// Keeps the gateway running from `executable`, and saves the service table to disk.
     pub async fn supervise(self, executable: PathBuf, host: HostState) {
-        if self.dns_access == DnsAccess::Off && self.services == PortExposure::Nobody {
+        if self.dns_access == DnsAccess::Off && self.services == ServiceAccess::Off {
             let has_work = |latest: &NumberedTable| {
                 let cluster = &latest.table.cluster;
                 cluster.range.is_some() || cluster.cluster_address.is_some()
@@ -418,8 +419,9 @@ impl Gateway {
         let mut allocated = allocated.ports.clone();
         allocated.sort_unstable();
         NodeNetwork {
-            services: (self.services != PortExposure::Nobody).then(|| self.nft_table.clone()),
-            open_to: self.services,
+            services: (self.services != ServiceAccess::Off).then(|| self.nft_table.clone()),
+            open_to: self.services.into(),
+            route_only: self.services == ServiceAccess::Route,
             reach: advertised_address.ip.parse().ok(),
             bridge: *self.bridge.borrow(),
             published: published.collect(),
@@ -500,7 +502,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let key = NodeKey::generate().expect("a key");
         let cache = GatewayCache::new(directory.path(), &key);
-        let access = (DnsAccess::Network, PortExposure::Network);
+        let access = (DnsAccess::Network, ServiceAccess::Network);
         let gateway = Gateway::new(
             directory.path().into(),
             access,

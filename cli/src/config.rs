@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use bramble_agent::DnsAccess;
 use bramble_agent::inventory::{ResourceOverrides, parse_attributes, parse_resources};
 use bramble_client::commands::RUN_DIR;
-use bramble_core::services::PortExposure;
+use bramble_core::model::ServiceAccess;
 use bramble_core::text;
 use bramble_master::acme::AcmeServer;
 use bramble_net::JoinToken;
@@ -123,7 +123,7 @@ pub struct NodeConfig {
     pub allow_origins: Vec<String>,
     pub artifact_store: bool,
     pub dns: DnsAccess,
-    pub service_ports: PortExposure,
+    pub service_ports: ServiceAccess,
     pub acme: Option<AcmeServer>,
     pub webhook: Option<String>,
     pub cgroup_parent: String,
@@ -275,7 +275,7 @@ impl Settings {
             allow_origins: list("access-control-allow-origin").map(str::to_string).collect(),
             artifact_store: self.parsed("artifact-store", "true or false")?,
             dns: self.parsed("dns", "network, machine or off")?,
-            service_ports: self.parsed("service-ports", "network, cluster or off")?,
+            service_ports: self.parsed("service-ports", "network, route, cluster or off")?,
             acme: self.acme()?,
             webhook: self.webhook()?,
             cgroup_parent,

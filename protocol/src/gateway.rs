@@ -46,6 +46,9 @@ pub struct NodeNetwork {
     pub services: Option<String>,
     /// The clients that may use the service ports.
     pub open_to: PortExposure,
+    /// Clients outside the cluster may use only the HTTP routes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub route_only: bool,
     /// The node's advertised address, if it has a network.
     pub reach: Option<IpAddr>,
     /// The container bridge's address and prefix length.

@@ -86,7 +86,7 @@ pub struct NodeArgs {
     #[arg(long, value_name = "WHO")]
     pub(super) dns: Option<String>,
     /// Clients allowed to connect to this node's service ports: `network`, `cluster` (nodes and
-    /// containers) or `off` [default: network]
+    /// containers), `route` (as `cluster`, but HTTP routes stay open) or `off` [default: network]
     #[arg(long, value_name = "WHO")]
     pub(super) service_ports: Option<String>,
     /// ACME directory URL for app certificates. Implies that you accept the provider's terms. Set

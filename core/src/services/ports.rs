@@ -6,7 +6,6 @@ use crate::model::{
     VIP_PREFIX,
 };
 use ::core::net::Ipv4Addr;
-use ::core::str::FromStr;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,15 +54,12 @@ pub enum PortExposure {
     Nobody,
 }
 
-impl FromStr for PortExposure {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<PortExposure, ()> {
-        match text {
-            "network" => Ok(PortExposure::Network),
-            "cluster" => Ok(PortExposure::Cluster),
-            "off" => Ok(PortExposure::Nobody),
-            _ => Err(()),
+impl From<ServiceAccess> for PortExposure {
+    fn from(access: ServiceAccess) -> PortExposure {
+        match access {
+            ServiceAccess::Network | ServiceAccess::Route => PortExposure::Network,
+            ServiceAccess::Cluster => PortExposure::Cluster,
+            ServiceAccess::Off => PortExposure::Nobody,
         }
     }
 }
@@ -140,9 +136,7 @@ impl ServicePort {
             _ if !addresses.is_empty() => (PortExposure::Cluster, has_auth),
             // A plain TCP port would bypass the route's password, so it must be exposed explicitly.
             None => (PortExposure::Network, has_auth),
-            Some(ServiceAccess::Network) => (PortExposure::Network, false),
-            Some(ServiceAccess::Route) => (PortExposure::Network, true),
-            Some(ServiceAccess::Cluster) => (PortExposure::Cluster, false),
+            Some(access) => (access.into(), access == ServiceAccess::Route),
         };
         let options = PortOptions {
             open_to,

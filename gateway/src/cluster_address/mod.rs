@@ -132,8 +132,11 @@ impl ClusterAddress {
 
     pub fn set_node(&self, node: &NodeNetwork) {
         self.update(|inputs| {
-            inputs.serves_ports =
-                Some(node.services.is_some() && node.open_to == PortExposure::Network);
+            inputs.serves_ports = Some(
+                node.services.is_some()
+                    && node.open_to == PortExposure::Network
+                    && !node.route_only,
+            );
             match node.reach {
                 Some(IpAddr::V4(ip)) => inputs.advertised = ip,
                 Some(IpAddr::V6(_)) => inputs.advertised = Ipv4Addr::UNSPECIFIED,

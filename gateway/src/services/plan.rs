@@ -206,8 +206,8 @@ impl Plan {
                 if open_to == PortExposure::Nobody {
                     continue;
                 }
-                let port_open_to =
-                    if port.options.route_only { PortExposure::Cluster } else { open_to };
+                let route_only = port.options.route_only || node.route_only;
+                let port_open_to = if route_only { PortExposure::Cluster } else { open_to };
                 let target = |transport| Target {
                     app: Some(app.clone()),
                     options: PortOptions { open_to: port_open_to, ..port.options },
@@ -239,11 +239,8 @@ impl Plan {
                 for number in port.numbers().filter(|number| !port.conflicts.contains_key(number)) {
                     for transport in transports(port.protocol) {
                         if !port.addresses.is_empty() {
-                            let open_to = if port.options.route_only {
-                                PortExposure::Cluster
-                            } else {
-                                node.open_to
-                            };
+                            let open_to =
+                                if route_only { PortExposure::Cluster } else { node.open_to };
                             let is_isolated = !port.networks.is_empty()
                                 && (open_to != PortExposure::Network || !port.clients.is_empty());
                             let options = PortOptions { open_to, ..port.options };

@@ -79,7 +79,7 @@ impl Fixture {
             // A missing directory, so that the host's hardware cannot affect the test.
             sysfs: self.dir.join("sys"),
             dns_access: bramble_agent::DnsAccess::Off,
-            service_ports: bramble_core::services::PortExposure::Nobody,
+            service_ports: bramble_core::model::ServiceAccess::Off,
             log_bytes_max: 1 << 20,
             wireguard_port: 7444,
         }

@@ -79,6 +79,9 @@ fn a_vps_serves_the_route_of_an_app_at_home() {
             "{port}"
         );
     }
+    let published = format!("{address}:8081");
+    wait_for_page(&cluster, 0, "127.0.0.1:8081");
+    assert!(fetch(&cluster, 2, &published).starts_with("curl: ("));
     cluster.lab.readdress(1);
     wait_for_page(&cluster, 2, &route);
 }

@@ -39,6 +39,14 @@ pub enum ServiceAccess {
     Off,
 }
 
+impl ::core::str::FromStr for ServiceAccess {
+    type Err = String;
+
+    fn from_str(text: &str) -> Parsed<ServiceAccess> {
+        service(text)
+    }
+}
+
 /// The load-balancing algorithm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Balance {
