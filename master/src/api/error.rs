@@ -26,6 +26,8 @@ use thiserror::Error;
 pub(crate) enum ApiError {
     #[error("Invalid JSON")]
     MalformedJson { details: String },
+    #[error("Failed to parse body into Call protobuf: {0}")]
+    MalformedProtobuf(String),
     #[error("Please specify data in JSON format")]
     NoJson { details: String },
     #[error("the body must be multipart/form-data with a file in the field 'file': {0}")]
@@ -116,8 +118,6 @@ pub(crate) enum ApiError {
     NotAcceptable,
     #[error("Unsupported Media Type")]
     MediaType,
-    #[error("protobuf is not supported. Use the content type application/json")]
-    Protobuf,
     #[error("the request body exceeds the limit of {limit} bytes")]
     BodyTooLarge { limit: usize },
     #[error("the value exceeds the limit of {limit} bytes. Mount larger files as a volume")]
@@ -244,6 +244,7 @@ impl ApiError {
         use ApiError as E;
         match self {
             E::MalformedJson { .. }
+            | E::MalformedProtobuf(_)
             | E::NoJson { .. }
             | E::Multipart(_)
             | E::ScaleAndWipe
@@ -276,7 +277,7 @@ impl ApiError {
             E::Volume(_) | E::Node(_) => StatusCode::CONFLICT,
             E::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             E::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
-            E::MediaType | E::Protobuf => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            E::MediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             E::BodyTooLarge { .. } | E::SecretTooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             E::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
             E::UpgradeNeeded(_) => StatusCode::UPGRADE_REQUIRED,

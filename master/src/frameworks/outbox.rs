@@ -1,7 +1,7 @@
 //! The events that wait for a scheduler or an executor to read them.
 
 use bramble_core::model::Time;
-use bramble_protocol::mesos::event;
+use bramble_protocol::mesos::encoding::Encoding;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
@@ -19,6 +19,7 @@ const STALL_MS: u64 = 75_000;
 
 #[derive(Debug, Default)]
 pub struct Outbox {
+    pub encoding: Encoding,
     queue: Mutex<Queue>,
     filled: Notify,
     /// Closes the client's connection, even while nobody polls its stream.
@@ -35,8 +36,8 @@ struct Queue {
 }
 
 impl Outbox {
-    pub fn new(hangup: CancellationToken) -> Self {
-        Self { hangup, ..Self::default() }
+    pub fn new(encoding: Encoding, hangup: CancellationToken) -> Self {
+        Self { encoding, hangup, ..Self::default() }
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -48,7 +49,7 @@ impl Outbox {
         if queue.is_finished {
             return;
         }
-        let record = event::record(event);
+        let record = self.encoding.record(event);
         queue.bytes += record.len();
         queue.records.push_back(record.into());
         if queue.bytes > queued_bytes_max() {

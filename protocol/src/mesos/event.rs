@@ -1,4 +1,4 @@
-//! The events for schedulers and executors, and their RecordIO framing.
+//! The events for schedulers and executors.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -14,19 +14,6 @@ use std::fmt::Display;
 pub const HEARTBEAT_SECONDS: u64 = 15;
 /// The first half of the UUID of a status update. The second half is the update's number.
 const UUID_PREFIX: &[u8; 8] = b"bramble\0";
-
-/// Frames an event. It is written in ASCII, because some clients count characters instead of bytes.
-pub fn record(event: &Value) -> Vec<u8> {
-    let mut text = String::new();
-    for c in event.to_string().chars() {
-        if c.is_ascii() {
-            text.push(c)
-        } else {
-            text.extend(c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")))
-        }
-    }
-    format!("{}\n{text}", text.len()).into_bytes()
-}
 
 /// Builds an event whose body is in the field that is named after its type.
 pub fn event(kind: &str, body: Value) -> Value {
@@ -192,19 +179,4 @@ pub fn executor_subscribed(
         },
     });
     event("SUBSCRIBED", body)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_record_is_one_line_of_ascii() {
-        let event = error("ž\n😀");
-        let record = String::from_utf8(record(&event)).unwrap();
-        let (length, text) = record.split_once('\n').unwrap();
-        assert!(text.is_ascii() && !text.contains('\n'));
-        assert_eq!(length.parse(), Ok(text.len()));
-        assert_eq!(serde_json::from_str::<Value>(text).unwrap(), event);
-    }
 }

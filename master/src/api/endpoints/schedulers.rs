@@ -44,8 +44,8 @@ resources! {
     "/v1/scheduler/graph/dot", Leader { GET View Any => |call, _, _| Ok(jobs::dot(call)) }
     "/v1/scheduler/graph/csv", Leader { GET View Any => |call, _, _| Ok(jobs::csv(call)) }
 
-    "/api/v1/scheduler", LeaderOnly, Guests { POST Own => |call, _, content| mesos::scheduler(call, content.body).await }
-    "/api/v1/executor", LeaderOnly, TasksOnly { POST Own => |call, _, content| mesos::executor(call, content.body).await }
+    "/api/v1/scheduler", LeaderOnly, Guests { POST Own Any => |call, _, content| mesos::scheduler(call, content.body).await }
+    "/api/v1/executor", LeaderOnly, TasksOnly { POST Own Any => |call, _, content| mesos::executor(call, content.body).await }
     "/version", Node, Public { GET View => |_, _, _| Ok(mesos::version()) }
     "/health", Node, Public { GET View Any => |_, _, _| Ok(reply::empty(StatusCode::OK)) }
     "/redirect", Leader { GET View Any => |call, _, _| Ok(mesos::redirect(call)) }

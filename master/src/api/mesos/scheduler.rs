@@ -17,8 +17,9 @@ use base64::prelude::BASE64_STANDARD;
 use bramble_core::level;
 use bramble_core::model::{FrameworkId, Role, role_at};
 use bramble_protocol::mesos::call::{self, ExecutorCall, SchedulerRequest};
+use bramble_protocol::mesos::encoding::{Api, is_protobuf};
 use bramble_protocol::mesos::{Invalid, VERSION};
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderName, HeaderValue, StatusCode};
 use http_body_util::Limited;
 use serde_json::{Value, json};
@@ -55,12 +56,15 @@ fn respond(result: Result<Reply, CallError>) -> Result<Reply, ApiError> {
     })
 }
 
-async fn read(call: &RequestContext, body: Body) -> Result<Value, ApiError> {
-    let kind = call.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    if kind.is_some_and(|kind| kind.contains("protobuf")) {
-        return Err(ApiError::Protobuf);
+async fn read(call: &RequestContext, api: Api, body: Body) -> Result<Value, ApiError> {
+    if !is_protobuf(call.headers.get(ACCEPT)) {
+        accept::require_json_accepted(&call.headers)?;
     }
-    body::any_json(&call.headers, body).await
+    if !is_protobuf(call.headers.get(CONTENT_TYPE)) {
+        return body::any_json(&call.headers, body).await;
+    }
+    let decoded = api.decode_call(&body::read(&call.headers, body).await?);
+    decoded.map_err(|error| ApiError::MalformedProtobuf(error.to_string()))
 }
 
 /// Returns the error for a guest that a handler does not admit.
@@ -87,7 +91,7 @@ pub(in crate::api) async fn scheduler(
         Principal::Guest(_) if !is_known => Body::new(Limited::new(body, GUEST_BYTES_MAX)),
         _ => body,
     };
-    let body = read(call, body).await?;
+    let body = read(call, Api::Scheduler, body).await?;
     let (id, request) = match call::scheduler(&body) {
         Ok(SchedulerRequest::Subscribe(subscription)) => {
             return subscribe(call, subscription).await;
@@ -167,7 +171,7 @@ async fn subscribe(
         "address": { "hostname": host, "ip": host, "port": port },
     });
     let (stream, stream_id, calls) =
-        (Subscription::new(call, true), Uuid::new_v4().to_string(), calls(call));
+        (Subscription::new(call, Api::Scheduler), Uuid::new_v4().to_string(), calls(call));
     let subscribing = calls.subscribe(
         (&id, info),
         &suppressed_roles,
@@ -186,13 +190,13 @@ pub(in crate::api) async fn executor(call: &RequestContext, body: Body) -> Resul
     let Principal::Guest(Some(task)) = &call.principal else {
         return respond(Err(CallError::NotExecutor));
     };
-    let body = read(call, body).await?;
+    let body = read(call, Api::Executor, body).await?;
     let request = match call::executor(&body) {
         Ok(request) => request,
         Err(error) => return Ok(malformed(&error)),
     };
-    let stream =
-        matches!(request.2, ExecutorCall::Subscribe { .. }).then(|| Subscription::new(call, false));
+    let stream = matches!(request.2, ExecutorCall::Subscribe { .. })
+        .then(|| Subscription::new(call, Api::Executor));
     let outbox = stream.as_ref().map(|stream| stream.outbox.clone()).unwrap_or_default();
     let result = with_propose_timeout(calls(call).executor(task, request, &outbox)).await?;
     respond(result.map(|()| {

@@ -4,7 +4,8 @@ use crate::api::call::RequestContext;
 use crate::api::transport::reply::{self, Reply};
 use crate::frameworks::{Calls, Outbox};
 use axum::body::Body;
-use bramble_protocol::mesos::event::{HEARTBEAT_SECONDS, record};
+use bramble_protocol::mesos::encoding::{Api, Encoding};
+use bramble_protocol::mesos::event::HEARTBEAT_SECONDS;
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::json;
@@ -27,14 +28,17 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    pub fn new(call: &RequestContext, flushes: bool) -> Self {
-        let outbox = Arc::new(Outbox::new(call.hangup.clone()));
+    pub fn new(call: &RequestContext, api: Api) -> Self {
+        let encoding = api.encoding(call.headers.get(http::header::ACCEPT));
+        let outbox = Arc::new(Outbox::new(encoding, call.hangup.clone()));
+        let flushes = api == Api::Scheduler && encoding == Encoding::Json;
         Self { outbox, call: call.clone(), flushes, needs_flush: false }
     }
 
     pub fn into_reply(self) -> Reply {
+        let media_type = self.outbox.encoding.media_type();
         let body = Body::from_stream(futures_util::stream::unfold(self, Self::next));
-        reply::typed(StatusCode::OK, "application/json", body)
+        reply::typed(StatusCode::OK, media_type, body)
     }
 
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
@@ -48,8 +52,9 @@ impl Subscription {
             next = tokio::time::timeout(pause, self.outbox.next()) => next,
         };
         self.needs_flush = self.flushes && next.is_ok();
-        let bytes =
-            next.unwrap_or_else(|_| Some(record(&json!({ "type": "HEARTBEAT" })).into()))?;
+        let bytes = next.unwrap_or_else(|_| {
+            Some(self.outbox.encoding.record(&json!({ "type": "HEARTBEAT" })).into())
+        })?;
         Some((Ok(bytes), self))
     }
 }
