@@ -57,6 +57,7 @@ pub use kernel::overlay;
 pub use kernel::ports_in_use::{
     bound_addresses, check_socket_diagnostics, ports_in_use, ports_in_use_of,
 };
+pub use kernel::proc_sockets::{find_socket, holds_socket};
 pub use kernel::sock_diag::{SocketOwner, connection_owner};
 pub use links::{LinkError, Links, consume_end};
 pub use pki::authority::{CaError, ClusterCa};

@@ -5,17 +5,14 @@
 //! looks for a task that holds the socket open.
 
 use bramble_core::model::TaskId;
-use bramble_net::{SocketOwner, connection_owner};
+use bramble_net::{connection_owner, find_socket, holds_socket};
 use nix::unistd::geteuid;
 use std::fs;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
-
-/// Maximum number of attempts to find a socket.
-const LOOKUP_ATTEMPTS_MAX: usize = 3;
 
 /// Defines which local clients may use this node's API.
 #[derive(Clone, Debug)]
@@ -70,12 +67,12 @@ impl LocalAccess {
     }
 
     fn task_with_socket(&self, inode: u64) -> io::Result<Option<TaskId>> {
-        let socket = format!("socket:[{inode}]");
         let processes = fs::read_dir("/proc")?.flatten().filter(|process| {
             process.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit)
         });
         let mut paths = processes.map(|process| process.path());
-        Ok(paths.find_map(|path| self.task_of_process(&path).filter(|_| has_open(&path, &socket))))
+        Ok(paths
+            .find_map(|path| self.task_of_process(&path).filter(|_| holds_socket(&path, inode))))
     }
 
     /// Returns the task whose cgroup a process is in, in any hierarchy.
@@ -90,79 +87,10 @@ impl LocalAccess {
     }
 }
 
-/// Returns whether a process has a file open. A process that has just exited has none.
-fn has_open(process: &Path, name: &str) -> bool {
-    let files = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
-    files.filter_map(|file| fs::read_link(file.path()).ok()).any(|link| link.as_os_str() == name)
-}
-
-/// Searches `/proc/net/tcp` for the client's socket, which takes several milliseconds.
-fn find_socket(client: SocketAddr) -> Option<SocketOwner> {
-    // The table is read in chunks, so concurrent changes can hide an existing socket.
-    (0..LOOKUP_ATTEMPTS_MAX).find_map(|_| find_socket_once(client))
-}
-
-fn find_socket_once(client: SocketAddr) -> Option<SocketOwner> {
-    let lookups = [
-        ("/proc/self/net/tcp", proc_format(client)),
-        // A dual-stack socket lists its IPv4 address as an IPv4-mapped IPv6 address.
-        ("/proc/self/net/tcp6", proc_format(mapped(client))),
-    ];
-    lookups.iter().find_map(|(path, address)| {
-        let list = fs::read_to_string(path).unwrap_or_default();
-        list.lines().skip(1).find_map(|line| entry(line, address))
-    })
-}
-
-fn mapped(address: SocketAddr) -> SocketAddr {
-    match address.ip() {
-        IpAddr::V4(ip) => SocketAddr::new(ip.to_ipv6_mapped().into(), address.port()),
-        IpAddr::V6(_) => address,
-    }
-}
-
-/// Formats an address as in `/proc/net/tcp`: hexadecimal words in native byte order.
-fn proc_format(address: SocketAddr) -> String {
-    let octets = match address.ip() {
-        IpAddr::V4(ip) => ip.octets().to_vec(),
-        IpAddr::V6(ip) => ip.octets().to_vec(),
-    };
-    let words = octets
-        .chunks_exact(4)
-        .map(|word| format!("{:08X}", u32::from_ne_bytes([word[0], word[1], word[2], word[3]])));
-    format!("{}:{:04X}", words.collect::<String>(), address.port())
-}
-
-/// Parses a socket table line if its local address is `local` and a process holds the socket.
-fn entry(line: &str, local: &str) -> Option<SocketOwner> {
-    let mut fields = line.split_whitespace().skip(1);
-    if fields.next() != Some(local) {
-        return None;
-    }
-    // Remote address, state, queues, timer, retransmits; then owner, timeout, inode.
-    let uid = fields.nth(5)?.parse().ok()?;
-    let inode = fields.nth(1)?.parse().ok()?;
-    (inode != 0).then_some(SocketOwner { uid, inode })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::net::{TcpListener, TcpStream};
-
-    #[test]
-    fn parses_proc_net_tcp_entries() {
-        let line = "   7: 0100007F:B2F4 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  \
-                    1000        0 48213 1 0000000000000000 20 4 30 10 -1";
-        let address: SocketAddr = "127.0.0.1:45812".parse().unwrap();
-        if cfg!(target_endian = "little") {
-            assert_eq!(proc_format(address), "0100007F:B2F4");
-            assert_eq!(proc_format(mapped(address)), "0000000000000000FFFF00000100007F:B2F4");
-        }
-        assert_eq!(entry(line, "0100007F:B2F4"), Some(SocketOwner { uid: 1000, inode: 48_213 }));
-        assert_eq!(entry(line, "0100007F:1F90"), None, "the remote address does not match");
-        assert_eq!(entry(&line.replace("48213", "0"), "0100007F:B2F4"), None, "no process owns it");
-    }
 
     #[test]
     fn a_client_is_identified_by_its_user_and_cgroup() {

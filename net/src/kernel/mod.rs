@@ -12,5 +12,6 @@ pub(crate) mod nft_content;
 pub(crate) mod nft_table;
 pub mod overlay;
 pub(super) mod ports_in_use;
+pub(super) mod proc_sockets;
 mod routing_rule;
 pub(super) mod sock_diag;
