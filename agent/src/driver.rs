@@ -18,6 +18,7 @@ pub use kv::KvSockets;
 
 use crate::disk_bound;
 use crate::error_chain::chain;
+use crate::executor::mesos::Journal;
 use crate::fetch::Fetcher;
 use crate::gateway::Gateway;
 use crate::hardware::{Claims, Hardware};
@@ -35,8 +36,8 @@ use crate::secrets::{SecretStore, SecretsError};
 use crate::volumes::Volumes;
 use bramble_core::model::Permission;
 use bramble_core::model::{
-    Assignment, ExitReason, HealthCheck, PublishedPort, TaskId, TaskImage, TaskNetwork, TaskSpec,
-    VolumeId, qualified_name,
+    Assignment, ExecutorUpdate, ExitReason, HealthCheck, PublishedPort, TaskId, TaskImage,
+    TaskNetwork, TaskSpec, VolumeId, qualified_name,
 };
 use bramble_portable::SealError;
 use bramble_protocol::message::AssignmentSet;
@@ -44,7 +45,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -269,6 +270,11 @@ impl Driver for ContainerDriver {
         let result = tokio::task::spawn_blocking(move || read_last_output(&sandbox)).await;
         // If the output cannot be read, the exit is reported without it.
         result.ok().and_then(Result::ok).unwrap_or_default()
+    }
+
+    fn executor_updates(&self, task_id: &TaskId) -> Vec<ExecutorUpdate> {
+        let read = |work_dir: PathBuf| disk_bound::call(|| Journal::of(&work_dir).read());
+        self.sandboxes.work_dir(task_id).map(read).unwrap_or_default()
     }
 
     async fn sweep(&self, keep: BTreeSet<TaskId>) {

@@ -114,6 +114,14 @@ impl Sandboxes {
         Ok(self.sandboxes.join(file_name(id)?))
     }
 
+    /// Returns the path of a task's work directory, whether or not it exists.
+    ///
+    /// # Errors
+    /// The ID is not a valid file name.
+    pub fn work_dir(&self, id: &TaskId) -> Result<PathBuf, SandboxError> {
+        Ok(self.work.join(file_name(id)?))
+    }
+
     /// Creates a task's sandbox and work directory, and returns both paths.
     ///
     /// # Errors
@@ -150,7 +158,7 @@ impl Sandboxes {
     /// # Errors
     /// An I/O error occurs.
     pub fn remove_work(&self, id: &TaskId) -> Result<(), SandboxError> {
-        remove(&self.work.join(file_name(id)?))
+        remove(&self.work_dir(id)?)
     }
 
     /// Removes the sandboxes of exited tasks that exceed the count, size or age limits, oldest

@@ -71,3 +71,8 @@ pub const FULL_BACKUP: u32 = 11;
 /// Agents report their own level. Apps can have Docker's lifecycle, a service address and placement
 /// rules that name other apps, and their versions record image digests.
 pub const DOCKER_LIFECYCLE: u32 = 11;
+/// An executor's last updates arrive with its exit. Framework tasks have time limits, DNS names and the state
+/// `TASK_KILLING`, and terminated tasks are counted.
+pub const FRAMEWORK_RESULTS: u32 = 11;
+/// The time that keys have lived is recorded, so that their TTLs continue under a new leader.
+pub const COUNTED_TTLS: u32 = 11;

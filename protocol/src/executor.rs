@@ -27,6 +27,8 @@ pub const ATTACH_FILE: &str = "attach";
 /// The task's Docker socket, and the socket whose clients receive its descriptor.
 pub const DOCKER_SOCKET_FILE: &str = "docker";
 pub const DOCKER_HANDOVER_FILE: &str = "docker-handover";
+/// The local socket of the node's API, in the node's run directory.
+pub const API_SOCKET_FILE: &str = "bramble.sock";
 /// Pid and start time of the executor itself ([`ProcessKey`], CBOR), written first.
 pub const PID_FILE: &str = "pid";
 
@@ -117,6 +119,18 @@ pub struct ExecutorSpec {
     /// The layers of files images that the container mounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mounted_layers: Vec<String>,
+    /// Set if the container is the custom executor of a framework.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mesos: Option<MesosEndpoint>,
+}
+
+/// What the executor needs to serve Mesos' executor API to its container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MesosEndpoint {
+    /// The local socket of the node's API.
+    pub api_socket: String,
+    /// The task's private directory on the data disk.
+    pub work_dir: String,
 }
 
 /// Returns where the executor mounts the share at `index` of [`ExecutorSpec::shares`].

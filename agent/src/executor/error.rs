@@ -11,6 +11,8 @@ use thiserror::Error;
 pub enum ExecutorError {
     #[error("failed to mount {share}: {reason}")]
     Share { share: String, reason: String },
+    #[error("failed to start the endpoint of the executor API")]
+    Endpoint(#[source] io::Error),
     #[error("failed to read {path}")]
     Read {
         path: PathBuf,

@@ -1,7 +1,7 @@
 //! The executor: one small process per container, re-executed from the agent's binary before any
 //! thread exists. It is the sole owner of its container's libcontainer state, log pipes and exit
-//! status. It must never start a thread or an async runtime, because libcontainer's clone is safe
-//! only in a single-threaded process.
+//! status. It starts no thread until the container exists, because libcontainer's clone is safe only in
+//! a single-threaded process.
 
 mod attach;
 mod container;
@@ -10,6 +10,7 @@ mod error;
 mod exec;
 mod lease;
 mod logs;
+pub mod mesos;
 mod oom_score;
 mod output;
 mod peers;
@@ -54,7 +55,7 @@ const CODE_NEVER_RAN: i32 = 128;
 /// spec, and the socket and exit record are created there (see `bramble_protocol::executor`).
 pub fn main(task_dir: &Path) -> i32 {
     match prepare(task_dir) {
-        Ok((session, spec)) => run(task_dir, session, &spec),
+        Ok((session, spec)) => run(task_dir, session, spec),
         Err(e) => {
             // There may be no socket yet, so report the error through the exit record.
             let _unwritable = write_exit(task_dir, &never_ran(error::chain(&e)));
@@ -100,8 +101,13 @@ fn prepare(task_dir: &Path) -> Result<(Session, ExecutorSpec), ExecutorError> {
     Ok((Session { signals, peers, secrets, original_nice }, spec))
 }
 
-fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
+fn run(task_dir: &Path, session: Session, mut spec: ExecutorSpec) -> i32 {
     let Session { signals, mut peers, secrets, original_nice } = session;
+    let listener = match mesos::Listener::bind(&mut spec) {
+        Ok(listener) => listener,
+        Err(e) => return fail(task_dir, &mut peers, &e),
+    };
+    let spec = &spec;
     let hierarchies = match Hierarchies::detect() {
         Ok(found) => found,
         Err(e) => return fail(task_dir, &mut peers, &e.into()),
@@ -130,9 +136,17 @@ fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
     if !spec.swaps {
         cgroup.forbid_swap();
     }
+    let endpoint = match listener.map(|listener| listener.serve(hierarchies.clone())).transpose() {
+        Ok(endpoint) => endpoint,
+        Err(e) => {
+            clean(task_dir, &cgroup, spec);
+            return fail(task_dir, &mut peers, &e);
+        }
+    };
     bramble_host::trim_memory();
     match Service::new(spec, &cgroup, signals, peers, created, lease, docker_socket).run(task_dir) {
         Ok(LoopExit { record, mut peers }) => {
+            endpoint.into_iter().for_each(mesos::Running::finish);
             clean(task_dir, &cgroup, spec);
             finish(task_dir, &mut peers, record)
         }

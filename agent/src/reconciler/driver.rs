@@ -4,7 +4,7 @@
 use super::exit::{ContainerExit, PodExits};
 use super::terminal_status::TerminalStatus;
 use crate::checks::CommandRunner;
-use bramble_core::model::{Assignment, HealthCheck, TaskId, TaskSpec, VolumeId};
+use bramble_core::model::{Assignment, ExecutorUpdate, HealthCheck, TaskId, TaskSpec, VolumeId};
 use bramble_portable::SealError;
 use bramble_protocol::message::AssignmentSet;
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,6 +118,11 @@ pub trait Driver: CommandRunner {
     /// Returns the last lines that a task wrote to stderr, if any.
     fn last_output(&self, _task_id: &TaskId) -> impl Future<Output = String> + Send {
         std::future::ready(String::new())
+    }
+
+    /// Returns the updates of a framework's executor that were not known to be committed when it exited.
+    fn executor_updates(&self, _task_id: &TaskId) -> Vec<ExecutorUpdate> {
+        Vec::new()
     }
 
     /// Garbage-collects sandboxes of exited tasks by age, count and size, except those in `keep`.

@@ -279,8 +279,19 @@ impl<P: Driver> Reconciler<P> {
         let TerminalStatus { state, reason, message, exit_code, containers, last_output } =
             terminal;
         let (reason, defaults) = (Some(reason), StatusUpdate::default());
-        let update =
-            StatusUpdate { reason, message, exit_code, containers, last_output, ..defaults };
+        let is_executor =
+            self.task_table.assignments.get(id).is_some_and(|task| task.spec.is_mesos_executor());
+        let executor_updates =
+            if is_executor { self.driver.executor_updates(id) } else { Vec::new() };
+        let update = StatusUpdate {
+            reason,
+            message,
+            exit_code,
+            containers,
+            last_output,
+            executor_updates,
+            ..defaults
+        };
         // The receiver is dropped only when the agent exits.
         self.report(id, state, update, move || {
             let _ = durable.send(());

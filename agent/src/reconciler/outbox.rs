@@ -32,12 +32,16 @@ impl Outbox {
     pub fn take_unsent(&self, sent: &mut BTreeSet<StatusKey>) -> Vec<TaskStatus> {
         let statuses = self.statuses.lock();
         sent.retain(|key| statuses.contains_key(key));
-        let unsent: Vec<TaskStatus> = statuses
-            .iter()
-            .filter(|(key, _)| !sent.contains(key))
-            .take(FRAME_STATUSES_MAX)
-            .map(|(_, status)| status.clone())
-            .collect();
+        let mut unsent = Vec::new();
+        for (_, status) in
+            statuses.iter().filter(|(key, _)| !sent.contains(key)).take(FRAME_STATUSES_MAX)
+        {
+            unsent.push(status.clone());
+            // Several of these may not fit into one frame.
+            if !status.executor_updates.is_empty() {
+                break;
+            }
+        }
         sent.extend(unsent.iter().map(key_of));
         unsent
     }

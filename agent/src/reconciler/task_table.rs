@@ -29,6 +29,7 @@ pub(super) struct StatusUpdate {
     pub containers: Vec<ContainerStatus>,
     pub size: Option<SizeReport>,
     pub last_output: String,
+    pub executor_updates: Vec<bramble_core::model::ExecutorUpdate>,
     pub image_digests: BTreeMap<String, String>,
 }
 
@@ -219,6 +220,7 @@ impl TaskTable {
             size: record.size.clone(),
             restarts: record.restarts,
             last_output: update.last_output,
+            executor_updates: update.executor_updates,
             reason: update.reason,
             image_digests: record.image_digests.clone(),
         };

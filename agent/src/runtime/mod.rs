@@ -40,6 +40,7 @@ pub use usage::CgroupUsage;
 use bramble_core::model::TaskSpec;
 use bramble_oci::DirectoryOwner;
 use bramble_protocol::codec;
+use bramble_protocol::executor::{API_SOCKET_FILE, MesosEndpoint};
 use bramble_protocol::executor::{
     EXECUTOR_PROTOCOL, EXIT_FILE, ExecutorSpec, ExitRecord, Input, PID_FILE, ProcessKey, RootFs,
     SPEC_FILE,
@@ -486,6 +487,10 @@ impl Shared {
             shares: mounts::shares(&launch).cloned().collect(),
             mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),
             leased: task.disconnect.needs_lease(),
+            mesos: task.is_mesos_executor().then(|| MesosEndpoint {
+                api_socket: text(&self.config.run_dir.join(API_SOCKET_FILE)),
+                work_dir: text(&launch.work_dir),
+            }),
         };
         let bytes = codec::to_bytes(&spec).map_err(RuntimeError::Frame)?;
         let path = dir.join(SPEC_FILE);

@@ -353,7 +353,7 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
     Ok(ApiConfig {
         http: config.http,
         additional_http: config.additional_http.clone(),
-        socket: config.run_dir.join("bramble.sock"),
+        socket: config.run_dir.join(bramble_protocol::executor::API_SOCKET_FILE),
         open_api: config.open_api,
         setup_code: config.setup_code.clone(),
         open_to_external: !config.default_http,

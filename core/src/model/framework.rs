@@ -131,6 +131,24 @@ pub struct Executor {
     pub recent_updates: VecDeque<String>,
 }
 
+/// A status update from a custom executor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExecutorUpdate {
+    pub task_id: String,
+    pub state: MesosState,
+    pub uuid: String,
+    pub healthy: Option<bool>,
+    /// The JSON of the whole status.
+    pub details: String,
+}
+
+impl ExecutorUpdate {
+    pub fn status(&self, at: Time) -> MesosStatus {
+        let (healthy, details) = (self.healthy, Some(self.details.clone()));
+        MesosStatus { healthy, details, ..MesosStatus::new(self.state, None, "", at) }
+    }
+}
+
 /// The owner of an instance that a framework has launched. It has one task and is never restarted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrameworkRun {

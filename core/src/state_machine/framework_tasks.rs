@@ -1,5 +1,6 @@
 //! Turns what happens to the instances of frameworks into status updates for their schedulers.
 
+use crate::level;
 use crate::model::{
     BYTES_PER_MIB, ExitReason, FrameworkId, FrameworkRun, Goal, Instance, InstanceId, Limit,
     MesosState, MesosStatus, Owner, ResourceLimits, State, StatusReason, StatusUpdate, Task,
@@ -12,6 +13,8 @@ const COMPLETED_MAX: usize = 100;
 /// The number of unacknowledged updates of a task beyond which a new one replaces the previous one,
 /// unless that is terminal.
 const QUEUED_MAX: usize = 8;
+/// The number of updates by which an executor's repeated ones are recognized.
+const RECENT_UPDATES_MAX: usize = 100;
 /// The memory that an executor may use beyond that of its tasks, as in Mesos.
 const EXECUTOR_OVERHEAD_BYTES: u64 = 32 * BYTES_PER_MIB;
 
@@ -50,6 +53,27 @@ pub(super) fn record(state: &mut State, id: &FrameworkId, task_id: &str, mut sta
             container.resources = container.resources.minus(&task.resources);
             container.ports.retain(|port| !task.ports.contains(port));
         });
+    }
+}
+
+/// Records a status from a custom executor, unless it is a repetition or not about one of its tasks.
+pub(super) fn report(
+    state: &mut State,
+    (id, executor): (&FrameworkId, &InstanceId),
+    uuid: &String,
+    task_id: &str,
+    status: MesosStatus,
+) {
+    let Some(framework) = state.frameworks.get_mut(id) else { return };
+    let recent = framework.executors.get_mut(executor).map(|executor| &mut executor.recent_updates);
+    let Some(recent) = recent.filter(|recent| !recent.contains(uuid)) else { return };
+    recent.truncate(RECENT_UPDATES_MAX - 1);
+    recent.push_front(uuid.clone());
+    if let Some(task) =
+        framework.tasks.get_mut(task_id).filter(|task| task.instance_id == *executor)
+    {
+        task.undelivered = None;
+        record(state, id, task_id, status);
     }
 }
 
@@ -135,6 +159,18 @@ pub(super) fn container_exited(
     task: &Task,
     report: &TaskStatus,
 ) {
+    let run = state.instances.get(id).and_then(|instance| instance.owner.framework()).cloned();
+    if let Some(run) = run.filter(|_| state.level >= level::FRAMEWORK_RESULTS) {
+        for update in &report.executor_updates {
+            self::report(
+                state,
+                (&run.framework, id),
+                &update.uuid,
+                &update.task_id,
+                update.status(state.now),
+            );
+        }
+    }
     let Some(instance) = state.instances.get(id) else { return };
     let is_executor = instance.owner.framework().is_some_and(|run| run.task.is_none());
     let reason = match report.reason {

@@ -12,8 +12,6 @@ use std::sync::Arc;
 
 /// The number of removed frameworks that are remembered.
 const REMOVED_MAX: usize = 50;
-/// The number of updates by which an executor's repeated ones are recognized.
-const RECENT_UPDATES_MAX: usize = 100;
 const NO_LONGER_FITS: &str = "the agent can no longer run the task";
 
 pub(super) fn change(
@@ -50,18 +48,7 @@ pub(super) fn change(
             }
         }
         FrameworkChange::Report { executor, uuid, task_id, status } => {
-            let recent =
-                framework.executors.get_mut(executor).map(|executor| &mut executor.recent_updates);
-            let Some(recent) = recent.filter(|recent| !recent.contains(uuid)) else {
-                return Ok(Vec::new());
-            };
-            recent.truncate(RECENT_UPDATES_MAX - 1);
-            recent.push_front(uuid.clone());
-            let task = framework.tasks.get_mut(task_id);
-            if let Some(task) = task.filter(|task| task.instance_id == *executor) {
-                task.undelivered = None;
-                framework_tasks::record(state, id, task_id, status.clone());
-            }
+            framework_tasks::report(state, (id, executor), uuid, task_id, status.clone());
         }
         FrameworkChange::Shutdown { executor } => {
             if framework.executors.contains_key(executor) {

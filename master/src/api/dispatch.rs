@@ -21,7 +21,9 @@ use crate::api::call::Shared;
 use axum::Router;
 use axum::body::Body;
 use axum::extract;
+use bramble_core::model::TaskId;
 use bramble_net::CloseReason;
+use bramble_protocol::mesos::TASK_HEADER;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -196,6 +198,7 @@ async fn guest(
     access::check(peer, method, headers, shared.open_api, true)?;
     Ok(Principal::Guest(match peer {
         Peer::UntrustedLocal(address, _) => shared.local_access.task_of(address, connection).await,
+        Peer::Unix => headers.get(TASK_HEADER).and_then(|task| task.to_str().ok()).map(TaskId::new),
         _ => None,
     }))
 }

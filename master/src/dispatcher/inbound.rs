@@ -79,12 +79,16 @@ async fn process_frames(
 }
 
 /// Merges all statuses into one frame and puts it first, because an offer depends on the statuses
-/// sent before it.
+/// sent before it. Merging ends at a status with an executor's updates, which may be large.
 fn merged(batch: impl Iterator<Item = ToMaster>) -> Vec<ToMaster> {
     let (mut statuses, mut frames) = (Vec::new(), Vec::new());
+    let mut is_full = false;
     for frame in batch {
         match frame {
-            ToMaster::Statuses(more) => statuses.extend(more),
+            ToMaster::Statuses(more) if !is_full => {
+                is_full = more.iter().any(|status| !status.executor_updates.is_empty());
+                statuses.extend(more);
+            }
             other => frames.push(other),
         }
     }

@@ -1,10 +1,11 @@
-//! Carries out the calls of custom executors.
+//! Carries out the calls of custom executors, which their endpoints on the agents pass on. An executor that an
+//! earlier version has started calls the API itself.
 
 use super::{CallError, Calls, ExecutorSession, Outbox};
 use bramble_core::command::FrameworkChange;
-use bramble_core::model::{FrameworkId, InstanceId, MesosStatus, TaskId};
-use bramble_protocol::mesos::call::{ExecutorCall, ExecutorUpdate};
-use bramble_protocol::mesos::event::{self, event, id};
+use bramble_core::model::{ExecutorUpdate, FrameworkId, InstanceId, TaskId};
+use bramble_protocol::mesos::call::ExecutorCall;
+use bramble_protocol::mesos::event::{self, event};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -82,14 +83,9 @@ impl Calls {
         executor: &InstanceId,
         update: ExecutorUpdate,
     ) -> Result<Value, CallError> {
-        let ExecutorUpdate { task_id, state, uuid, healthy, details } = update;
-        let acknowledgement =
-            event("ACKNOWLEDGED", json!({ "task_id": id(&task_id), "uuid": uuid }));
-        let status = MesosStatus {
-            healthy,
-            details: Some(details),
-            ..MesosStatus::new(state, None, "", self.store.now())
-        };
+        let (acknowledgement, status) =
+            (event::acknowledged(&update), update.status(self.store.now()));
+        let ExecutorUpdate { task_id, uuid, .. } = update;
         self.commit(
             framework,
             FrameworkChange::Report { executor: executor.clone(), uuid, task_id, status },

@@ -2,7 +2,9 @@
 
 use super::event::update_number;
 use super::{Field, Invalid};
-use bramble_core::model::{AgentId, FrameworkId, FrameworkInfo, MesosState, ROLE_ANY};
+use bramble_core::model::{
+    AgentId, ExecutorUpdate, FrameworkId, FrameworkInfo, MesosState, ROLE_ANY,
+};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -214,16 +216,6 @@ pub enum ExecutorCall<'a> {
     Update(ExecutorUpdate),
     Message { data: &'a str },
     Heartbeat,
-}
-
-#[derive(Debug)]
-pub struct ExecutorUpdate {
-    pub task_id: String,
-    pub state: MesosState,
-    pub uuid: String,
-    pub healthy: Option<bool>,
-    /// The JSON of the whole status.
-    pub details: String,
 }
 
 /// Returns the framework id, the executor id and the call.

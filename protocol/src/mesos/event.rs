@@ -3,8 +3,8 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bramble_core::model::{
-    Agent, AgentId, BYTES_PER_MIB, FrameworkId, FrameworkInfo, InstanceId, MesosStatus, PortRange,
-    Resources, State, StatusReason, StatusUpdate,
+    Agent, AgentId, BYTES_PER_MIB, ExecutorUpdate, FrameworkId, FrameworkInfo, InstanceId,
+    MesosStatus, PortRange, Resources, State, StatusReason, StatusUpdate,
 };
 use bramble_core::sharing::OpenOffer;
 use serde_json::{Value, json};
@@ -33,6 +33,10 @@ pub fn message(agent_id: &AgentId, executor_id: &str, data: &str) -> Value {
         "MESSAGE",
         json!({ "agent_id": id(agent_id), "executor_id": id(executor_id), "data": data }),
     )
+}
+
+pub fn acknowledged(update: &ExecutorUpdate) -> Value {
+    event("ACKNOWLEDGED", json!({ "task_id": id(&update.task_id), "uuid": update.uuid }))
 }
 
 pub(super) fn update_number(uuid: &str) -> Option<u64> {

@@ -13,3 +13,6 @@ pub use wire::WireError;
 
 /// The emulated Mesos version, which some tools check.
 pub const VERSION: &str = "1.9.0";
+
+/// Names the executor's task in a call that its endpoint passes on. Only the node's local socket accepts it.
+pub const TASK_HEADER: &str = "x-bramble-task";

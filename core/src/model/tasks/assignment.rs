@@ -117,6 +117,11 @@ impl Assignment {
 }
 
 impl TaskSpec {
+    /// Whether the task is the custom executor of a framework.
+    pub fn is_mesos_executor(&self) -> bool {
+        self.omit_stop_signal
+    }
+
     pub fn docker_parameters(&self) -> Parameters {
         Parameters::of(self.image.as_ref().map_or(&[], |image| &image.parameters))
     }

@@ -284,6 +284,9 @@ pub struct TaskStatus {
     /// The registry digests of the task's images, by qualified name; set when the task starts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub image_digests: BTreeMap<String, String>,
+    /// In the terminal status of a framework's executor: its updates that may not be committed yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub executor_updates: Vec<crate::model::ExecutorUpdate>,
 }
 
 impl TaskStatus {
@@ -302,6 +305,7 @@ impl TaskStatus {
             size: None,
             restarts: 0,
             last_output: String::new(),
+            executor_updates: Vec::new(),
             reason: None,
             image_digests: BTreeMap::new(),
         }

@@ -3,6 +3,7 @@
 //! Binding is separate from serving, so that a port conflict is reported before any other part of
 //! the node starts. Access control is left entirely to `access`.
 
+use super::idle::IdleTimer;
 use crate::api::access::{self, Peer};
 use crate::api::call::Hangup;
 use crate::api::limits::{
@@ -14,10 +15,11 @@ use crate::api::{ApiConfig, ServeError, TlsSource};
 use crate::masters::Relayed;
 use axum::Router;
 use bramble_net::keep_alive;
+use futures_util::TryFutureExt;
 use http::HeaderMap;
 use hyper::body::Incoming;
 use hyper::service::Service as _;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use socket2::{Domain, Socket, Type};
 use std::fs;
@@ -418,7 +420,8 @@ where
     let router = TowerToHyperService::new(router);
     let hangup = Hangup::default();
     let task = ConnectionTask::default();
-    let hung_up = hangup.0.clone();
+    let (hung_up, timer) = (hangup.0.clone(), IdleTimer::default());
+    let observer = timer.clone();
     let service = hyper::service::service_fn(move |mut request: http::Request<Incoming>| {
         if matches!(source, Source::Docker) {
             super::docker::confine(&mut request);
@@ -428,10 +431,13 @@ where
         }
         request.extensions_mut().insert(hangup.clone());
         request.extensions_mut().insert(task.clone());
-        router.call(request)
+        let (observer, uri) = (observer.clone(), request.uri().clone());
+        router
+            .call(request)
+            .inspect_ok(move |response| observer.observe(uri.path(), response.status()))
     });
     let connection = hyper::server::conn::http1::Builder::new()
-        .timer(TokioTimer::new())
+        .timer(timer)
         .header_read_timeout(HEADER_TIMEOUT)
         // Marathon capitalizes header names, as in `Location` and `Content-Type`.
         .title_case_headers(true)

@@ -5,6 +5,7 @@ pub(super) mod body;
 pub(super) mod compress;
 pub(super) mod cors;
 mod docker;
+mod idle;
 pub(super) mod listen;
 pub(super) mod path;
 pub(super) mod query;
