@@ -39,6 +39,7 @@ use bramble_core::model::{
     Assignment, ExecutorUpdate, ExitReason, HealthCheck, PublishedPort, TaskId, TaskImage,
     TaskNetwork, TaskSpec, VolumeId, qualified_name,
 };
+use bramble_core::model::{OwnerId, Volume};
 use bramble_portable::SealError;
 use bramble_protocol::message::AssignmentSet;
 use parking_lot::Mutex;
@@ -361,7 +362,25 @@ impl ContainerDriver {
             let directory = self.volumes.ensure(&volume.id);
             directory.map(|directory| (volume.container_path.clone(), directory))
         });
-        let volumes = volumes.collect::<Result<_, _>>().map_err(|error| failed(&error))?;
+        let mut volumes: BTreeMap<_, _> =
+            volumes.collect::<Result<_, _>>().map_err(|error| failed(&error))?;
+        // As in Mesos, a framework's relative host path is in the sandbox.
+        for volume in assignment
+            .spec
+            .volumes
+            .iter()
+            .filter(|_| matches!(assignment.app_id.owner(), OwnerId::Framework(_)))
+        {
+            if let Volume::Host { host_path, .. } = volume
+                && !host_path.starts_with('/')
+            {
+                let source = self
+                    .sandboxes
+                    .volume_source(task_id, host_path)
+                    .map_err(|error| failed(&error))?;
+                volumes.insert(host_path.clone(), source);
+            }
+        }
         let devices = self.devices(assignment)?;
         let bridged = matches!(assignment.spec.network, TaskNetwork::Bridge(_));
         let shared_hostname = pod

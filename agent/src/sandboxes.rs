@@ -46,6 +46,8 @@ pub enum SandboxError {
     Name(TaskId),
     #[error("volume name '{0}' is not a valid directory name")]
     Volume(String),
+    #[error("the relative host path '{0}' must not contain '..' or a symbolic link")]
+    Outside(String),
     #[error("failed to create {}", path.display())]
     Create {
         path: PathBuf,
@@ -150,6 +152,24 @@ impl Sandboxes {
         let mode = std::fs::Permissions::from_mode(MODE_SHARED);
         std::fs::set_permissions(&path, mode)
             .map_err(|source| SandboxError::Create { path: path.clone(), source })?;
+        Ok(path)
+    }
+
+    /// Returns a path in the sandbox of a task that has not started, and creates it as a directory if it is missing.
+    ///
+    /// # Errors
+    /// The path may lead out of the sandbox, as through a link in a fetched archive, or an I/O error occurs.
+    pub fn volume_source(&self, id: &TaskId, relative: &str) -> Result<PathBuf, SandboxError> {
+        let mut path = self.sandbox(id)?;
+        for name in relative.split('/').filter(|name| !matches!(*name, "" | ".")) {
+            path.push(name);
+            if name == ".." || path.is_symlink() {
+                return Err(SandboxError::Outside(relative.into()));
+            }
+            if !path.exists() {
+                create(&path, MODE_SANDBOX)?;
+            }
+        }
         Ok(path)
     }
 

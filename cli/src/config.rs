@@ -209,7 +209,7 @@ impl Settings {
     fn read<T, E: std::fmt::Display>(
         &self,
         key: &'static str,
-        parse: fn(&str) -> Result<T, E>,
+        parse: impl Fn(&str) -> Result<T, E>,
     ) -> Result<T> {
         let Some((value, origin)) = self.values.get(key) else { bail!("{key} has no value") };
         parse(value).map_err(|error| anyhow!("invalid {key} {value:?} ({origin}): {error}"))
@@ -241,12 +241,23 @@ impl Settings {
             default_http: self.is_default("http"),
             additional_http: [
                 ("chronos", "ADDRESS:PORT, for example 0.0.0.0:4400"),
-                ("mesos", "ADDRESS:PORT, for example 0.0.0.0:5050"),
+                (
+                    "mesos",
+                    "ADDRESS:PORT, or several with commas, for example 0.0.0.0:5050,0.0.0.0:5051",
+                ),
             ]
             .into_iter()
             .filter(|(name, _)| !self.get(name).is_empty())
-            .map(|(name, expected)| self.parsed(name, expected))
-            .collect::<Result<_, _>>()?,
+            .map(|(name, expected)| {
+                self.read(name, |text| {
+                    let addresses = text.split(',').map(|address| address.trim().parse());
+                    addresses
+                        .collect::<Result<Vec<SocketAddr>, _>>()
+                        .or(Err(format!("expected {expected}")))
+                })
+            })
+            .collect::<Result<Vec<_>, _>>()?
+            .concat(),
             quic,
             wireguard_port: match (self.get("wireguard-port"), quic.port()) {
                 ("", 0 | u16::MAX) => WIREGUARD_PORT,

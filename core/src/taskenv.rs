@@ -17,6 +17,8 @@ use crate::model::{
 use crate::services::restricted_host_ports;
 use std::collections::BTreeMap;
 
+/// Path of a task's sandbox in its container, as in Mesos.
+pub const SANDBOX: &str = "/mnt/mesos/sandbox";
 /// Time between SIGTERM and SIGKILL if an app sets none (Mesos' executor default).
 pub const KILL_GRACE_DEFAULT_MS: u64 = 3000;
 /// How long open connections can delay a stop if an app sets no time.

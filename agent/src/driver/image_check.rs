@@ -3,6 +3,7 @@
 //! As in Docker, a failing check never stops a task. Deployments wait for it only with Docker's
 //! lifecycle. The check is stored with the executor's files, so it survives an agent restart.
 
+use bramble_core::model::shell_quoted;
 use bramble_core::model::{HealthCheck, HealthCheckKind, TaskSpec};
 use bramble_oci::HealthcheckConfig;
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<H
     let command = match image.test.as_slice() {
         [kind, line] if kind == "CMD-SHELL" => line.clone(),
         [kind, args @ ..] if kind == "CMD" && !args.is_empty() => {
-            args.iter().map(|arg| quoted(arg)).collect::<Vec<_>>().join(" ")
+            args.iter().map(|arg| shell_quoted(arg)).collect::<Vec<_>>().join(" ")
         }
         _ => return None,
     };
@@ -47,11 +48,6 @@ pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<H
         ignore_http_1xx: false,
         ip_protocol: None,
     })
-}
-
-/// Shell-quotes a word.
-fn quoted(arg: &str) -> String {
-    format!("'{}'", arg.replace('\'', r"'\''"))
 }
 
 /// Writes a check into the task's run directory.

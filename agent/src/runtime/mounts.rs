@@ -8,6 +8,7 @@ use bramble_core::docker::Parameters;
 use bramble_core::model::{
     FILES_IMAGE_ENTRY, FileAccess, TaskNetwork, Volume, VolumeMode, is_time_zone_path,
 };
+pub use bramble_core::taskenv::SANDBOX;
 use bramble_image_format::layout;
 use bramble_protocol::executor::{
     DOCKER_SOCKET_FILE, ExecutorSecrets, ShareMount, share_mount_point,
@@ -19,8 +20,6 @@ use std::path::{Component, Path, PathBuf};
 
 /// The name resolution files in the container's `/etc`.
 pub const NAME_RESOLUTION_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
-/// Path of a task's sandbox in its container, as in Mesos.
-pub const SANDBOX: &str = "/mnt/mesos/sandbox";
 /// Host directories whose programs a command task may run.
 const PROGRAM_DIRS: [&str; 2] = ["/bin", "/sbin"];
 /// Host paths under `/etc` that programs need and that contain no secrets. Small files are copied

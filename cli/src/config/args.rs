@@ -16,7 +16,7 @@ pub struct NodeArgs {
     /// Additional API listen address for Chronos clients, e.g. 127.0.0.1:4400 [default: none]
     #[arg(long, value_name = "ADDR")]
     pub(super) chronos: Option<String>,
-    /// Additional API listen address for Mesos frameworks and tools, e.g. 0.0.0.0:5050 [default: none]
+    /// Additional API listen addresses for Mesos frameworks and tools, e.g. 0.0.0.0:5050,0.0.0.0:5051 [default: none]
     #[arg(long, value_name = "ADDR")]
     pub(super) mesos: Option<String>,
     /// Listen address for cluster traffic (UDP) [default: 0.0.0.0:7443]

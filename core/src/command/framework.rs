@@ -19,6 +19,10 @@ pub enum FrameworkChange {
     Kill {
         task_id: String,
     },
+    /// Stop a task that has exceeded its `max_completion_time`.
+    TimeOut {
+        task_id: String,
+    },
     Acknowledge {
         task_id: String,
         number: u64,
@@ -47,6 +51,10 @@ pub struct TaskLaunch {
     /// The container of the task, or that of its executor with the executor's own resources.
     pub app: Arc<App>,
     pub executor: Option<ExecutorLaunch>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discovery: Option<Arc<crate::model::Discovery>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_completion_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

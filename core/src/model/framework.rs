@@ -1,7 +1,9 @@
 //! Mesos frameworks: external schedulers that launch tasks on the resources offered to them.
 
 use super::FRAMEWORKS_PATH;
-use super::{AgentId, App, AppId, FrameworkId, InstanceId, Resources, State, TaskId, Time};
+use super::{
+    AgentId, App, AppId, FrameworkId, InstanceId, Protocol, Resources, State, TaskId, Time,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -43,6 +45,15 @@ impl FrameworkInfo {
     /// Whether the scheduler knows the states that replace `TASK_LOST`.
     pub fn is_partition_aware(&self) -> bool {
         self.capabilities.contains("PARTITION_AWARE")
+    }
+
+    /// Whether the scheduler expects offers to name their role.
+    pub fn is_multi_role(&self) -> bool {
+        self.capabilities.contains("MULTI_ROLE")
+    }
+
+    pub fn knows_killing(&self) -> bool {
+        self.capabilities.contains("TASK_KILLING_STATE")
     }
 
     /// Returns `state`, or `TASK_LOST` if the scheduler does not know that state.
@@ -111,6 +122,31 @@ pub struct FrameworkTask {
     pub status: MesosStatus,
     /// The status to report again when the unreachable agent returns.
     pub before_partition: Option<MesosStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discovery: Option<Arc<Discovery>>,
+    /// How long the task may run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_completion_ms: Option<u64>,
+    /// Whether it is being stopped because it has run for longer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub timed_out: bool,
+}
+
+/// How other programs find a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Discovery {
+    /// `NAME.FRAMEWORK`, its DNS name without the zone; `None` if the task or the framework has no usable name.
+    pub host: Option<String>,
+    pub ports: Vec<DiscoveryPort>,
+    /// The JSON of its `DiscoveryInfo`.
+    pub info: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiscoveryPort {
+    pub number: u16,
+    pub name: Option<String>,
+    pub protocol: Protocol,
 }
 
 impl FrameworkTask {
@@ -248,6 +284,7 @@ pub enum StatusReason {
     FrameworkRemoved,
     HealthCheck,
     InvalidOffers,
+    MaxCompletionTime,
     MemoryLimit,
     Reconciliation,
     TaskInvalid,
@@ -263,6 +300,7 @@ impl StatusReason {
             Self::FrameworkRemoved => "REASON_FRAMEWORK_REMOVED",
             Self::HealthCheck => "REASON_TASK_HEALTH_CHECK_STATUS_UPDATED",
             Self::InvalidOffers => "REASON_INVALID_OFFERS",
+            Self::MaxCompletionTime => "REASON_MAX_COMPLETION_TIME_REACHED",
             Self::MemoryLimit => "REASON_CONTAINER_LIMITATION_MEMORY",
             Self::Reconciliation => "REASON_RECONCILIATION",
             Self::TaskInvalid => "REASON_TASK_INVALID",

@@ -123,6 +123,9 @@ pub struct State {
     pub backups: Option<super::BackupSchedule>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<super::RestoreRecord>,
+    /// The number of tasks that have ended in each state.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ended_tasks: BTreeMap<super::MesosState, u64>,
     /// The feature level of all masters: see [`crate::level`].
     #[serde(default)]
     pub level: u32,

@@ -306,6 +306,9 @@ impl Reason {
                     .to_string()
             }
             Reason::Quota { .. } => "raise the quota with `bramble roles set`".to_string(),
+            Reason::FairShare { role } if role == crate::model::ROLE_ANY => {
+                "add a node, or give the app a role of its own and raise its weight with `bramble roles set`".to_string()
+            }
             Reason::FairShare { .. } => {
                 "add a node, or raise the role's weight with `bramble roles set`".to_string()
             }

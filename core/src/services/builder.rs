@@ -2,9 +2,9 @@
 
 use super::members::{self, Members};
 use super::ports::{self, PortOwners, oldest_version};
-use super::{Service, ServicePort, backends, networks};
+use super::{Service, ServicePort, backends, frameworks, networks};
 use crate::changes::Scope;
-use crate::model::{AppId, Ipv4Cidr, NetworkRecord, State, Time};
+use crate::model::{AppId, FrameworkId, Ipv4Cidr, NetworkRecord, OwnerId, State, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -62,8 +62,25 @@ impl TableBuilder {
             let groups = Some(members::groups(state, id, now)).filter(|all| !all.is_empty());
             has_changed |= put(&mut self.services, id, service);
             has_changed |= put(&mut self.members, id, groups.map(Arc::new));
+            if let OwnerId::Framework(framework) = id.owner() {
+                has_changed |= self.update_framework(state, &FrameworkId::new(framework), now);
+            }
         }
         has_changed
+    }
+
+    fn update_framework(&mut self, state: &State, id: &FrameworkId, now: Time) -> bool {
+        let (mut current, prefix) =
+            (frameworks::services(state, id, now), format!("{}/", id.path()));
+        let listed = self.services.range(AppId::new(prefix.as_str())..).map(|entry| entry.0);
+        let keys: BTreeSet<AppId> = listed
+            .take_while(|key| key.as_str().starts_with(&prefix))
+            .chain(current.keys())
+            .cloned()
+            .collect();
+        keys.iter().fold(false, |has_changed, key| {
+            put(&mut self.services, key, current.remove(key).map(Arc::new)) || has_changed
+        })
     }
 
     fn affected(&mut self, state: &State, changed: &Scope<AppId>, now: Time) -> BTreeSet<AppId> {
@@ -80,7 +97,8 @@ impl TableBuilder {
             state.apps.keys().chain(state.instances.values().map(|instance| &instance.app_id));
         let due = self.due.iter().filter(|(_, at)| **at <= now).map(|(id, _)| id);
         let apps = scope.keys(listed.chain(existing)).into_iter().chain(due).chain(&self.rolling);
-        apps.cloned().chain(was_rolling).collect()
+        let owner = |id: &AppId| frameworks::split(id).map_or_else(|| id.clone(), |entry| entry.0);
+        apps.map(owner).chain(was_rolling).collect()
     }
 
     /// Returns the apps whose conflicts may have changed.

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 
 /// The DNS zone of the names of mesos-dns.
 pub const ZONE: &str = "mesos";
-/// The name of the only framework.
+/// The framework to which apps belong.
 const FRAMEWORK: &str = "marathon";
 /// Maximum length of a DNS label in bytes.
 const LABEL_MAX: usize = 63;
@@ -38,6 +38,7 @@ pub struct SrvTarget {
 pub struct DnsRecords {
     table: ServiceTable,
     /// Two apps may share a name (`/a/b` and `/b-a`), which then resolves to both.
+    /// The keys of framework tasks are `NAME.FRAMEWORK`.
     apps: Arc<BTreeMap<String, Vec<AppId>>>,
     /// The indexes are built on first use, because tables can change more often than they are
     /// queried.
@@ -77,8 +78,15 @@ impl DnsRecords {
             ["leader" | FRAMEWORK, ZONE] => self.nodes(|node| node.is_leader),
             ["master", ZONE] => self.nodes(|node| node.master),
             ["slave", ZONE] => self.nodes(|node| node.agent),
+            [framework, ZONE] if self.has_framework(framework) => Vec::new(),
             [master, ZONE] => vec![self.master(master)?],
-            [label, FRAMEWORK, ZONE] | [label, FRAMEWORK, "slave", ZONE] => {
+            [framework, "slave", ZONE] | ["_tcp" | "_udp", framework, ZONE]
+                if self.has_framework(framework) =>
+            {
+                Vec::new()
+            }
+            [label, framework, ZONE] | [label, framework, "slave", ZONE] => {
+                let label = &key(label, framework);
                 match self.backends(label) {
                     // A connection to the service port on any gateway wakes the app.
                     Some(_) if self.is_scaled_to_zero(label) => self.nodes(|node| node.agent),
@@ -98,16 +106,17 @@ impl DnsRecords {
     pub fn targets(&self, name: &str) -> Option<Vec<SrvTarget>> {
         let parts = parts(name);
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
-        let (port, app, protocol) = match parts[..] {
-            [app, protocol, FRAMEWORK, ZONE] | [app, protocol, FRAMEWORK, "slave", ZONE] => {
-                (None, app, protocol)
+        let (port, app, protocol, framework) = match parts[..] {
+            [app, protocol, framework, ZONE] | [app, protocol, framework, "slave", ZONE] => {
+                (None, app, protocol, framework)
             }
-            [port, app, protocol, FRAMEWORK, ZONE] => {
-                (Some(port.strip_prefix('_')?), app, protocol)
+            [port, app, protocol, framework, ZONE] => {
+                (Some(port.strip_prefix('_')?), app, protocol, framework)
             }
             _ => return None,
         };
-        let (app, protocol) = (app.strip_prefix('_')?, protocol.strip_prefix('_')?);
+        let (app, protocol) =
+            (&key(app.strip_prefix('_')?, framework), protocol.strip_prefix('_')?);
         if !["tcp", "udp"].contains(&protocol) {
             return None;
         }
@@ -146,6 +155,11 @@ impl DnsRecords {
         })
     }
 
+    /// Returns whether a name has those of tasks below it, so that it exists (RFC 8020).
+    fn has_framework(&self, name: &str) -> bool {
+        self.apps.keys().any(|key| split(key).1 == name && name != FRAMEWORK)
+    }
+
     fn nodes(&self, predicate: impl Fn(&NodeAddress) -> bool) -> Vec<IpAddr> {
         self.table.nodes.iter().filter(|node| predicate(node)).map(|node| node.ip).collect()
     }
@@ -172,6 +186,7 @@ impl DnsRecords {
 
     /// Finds a task by its DNS label, whether or not it is ready.
     fn task(&self, label: &str) -> Option<&Backend> {
+        let (label, framework) = split(label);
         let (app, _) = label.strip_suffix("-s0")?.rsplit_once('-')?;
         // The app's label may be truncated within a task's label.
         let apps = self.apps.range(app.to_string()..);
@@ -183,7 +198,9 @@ impl DnsRecords {
             service.backends.iter().map(move |backend| (name, backend))
         });
         tasks
-            .find(|(name, backend)| task_label(name, &backend.task_id) == label)
+            .find(|(name, backend)| {
+                split(name).1 == framework && task_label(split(name).0, &backend.task_id) == label
+            })
             .map(|(_, matched)| matched)
     }
 }
@@ -198,8 +215,31 @@ fn parts(name: &str) -> Vec<String> {
     name.split('.').map(str::to_ascii_lowercase).collect()
 }
 
+/// Returns the key of a name in [`DnsRecords::apps`].
+fn key(label: &str, framework: &str) -> String {
+    if framework == FRAMEWORK { label.into() } else { format!("{label}.{framework}") }
+}
+
+/// Splits such a key into its label and its framework.
+fn split(key: &str) -> (&str, &str) {
+    key.split_once('.').unwrap_or((key, FRAMEWORK))
+}
+
+/// Makes a DNS label of a name that a framework has chosen, as Mesos-DNS does.
+pub fn dns_label(name: &str) -> Option<String> {
+    let valid = name.chars().filter(|c| c.is_ascii_alphanumeric() || "-._".contains(*c));
+    let label: String = valid
+        .map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' })
+        .take(LABEL_MAX)
+        .collect();
+    Some(label.trim_matches('-').to_string()).filter(|label| !label.is_empty())
+}
+
 /// Returns an app's DNS label: its path segments in reverse order, joined with `-`.
 pub fn label_of(id: &AppId) -> String {
+    if let Some((_, host)) = super::frameworks::split(id) {
+        return host.into();
+    }
     let mut parts: Vec<&str> = id.as_str().split('/').filter(|part| !part.is_empty()).collect();
     parts.reverse();
     let mut label = parts.join("-").replace('.', "-").to_ascii_lowercase();
@@ -211,12 +251,15 @@ pub fn label_of(id: &AppId) -> String {
 
 /// Returns the fully qualified DNS name of an app.
 pub fn name_of(id: &AppId) -> String {
-    format!("{}.{FRAMEWORK}.{ZONE}", label_of(id))
+    let key = label_of(id);
+    let (label, framework) = split(&key);
+    format!("{label}.{framework}.{ZONE}")
 }
 
 /// The name of a single task.
-fn task_name(label: &str, id: &TaskId) -> String {
-    format!("{}.{FRAMEWORK}.{ZONE}", task_label(label, id))
+fn task_name(key: &str, id: &TaskId) -> String {
+    let (label, framework) = split(key);
+    format!("{}.{framework}.{ZONE}", task_label(label, id))
 }
 
 /// Returns a task's DNS label. mesos-dns ends it with the agent's number, which is always 0 here.

@@ -31,6 +31,27 @@ pub struct OpenOffer {
 }
 
 impl OpenOffer {
+    /// Builds an offer without ports that is not capped.
+    pub fn new(
+        framework: FrameworkId,
+        role: &str,
+        agent_id: &AgentId,
+        resources: Resources,
+        at: Time,
+    ) -> Self {
+        let (role, agent_id) = (role.into(), agent_id.clone());
+        Self {
+            framework,
+            role,
+            agent_id,
+            resources,
+            ports: Vec::new(),
+            at,
+            is_capped: false,
+            is_taken: false,
+        }
+    }
+
     pub(super) fn client(&self) -> Client {
         (Some(self.framework.clone()), self.role.clone())
     }
@@ -71,6 +92,8 @@ pub(super) struct Subscriber {
     pub shape: Option<Resources>,
     /// Until when its fair share is withheld from others.
     pub demand_until: Time,
+    /// Until when it has refused resources that could hold another task, so that nothing is withheld for it.
+    pub sated_until: Time,
     /// It has let its last offer expire, so it is served after all others.
     pub ignores_offers: bool,
     /// It has declined a capped offer, so its next task may be larger than its fair share.
@@ -125,7 +148,7 @@ impl Allocator {
     pub fn revive(&mut self, id: &FrameworkId, roles: &[String], now: Time) {
         for subscriber in self.in_roles(id, roles) {
             subscriber.filters.values_mut().for_each(|filter| filter.until = filter.at_least_until);
-            subscriber.is_suppressed = false;
+            (subscriber.is_suppressed, subscriber.sated_until) = (false, now);
             subscriber.demand_until = now.plus_ms(DEMAND_MS);
         }
     }
@@ -180,6 +203,7 @@ impl Allocator {
         match launched.last() {
             Some(task) => {
                 subscriber.shape = Some(*task);
+                subscriber.sated_until = now.plus_ms(if rest.holds(task) { refuse_ms } else { 0 });
                 let is_patient = refuse_ms > DEMAND_AFTER_OFFER_MS;
                 subscriber.demand_until =
                     now.plus_ms(if is_patient { DEMAND_AFTER_OFFER_MS } else { DEMAND_MS });
@@ -206,7 +230,7 @@ impl Allocator {
             !satisfied.contains(client)
                 && !subscriber.is_suppressed
                 && !subscriber.ignores_offers
-                && subscriber.demand_until > now
+                && (subscriber.sated_until..subscriber.demand_until).contains(&now)
         });
         wanting
             .map(|(client, subscriber)| {

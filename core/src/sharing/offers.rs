@@ -256,15 +256,15 @@ impl Allocator {
             let order =
                 (subscriber.ignores_offers, holdings.rank(state, client), subscriber.last_offer);
             let offer = OpenOffer {
-                framework: framework.clone().filter(|_| is_eligible)?,
-                role: role.clone(),
-                agent_id: agent.agent_id.clone(),
-                resources,
-                ports: Vec::new(),
-                at: now,
                 is_capped: (resources.cpus_milli, resources.mem_bytes)
                     != (allowed.cpus_milli, allowed.mem_bytes),
-                is_taken: false,
+                ..OpenOffer::new(
+                    framework.clone().filter(|_| is_eligible)?,
+                    role,
+                    &agent.agent_id,
+                    resources,
+                    now,
+                )
             };
             Some((order, offer))
         });

@@ -22,6 +22,10 @@ const EXECUTOR_OVERHEAD_BYTES: u64 = 32 * BYTES_PER_MIB;
 pub(super) fn record(state: &mut State, id: &FrameworkId, task_id: &str, mut status: MesosStatus) {
     let Some(framework) = state.frameworks.get_mut(id) else { return };
     let Some(task) = framework.tasks.get_mut(task_id) else { return };
+    if task.timed_out && status.state == MesosState::Killed {
+        (status.state, status.reason) = (MesosState::Failed, Some(StatusReason::MaxCompletionTime));
+        status.message = "Max completion time reached".into();
+    }
     let container = state.instances.get(&task.instance_id);
     status.ip = container.and_then(address).or(task.status.ip.take());
     task.status = MesosStatus { details: None, ..status.clone() };
@@ -48,11 +52,18 @@ pub(super) fn record(state: &mut State, id: &FrameworkId, task_id: &str, mut sta
         framework.completed.pop_front();
     }
     framework.completed.push_back((task_id.into(), task.clone()));
+    count_ended(state, task.status.state);
     if task.executor_id.is_some() {
         resize(state, &task.instance_id, |container| {
             container.resources = container.resources.minus(&task.resources);
             container.ports.retain(|port| !task.ports.contains(port));
         });
+    }
+}
+
+pub(super) fn count_ended(state: &mut State, ended: MesosState) {
+    if state.level >= level::FRAMEWORK_RESULTS {
+        *state.ended_tasks.entry(ended).or_default() += 1;
     }
 }
 
@@ -145,7 +156,10 @@ pub(super) fn container_changed(
     let Some(task_id) = run.task.as_ref().filter(|_| task.state == TaskState::Running) else {
         return;
     };
-    if before != (task.state, task.healthy) {
+    let known =
+        state.frameworks.get(&run.framework).and_then(|framework| framework.tasks.get(task_id));
+    let is_killing = known.is_some_and(|known| known.status.state == MesosState::Killing);
+    if before != (task.state, task.healthy) && !is_killing {
         let reason = (before.0 == task.state).then_some(StatusReason::HealthCheck);
         let status = MesosStatus::new(MesosState::Running, reason, "", state.now);
         record(state, &run.framework, task_id, MesosStatus { healthy: task.healthy, ..status });

@@ -33,13 +33,8 @@ pub(super) fn change(
         FrameworkChange::Launch { agent_id, tasks } => {
             return Ok(launch(state, id, agent_id, tasks));
         }
-        FrameworkChange::Kill { task_id } => {
-            let Some(task) = framework.tasks.get_mut(task_id) else { return Ok(Vec::new()) };
-            task.killing = true;
-            if let Some(instance) = task.executor_id.is_none().then(|| task.instance_id.clone()) {
-                framework_tasks::stop(state, &instance);
-            }
-        }
+        FrameworkChange::Kill { task_id } => kill(state, id, task_id, false),
+        FrameworkChange::TimeOut { task_id } => kill(state, id, task_id, true),
         FrameworkChange::Acknowledge { task_id, number } => {
             let queue = framework.unacknowledged.entry(task_id.clone()).or_default();
             queue.retain(|update| update.number > *number);
@@ -57,6 +52,27 @@ pub(super) fn change(
         }
     }
     Ok(Vec::new())
+}
+
+fn kill(state: &mut State, id: &FrameworkId, task_id: &str, timed_out: bool) {
+    let Some(framework) = state.frameworks.get_mut(id) else { return };
+    let Some(task) = framework.tasks.get_mut(task_id).filter(|task| !task.killing) else { return };
+    (task.killing, task.timed_out) = (true, timed_out);
+    // A custom executor gets the request as an event, and reports for itself.
+    if task.executor_id.is_some() {
+        return;
+    }
+    let is_reported = task.status.state == MesosState::Running && framework.info.knows_killing();
+    let instance = task.instance_id.clone();
+    framework_tasks::stop(state, &instance);
+    if is_reported && state.level >= crate::level::FRAMEWORK_RESULTS {
+        framework_tasks::record(
+            state,
+            id,
+            task_id,
+            MesosStatus::new(MesosState::Killing, None, "", state.now),
+        );
+    }
 }
 
 pub(super) fn put_role(
@@ -243,6 +259,9 @@ fn add_task(
         undelivered: task.executor.as_ref().map(|executor| executor.task.clone()),
         killing: false,
         before_partition: None,
+        discovery: task.discovery.clone(),
+        max_completion_ms: task.max_completion_ms,
+        timed_out: false,
         status: MesosStatus::new(MesosState::Staging, None, "", state.now),
     };
     if let Some(framework) = state.frameworks.get_mut(id) {

@@ -6,8 +6,8 @@ use crate::event::Event;
 use crate::level;
 use crate::model::{
     AgentId, App, AppId, BackoffStrategy, ExitReason, Goal, HealthCheck, HealthResult, Instance,
-    InstanceId, State, Task, TaskContainer, TaskExit, TaskFailure, TaskId, TaskState, TaskStatus,
-    Time,
+    InstanceId, MesosState, State, Task, TaskContainer, TaskExit, TaskFailure, TaskId, TaskState,
+    TaskStatus, Time,
 };
 
 pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
@@ -148,10 +148,14 @@ fn handle_exit(
         framework_tasks::container_exited(state, id, task, status);
         return instances::remove(state, id, events);
     }
-    if !instance.owner.is_app() {
+    let (is_app, app_id, version, goal) =
+        (instance.owner.is_app(), instance.app_id.clone(), instance.version, instance.goal);
+    if let Some(ended) = MesosState::parse(task.state.as_str()) {
+        framework_tasks::count_ended(state, ended);
+    }
+    if !is_app {
         return events.extend(runs::task_terminated(state, id, task, status));
     }
-    let (app_id, version, goal) = (instance.app_id.clone(), instance.version, instance.goal);
     record_failure(state, id, task, status);
     if let Some(record) = state.apps.get_mut(&app_id)
         && state.level >= level::DOCKER_LIFECYCLE

@@ -59,6 +59,8 @@ impl World {
             ports: Vec::new(),
             app,
             executor: None,
+            discovery: None,
+            max_completion_ms: None,
         }
     }
 

@@ -15,7 +15,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         let pause_ms =
             if commands.is_empty() { next.map(|at| at.since_ms(now)) } else { Some(RETRY_MS) };
         for command in commands {
-            tracing::info!(?command, "a framework has not connected in time");
+            tracing::info!(?command, "stopping a framework, an executor or a task");
             if let Err(error) = control.propose.propose(command).await {
                 tracing::warn!(%error, "failed to commit a framework's timeout, will retry");
             }

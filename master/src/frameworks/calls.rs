@@ -274,7 +274,10 @@ impl Calls {
                     let reason = Some(StatusReason::TaskInvalid);
                     let status =
                         MesosStatus::new(MesosState::Error, reason, &error.to_string(), now);
-                    outbox.send(&event::update(task_id, &status, None));
+                    let mut update = event::update(task_id, &status, None);
+                    update["update"]["status"]["agent_id"] = event::id(&pool.offer.agent_id);
+                    self.frameworks.count_refused(status.state);
+                    outbox.send(&update);
                 }
             }
         }
@@ -345,7 +348,10 @@ impl Calls {
         let reason = Some(StatusReason::InvalidOffers);
         let status =
             MesosStatus::new(state.unwrap_or(MesosState::Lost), reason, message, self.store.now());
-        tasks.for_each(|task_id| outbox.send(&event::update(task_id, &status, None)));
+        for task_id in tasks {
+            self.frameworks.count_refused(status.state);
+            outbox.send(&event::update(task_id, &status, None));
+        }
     }
 }
 

@@ -1,9 +1,10 @@
-//! Sends schedulers and executors what the replicated state holds for them, and finds those that
-//! have stayed away too long.
+//! Sends schedulers and executors what the replicated state holds for them, and finds what has
+//! to be stopped.
 
+use super::launch::UNREACHABLE_MS;
 use super::{ExecutorSession, Frameworks, Scheduler, SentUpdate, Sessions};
 use bramble_core::command::{Command, FrameworkChange};
-use bramble_core::model::{Framework, Goal, InstanceId, State, TaskState, Time};
+use bramble_core::model::{Framework, FrameworkTask, Goal, InstanceId, State, TaskState, Time};
 use bramble_protocol::mesos::event::{self, event, id};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -56,7 +57,15 @@ impl Frameworks {
         });
         executors.retain(|id, executor| executor.deliver(state, id));
         let instant = Instant::now();
-        let commands = sessions.expire(state, instant);
+        wakes.extend(sessions.report_lost_agents(state, now));
+        let mut commands = sessions.expire(state, instant);
+        for (id, framework) in state.active_frameworks() {
+            let changes = idle_executors(state, framework)
+                .into_iter()
+                .chain(overdue_tasks(state, framework, now, &mut wakes));
+            commands
+                .extend(changes.map(|change| Command::ChangeFramework { id: id.clone(), change }));
+        }
         let deadlines =
             sessions.failover_deadlines.values().chain(sessions.registration_deadlines.values());
         wakes.extend(deadlines.map(|deadline| now.plus_ms(deadline.remaining_ms(instant))));
@@ -65,6 +74,24 @@ impl Frameworks {
 }
 
 impl Sessions {
+    /// Sends FAILURE for each agent that was removed or is given up. Returns when the next one may be.
+    fn report_lost_agents(&mut self, state: &State, now: Time) -> Option<Time> {
+        if self.schedulers.is_empty() {
+            self.agents.clear();
+            return None;
+        }
+        let lost_at = |agent| Some(state.unreachable_since.get(agent)?.plus_ms(UNREACHABLE_MS));
+        let present = state.agents.keys().filter(|agent| lost_at(*agent).is_none_or(|at| at > now));
+        if !present.clone().eq(&self.agents) {
+            let before = std::mem::replace(&mut self.agents, present.cloned().collect());
+            for agent_id in before.difference(&self.agents) {
+                let failure = event("FAILURE", json!({ "agent_id": id(agent_id) }));
+                self.schedulers.values().for_each(|scheduler| scheduler.outbox.send(&failure));
+            }
+        }
+        state.unreachable_since.keys().filter_map(lost_at).filter(|at| *at > now).min()
+    }
+
     fn expire(&mut self, state: &State, now: Instant) -> Vec<Command> {
         let (failovers, registrations) = (
             std::mem::take(&mut self.failover_deadlines),
@@ -96,6 +123,42 @@ impl Sessions {
         }
         commands
     }
+}
+
+/// Shuts down the executors that have no task on a draining agent.
+fn idle_executors(state: &State, framework: &Framework) -> Vec<FrameworkChange> {
+    let is_idle = |id: &InstanceId| {
+        state.instances.get(id).is_some_and(|instance| instance.goal == Goal::Running)
+            && framework.tasks.values().all(|task| task.instance_id != *id)
+    };
+    let idle = framework
+        .executors
+        .iter()
+        .filter(|(id, executor)| state.is_draining(&executor.agent_id) && is_idle(id));
+    idle.map(|(id, _)| FrameworkChange::Shutdown { executor: id.clone() }).collect()
+}
+
+/// Stops the tasks that have reached their time limit, and adds the other limits to `wakes`.
+fn overdue_tasks(
+    state: &State,
+    framework: &Framework,
+    now: Time,
+    wakes: &mut Vec<Time>,
+) -> Vec<FrameworkChange> {
+    let deadline = |task: &FrameworkTask| {
+        let limit_ms = task.max_completion_ms.filter(|_| !task.killing)?;
+        Some(state.instances.get(&task.instance_id)?.task.as_ref()?.started_at?.plus_ms(limit_ms))
+    };
+    let mut changes = Vec::new();
+    for (task_id, task) in &framework.tasks {
+        match deadline(task) {
+            Some(at) if at <= now => {
+                changes.push(FrameworkChange::TimeOut { task_id: task_id.clone() })
+            }
+            later => wakes.extend(later),
+        }
+    }
+    changes
 }
 
 /// Returns whether a running executor has a task to launch or to kill.

@@ -2,12 +2,14 @@
 
 use crate::normalize::job::checked;
 use bramble_core::command::{ExecutorLaunch, TaskLaunch};
+use bramble_core::level;
 use bramble_core::model::{
-    App, BYTES_PER_MIB, ContainerKind, EnvValue, FRAMEWORK_TASKS_MAX, Framework, Offer, Permission,
-    PortDefinition, PortRange, Protocol, Resources, State, UnreachableStrategy, Volume, VolumeMode,
-    without_ports,
+    App, BYTES_PER_MIB, ContainerKind, EnvValue, FRAMEWORK_TASKS_MAX, Framework, Ineligibility,
+    Offer, Permission, PortDefinition, PortRange, Protocol, Resources, State, UnreachableStrategy,
+    Volume, VolumeConflict, VolumeMode, without_ports,
 };
 use bramble_core::sharing::OpenOffer;
+use bramble_core::taskenv::SANDBOX;
 use bramble_protocol::mesos::{Field, Invalid, task};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,11 +19,11 @@ use thiserror::Error;
 const TASK_BYTES_MAX: usize = 1024 * 1024;
 /// How long the tasks on an unreachable agent are kept, unless the framework is partition-aware.
 /// Mesos waits as long.
-const UNREACHABLE_MS: u64 = 75_000;
+pub(super) const UNREACHABLE_MS: u64 = 75_000;
 /// As with apps, a task beyond this size must request a multiple of its size as memory.
 const LARGE_BYTES: usize = 64 * 1024;
 const MEMORY_PER_BYTE: u64 = 16;
-const EXECUTOR_GRACE_SECONDS: u64 = 5;
+const EXECUTOR_GRACE_MS: u64 = 5000;
 
 #[derive(Debug, Error)]
 pub(super) enum TaskError {
@@ -57,6 +59,12 @@ pub(super) enum TaskError {
     NoEndpoint,
     #[error("ExecutorInfo is not compatible with the existing one with the same executor_id")]
     OtherExecutor,
+    #[error("'max_completion_time' is not supported until all masters are updated")]
+    NeedsUpdate,
+    #[error(
+        "Volume {volume} is on node {host}. Launch the task there, or use one volume name for each node"
+    )]
+    VolumeElsewhere { volume: String, host: String },
 }
 
 fn text(resources: &Resources) -> String {
@@ -111,7 +119,9 @@ impl Launcher {
             {
                 Some(TaskError::OtherAgent)
             }
-            () if executor.is_set() == info.get("command").is_set() => {
+            () if executor.has_content() && info.get("command").has_content()
+                || !executor.has_content() && !info.get("command").is_set() =>
+            {
                 Some(TaskError::CommandAndExecutor)
             }
             () if resources == Resources::default() && ports.is_empty() => {
@@ -121,8 +131,14 @@ impl Launcher {
         };
         problem.map_or(Ok(()), Err)?;
         let (mut needed, mut needed_ports) = (resources, ports.clone());
-        let (app, executor) = if !executor.is_set() {
-            (self.definition(state, framework, info, (resources, &ports))?, None)
+        let (has_level, mut max_completion_ms) = (state.level >= level::FRAMEWORK_RESULTS, None);
+        let (app, executor) = if !executor.has_content() {
+            max_completion_ms = task::duration_ms(&info.get("max_completion_time"))?;
+            if max_completion_ms.is_some() && !has_level {
+                return Err(TaskError::NeedsUpdate);
+            }
+            let app = self.definition(state, framework, info, (resources, &ports))?;
+            (App { resource_limits: task::limits(info, &resources)?, ..app }, None)
         } else {
             let (executor_id, description) =
                 (executor.get("executor_id").id()?, executor.value.to_string());
@@ -143,14 +159,32 @@ impl Launcher {
             }
             let app = self.definition(state, framework, &executor, (own, &own_ports))?;
             let launch = ExecutorLaunch { id: executor_id, info: description, task: json };
-            (self.as_executor(app, &launch.id)?, Some(launch))
+            let grace_ms = task::duration_ms(&executor.get("shutdown_grace_period"))?;
+            (
+                self.as_executor(app, &launch.id, grace_ms.unwrap_or(EXECUTOR_GRACE_MS))?,
+                Some(launch),
+            )
         };
         let (name, labels) = (info.get("name").name()?, task::labels(info)?);
+        let discovery = task::discovery(info, &framework.info.name, &ports)?
+            .filter(|_| has_level)
+            .map(Arc::new);
         self.take(needed, &needed_ports)?;
         self.executors
             .extend(executor.as_ref().map(|executor| (executor.id.clone(), executor.info.clone())));
         let (id, role, app) = (id.into(), self.offer.role.clone(), Arc::new(app));
-        Ok(TaskLaunch { id, name, role, labels, resources, ports, app, executor })
+        Ok(TaskLaunch {
+            id,
+            name,
+            role,
+            labels,
+            resources,
+            ports,
+            app,
+            executor,
+            discovery,
+            max_completion_ms,
+        })
     }
 
     fn take(&mut self, resources: Resources, ports: &[u16]) -> Result<(), TaskError> {
@@ -220,6 +254,11 @@ impl Launcher {
         }
         (app.resources, app.role) = (resources, Some(self.offer.role.clone()));
         (app.id, app.accepted_resource_roles) = (self.offer.framework.path(), None);
+        if let Some(Ineligibility::Volume(VolumeConflict::Elsewhere { volume, host })) =
+            state.volume_conflicts(&app, None).remove(&self.offer.agent_id)
+        {
+            return Err(TaskError::VolumeElsewhere { volume, host });
+        }
         app.unreachable = if framework.info.is_partition_aware() {
             UnreachableStrategy::Disabled
         } else {
@@ -228,22 +267,27 @@ impl Launcher {
         Ok(app)
     }
 
-    fn as_executor(&self, mut app: App, id: &str) -> Result<App, TaskError> {
+    fn as_executor(&self, mut app: App, id: &str, grace_ms: u64) -> Result<App, TaskError> {
         let port =
             self.agent.as_ref().and_then(|agent| agent.api_port).filter(|_| app.is_host_network());
         let variables = [
+            // An agent of this version replaces it with the address of the executor's own endpoint.
             ("MESOS_AGENT_ENDPOINT", format!("127.0.0.1:{}", port.ok_or(TaskError::NoEndpoint)?)),
             ("MESOS_FRAMEWORK_ID", self.offer.framework.to_string()),
             ("MESOS_EXECUTOR_ID", id.into()),
+            ("MESOS_DIRECTORY", SANDBOX.into()),
             ("MESOS_SLAVE_ID", self.offer.agent_id.to_string()),
-            ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", format!("{EXECUTOR_GRACE_SECONDS}secs")),
+            ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", format!("{}secs", grace_ms as f64 / 1000.0)),
             // An executor outlasts any outage of the masters, as apps do.
             ("MESOS_CHECKPOINT", "1".into()),
             ("MESOS_RECOVERY_TIMEOUT", "52weeks".into()),
             ("MESOS_SUBSCRIPTION_BACKOFF_MAX", "2secs".into()),
         ];
         app.env.extend(variables.map(|(name, value)| (name.into(), EnvValue::Plain(value))));
-        app.kill_grace_ms = Some(EXECUTOR_GRACE_SECONDS * 1000);
+        app.kill_grace_ms = Some(grace_ms);
         Ok(app)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -11,7 +11,7 @@ pub use calls::{CallError, Calls};
 pub use outbox::Outbox;
 
 use bramble_core::model::{
-    AgentId, Demand, FrameworkId, InstanceId, Offer, Resources, State, Time,
+    AgentId, Demand, FrameworkId, InstanceId, MesosState, Offer, Resources, State, Time,
 };
 use bramble_core::scheduler::Placement;
 use bramble_core::sharing::Allocator;
@@ -31,6 +31,8 @@ pub struct Frameworks {
     /// `None` while this master is not the leader.
     sessions: Mutex<Option<Sessions>>,
     changed: watch::Sender<()>,
+    /// The number of tasks that this master has ended without a launch, by their state.
+    refused: Mutex<BTreeMap<MesosState, u64>>,
 }
 
 #[derive(Default)]
@@ -42,6 +44,8 @@ struct Sessions {
     executors: BTreeMap<InstanceId, ExecutorSession>,
     /// When running executors without a session are stopped.
     registration_deadlines: BTreeMap<InstanceId, Countdown>,
+    /// The agents whose loss has to be reported to the schedulers.
+    agents: BTreeSet<AgentId>,
 }
 
 struct Scheduler {
@@ -104,6 +108,14 @@ impl Frameworks {
         let Some(sessions) = self.lock().take() else { return };
         sessions.schedulers.values().for_each(|scheduler| scheduler.outbox.finish());
         sessions.executors.values().for_each(|executor| executor.outbox.finish());
+    }
+
+    fn count_refused(&self, state: MesosState) {
+        *self.refused.lock().entry(state).or_default() += 1;
+    }
+
+    pub fn refused_tasks(&self, state: MesosState) -> u64 {
+        self.refused.lock().get(&state).copied().unwrap_or(0)
     }
 
     pub fn has_schedulers(&self) -> bool {

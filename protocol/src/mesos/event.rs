@@ -119,25 +119,36 @@ pub fn offer(state: &State, offer_id: &str, offer: &OpenOffer, port: u16) -> Val
         .filter(|executor| executor.agent_id == offer.agent_id)
         .map(|executor| id(&executor.id))
         .collect();
-    let allocation = json!({ "role": offer.role });
-    let mut offered = resources(&offer.resources, &offer.ports);
-    offered.iter_mut().for_each(|resource| resource["allocation_info"] = allocation.clone());
-    json!({
+    let mut body = json!({
         "id": id(offer_id),
         "framework_id": id(&offer.framework),
         "agent_id": id(&offer.agent_id),
         "hostname": hostname,
         "url": { "scheme": "http", "address": { "hostname": hostname, "ip": ip, "port": port }, "path": "/slave(1)" },
-        "resources": offered,
+        "resources": resources(&offer.resources, &offer.ports),
         "attributes": attributes(state, &offer.agent_id),
         "executor_ids": executors,
-        "allocation_info": allocation,
-    })
+    });
+    // Other frameworks compare the resources with ones that have no role (MESOS-8237).
+    if state.framework(&offer.framework).is_some_and(|framework| framework.info.is_multi_role()) {
+        let allocation = json!({ "role": offer.role });
+        for resource in body["resources"].as_array_mut().into_iter().flatten() {
+            resource["allocation_info"] = allocation.clone();
+        }
+        body["allocation_info"] = allocation;
+    }
+    body
 }
 
+/// As in Mesos, a value that is a number is a scalar.
 fn attributes(state: &State, agent_id: &AgentId) -> Vec<Value> {
-    let text = |(name, value)| json!({ "name": name, "type": "TEXT", "text": { "value": value } });
-    state.attributes_of(agent_id).into_iter().map(text).collect()
+    let attribute = |(name, value): (String, String)| match value.parse::<f64>() {
+        Ok(number) if number.is_finite() => {
+            json!({ "name": name, "type": "SCALAR", "scalar": { "value": number } })
+        }
+        _ => json!({ "name": name, "type": "TEXT", "text": { "value": value } }),
+    };
+    state.attributes_of(agent_id).into_iter().map(attribute).collect()
 }
 
 fn resources(resources: &Resources, ports: &[PortRange]) -> Vec<Value> {

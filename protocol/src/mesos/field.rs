@@ -37,6 +37,19 @@ impl<'a> Field<'a> {
         !self.value.is_null()
     }
 
+    /// Returns whether the field holds a value at any depth.
+    pub fn has_content(&self) -> bool {
+        fn has_content(value: &Value) -> bool {
+            match value {
+                Value::Null => false,
+                Value::Array(items) => items.iter().any(has_content),
+                Value::Object(fields) => fields.values().any(has_content),
+                _ => true,
+            }
+        }
+        has_content(self.value)
+    }
+
     pub fn invalid(&self, problem: impl Into<String>) -> Invalid {
         Invalid { path: self.path.clone(), problem: problem.into() }
     }

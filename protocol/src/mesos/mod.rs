@@ -9,7 +9,7 @@ pub mod task;
 mod wire;
 
 pub use field::{Field, Invalid};
-pub use wire::WireError;
+pub use wire::{WireError, leaf_fields};
 
 /// The emulated Mesos version, which some tools check.
 pub const VERSION: &str = "1.9.0";

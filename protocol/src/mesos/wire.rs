@@ -36,7 +36,7 @@ pub(super) fn message(name: &'static str) -> Result<MessageDescriptor, WireError
 }
 
 /// Returns the type of a field, or of its items.
-pub(super) fn item_type(field: &FieldDescriptor) -> RuntimeType {
+fn item_type(field: &FieldDescriptor) -> RuntimeType {
     match field.runtime_field_type() {
         RuntimeFieldType::Singular(kind)
         | RuntimeFieldType::Repeated(kind)
@@ -44,8 +44,40 @@ pub(super) fn item_type(field: &FieldDescriptor) -> RuntimeType {
     }
 }
 
-pub(super) fn is_map(kind: &RuntimeType) -> bool {
+fn is_map(kind: &RuntimeType) -> bool {
     matches!(kind, RuntimeType::Message(entry) if entry.name().ends_with("Entry"))
+}
+
+/// Returns the dotted path of each field below a message that has no fields of its own, with a value of its type.
+///
+/// # Errors
+/// The schema has no such message.
+pub fn leaf_fields(name: &'static str) -> Result<Vec<(String, Value)>, WireError> {
+    fn leaves(message: &MessageDescriptor) -> Vec<(String, Value)> {
+        let of_field = |field: FieldDescriptor| {
+            let (kind, name) = (item_type(&field), field.name().to_string());
+            let value = match &kind {
+                RuntimeType::Message(inner)
+                    if inner.fields().next().is_some() && !is_map(&kind) =>
+                {
+                    return leaves(inner)
+                        .into_iter()
+                        .map(|(path, value)| (format!("{name}.{path}"), value))
+                        .collect();
+                }
+                RuntimeType::Message(_) => json!({ "name": {"value": 1} }),
+                RuntimeType::Enum(values) => {
+                    json!(values.values().last().map(|value| value.name().to_string()))
+                }
+                RuntimeType::String | RuntimeType::VecU8 => "text".into(),
+                RuntimeType::Bool => true.into(),
+                _ => 1.into(),
+            };
+            vec![(name, value)]
+        };
+        message.fields().flat_map(of_field).collect()
+    }
+    Ok(leaves(&message(name)?))
 }
 
 /// As in proto2, unknown fields and unknown values of enums are skipped.

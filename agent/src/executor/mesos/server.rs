@@ -50,7 +50,9 @@ struct Stream {
 
 impl Stream {
     fn send(&self, event: &Value, permit: Option<OwnedSemaphorePermit>) {
-        let _closed_or_full = self.records.try_send((self.encoding.record(event), permit));
+        if permit.is_some() || self.records.capacity() > EVENTS_MAX {
+            let _closed = self.records.try_send((self.encoding.record(event), permit));
+        }
     }
 }
 

@@ -32,6 +32,11 @@ pub enum HealthCheckKind {
     MesosTcp,
 }
 
+/// Quotes a word for the shell.
+pub fn shell_quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
 impl HealthCheckKind {
     /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {

@@ -4,6 +4,7 @@
 //! [`Pod`] part. Common fields (networks, counts, strategies, labels, environment) are in the app,
 //! and pod-specific fields are here.
 
+use super::check::shell_quoted;
 use crate::model::{
     App, Constraint, EnvValue, Fetch, LinuxInfo, Protocol, ResourceLimits, Resources, TaskCommand,
     VolumeMode,
@@ -156,7 +157,9 @@ impl PodCommand {
     pub fn as_line(&self) -> String {
         match self {
             PodCommand::Shell(line) => line.clone(),
-            PodCommand::Argv(args) => args.iter().map(|w| quoted(w)).collect::<Vec<_>>().join(" "),
+            PodCommand::Argv(args) => {
+                args.iter().map(|w| shell_quoted(w)).collect::<Vec<_>>().join(" ")
+            }
         }
     }
 }
@@ -173,11 +176,6 @@ impl PodExec {
             PodCommand::Argv(args) => TaskCommand::Args(args.clone()),
         }
     }
-}
-
-/// Quotes a word for the shell.
-fn quoted(arg: &str) -> String {
-    format!("'{}'", arg.replace('\'', r"'\''"))
 }
 
 impl Pod {

@@ -79,7 +79,7 @@ pub(super) fn task(framework: &FrameworkId, (id, task): (&String, &FrameworkTask
     if let Some(healthy) = status.healthy {
         last["healthy"] = healthy.into();
     }
-    json!({
+    let mut value = json!({
         "id": id,
         "name": task.name,
         "framework_id": framework,
@@ -90,5 +90,9 @@ pub(super) fn task(framework: &FrameworkId, (id, task): (&String, &FrameworkTask
         "resources": resources(&task.resources, &single_port_ranges(task.ports.iter().copied())),
         "labels": task.labels.iter().map(|(key, value)| json!({ "key": key, "value": value })).collect::<Value>(),
         "statuses": [last],
-    })
+    });
+    if let Some(discovery) = &task.discovery {
+        value["discovery"] = serde_json::from_str(&discovery.info).unwrap_or_default();
+    }
+    value
 }

@@ -8,12 +8,17 @@ use crate::api::transport::body;
 use crate::api::transport::query::Query;
 use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
-use bramble_core::model::{Resources, TaskState};
+use bramble_core::model::{MesosState, Resources, TaskState};
 use bramble_core::sharing::Holdings;
 use bramble_protocol::mesos::VERSION;
 use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
 use serde_json::{Map, Value, json};
+
+const ENDED: [MesosState; 8] = {
+    use MesosState::{Dropped, Error, Failed, Finished, Gone, GoneByOperator, Killed, Lost};
+    [Finished, Failed, Killed, Error, Lost, Dropped, Gone, GoneByOperator]
+};
 
 pub(in crate::api) fn version() -> Reply {
     let body =
@@ -95,6 +100,11 @@ pub(in crate::api) fn metrics(call: &RequestContext) -> Reply {
             ),
         ] {
             set(name, count as f64);
+        }
+        for ended in ENDED {
+            let count = state.ended_tasks.get(&ended).unwrap_or(&0)
+                + call.api().frameworks.refused_tasks(ended);
+            set(&ended.as_str().to_ascii_lowercase().replace("task_", "tasks_"), count as f64);
         }
         let holdings = Holdings::of(state);
         let used =

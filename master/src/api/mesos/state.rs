@@ -182,14 +182,19 @@ fn names(call: &RequestContext) -> DnsRecords {
 }
 
 fn enumerate(names: &DnsRecords) -> Value {
-    let tasks = names.all().flat_map(|(id, name, tasks)| {
-        let label = services::label_of(id);
-        tasks.into_iter().map(move |(backend, task_name)| {
+    let mut frameworks: BTreeMap<String, Vec<Value>> =
+        BTreeMap::from([("marathon".into(), Vec::new())]);
+    for (_, name, tasks) in names.all() {
+        let mut labels = name.split('.');
+        let (label, framework) = (labels.next(), labels.next().unwrap_or_default());
+        frameworks.entry(framework.into()).or_default().extend(tasks.into_iter().map(|(backend, task_name)| {
             let record = |name: &str| json!({ "name": format!("{name}."), "host": backend.ip, "rtype": "A" });
             json!({ "name": label, "id": backend.task_id, "records": [record(&name), record(&task_name)] })
-        })
-    });
-    json!({ "frameworks": [{ "name": "marathon", "tasks": tasks.collect::<Vec<_>>() }] })
+        }));
+    }
+    let frameworks =
+        frameworks.into_iter().map(|(name, tasks)| json!({ "name": name, "tasks": tasks }));
+    json!({ "frameworks": frameworks.collect::<Value>() })
 }
 
 fn leader(masters: &[Master]) -> &str {
