@@ -7,11 +7,11 @@ use super::response::{ApiResponse, ApiResult};
 use bramble_protocol::message::{DiskChange, OsDisks};
 use bramble_protocol::native::{
     AgentPatch, AgentView, AppHistory, AppImage, BindRequest, DeploymentPlan, DeploymentView,
-    DrainView, FrameworkView, HostCertificates, HttpsCaResponse, ImageView, JobDetails, JobSummary,
-    LocalNode, MasterView, NetworkView, Networks, NewNetwork, NewToken, NodeUsageView, OsLog,
-    OsView, PlanRequest, PullPolicy, PullRequest, RemovedNode, ResolvedImage, RoleUpdate, RoleView,
-    RunStarted, SecretView, Secrets, StartedUpdate, Status, TaskExitView, Token, Tunnels, UserView,
-    Users, WhoAmI, Why,
+    DrainView, FrameworkTaskView, FrameworkView, HostCertificates, HttpsCaResponse, ImageView,
+    JobDetails, JobSummary, LocalNode, MasterView, NetworkView, Networks, NewNetwork, NewToken,
+    NodeUsageView, OsLog, OsView, PlanRequest, PullPolicy, PullRequest, RemovedNode, ResolvedImage,
+    RoleUpdate, RoleView, RunStarted, SecretView, Secrets, StartedUpdate, Status, TaskExitView,
+    Token, Tunnels, UserView, Users, WhoAmI, Why,
 };
 use http::Method;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -65,8 +65,10 @@ impl Client {
     }
 
     /// With `move_volumes`, plain volumes move too.
-    pub async fn drain(&self, agent: &str, move_volumes: bool) -> ApiResult<DrainView> {
-        let query = if move_volumes { "?moveVolumes=true" } else { "" };
+    /// `options` are the names of the query's flags.
+    pub async fn drain(&self, agent: &str, options: &[&str]) -> ApiResult<DrainView> {
+        let flags: Vec<String> = options.iter().map(|option| format!("{option}=true")).collect();
+        let query = if flags.is_empty() { String::new() } else { format!("?{}", flags.join("&")) };
         let path = format!("{}/drain{query}", paths::agent(agent));
         self.native(Method::POST, &path, None).await
     }
@@ -176,6 +178,33 @@ impl Client {
 
     pub async fn framework(&self, name: &str) -> ApiResult<FrameworkView> {
         self.native(Method::GET, &format!("/v1/bramble/frameworks/{}", encode(name)), None).await
+    }
+
+    /// Returns the active tasks of all frameworks, or the latest ones with this ID.
+    pub async fn framework_tasks(&self, id: Option<&str>) -> ApiResult<Vec<FrameworkTaskView>> {
+        let query = id.map(|id| format!("?id={}", encode(id))).unwrap_or_default();
+        self.native(Method::GET, &format!("/v1/bramble/framework-tasks{query}"), None).await
+    }
+
+    /// Returns no tasks if the user may not view them or the cluster is older.
+    pub async fn active_framework_tasks(&self) -> Vec<FrameworkTaskView> {
+        let response = self.framework_tasks(None).await.ok();
+        response.and_then(|response| response.parse().ok()).unwrap_or_default()
+    }
+
+    pub async fn kill_framework_task(
+        &self,
+        id: &str,
+        framework: Option<&str>,
+    ) -> ApiResult<FrameworkTaskView> {
+        let framework =
+            framework.map(|name| format!("&framework={}", encode(name))).unwrap_or_default();
+        self.native(
+            Method::DELETE,
+            &format!("/v1/bramble/framework-tasks?id={}{framework}", encode(id)),
+            None,
+        )
+        .await
     }
 
     pub async fn remove_framework(&self, name: &str) -> ApiResult<FrameworkView> {

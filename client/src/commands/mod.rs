@@ -182,7 +182,7 @@ pub enum ClientCommand {
         after_help = "Examples:\n  bramble kv spaces\n  bramble kv --group shop put /config/color blue\n  bramble kv --network db_default ls -r\n  bramble kv --network db_default watch /service"
     )]
     Kv(data::kv::KvArgs),
-    /// List Mesos frameworks and their tasks, or tear one down
+    /// List Mesos frameworks and their tasks, kill a task, or tear down a framework
     #[command(
         after_help = "Examples:\n  bramble frameworks\n  bramble frameworks tasks toil\n  bramble frameworks teardown toil"
     )]

@@ -519,6 +519,12 @@ resources! {
         /// Tear down a framework, which kills its tasks
         DELETE Operate => |call, at, _| frameworks::remove(call, at.text(0)).await,
     }
+    "/v1/bramble/framework-tasks", Leader {
+        /// List the active tasks of frameworks, or the latest ones with an ID
+        GET ViewAll => |call, _, _| frameworks::tasks(call),
+        /// Kill a framework's task by its own ID
+        DELETE Operate => |call, _, _| frameworks::kill(call).await,
+    }
     "/v1/bramble/roles", Leader {
         /// List roles with their weights, quotas and shares
         GET ViewAll => |call, _, _| Ok(frameworks::roles(call)),

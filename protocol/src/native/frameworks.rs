@@ -27,6 +27,9 @@ pub struct FrameworkView {
 #[serde(rename_all = "camelCase")]
 pub struct FrameworkTaskView {
     pub id: String,
+    /// The name of its framework.
+    #[serde(default)]
+    pub framework: String,
     pub name: String,
     pub state: String,
     pub message: String,

@@ -5,7 +5,7 @@ use crate::commands::args::GlobalArgs;
 use crate::output::print;
 use crate::table::Table;
 use anyhow::Result;
-use bramble_protocol::native::{Amounts, Quota, RoleUpdate, RoleView};
+use bramble_protocol::native::{Amounts, FrameworkTaskView, Quota, RoleUpdate, RoleView};
 use clap::{Args, Subcommand};
 
 #[derive(Args, Debug)]
@@ -20,6 +20,14 @@ enum FrameworksCommand {
     Tasks {
         /// Framework name or id
         framework: String,
+    },
+    /// Kill a task. Its scheduler gets TASK_KILLED, and may launch it again
+    Kill {
+        /// The framework's own ID for the task
+        task: String,
+        /// Framework name or id, if several have such a task
+        #[arg(long)]
+        framework: Option<String>,
     },
     /// Remove a framework and kill its tasks
     Teardown {
@@ -134,6 +142,13 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
             }
             table.print()?;
         }
+        Some(FrameworksCommand::Kill { task, framework }) => {
+            if let Some(task) = global
+                .print_or_parse(client.kill_framework_task(&task, framework.as_deref()).await?)?
+            {
+                print(&format!("killing task {} of framework {}\n", task.id, task.framework))?;
+            }
+        }
         Some(FrameworksCommand::Teardown { framework }) => {
             if let Some(removed) =
                 global.print_or_parse(client.remove_framework(&framework).await?)?
@@ -146,6 +161,20 @@ pub async fn frameworks(client: &Client, global: &GlobalArgs, args: FrameworksAr
         }
     }
     Ok(0)
+}
+
+/// Prints the state of the framework tasks with this ID. Returns `false` if there is none.
+pub(crate) async fn explain(client: &Client, global: &GlobalArgs, id: &str) -> Result<bool> {
+    let response = client.framework_tasks(Some(id)).await.ok();
+    let Some(response) = response.filter(|response| response.json.get(0).is_some()) else {
+        return Ok(false);
+    };
+    for task in global.print_or_parse(response)?.into_iter().flatten() {
+        let FrameworkTaskView { id, framework, state, node, message, .. } = task;
+        let message = if message.is_empty() { message } else { format!("{message}\n") };
+        print(&format!("task {id} of framework {framework}: {state} on {node}\n{message}"))?;
+    }
+    Ok(true)
 }
 
 pub async fn roles(client: &Client, global: &GlobalArgs, args: RolesArgs) -> Result<u8> {

@@ -19,6 +19,9 @@ pub struct DrainArgs {
     /// always move
     #[arg(long)]
     move_volumes: bool,
+    /// Kill the tasks of Mesos frameworks, so that their schedulers can launch them elsewhere
+    #[arg(long)]
+    kill_framework_tasks: bool,
     /// Wait until no tasks remain. On timeout, list the remaining tasks and exit with 4
     #[arg(long)]
     wait: bool,
@@ -35,7 +38,12 @@ pub struct UndrainArgs {
 }
 
 pub async fn drain(client: &Client, global: &GlobalArgs, args: DrainArgs) -> Result<u8> {
-    let mut response = client.drain(&args.agent, args.move_volumes).await?;
+    let options = [
+        args.move_volumes.then_some("moveVolumes"),
+        args.kill_framework_tasks.then_some("killFrameworkTasks"),
+    ];
+    let mut response =
+        client.drain(&args.agent, &Vec::from_iter(options.into_iter().flatten())).await?;
     if !args.wait {
         return show(global, response);
     }

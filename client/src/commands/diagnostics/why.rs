@@ -2,7 +2,7 @@
 
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
-use crate::commands::batch::jobs;
+use crate::commands::batch::{frameworks, jobs};
 use crate::commands::wait;
 use crate::output::print;
 use crate::table::age;
@@ -16,14 +16,16 @@ const RECENT_EXIT_S: u64 = 300;
 
 #[derive(Args, Debug)]
 pub struct WhyArgs {
-    /// App ID (the leading slash is optional) or job name
+    /// App ID (the leading slash is optional), job name, or a framework's task ID
     pub(crate) app: String,
 }
 
 pub async fn run(client: &Client, global: &GlobalArgs, args: WhyArgs) -> Result<u8> {
     let response = match client.why(&args.app).await {
         Err(error) => {
-            if jobs::explain(client, global, &args.app).await? {
+            if jobs::explain(client, global, &args.app).await?
+                || frameworks::explain(client, global, &args.app).await?
+            {
                 return Ok(0);
             } else {
                 return Err(error.into());

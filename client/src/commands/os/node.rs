@@ -300,7 +300,7 @@ impl NodeUpdate<'_> {
         if retry(|| read(self.client.drain_status(&self.id))).await?.state == "open" {
             self.stage.drained.store(true, Ordering::Relaxed);
         }
-        let mut view = retry(|| read(self.client.drain(&self.id, false))).await?;
+        let mut view = retry(|| read(self.client.drain(&self.id, &[]))).await?;
         self.report(&format!("draining, {} remaining", view.tasks.len()));
         loop {
             if view.tasks.iter().all(|task| !task.goes) {

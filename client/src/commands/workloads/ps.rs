@@ -19,7 +19,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 #[derive(Args, Debug)]
 pub struct PsArgs {
-    /// Show only the tasks of these apps, pods or projects
+    /// Show only the tasks of these apps, pods, projects or frameworks
     #[arg(value_name = "NAME", value_parser = crate::commands::args::name)]
     pub(crate) names: Vec<String>,
     /// Print only task IDs
@@ -36,7 +36,12 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
     for name in &args.names {
         let apps = super::names::resolve(client, name).await?;
         if apps.is_empty() && client.pod(name).await.is_err() {
-            client.app(name).await?;
+            let tasks = client.active_framework_tasks().await;
+            if tasks.iter().any(|task| task.id == *name || task.framework == *name) {
+                ids.push(name.clone());
+            } else {
+                client.app(name).await?;
+            }
         }
         ids.extend(
             apps.into_iter().map(|app| app.id).chain([format!("/{}", name.trim_matches('/'))]),
@@ -69,8 +74,14 @@ pub async fn list(
     }
     let mut exited = if args.all { client.exited_tasks().await?.parse()? } else { Vec::new() };
     exited.retain(|exit| is_shown(&exit.app));
+    let mut of_frameworks =
+        if stale.is_some() { Vec::new() } else { client.active_framework_tasks().await };
+    of_frameworks.retain(|task| is_shown(&task.framework) || is_shown(&task.id));
     if json {
         let mut json = response.json;
+        if !of_frameworks.is_empty() {
+            json["frameworkTasks"] = serde_json::to_value(&of_frameworks)?;
+        }
         if args.all {
             json["ended"] = serde_json::to_value(&exited)?;
         }
@@ -119,6 +130,16 @@ pub async fn list(
         let ports = open_ports(&ports, member);
         let row = vec![id, pod, state, health.into(), name, host, ports, uptime, dns];
         table.row(with_networks(row, member));
+    }
+    for task in of_frameworks {
+        let state = task.state.trim_start_matches("TASK_").to_lowercase();
+        table.row(vec![
+            task.id,
+            format!("framework:{}", task.framework),
+            state,
+            "-".into(),
+            task.node,
+        ]);
     }
     if args.all && stale.is_none() {
         let tasks = response.parse()?.tasks;

@@ -5,9 +5,9 @@ use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::transport::reply::{self, Reply};
-use bramble_core::command::{Command, VolumeChange};
+use bramble_core::command::{Command, FrameworkChange, VolumeChange};
 use bramble_core::deploy::{self, DrainStatus, RemainingTask};
-use bramble_core::model::{AgentId, State};
+use bramble_core::model::{AgentId, Goal, Instance, State};
 use bramble_core::scheduler::Reason;
 use bramble_protocol::native::{DrainTask, DrainView};
 use bramble_protocol::timestamp;
@@ -32,13 +32,35 @@ pub(in crate::api) async fn change(
         super::volumes::require_level(call)?;
     }
     let evacuate = Command::ChangeVolume(VolumeChange::Evacuate { agent_id: agent_id.clone() });
+    let kills_tasks = draining && call.query.flag("killFrameworkTasks", false);
+    let drained = agent_id.clone();
     let command =
         if draining { Command::Drain { agent_id } } else { Command::Undrain { agent_id } };
     change::commit(call, command).await?;
     if moves_volumes {
         change::commit(call, evacuate).await?;
     }
+    for kill in call
+        .api()
+        .store
+        .read(|state| if kills_tasks { framework_kills(state, &drained) } else { Vec::new() })
+    {
+        change::commit(call, kill).await?;
+    }
     one(call, name)
+}
+
+/// Returns the commands that stop the containers of frameworks on an agent. A custom executor may ignore a KILL event.
+fn framework_kills(state: &State, agent_id: &AgentId) -> Vec<Command> {
+    let kill = |instance: &Instance| {
+        let run = instance.owner.framework().filter(|_| instance.goal == Goal::Running)?;
+        let change = match run.task.clone() {
+            Some(task_id) => FrameworkChange::Kill { task_id },
+            None => FrameworkChange::Shutdown { executor: instance.id.clone() },
+        };
+        Some(Command::ChangeFramework { id: run.framework.clone(), change })
+    };
+    state.tasks_on(agent_id).filter_map(|(instance, _)| kill(instance)).collect()
 }
 
 fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
@@ -49,24 +71,44 @@ fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
         host: agent.name.clone(),
         state: drain_state(state, &agent.id).into(),
         since: state.draining.get(&agent.id).map(|drain| timestamp::format(drain.since)),
-        tasks: tasks.iter().map(|remaining| task(state, &agent.id, remaining)).collect(),
+        tasks: tasks.iter().flat_map(|remaining| rows(state, &agent.id, remaining)).collect(),
         volumes: leaving_volumes(state, &agent.id).map(|volume| volume.name.clone()).collect(),
     })
 }
 
-fn task(state: &State, agent_id: &AgentId, remaining: &RemainingTask<'_>) -> DrainTask {
-    DrainTask {
+/// Lists the container of a framework as the tasks that it runs, under the framework's IDs.
+fn rows(state: &State, agent_id: &AgentId, remaining: &RemainingTask<'_>) -> Vec<DrainTask> {
+    let mut row = DrainTask {
         id: remaining.task.id.to_string(),
         app: remaining.instance.app_id.to_string(),
         goes: remaining.status.leaves_automatically(),
         message: describe_drain_status(state, agent_id, &remaining.status),
+    };
+    let Some(framework) =
+        remaining.instance.owner.framework().and_then(|run| state.framework(&run.framework))
+    else {
+        return vec![row];
+    };
+    let tasks =
+        framework.tasks.iter().filter(|(_, task)| task.instance_id == remaining.instance.id);
+    let mut ids: Vec<String> = tasks.map(|(id, _)| id.clone()).collect();
+    if remaining.status == DrainStatus::Run {
+        let name = &framework.info.name;
+        row.message = match ids.len() {
+            0 => format!("an idle executor of framework {name}, which is being shut down"),
+            _ => format!(
+                "waiting for this task of framework {name} to end. Drain with --kill-framework-tasks, or run `bramble frameworks kill TASK`"
+            ),
+        };
     }
+    ids.extend(ids.is_empty().then(|| row.id.clone()));
+    ids.into_iter().map(|id| DrainTask { id, ..row.clone() }).collect()
 }
 
 /// Explains why a task is still on an agent.
 fn describe_drain_status(state: &State, agent_id: &AgentId, status: &DrainStatus) -> String {
     match status {
-        DrainStatus::Run => "waiting for the job run or framework task to finish".into(),
+        DrainStatus::Run => "waiting for the job run to finish".into(),
         DrainStatus::NotDraining => "its agent is not draining".into(),
         DrainStatus::Stopping => "stopping".into(),
         DrainStatus::Migrating => "will migrate as soon as its app can spare it".into(),

@@ -12,7 +12,8 @@ use axum::body::Body;
 use bramble_core::command::{Command, FrameworkChange, FrameworkRejection};
 use bramble_core::level;
 use bramble_core::model::{
-    BYTES_PER_MIB, Framework, FrameworkId, FrameworkTask, ROLE_ANY, Resources, RoleSettings, State,
+    BYTES_PER_MIB, Framework, FrameworkId, FrameworkTask, MesosState, ROLE_ANY, Resources,
+    RoleSettings, State,
 };
 use bramble_core::sharing::{Holdings, WHOLE, dominant_share};
 use bramble_protocol::mesos::call::is_role;
@@ -73,21 +74,76 @@ fn find(state: &State, name: &str) -> Result<FrameworkId, ApiError> {
     }
 }
 
+fn task_view(
+    state: &State,
+    framework: &Framework,
+    (id, task): (&String, &FrameworkTask),
+) -> FrameworkTaskView {
+    FrameworkTaskView {
+        id: id.clone(),
+        framework: framework.info.name.clone(),
+        name: task.name.clone(),
+        state: task.status.state.as_str().into(),
+        message: task.status.message.clone(),
+        node: state.agent_name(&task.agent_id),
+        container: task.container().to_string(),
+        resources: amounts(&task.resources),
+    }
+}
+
+/// Returns the active tasks, or each framework's latest task with the id in the query.
+fn selected_tasks(
+    call: &RequestContext,
+    state: &State,
+) -> Result<Vec<(FrameworkId, FrameworkTaskView)>, ApiError> {
+    let only = call.query.get("framework").map(|name| find(state, name)).transpose()?;
+    let (wanted, mut tasks) = (call.query.get("id").map(String::from), Vec::new());
+    for (id, framework) in
+        state.frameworks.iter().filter(|entry| only.as_ref().is_none_or(|only| only == entry.0))
+    {
+        let named = wanted.as_ref().and_then(|wanted| Some((wanted, framework.any_task(wanted)?)));
+        let selected = framework.tasks.iter().filter(|_| wanted.is_none()).chain(named);
+        tasks.extend(selected.map(|task| (id.clone(), task_view(state, framework, task))));
+    }
+    Ok(tasks)
+}
+
+/// `GET framework-tasks?id=&framework=`.
+pub(in crate::api) fn tasks(call: &RequestContext) -> Result<Reply, ApiError> {
+    let tasks = call.api().store.read(|state| selected_tasks(call, state))?;
+    Ok(reply::json(StatusCode::OK, &Vec::from_iter(tasks.into_iter().map(|task| task.1))))
+}
+
+/// `DELETE framework-tasks?id=&framework=`.
+pub(in crate::api) async fn kill(call: &RequestContext) -> Result<Reply, ApiError> {
+    let task_id =
+        call.query.get("id").ok_or_else(|| ApiError::Argument("id is required".into()))?;
+    let mut tasks = call.api().store.read(|state| selected_tasks(call, state))?;
+    tasks.retain(|(_, task)| {
+        MesosState::parse(&task.state).is_some_and(|state| !state.is_terminal())
+    });
+    if tasks.len() > 1 {
+        let ids = Vec::from_iter(tasks.iter().map(|task| task.0.as_str())).join(", ");
+        return Err(ApiError::Argument(format!(
+            "several frameworks have a task {task_id}. Name one of them: {ids}"
+        )));
+    }
+    let (id, task) = tasks.pop().ok_or_else(|| ApiError::TaskUnknown(task_id.into()))?;
+    change::commit(
+        call,
+        Command::ChangeFramework { id, change: FrameworkChange::Kill { task_id: task_id.into() } },
+    )
+    .await?;
+    Ok(reply::json(StatusCode::OK, &task))
+}
+
 /// `GET frameworks/{framework}`.
 pub(in crate::api) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let connections = call.api().frameworks.connections();
     call.api().store.read(|state| {
         let (id, framework) =
             state.frameworks.get_key_value(&find(state, name)?).ok_or(ApiError::NoRoute)?;
-        let task = |(id, task): (&String, &FrameworkTask)| FrameworkTaskView {
-            id: id.clone(),
-            name: task.name.clone(),
-            state: task.status.state.as_str().into(),
-            message: task.status.message.clone(),
-            node: state.agent_name(&task.agent_id),
-            container: task.container().to_string(),
-            resources: amounts(&task.resources),
-        };
+        let task = |task| task_view(state, framework, task);
         let completed = framework.completed.iter().rev().map(|entry| (&entry.0, &entry.1));
         let tasks = framework.tasks.iter().chain(completed).map(task).collect();
         Ok(reply::json(

@@ -80,7 +80,7 @@ operations! {
     "GET /agents/{agent}" getAgent => 200 AgentView;
     "PATCH /agents/{agent}" changeAgent, AgentPatch => 200 AgentView;
     "GET /agents/{agent}/drain" getDrain => 200 DrainView;
-    "POST /agents/{agent}/drain" drainAgent(moveVolumes: Flag) => 200 DrainView;
+    "POST /agents/{agent}/drain" drainAgent(moveVolumes: Flag, killFrameworkTasks: Flag) => 200 DrainView;
     "DELETE /agents/{agent}/drain" undrainAgent => 200 DrainView;
     "GET /os" listOs => 200 Vec<OsView>;
     "GET /agents/{agent}/os" getOs => 200 OsView;
@@ -172,6 +172,8 @@ operations! {
     "GET /frameworks" listFrameworks => 200 Vec<FrameworkView>;
     "GET /frameworks/{framework}" getFramework => 200 FrameworkView;
     "DELETE /frameworks/{framework}" tearDownFramework => 200 FrameworkView;
+    "GET /framework-tasks" listFrameworkTasks(id: String, framework: String) => 200 Vec<FrameworkTaskView>;
+    "DELETE /framework-tasks" killFrameworkTask(id: Required, framework: String) => 200 FrameworkTaskView;
     "GET /roles" listRoles => 200 Vec<RoleView>;
     "PUT /roles/{role}" putRole, RoleUpdate => 200 RoleView;
 
