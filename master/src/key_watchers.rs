@@ -1,7 +1,7 @@
 //! Delivers each change of a key to the watchers of that key, and to nothing else.
 
 use bramble_core::event::Event;
-use bramble_core::kv::{KeyFilter, parents};
+use bramble_core::kv::{HISTORY_BYTES_MAX, HISTORY_CHANGES_MAX, KeyFilter, parents};
 use bramble_core::model::{KeyChange, SpaceId, Time};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -9,18 +9,31 @@ use std::ops::Bound;
 use std::sync::Arc;
 use tokio::sync::{Notify, oneshot};
 
-type Waiting = BTreeMap<u64, (KeyFilter, oneshot::Sender<Arc<KeyChange>>)>;
+type Waiting = BTreeMap<u64, (KeyFilter, oneshot::Sender<Watched>)>;
+
+/// What ends the wait of a watcher.
+#[derive(Debug)]
+pub enum Watched {
+    Change(Arc<KeyChange>),
+    /// No change up to this index matches. A watch must note that, or its index leaves the history, and it could
+    /// not continue on another master.
+    NothingUntil(u64),
+}
 
 #[derive(Default)]
 pub struct KeyWatchers {
     inner: Mutex<Inner>,
     earlier_deadline: Notify,
+    /// On the leader: the latest moment at which all deadlines were known to be fair, on both clocks.
+    pub(crate) checked: Mutex<Option<(Time, tokio::time::Instant)>>,
 }
 
 #[derive(Default)]
 struct Inner {
     by_key: BTreeMap<SpaceId, BTreeMap<String, Waiting>>,
     next_id: u64,
+    /// The number and the size of each space's changes since its watchers were last told its index.
+    unreported: BTreeMap<SpaceId, (usize, u64)>,
     /// When the expiry loop wakes up by itself.
     next_deadline: Option<Time>,
 }
@@ -30,7 +43,7 @@ pub struct Watcher<'a> {
     watchers: &'a KeyWatchers,
     place: (SpaceId, String, u64),
     /// Closed if the state or the key space was replaced, so that the history must be read again.
-    pub change: oneshot::Receiver<Arc<KeyChange>>,
+    pub change: oneshot::Receiver<Watched>,
 }
 
 impl Drop for Watcher<'_> {
@@ -83,7 +96,10 @@ impl KeyWatchers {
     pub(crate) fn deliver(&self, event: &Event) -> bool {
         match event {
             Event::KeyChanged { space, change } => self.deliver_change(space, change),
-            Event::KeySpaceRemoved { space } => drop(self.lock().by_key.remove(space)),
+            Event::KeySpaceRemoved { space } => {
+                let mut inner = self.lock();
+                drop((inner.by_key.remove(space), inner.unreported.remove(space)));
+            }
             _ => return false,
         }
         true
@@ -95,13 +111,14 @@ impl KeyWatchers {
             inner.next_deadline = change.node.deadline;
             self.earlier_deadline.notify_one();
         }
-        let Some(keys) = inner.by_key.get_mut(space) else { return };
+        let Inner { by_key, unreported, .. } = &mut *inner;
+        let Some(keys) = by_key.get_mut(space) else { return };
         let wake = |waiting: &mut Waiting| {
             let matching = waiting.iter().filter(|(_, watcher)| watcher.0.matches(change));
             let ids: Vec<u64> = matching.map(|(id, _)| *id).collect();
             for (_, sender) in ids.iter().filter_map(|id| waiting.remove(id)) {
                 // This fails only if the watcher is being dropped.
-                let _ = sender.send(change.clone());
+                let _ = sender.send(Watched::Change(change.clone()));
             }
         };
         let key = &*change.node.key;
@@ -112,6 +129,14 @@ impl KeyWatchers {
             let prefix = format!("{key}/");
             let below = keys.range_mut::<str, _>((Bound::Included(&*prefix), Bound::Unbounded));
             below.take_while(|entry| entry.0.starts_with(&prefix)).for_each(|entry| wake(entry.1));
+        }
+        let (count, bytes) = unreported.entry(space.clone()).or_default();
+        (*count, *bytes) = (*count + 1, *bytes + change.bytes());
+        if *count >= HISTORY_CHANGES_MAX / 2 || *bytes >= HISTORY_BYTES_MAX / 2 {
+            unreported.remove(space);
+            for (_, sender) in std::mem::take(keys).into_values().flat_map(Waiting::into_values) {
+                let _ = sender.send(Watched::NothingUntil(change.index()));
+            }
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::api::{self, Api, ApiConfig, Listeners, LocalStateSource, ServeError};
 use crate::backup::{AutomaticBackups, BackupSource, Backups};
 use crate::callers::Callers;
 use crate::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
-use crate::control::{Control, LoopDiagnostics};
+use crate::control::{Control, LoopDiagnostics, count_ttls};
 use crate::dispatcher::Dispatcher;
 use crate::events::{self, Hub};
 use crate::kv::{Replica, Router};
@@ -283,7 +283,7 @@ impl Master {
             tokio::spawn(provisional.clone().watch(store.clone(), stop.clone())),
             tokio::spawn(run_peer_tasks(peers, config.endpoint, peer_server.clone(), stop.clone())),
         ];
-        let step_down_consensus = consensus.clone();
+        let stepping_down = (consensus.clone(), store.clone());
         let keys = Replica::new(
             store.clone(),
             consensus.clone(),
@@ -324,7 +324,7 @@ impl Master {
             local_state: config.local_state,
             has_state: true,
             backup,
-            step_down: Arc::new(move || drop(tokio::spawn(step_down(step_down_consensus.clone())))),
+            step_down: Arc::new(move || drop(tokio::spawn(step_down(stepping_down.clone())))),
             levels: config.levels,
             administration: Some(administration),
             roster: Some(roster),
@@ -460,6 +460,7 @@ impl Master {
     pub async fn stop(&self) {
         let running = self.running.lock().take();
         let Some(Running { api, tasks }) = running else { return };
+        count_ttls(&self.store, &*self.consensus).await;
         self.consensus.transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT).await;
         self.stop.cancel();
         match api.await {
@@ -484,8 +485,9 @@ fn connected(dispatcher: Arc<Dispatcher>, peers: Arc<Peers>) -> Connected {
     })
 }
 
-async fn step_down(consensus: Arc<Consensus>) {
+async fn step_down((consensus, store): (Arc<Consensus>, Arc<Store>)) {
     tokio::time::sleep(STEP_DOWN_DELAY).await;
+    count_ttls(&store, &*consensus).await;
     match consensus.step_down().await {
         Ok(()) => tracing::info!("stepped down as leader on request"),
         Err(error) => {

@@ -2,6 +2,7 @@
 
 use crate::clock::{ClusterClock, WallClock};
 use crate::key_watchers::KeyWatchers;
+use crate::key_watchers::Watched;
 use bramble_core::changes::Changes;
 use bramble_core::command::KeyError;
 use bramble_core::event::Event;
@@ -141,12 +142,30 @@ impl Store {
         space: &SpaceId,
         filter: &KeyFilter,
     ) -> Result<Arc<KeyChange>, KeyError> {
+        let mut filter = filter.clone();
+        loop {
+            match self.watch_key(space, &filter).await? {
+                Watched::Change(change) => return Ok(change),
+                Watched::NothingUntil(index) => filter.since = filter.since.max(index + 1),
+            }
+        }
+    }
+
+    /// Like [`Self::key_change`], but also returns after many changes that do not match.
+    ///
+    /// # Errors
+    /// The history no longer reaches back to the filter's index.
+    pub async fn watch_key(
+        &self,
+        space: &SpaceId,
+        filter: &KeyFilter,
+    ) -> Result<Watched, KeyError> {
         loop {
             let (past, mut watcher) = self.read(|state| {
                 (state.kv.space(space).first_change(filter), self.keys.watch(space, filter))
             });
             if let Some(change) = past? {
-                return Ok(change);
+                return Ok(Watched::Change(change));
             }
             if let Ok(change) = (&mut watcher.change).await {
                 return Ok(change);

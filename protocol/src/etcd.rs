@@ -138,7 +138,12 @@ impl Parameters {
         }
         let no_value_on_success = flag("noValueOnSuccess")?;
         let ttl = get("ttl").filter(|ttl| !ttl.is_empty()).map(str::parse).transpose();
-        let ttl = ttl.map_err(|_| invalid(Kind::TtlNotNumber, "\"ttl\""))?;
+        let ttl = ttl.map_err(|error: std::num::ParseIntError| match error.kind() {
+            std::num::IntErrorKind::PosOverflow => {
+                Kind::TooLarge.because(format!("ttl is limited to {} seconds", u32::MAX))
+            }
+            _ => invalid(Kind::TtlNotNumber, "\"ttl\""),
+        })?;
         let exists = optional("prevExist", "prevExist")?;
         let refresh = optional("refresh", "refresh")?.unwrap_or_default();
         let value = get("value").unwrap_or_default();

@@ -13,6 +13,9 @@ pub struct KvRequest {
     /// so that clients read their own writes.
     pub seen: u64,
     pub query: KvQuery,
+    /// A wait may also end without data, with the index up to which no change has matched.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub progress: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -18,6 +18,12 @@ pub enum KvCommand {
     /// Give every key its full TTL again.
     RestartTtls,
     RemoveSpace(SpaceId),
+    /// Like `Expire`, and record that this time has really passed for the other keys.
+    Count {
+        until: Time,
+    },
+    /// Give every key the time that it had left at the last `Count`.
+    ResumeTtls,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ mod space;
 mod watch;
 mod write;
 
-pub use watch::KeyFilter;
+pub use watch::{HISTORY_BYTES_MAX, HISTORY_CHANGES_MAX, KeyFilter};
 pub(crate) use write::apply;
 
 use crate::command::{KeyContent, KeyError, KeyErrorKind, KeyOperation, KeyWrite};
@@ -15,6 +15,8 @@ use std::sync::Arc;
 /// The loopback ports of the endpoint: etcd's original port, and its registered one.
 pub const PORTS: [u16; 2] = [4001, 2379];
 
+/// The shortest time between two records of the keys' remaining TTLs.
+pub const COUNT_INTERVAL_MS: u64 = 60_000;
 pub const KEY_BYTES_MAX: usize = 1024;
 /// Responses nest one level per directory, and JSON parsers limit the depth.
 pub const KEY_DEPTH_MAX: usize = 32;
@@ -123,6 +125,20 @@ impl KvStore {
             .map(|space| space.index)
             .fold(self.first_index, u64::max)
             .saturating_add(1)
+    }
+
+    /// Returns whether a leader change would extend some key by more than a minute and 1/60 of its TTL. A key
+    /// that is refreshed more often never causes a write.
+    pub fn needs_count(&self, now: Time) -> bool {
+        let mut ttls = self.spaces.values().flat_map(|space| {
+            space.deadlines.iter().filter_map(|entry| space.keys.get(&entry.1)?.ttl)
+        });
+        ttls.any(|ttl| {
+            let ttl_ms = u64::from(ttl.seconds) * 1000;
+            let since_write_ms = now.plus_ms(ttl_ms).since_ms(ttl.deadline);
+            since_write_ms.min(now.since_ms(self.counted_until.unwrap_or_default()))
+                >= COUNT_INTERVAL_MS.max(ttl_ms / 60)
+        })
     }
 
     /// Returns when the next key expires.

@@ -24,6 +24,25 @@ fn filter(key: &str, since: u64) -> KeyFilter {
 }
 
 #[test]
+fn a_ttl_continues_from_its_last_count() {
+    let (mut store, seconds) = (KvStore::default(), |seconds: u64| Time(seconds * 1000));
+    for (key, ttl) in [("/long", 3600), ("/ending", 1010)] {
+        apply(&mut store, &put(key, "a", Some(ttl)), seconds(0)).unwrap();
+    }
+    assert!(!store.needs_count(seconds(59)) && store.needs_count(seconds(60)));
+    apply(&mut store, &KvCommand::Count { until: seconds(1000) }, seconds(1000)).unwrap();
+    assert!(!store.needs_count(seconds(1059)));
+    apply(&mut store, &put("/later", "a", Some(100)), seconds(1005)).unwrap();
+    for now in [9000, 20_000] {
+        apply(&mut store, &KvCommand::ResumeTtls, seconds(now)).unwrap();
+        let space = store.space(&SpaceId::Host);
+        let left = ["/long", "/ending", "/later"]
+            .map(|key| space.get(key, false).unwrap().deadline.unwrap().0 / 1000 - now);
+        assert_eq!(left, [2600, 30, 100]);
+    }
+}
+
+#[test]
 fn a_restarted_ttl_runs_in_full_and_its_expiry_reaches_watchers() {
     let mut store = KvStore::default();
     apply(&mut store, &put("/leader", "a", Some(30)), Time(1000)).unwrap();
@@ -126,6 +145,7 @@ fn any_command() -> impl Strategy<Value = KvCommand> {
         8 => write,
         1 => (0..4000_u64).prop_map(|until| KvCommand::Expire { until: Time(until) }),
         1 => Just(KvCommand::RestartTtls),
+        1 => Just(KvCommand::ResumeTtls),
     ]
 }
 

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// As in etcd.
-const HISTORY_CHANGES_MAX: usize = 1000;
-const HISTORY_BYTES_MAX: u64 = 2 * 1024 * 1024;
+pub const HISTORY_CHANGES_MAX: usize = 1000;
+pub const HISTORY_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// The changes that a watcher waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +49,8 @@ impl KeyChange {
         self.node.is_dir && matches!(self.action, KeyAction::Delete | KeyAction::Expire)
     }
 
-    fn bytes(&self) -> u64 {
+    /// Returns its size in the history.
+    pub fn bytes(&self) -> u64 {
         let bytes = |node: &KeyNode| node.key.len() + node.value.as_deref().map_or(0, str::len);
         let removed = size_of_val(&self.removed[..]);
         (bytes(&self.node) + self.previous.as_ref().map_or(0, bytes) + removed) as u64

@@ -12,6 +12,8 @@ use crate::model::{
 };
 use std::sync::Arc;
 
+/// After an outage, a key has at least this long left, so that its client can refresh it.
+const REFRESH_MARGIN_MS: u64 = 30_000;
 const MIB: u64 = 1024 * 1024;
 
 /// A write that has passed its checks.
@@ -54,7 +56,10 @@ pub(crate) fn apply(
             let change = Arc::make_mut(space).commit(plan);
             events.push(Event::KeyChanged { space: id.clone(), change });
         }
-        KvCommand::Expire { until } => {
+        KvCommand::Expire { until } | KvCommand::Count { until } => {
+            if matches!(command, KvCommand::Count { .. }) && !store.spaces.is_empty() {
+                store.counted_until = store.counted_until.max(Some(*until));
+            }
             for (id, space) in &mut store.spaces {
                 while let Some((_, key)) = space.deadlines.first().filter(|first| first.0 <= *until)
                 {
@@ -64,9 +69,11 @@ pub(crate) fn apply(
                 }
             }
         }
-        KvCommand::RestartTtls => {
+        KvCommand::RestartTtls | KvCommand::ResumeTtls => {
+            let resumes = *command == KvCommand::ResumeTtls && !store.spaces.is_empty();
+            let counted = resumes.then(|| store.counted_until.replace(now)).flatten();
             for space in store.spaces.values_mut().filter(|space| !space.deadlines.is_empty()) {
-                Arc::make_mut(space).restart_ttls(now);
+                Arc::make_mut(space).restart_ttls(now, counted.unwrap_or_default());
             }
         }
         KvCommand::RemoveSpace(id) => {
@@ -248,12 +255,14 @@ impl KeySpace {
         self.record(KeyChange { action, node, previous, is_refresh, removed })
     }
 
-    fn restart_ttls(&mut self, now: Time) {
+    /// Time after `counted` counts as zero.
+    fn restart_ttls(&mut self, now: Time, counted: Time) {
         for (_, key) in std::mem::take(&mut self.deadlines) {
             let Some(ttl) = self.keys.get_mut(&key).and_then(|entry| entry.ttl.as_mut()) else {
                 continue;
             };
-            *ttl = Ttl::starting(now, ttl.seconds);
+            let left_ms = ttl.deadline.since_ms(counted).max(REFRESH_MARGIN_MS);
+            ttl.deadline = now.plus_ms(left_ms).min(Ttl::starting(now, ttl.seconds).deadline);
             self.deadlines.insert((ttl.deadline, key));
         }
     }

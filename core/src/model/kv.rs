@@ -67,6 +67,9 @@ pub struct KvStore {
     /// The index at which a new space starts: beyond that of any removed space. Clients
     /// therefore never see an index go back.
     pub first_index: u64,
+    /// The time up to which a leader has counted the TTLs. Whether later time has passed is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counted_until: Option<Time>,
 }
 
 impl KvStore {

@@ -78,9 +78,11 @@ impl TableBuilder {
             .chain(current.keys())
             .cloned()
             .collect();
-        keys.iter().fold(false, |has_changed, key| {
-            put(&mut self.services, key, current.remove(key).map(Arc::new)) || has_changed
-        })
+        let mut has_changed = false;
+        for key in &keys {
+            has_changed |= put(&mut self.services, key, current.remove(key).map(Arc::new));
+        }
+        has_changed
     }
 
     fn affected(&mut self, state: &State, changed: &Scope<AppId>, now: Time) -> BTreeSet<AppId> {

@@ -20,6 +20,7 @@ mod scheduler;
 mod volumes;
 
 pub use findings::LoopDiagnostics;
+pub use key_expiry::count_ttls;
 
 use crate::backup::BackupSource;
 use crate::frameworks::Frameworks;

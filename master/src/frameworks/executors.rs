@@ -5,8 +5,8 @@ use super::{CallError, Calls, ExecutorSession, Outbox};
 use bramble_core::command::FrameworkChange;
 use bramble_core::model::{ExecutorUpdate, FrameworkId, InstanceId, TaskId};
 use bramble_protocol::mesos::call::ExecutorCall;
-use bramble_protocol::mesos::event::{self, event};
-use serde_json::{Value, json};
+use bramble_protocol::mesos::event;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

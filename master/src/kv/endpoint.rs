@@ -7,7 +7,8 @@ use bramble_core::command::{KeyError, KeyErrorKind};
 use bramble_core::model::SpaceId;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
 use nix::sys::resource::{Resource, getrlimit};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -131,8 +132,10 @@ async fn serve_http(stream: TcpStream, session: Arc<Session>, _permits: [OwnedSe
         let session = session.clone();
         async move { Ok::<_, Infallible>(session.respond(request).await) }
     });
-    let mut builder = Builder::new();
-    builder.title_case_headers(true).max_buf_size(HEAD_BYTES_MAX);
+    // HTTP/2 is served only to tell a gRPC client that there is no v3 API.
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http1().title_case_headers(true).max_buf_size(HEAD_BYTES_MAX);
+    builder.http2().max_concurrent_streams(4);
     if let Err(error) = builder.serve_connection(TokioIo::new(stream), service).await {
         tracing::debug!(%error, "key-value connection closed with an error");
     }

@@ -32,7 +32,11 @@ const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 const FORM_BYTES_MAX: usize = 6 * VALUE_BYTES_MAX + 1024;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 const NOT_FOUND: &str = "404 page not found. This endpoint serves only etcd's v2 API: /v2/keys, \
-    /v2/members, /v2/machines, /v2/stats/self, /version and /health\n";
+    /v2/members, /v2/machines, /v2/stats/self, /v2/stats/leader, /version and /health\n";
+const NO_V3: &str = "bramble serves only etcd's v2 API. Select it with ETCDCTL_API=2 (etcdctl 3.5 or older), with \
+    Patroni's etcd section instead of etcd3, or use a v2 client";
+/// gRPC's status code, which clients do not retry.
+const UNIMPLEMENTED: u16 = 12;
 
 /// This node, which clients see as the only member and the leader of an etcd cluster.
 pub(super) struct Member {
@@ -72,6 +76,12 @@ impl AsRef<[u8]> for Buffered {
 impl Session {
     pub(super) async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Reply {
         let (head, body) = request.into_parts();
+        if head.version == http::Version::HTTP_2 {
+            let mut reply = reply(StatusCode::OK, "application/grpc", ());
+            reply.headers_mut().insert("grpc-status", UNIMPLEMENTED.into());
+            reply.headers_mut().insert("grpc-message", HeaderValue::from_static(NO_V3));
+            return reply;
+        }
         let key = head.uri.path().strip_prefix("/v2/keys");
         let mut reply = match key.filter(|key| key.is_empty() || key.starts_with('/')) {
             Some(key) => self.keys(&head, key, body).await.unwrap_or_else(|error| failure(&error)),
@@ -104,6 +114,11 @@ impl Session {
             "/v2/stats/self" => ok(
                 json!({"name": name, "id": id, "state": "StateLeader", "leaderInfo": {"leader": id}}),
             ),
+            "/v2/stats/leader" => ok(json!({"leader": id, "followers": {}})),
+            path if path.starts_with("/v3") => {
+                let error = json!({"error": NO_V3, "message": NO_V3, "code": UNIMPLEMENTED});
+                return reply(StatusCode::NOT_IMPLEMENTED, JSON, line(&error));
+            }
             _ => return reply(StatusCode::NOT_FOUND, TEXT, NOT_FOUND),
         };
         match head.method {
@@ -238,13 +253,17 @@ impl Watch {
     async fn next(watch: Option<Self>) -> Result<Option<(Vec<u8>, Option<Self>)>, KeyError> {
         let Some(mut watch) = watch else { return Ok(None) };
         let Session { router, space, .. } = &*watch.session;
-        let result = match watch.past.take() {
-            Some(past) => past,
-            None => router.call(space, KvQuery::Wait(watch.filter.clone())).await?,
+        let result = loop {
+            let result = match watch.past.take() {
+                Some(past) => past,
+                None => router.call(space, KvQuery::Wait(watch.filter.clone())).await?,
+            };
+            if let KvData::Change(change) = &result.data {
+                watch.filter.since = change.index() + 1;
+                break result;
+            }
+            watch.filter.since = watch.filter.since.max(result.index + 1);
         };
-        if let KvData::Change(change) = &result.data {
-            watch.filter.since = change.index() + 1;
-        }
         Ok(Some((line(&response(&result)?), Some(watch).filter(|watch| watch.is_stream))))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::throttle::Throttle;
 use crate::consensus::Leadership;
+use crate::key_watchers::Watched;
 use crate::proof::ReadGate;
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
@@ -88,6 +89,14 @@ impl Replica {
                 Ok(keys.first_change(filter)?.map_or(KvData::None, KvData::Change))
             }),
             KvQuery::Replay(_) | KvQuery::Health => self.read(space, |_| Ok(KvData::None)),
+            KvQuery::Wait(filter) if request.progress => {
+                self.store.watch_key(space, filter).await.and_then(|watched| match watched {
+                    Watched::Change(change) => changed(change),
+                    Watched::NothingUntil(index) => {
+                        Ok(KvResult { index, ..self.read(space, |_| Ok(KvData::None))? })
+                    }
+                })
+            }
             KvQuery::Wait(filter) => self.store.key_change(space, filter).await.and_then(changed),
             KvQuery::Write(write) => self.write(space, write).await.and_then(changed),
         })

@@ -56,7 +56,7 @@ impl Router {
     /// The request was rejected, or no master could serve it in time.
     pub(super) async fn call(&self, space: &SpaceId, query: KvQuery) -> Result<KvResult, KeyError> {
         let seen = self.raft_index.load(Ordering::Relaxed);
-        let request = KvRequest { space: space.clone(), seen, query };
+        let request = KvRequest { space: space.clone(), seen, query, progress: true };
         let is_write = matches!(request.query, KvQuery::Write(_));
         let (mut deadline, mut attempts) = (None, 0);
         loop {
@@ -74,7 +74,8 @@ impl Router {
             };
             self.prefer(&route, master.as_ref(), next);
             // A watch may outlive any number of masters, and waits anew for each successor.
-            if matches!(request.query, KvQuery::Wait(_)) && started.elapsed() > LEADER_TIMEOUT {
+            let was_waiting = deadline.is_none() || started.elapsed() > LEADER_TIMEOUT;
+            if matches!(request.query, KvQuery::Wait(_)) && was_waiting {
                 deadline = Some(Instant::now() + WATCH_RESUME_TIMEOUT);
             }
             attempts += 1;

@@ -44,7 +44,9 @@ async fn a_key_write_wakes_only_the_watchers_of_that_key() {
     propose(&voter, Command::Kv(KvCommand::Write { space: SpaceId::Host, write }))
         .await
         .expect("commits");
-    assert_eq!(&*parent.change.try_recv().expect("woken").node.key, "/a/b");
+    assert!(
+        matches!(parent.change.try_recv().expect("woken"), crate::key_watchers::Watched::Change(change) if &*change.node.key == "/a/b")
+    );
     assert!(other.change.try_recv().is_err() && events.try_recv().is_err());
     assert!(!loops.has_changed().expect("open") && !cluster.has_changed().expect("open"));
     voter.shutdown().await;
