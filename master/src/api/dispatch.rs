@@ -103,6 +103,9 @@ async fn handle_request(
 async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply, ApiError> {
     // A request without an origin did not come through `listen`, so it gets no permissions.
     let origin = request.extensions().get::<Origin>().cloned().ok_or(ApiError::NoRoute)?;
+    if let Some(uri) = endpoint::strip_service_prefix(request.uri()) {
+        *request.uri_mut() = uri;
+    }
     if let Some(response) = web_ui::redirect_to_https(&shared, &origin, &request) {
         return Ok(response);
     }

@@ -7,7 +7,7 @@ use super::endpoints;
 use super::error::ApiError;
 use super::transport::path::{self, PathParams};
 use super::transport::reply::Reply;
-use http::Method;
+use http::{Method, Uri};
 use std::future::Future;
 use std::pin::Pin;
 
@@ -191,6 +191,27 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
     candidates.find_map(|resource| {
         let params = path::match_pattern(resource.path, &segments)?;
         Some(RouteMatch { resource, params })
+    })
+}
+
+/// Removes the prefix under which DC/OS' Admin Router serves Marathon or Chronos. The request is then one for the
+/// target, with its permissions, and a leader of an earlier version understands it too.
+pub(crate) fn strip_service_prefix(uri: &Uri) -> Option<Uri> {
+    const MARATHON: &[&str] =
+        &["", "ui", "v2", "ping", "metrics", "logging", "help", "api-console"];
+    let services = [
+        ("/marathon", MARATHON),
+        ("/service/marathon", MARATHON),
+        ("/service/chronos", &["", "v1/scheduler", "scheduler", "ping"]),
+    ];
+    services.into_iter().find_map(|(prefix, targets)| {
+        let rest = uri.path().strip_prefix(prefix)?;
+        let path = if rest.is_empty() { rest } else { rest.strip_prefix('/')? };
+        let is_below = |target: &&str| {
+            path == *target || !target.is_empty() && path.starts_with(&format!("{target}/"))
+        };
+        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        targets.iter().any(is_below).then(|| format!("/{path}{query}").parse().ok())?
     })
 }
 

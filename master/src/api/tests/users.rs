@@ -53,6 +53,40 @@ async fn node_with_users() -> Node {
 }
 
 #[tokio::test]
+async fn the_paths_of_admin_router_respond_like_their_targets() {
+    let node = node_with_users().await;
+    node.edit(|state| state.level = level::LEVEL);
+    let (app, job) =
+        (r#"{"id": "/invalid"}"#, r#"{"name": "a", "command": "true", "schedule": "R//P1D"}"#);
+    for (prefix, method, path, body) in [
+        ("/marathon", "GET", "/v2/apps?id=a", ""),
+        ("/marathon", "POST", "/v2/apps", app),
+        ("/service/marathon", "GET", "/ping", ""),
+        ("/service/marathon", "DELETE", "/v2/leader", ""),
+        ("/service/chronos", "GET", "/scheduler/jobs", ""),
+        ("/service/chronos", "POST", "/v1/scheduler/iso8601", job),
+    ] {
+        for login in [basic("ann", "ann-password"), basic("ann", "wrong")] {
+            let (target, alias) = (
+                with(&node, &login, method, path, body).await,
+                with(&node, &login, method, &format!("{prefix}{path}"), body).await,
+            );
+            assert!(
+                target.status != 404
+                    && (alias.status, &alias.text) == (target.status, &target.text),
+                "{alias:?} {target:?}"
+            );
+        }
+    }
+    let created =
+        root(&node, "POST", "/service/marathon/v2/apps", &json!({"id": "a", "cmd": "true"})).await;
+    assert_eq!(created.status, 201);
+    for path in ["/marathon/v1/bramble/users", "/service/chronos/v2/apps", "/marathonv2/apps"] {
+        assert_eq!(root(&node, "GET", path, &json!({})).await.status, 404, "{path}");
+    }
+}
+
+#[tokio::test]
 async fn only_administrators_reach_the_backup_job_and_its_data() {
     let node = node_with_users().await;
     node.edit(|state| state.level = level::LEVEL);
