@@ -160,11 +160,11 @@ impl AgentOffer {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use bramble_core::model::PortRange;
 
-    fn offer(cpus_milli: u64, generation: u64) -> Offer {
+    pub(crate) fn offer(cpus_milli: u64, generation: u64) -> Offer {
         Offer {
             id: format!("o{generation}"),
             agent_id: AgentId::new("a"),

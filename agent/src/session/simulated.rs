@@ -37,7 +37,10 @@ pub async fn run_session(
         images: &images,
         endpoint: None,
         hardware: &hardware,
-        withheld: &Withheld::default(),
+        withheld: &Withheld {
+            api_port: Some(bramble_core::model::DEFAULT_API_PORT),
+            ..Withheld::default()
+        },
         base_agent: agent,
         gateway: None,
         reach: None,

@@ -1,6 +1,8 @@
 //! Simulated framework schedulers. They use the real calls and event streams of whichever master
 //! accepts their subscription, reuse offers, and often disconnect with events still unread.
 
+use crate::executor;
+use crate::host::SimulatedHost;
 use bramble_core::level;
 use bramble_core::model::FrameworkId;
 use bramble_master::frameworks::{CallError, Calls, Outbox};
@@ -9,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,8 +36,10 @@ pub struct Record {
     pub is_finishing: bool,
     /// The id of the offer with which each task was submitted.
     pub offer_of: BTreeMap<String, String>,
-    /// The tasks for which a terminal update has arrived that asked for an acknowledgement.
-    pub ended: BTreeSet<String>,
+    /// The state of each task for which a terminal update has arrived that asked for an acknowledgement.
+    pub ended: BTreeMap<String, String>,
+    /// The hosts on which executors run.
+    pub hosts: Vec<SimulatedHost>,
     accepted_offers: Vec<Value>,
 }
 
@@ -47,10 +51,13 @@ impl Schedulers {
         self.0.lock()
     }
 
-    /// Connects every scheduler to this master whenever it leads.
+    /// Connects every scheduler and executor to this master whenever it leads.
     pub fn spawn(&self, calls: &Calls) {
         for name in NAMES {
             tokio::spawn(Scheduler { all: self.clone(), calls: calls.clone(), name }.run());
+        }
+        for host in &self.record().hosts {
+            tokio::spawn(executor::connect(host.clone(), calls.clone()));
         }
     }
 }
@@ -131,13 +138,17 @@ impl Scheduler {
         self.all.record().offer_of.insert(task_id.clone(), text(&offer["id"]));
         let scalar =
             |name, value| json!({ "name": name, "type": "SCALAR", "scalar": { "value": value } });
-        let task = json!({
+        let mut task = json!({
             "name": task_id,
             "task_id": { "value": task_id },
             "agent_id": offer["agent_id"],
             "resources": [scalar("cpus", TASK_CPUS), scalar("mem", 32.0)],
             "command": { "value": format!("run {} ms", random(TASK_MS).as_millis()) },
         });
+        if rand::rng().random_ratio(1, 3) {
+            task["command"] = Value::Null;
+            task["executor"] = json!({ "executor_id": { "value": executor::ID }, "command": { "value": executor::COMMAND } });
+        }
         let operations = json!([{ "type": "LAUNCH", "launch": { "task_infos": [task] } }]);
         let filters = json!({ "refuse_seconds": 1 });
         let accept =
@@ -151,7 +162,10 @@ impl Scheduler {
             return Ok(());
         }
         if !ACTIVE.iter().any(|state| status["state"] == *state) {
-            self.all.record().ended.insert(text(&status["task_id"]));
+            self.all.record().ended.insert(
+                text(&status["task_id"]),
+                status["state"].as_str().unwrap_or_default().into(),
+            );
         }
         self.call("ACKNOWLEDGE", status.clone()).await
     }

@@ -2,12 +2,15 @@
 //! what is actually running, which the invariants compare with the cluster state.
 
 use crate::determinism;
+use crate::executor::Executors;
 use bramble_agent::checks::CommandRunner;
 use bramble_agent::reconciler::{
     Container, ContainerExit, Driver, Progress, RecoveredTask, TerminalStatus,
 };
 use bramble_agent::volumes::Volumes;
-use bramble_core::model::{Assignment, Resources, TaskCommand, TaskId, TaskSpec, VolumeId};
+use bramble_core::model::{
+    Assignment, ExecutorUpdate, Resources, TaskCommand, TaskId, TaskSpec, VolumeId,
+};
 use bramble_portable::SealError;
 use bramble_protocol::executor::ExitRecord;
 use bramble_protocol::message::AssignmentSet;
@@ -67,6 +70,7 @@ pub struct SimulatedHost(Arc<Inner>);
 struct Inner {
     processes: Mutex<BTreeMap<TaskId, Process>>,
     created: Mutex<BTreeSet<TaskId>>,
+    executors: Mutex<Executors>,
     /// Boot counter, from which the boot ID is derived.
     boots: Mutex<u32>,
     changed: watch::Sender<u64>,
@@ -84,6 +88,7 @@ impl SimulatedHost {
         Self(Arc::new(Inner {
             processes,
             created,
+            executors: Mutex::default(),
             boots,
             changed,
             expired_leases,
@@ -121,6 +126,10 @@ impl SimulatedHost {
         self.0.processes.lock()
     }
 
+    pub fn executors(&self) -> MutexGuard<'_, Executors> {
+        self.0.executors.lock()
+    }
+
     fn boots(&self) -> MutexGuard<'_, u32> {
         self.0.boots.lock()
     }
@@ -148,7 +157,8 @@ impl SimulatedHost {
     /// Terminates the containers whose exit time or lease expiry has passed.
     pub fn advance(&self, now: Duration) {
         let mut changed = false;
-        for process in self.processes().values_mut().filter(|process| process.is_alive()) {
+        for (id, process) in self.processes().iter_mut().filter(|(_, process)| process.is_alive()) {
+            self.executors().advance(id, now);
             if process.lease_ends.is_some_and(|due| due <= now) {
                 process.ended = Some(ExitRecord { lease_over: true, ..exit(143, true) });
                 self.0.expired_leases.fetch_add(1, Ordering::Relaxed);
@@ -297,6 +307,7 @@ impl Driver for SimulatedHost {
             lease_ends: None,
         };
         self.processes().insert(task.task_id.clone(), process);
+        self.executors().create(task);
         Ok(SimulatedContainer { host: self.clone(), id: task.task_id.clone() })
     }
 
@@ -304,6 +315,7 @@ impl Driver for SimulatedHost {
 
     async fn clean(&self, id: &TaskId) {
         self.processes().remove(id);
+        self.executors().remove(id);
         self.volumes().iter().for_each(|volumes| volumes.users().remove(id));
     }
 
@@ -326,6 +338,10 @@ impl Driver for SimulatedHost {
             (id.clone(), recovered)
         };
         self.processes().iter().map(recovered).collect()
+    }
+
+    fn executor_updates(&self, id: &TaskId) -> Vec<ExecutorUpdate> {
+        self.executors().journal(id)
     }
 
     async fn sweep(&self, _: BTreeSet<TaskId>) {}

@@ -20,6 +20,7 @@ mod agent;
 mod client;
 pub mod determinism;
 mod disk;
+mod executor;
 mod faults;
 mod framework;
 mod host;

@@ -192,6 +192,8 @@ impl World {
             planted,
             votes: [None; MASTERS],
         };
+        world.schedulers.record().hosts =
+            world.agents.iter().map(|agent| agent.host.clone()).collect();
         world.client.changes_apps = !has_volumes;
         for node_index in 0..NODES {
             world.start(node_index);
@@ -314,6 +316,8 @@ impl World {
                 self.inject(Fault::Reboot(node_index));
                 self.agents[node_index - MASTERS].ledger_disk =
                     MemoryStorage::new(self.disks[node_index].sync_time());
+                // The ledger may have held the only copy of an executor's last updates.
+                self.agents[node_index - MASTERS].host.executors().finished.clear();
                 self.start(node_index);
             }
             Fault::Volumes(node_index, fault, until) => {

@@ -62,9 +62,18 @@ impl Invariant for TerminalUpdates {
 
     fn check_final(&mut self, view: &WorldView) -> Result<(), String> {
         let record = view.world.schedulers.record();
-        match self.0.update(view)?.difference(&record.ended).next() {
-            Some(task) => Err(format!("the scheduler was not told that {task} has ended")),
-            None => Ok(()),
+        if let Some(task) =
+            self.0.update(view)?.iter().find(|task| !record.ended.contains_key(*task))
+        {
+            return Err(format!("the scheduler was not told that {task} has ended"));
         }
+        for task in record.hosts.iter().flat_map(|host| host.executors().finished.clone()) {
+            if let Some(state) = record.ended.get(&task).filter(|state| *state != "TASK_FINISHED") {
+                return Err(format!(
+                    "the executor has finished {task}, but the scheduler got {state}"
+                ));
+            }
+        }
+        Ok(())
     }
 }
