@@ -63,6 +63,13 @@ fn etcdctl_works_in_a_task() {
         "labels": {"BRAMBLE_KV": "true"}, "networks": [{"mode": "container", "name": "net"}]});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     node.running("client", 1);
+    for v3 in [
+        "ETCDCTL_API=3 etcdctl --command-timeout=170s put a b",
+        "curl -s --noproxy '*' -d {} 127.0.0.1:2379/v3/kv/put",
+    ] {
+        let refusal = node.shell("client", &format!("{v3} 2>&1; true"));
+        assert!(refusal.contains("ETCDCTL_API=2") && !refusal.contains("deadline"), "{refusal}");
+    }
     let output = node.succeeds(&["exec", "client", "--", "sh", "-c", script]);
     let output: Vec<&str> =
         output.lines().map(|line| line.trim_end_matches(" isLeader=true")).collect();

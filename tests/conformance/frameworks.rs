@@ -56,6 +56,13 @@ fn mesos_framework_runs_tasks_with_ports() {
     node.wait_clean();
 }
 
+#[e2e(full)]
+fn a_scheduler_speaks_protobuf() {
+    let (client, node) = start(Client::npm);
+    client.run(&node, "protobuf.js");
+    node.wait_clean();
+}
+
 #[e2e(full, alone)]
 fn greedy_frameworks_converge_to_their_drf_shares() {
     require_programs(&["python3"]);

@@ -127,7 +127,8 @@ impl Cluster {
         self.wait_joined(self.lab.all_hosts().len());
     }
 
-    fn wait_joined(&self, all: usize) {
+    fn wait_joined(&self, hosts: usize) {
+        let all = (0..hosts).filter(|host| self.lab.node(*host).has_agent()).count();
         self.wait_for("a healthy cluster", || {
             let leader = self.leader_seen_by(0)?;
             let all_joined = self.voters(leader)? == self.masters && self.connected(leader)? == all;

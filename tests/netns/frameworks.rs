@@ -5,6 +5,24 @@ use bramble_tests::{Scheduler, e2e, shell_task};
 use serde_json::json;
 
 #[e2e(slots = 2)]
+fn a_task_away_from_its_volume_learns_where_that_is() {
+    let cluster = Cluster::form(1, 1);
+    let mut scheduler = Scheduler::subscribe(cluster.lab.node(0), json!({"name": "stateful"}));
+    let mut offers = scheduler.offers();
+    offers.extend((offers.len() < 2).then(|| scheduler.offers()).into_iter().flatten());
+    let [_, refused] = [(0, "TASK_FINISHED"), (1, "TASK_ERROR")].map(|(at, state)| {
+        let mut task = shell_task(&offers[at], state, "true", 0.1);
+        task["container"] = json!({"volumes": {"container_path": "data", "source": {"docker_volume": {"name": "logs"}}}});
+        scheduler.launch(&offers[at], &[task]);
+        scheduler.until(state, state)
+    });
+    assert!(
+        refused["message"].as_str().unwrap().starts_with("Volume logs is on node "),
+        "{refused}"
+    );
+}
+
+#[e2e(slots = 2)]
 fn a_framework_and_its_tasks_survive_a_leader_change() {
     let (mut cluster, agent) = (Cluster::form(3, 1), 3);
     let mut info = json!({"name": "survivor", "id": {"value": "survivor"}, "capabilities": {"type": "PARTITION_AWARE"}});

@@ -81,3 +81,34 @@ fn without_a_quorum_reads_work_writes_fail_and_no_key_expires() {
     assert_eq!(expiry.json()["action"], "expire");
     assert!(restarted.elapsed() >= TTL, "the new leader must give the key its whole TTL");
 }
+
+#[e2e(slots = 2)]
+fn a_restart_of_the_master_keeps_ttls_and_idle_watches() {
+    let hosts = hosts(1, 1).into_iter().map(|host| host.arg("--host-kv"));
+    let mut cluster = Cluster::form_with_hosts(hosts.collect(), 1);
+    let network = cluster.lab.node(1).network_pid();
+    call(&cluster, 1, "PUT", "lease?value=held&ttl=3600").expect(201);
+    let watch = std::thread::spawn(move || {
+        request(network, ("GET", "/v2/keys/last?wait=true&waitIndex=2"), None, EVENTUALLY_TIMEOUT)
+    });
+    let ttl = |cluster: &Cluster| call(cluster, 0, "GET", "lease").json()["node"]["ttl"].as_u64();
+    let before = cluster.wait_for("some seconds", || ttl(&cluster).filter(|ttl| *ttl < 3597));
+    // These values are more than the history holds.
+    let large = format!("other?value={}", "x".repeat(60_000));
+    (0..25).for_each(|_| assert!(call(&cluster, 0, "PUT", &large).status < 300));
+    assert_eq!(call(&cluster, 0, "GET", "last?wait=true&waitIndex=2").json()["errorCode"], 401);
+    cluster.lab.node_mut(0).stop(nix::sys::signal::SIGTERM);
+    cluster.lab.start([0]);
+    cluster.wait_for("a write", || {
+        let response = cluster.lab.node(0).try_api("PUT", "/v2/keys/last?value=seen", None)?;
+        (response.status < 300).then_some(())
+    });
+    assert_eq!(
+        watch.join().unwrap().expect("the watch has survived").json()["node"]["value"],
+        "seen"
+    );
+    assert!((3000..=before).contains(&ttl(&cluster).unwrap()));
+
+    assert!(call(&cluster, 1, "PUT", "a?ttl=4294967296").expect(413).body.contains("4294967295"));
+    assert_eq!(cluster.lab.node(1).get("/v2/stats/leader")["followers"], serde_json::json!({}));
+}

@@ -1,13 +1,15 @@
 //! The scheduler and executor APIs of Mesos, on one node.
 
 use bramble_tests::{
-    BusyboxImage, Node, Scheduler, e2e, eventually, require_programs, shell_task, succeed,
+    BusyboxImage, Node, Release, Scheduler, bramble, e2e, eventually, require_programs, shell_task,
+    succeed,
 };
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/framework.py");
 /// Defines a shell function that makes an executor's call: `call TYPE FIELD BODY`.
-const EXECUTOR_CALL: &str = r#"call() { curl -sN -w '%{http_code}' $MESOS_AGENT_ENDPOINT/api/v1/executor -d '{
+pub const EXECUTOR_CALL: &str = r#"call() { curl -sN -w '%{http_code}' $MESOS_AGENT_ENDPOINT/api/v1/executor -d '{
     "framework_id": {"value": "'$MESOS_FRAMEWORK_ID'"}, "executor_id": {"value": "'$MESOS_EXECUTOR_ID'"},
     "type": "'$1'", "'$2'": '"$3}"; }; "#;
 
@@ -171,7 +173,7 @@ fn bad_calls_get_the_responses_of_mesos() {
         with("privileged", "container", privileged),
         with("port", "resources", port),
         with("elsewhere", "agent_id", json!({"value": "x"})),
-        with("limits", "limits", json!({})),
+        with("limits", "limits", json!({"cpus": {"value": 0.05}})),
     ];
     scheduler.launch(&offer, &tasks);
     for (id, expected) in [
@@ -181,10 +183,11 @@ fn bad_calls_get_the_responses_of_mesos() {
         ("privileged", "--allow-privileged"),
         ("port", "Port 22"),
         ("elsewhere", "agent_id"),
-        ("limits", "'limits'"),
+        ("limits", "'limits.cpus.value'"),
     ] {
         let status = scheduler.until(id, "TASK_ERROR");
         assert!(text(&status["message"]).contains(expected), "{status}");
+        assert_eq!(status["agent_id"], offer["agent_id"]);
     }
     scheduler.until("good", "TASK_RUNNING");
     scheduler.launch(&offer, &[task("reused", 0.1)]);
@@ -269,6 +272,16 @@ fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
         scheduler.id
     );
     assert!(node.shell("other", &format!("{variables} {update}")).ends_with("403"));
+    let own_endpoint =
+        variables.replace("127.0.0.1:8080", node.shell("one", "echo $MESOS_AGENT_ENDPOINT").trim());
+    assert!(
+        own_endpoint != variables
+            && node.shell("other", &format!("{own_endpoint} {update}")).ends_with("403")
+    );
+    assert_eq!(
+        node.shell("one", "echo $MESOS_DIRECTORY"),
+        node.shell("one", "echo $MESOS_SANDBOX")
+    );
     assert_eq!(node.shell("one", &update), "202");
     assert_eq!(scheduler.until("one", "TASK_FINISHED")["data"], "b2s=");
     assert_eq!(used(), 1.5);
@@ -290,6 +303,135 @@ fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
     scheduler.event("failure", |event| event["failure"]["executor_id"]["value"] == "runner");
     scheduler.call("TEARDOWN", json!({}));
     node.wait_clean();
+}
+
+#[e2e(full)]
+fn an_executor_of_the_previous_release_survives_the_upgrade() {
+    let mut node = Node::builder().prepare();
+    node.set_program(&Release::Previous.binary());
+    node.up();
+    let (scheduler, offer) = subscribe(&node, "old");
+    let mut task = shell_task(&offer, "one", "", 0.1);
+    let command = format!(
+        "{EXECUTOR_CALL} while :; do call SUBSCRIBE subscribe {{}} >> events; sleep 0.2; done"
+    );
+    task["command"] = Value::Null;
+    task["executor"] = json!({"executor_id": {"value": "runner"}, "command": {"value": command}});
+    scheduler.launch(&offer, &[task]);
+    let received = |node: &Node, text| {
+        eventually(text, || {
+            node.bramble(&["exec", "one", "--", "grep", "-q", text, "events"])
+                .status
+                .success()
+                .then_some(())
+        });
+    };
+    received(&node, r#""type":"LAUNCH""#);
+    node.stop(Signal::SIGTERM);
+    node.set_program(&bramble());
+    node.up();
+    let mut scheduler =
+        Scheduler::subscribe(&node, json!({"name": "old", "id": {"value": scheduler.id}}));
+    scheduler.call("KILL", json!({"task_id": {"value": "one"}}));
+    received(&node, r#""type":"KILL""#);
+    let status =
+        json!({"status": {"task_id": {"value": "one"}, "state": "TASK_KILLED", "uuid": "AA=="}});
+    assert_eq!(node.shell("one", &format!("{EXECUTOR_CALL} call UPDATE update '{status}'")), "202");
+    assert_eq!(scheduler.until("one", "TASK_KILLED")["source"], "SOURCE_EXECUTOR");
+}
+
+#[e2e]
+fn tasks_get_names_limits_and_the_states_of_mesos() {
+    let node = Node::builder()
+        .arg("--attributes=rack:3")
+        .arg("--mesos=127.0.0.1:5050,127.0.0.1:5051")
+        .start();
+    node.load(&BusyboxImage::new("tool", &["sh"]));
+    let info = json!({"name": "My Batch", "capabilities": [{"type": "TASK_KILLING_STATE"}]});
+    let mut scheduler =
+        Scheduler::try_subscribe(&node, "http://localhost:5051", json!({"framework_info": info}))
+            .unwrap();
+    let offer = scheduler.offers().remove(0);
+    assert!(!offer.to_string().contains("allocation_info"), "{offer}");
+    assert!(
+        offer["attributes"]
+            .as_array()
+            .unwrap()
+            .contains(&json!({"name": "rack", "type": "SCALAR", "scalar": {"value": 3.0}}))
+    );
+    let [mut db, mut slow, mut outside] =
+        ["db", "slow", "outside"].map(|id| shell_task(&offer, id, "exec sleep 1000", 0.1));
+    let volume = |path| json!([{"container_path": "/data", "host_path": path, "mode": "RW"}]);
+    db["container"] = json!({"type": "DOCKER", "hostname": "db1", "docker": {"image": "tool", "network": "BRIDGE"}, "volumes": volume("a/b"),
+        "linux_info": {"effective_capabilities": {"capabilities": ["CHOWN"]}},
+        "rlimit_info": {"rlimits": [{"type": "RLMT_NOFILE", "soft": 77, "hard": 88}]}});
+    db["discovery"] = json!({"name": "main.db", "ports": {"ports": [{"number": 5432, "name": "sql", "protocol": "tcp"}]}});
+    db["health_check"] = json!({"delay_seconds": 0, "interval_seconds": 2, "timeout_seconds": 1,
+        "command": {"shell": false, "value": "test", "arguments": ["test", "-d", "/data"]}});
+    db["kill_policy"] = json!({"grace_period": {"nanoseconds": 1}});
+    slow["max_completion_time"] = json!({"nanoseconds": 1_000_000});
+    outside["container"] = json!({"type": "MESOS", "volumes": volume("../..")});
+    scheduler.launch(&offer, &[db, slow, outside]);
+    assert!(
+        text(&scheduler.until("outside", "TASK_FAILED")["message"])
+            .contains("must not contain '..'")
+    );
+    scheduler.until("slow", "TASK_KILLING");
+    assert_eq!(
+        scheduler.until("slow", "TASK_FAILED")["reason"],
+        "REASON_MAX_COMPLETION_TIME_REACHED"
+    );
+    while scheduler.until("db", "TASK_RUNNING")["healthy"] != true {}
+    let facts = node.shell("db", "hostname; echo x > /data/f; cat $MESOS_SANDBOX/a/b/f; grep CapEff /proc/1/status; grep files /proc/1/limits");
+    assert_eq!(
+        Vec::from_iter(facts.split_whitespace()).join(" "),
+        "db1 x CapEff: 0000000000000001 Max open files 77 88 files"
+    );
+    let service = node.get("/mesos_dns/v1/services/_sql._main-db._tcp.mybatch.mesos");
+    assert_eq!(service[0]["port"], "5432");
+    for name in ["main-db.mybatch.mesos", text(&service[0]["host"])] {
+        assert_eq!(node.get(&format!("/mesos_dns/v1/hosts/{name}"))[0]["ip"], service[0]["ip"]);
+    }
+    eventually("the gateway's record", || {
+        node.shell("db", "nslookup -type=a main-db.mybatch.mesos; true").find("Name:")
+    });
+    assert_eq!(node.get("/tasks?task_id=db")["tasks"][0]["discovery"]["name"], "main.db");
+    assert!(node.succeeds(&["ps", "db"]).contains("framework:My Batch"));
+    assert!(node.succeeds(&["why", "slow"]).contains("Max completion time"));
+
+    assert!(node.succeeds(&["frameworks", "kill", "db"]).contains("My Batch"));
+    scheduler.until("db", "TASK_KILLING");
+    scheduler.until("db", "TASK_KILLED");
+    assert!(node.fails(&["frameworks", "kill", "db"]).contains("db"));
+    assert_eq!(node.get("/mesos_dns/v1/hosts/main-db.mybatch.mesos")[0]["ip"], "");
+    let metrics = node.get("/metrics/snapshot");
+    assert_eq!(
+        ["failed", "killed", "lost"].map(|state| metrics[format!("master/tasks_{state}")].clone()),
+        [2.0, 1.0, 0.0]
+    );
+}
+
+#[e2e]
+fn a_drain_ends_idle_executors_and_can_kill_tasks() {
+    let node = start();
+    let (mut scheduler, offer) = subscribe(&node, "services");
+    let status = json!({"status": {"task_id": {"value": "short"}, "state": "TASK_FINISHED", "uuid": "AA=="}});
+    let mut short = shell_task(&offer, "short", "", 0.1);
+    short["command"] = Value::Null;
+    short["executor"] = json!({"executor_id": {"value": "idle"}, "shutdown_grace_period": {"nanoseconds": 1},
+        "command": {"value": format!("{EXECUTOR_CALL} call UPDATE update '{status}'; exec sleep 1000")}});
+    scheduler.launch(&offer, &[short, shell_task(&offer, "web", "exec sleep 1000", 0.1)]);
+    scheduler.until("short", "TASK_FINISHED");
+    scheduler.until("web", "TASK_RUNNING");
+    let agent = text(&offer["agent_id"]["value"]);
+    let listed = node.succeeds(&["drain", agent]);
+    assert!(
+        listed.lines().any(|line| line.starts_with("web ") && line.contains("framework services")),
+        "{listed}"
+    );
+    scheduler.event("failure", |event| event["failure"]["executor_id"]["value"] == "idle");
+    node.succeeds(&["drain", agent, "--kill-framework-tasks", "--wait"]);
+    scheduler.until("web", "TASK_KILLED");
 }
 
 #[e2e(slots = 2, seconds = 30)]

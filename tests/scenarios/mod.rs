@@ -22,7 +22,7 @@ mod docker;
 mod drain;
 mod events;
 mod fetch;
-mod frameworks;
+pub(crate) mod frameworks;
 pub mod full_backup;
 mod full_disk;
 mod getting_started;

@@ -137,6 +137,10 @@ impl Node {
         NodeBuilder::default()
     }
 
+    pub fn has_agent(&self) -> bool {
+        self.role != "master"
+    }
+
     pub fn data_dir(&self) -> PathBuf {
         self.data_dir.clone()
     }

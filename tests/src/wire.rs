@@ -35,7 +35,11 @@ pub fn request(
     timeout: Duration,
 ) -> Result<Response, RequestError> {
     let start = Instant::now();
-    let port = if path.starts_with("/v2/keys/") { KV_PORT } else { HTTP_PORT };
+    let port = if ["/v2/keys/", "/v2/stats/"].iter().any(|prefix| path.starts_with(prefix)) {
+        KV_PORT
+    } else {
+        HTTP_PORT
+    };
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let connected = within_network(network_pid, || TcpStream::connect_timeout(&address, timeout));
     let Ok(Ok(mut stream)) = connected else { return Err(RequestError::Refused) };

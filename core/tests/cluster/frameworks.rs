@@ -186,6 +186,20 @@ fn a_framework_that_hoards_after_a_launch_does_not_block_apps() {
 }
 
 #[test]
+fn refused_resources_are_not_withheld_from_apps() {
+    let mut world = World::new(1);
+    let (id, shape) = (world.subscribe("modest", None), size(100, GIB / 8));
+    let (offer_id, offer) = world.pass().remove(0);
+    let (pool, tasks) =
+        (world.allocator.take(&id, &[offer_id]).unwrap(), vec![world.task("modest", shape)]);
+    world.change(&id, FrameworkChange::Launch { agent_id: offer.agent_id, tasks });
+    world.allocator.settle(pool, &[shape], 120_000, world.now());
+    world.add_app("/large", 30, |_| {});
+    world.pass();
+    assert_eq!(world.cluster.state.counts(&AppId::new("/large")).staged, 30);
+}
+
+#[test]
 fn instances_that_cannot_run_use_no_quota() {
     let mut world = World::new(1);
     let settings = RoleSettings { quota: size(4000, u64::MAX), ..<_>::default() };

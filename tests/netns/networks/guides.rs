@@ -1,4 +1,4 @@
-//! Runs the commands and files of the guides for a VPS, a VPN and CI.
+//! Runs the commands and files of the guides for a VPS, a VPN, CI and shared keys.
 
 use super::{configure_host, on_host};
 use crate::netns::cluster::{Cluster, hosts};
@@ -141,4 +141,18 @@ fn a_ci_job_deploys_its_checkout_with_a_token() {
     let tasks = node.tasks("shop/web");
     job(deploy);
     assert_eq!(node.tasks("shop/web")[0]["id"], tasks[0]["id"]);
+}
+
+#[e2e]
+fn apps_of_two_groups_share_keys_through_a_network() {
+    const GUIDE: &str = include_str!("../../../docs/guides/key-value-store.md");
+    let cluster = Cluster::form(1, 0);
+    let (node, mut image) = (cluster.lab.node(0), BusyboxImage::new("curlimages/curl", &[]));
+    image.add_program("/bin/curl");
+    node.load(&image);
+    let output = succeed(shell(node, blocks(GUIDE, "sh")[0]));
+    assert!(
+        output.contains(r#"{"action":"get","node":{"key":"/currency","value":"EUR""#),
+        "{output}"
+    );
 }

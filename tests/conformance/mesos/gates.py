@@ -1,0 +1,14 @@
+"""Tasks that run for 90 seconds, and then end when the test creates a file."""
+
+import pathlib
+import time
+
+SECONDS = 90
+
+
+def work(directory, framework, gate):
+    time.sleep(SECONDS)
+    pathlib.Path(directory, f"ready-{framework}-{gate}").touch(exist_ok=False)
+    while not pathlib.Path(directory, f"open-{gate}").exists():
+        time.sleep(0.1)
+    return gate
