@@ -35,7 +35,7 @@ prepare_full_tier() {
     cross/prerequisites.sh test-full
     # Install the clients before anything runs as root, so that the current user owns them. A client that
     # cannot be installed makes its tests skip.
-    for client in python dcos shpkpr chronos etcd openapi page npm compose mesos docker-py docker-cli traefik; do
+    for client in python dcos shpkpr chronos etcd openapi page npm compose mesos docker-py docker-cli traefik seaweedfs; do
         tests/conformance/install.sh "$client" "$target/conformance" || true
     done
     tests/bench/install-docker.sh target/conformance/docker || true

@@ -57,6 +57,11 @@ impl Client {
         Self::install("traefik", &[])
     }
 
+    /// SeaweedFS from conda-forge.
+    pub fn seaweedfs() -> Self {
+        Self::install("seaweedfs", &[])
+    }
+
     /// Mesos frameworks from PyPI, with their own Python.
     pub fn mesos() -> Self {
         Self::install("mesos", &[])
