@@ -29,10 +29,12 @@ SEEDS ?= 2000
 FROM ?= 1
 SEED ?=
 CASES ?= 250
+# `make soak`: the duration of the whole-system test.
+MINUTES ?= 60
 
 .PHONY: run help install dist dist-fast check test test-full stress test-boot acceptance bench soak lint fix
 .PHONY: build release cross deb test-vm test-arm fuzz fuzz-check verify deny advisories
-.PHONY: soak-simulation soak-properties soak-corruption screenshots
+.PHONY: soak-simulation soak-properties soak-corruption soak-system screenshots
 
 run: build ## Build an unoptimised binary and start a node (default)
 	@$(ROOT) $$(cat target/bramble-path) up $(ARGS)
@@ -94,7 +96,7 @@ screenshots: release
 	tests/conformance/install.sh page target/conformance
 	$(ROOT) python3 tests/bench/screenshots.py $$(cat target/bramble-path) $(ARGS)
 
-soak: soak-simulation $(if $(SEED),,soak-properties soak-corruption) ## Run many seeds and corruption cases
+soak: soak-simulation $(if $(SEED),,soak-properties soak-corruption soak-system) ## Run many seeds, corruption cases and an hour of faults
 
 lint: ## Lint the Rust code and all scripts
 	tests/lint/run.sh
@@ -157,6 +159,9 @@ soak-properties:
 
 soak-corruption:
 	@BRAMBLE_CORRUPTION_CASES=$(CASES) tests/run.sh any --show-output --timeout 86400 netns::corruption::
+
+soak-system:
+	@BRAMBLE_SOAK_MINUTES=$(MINUTES) BRAMBLE_SOAK_SEED=$(SEED) tests/run.sh soak --show-output --timeout 86400
 
 verify: FUZZ_SECONDS = 30
 verify: lint deny advisories test-full fuzz

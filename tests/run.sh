@@ -3,12 +3,12 @@
 #
 #   tests/run.sh TIER [RUNNER-OPTION...] [FILTER...]
 #
-# TIER is `quick` (make test), `full` (make test-full), or `extra`: only the tests that `full` adds. With
+# TIER is `quick` (make test), `full` (make test-full), `extra` (only the tests that `full` adds) or `soak`. With
 # `any`, the filters select from all tests, but only the prerequisites of `quick` are installed.
 # `tests/run.sh any --help` lists the runner's options.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-tier=${1:?usage: tests/run.sh quick|full|extra|any [OPTION...] [FILTER...]}
+tier=${1:?usage: tests/run.sh quick|full|extra|soak|any [OPTION...] [FILTER...]}
 shift
 export PATH="$HOME/.cargo/bin:$PATH:/usr/sbin:/sbin"
 # Property tests use the same cases in every run, unless the seed is `random`.
@@ -49,7 +49,8 @@ build() {
 stage packages cross/prerequisites.sh test
 stage "build of the binaries" build --bins --test e2e
 stage "build of the unit tests" build --tests
-[[ $tier == quick || $tier == any ]] || stage "third-party software and earlier releases" prepare_full_tier
+[[ $tier != soak ]] || stage "packages of the soak test" cross/prerequisites.sh test-full
+[[ $tier != full && $tier != extra ]] || stage "third-party software and earlier releases" prepare_full_tier
 
 # On a full disk, tests would only time out.
 free_mib=$(df --output=avail -m "${TMPDIR:-/tmp}" | tail -1)

@@ -7,6 +7,7 @@ use proc_macro::{TokenStream, TokenTree};
 /// | Argument | Meaning |
 /// |---|---|
 /// | `full` | The test runs in `make test-full`, but not in `make test`. |
+/// | `soak` | The test runs only in `make soak`. |
 /// | `slots = 3` | Its share of the host. The default is 1, which suits one node. |
 /// | `alone` | It takes all slots, because its result depends on the speed of the host. |
 /// | `seconds = 60` | Its usual duration, if it is long. The longest tests start first. |

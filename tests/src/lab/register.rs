@@ -93,7 +93,8 @@ impl Lab {
     /// Like [`Lab::clients`], with a key as the register.
     pub fn key_clients(&self, count: usize) -> Clients {
         let response = Register::Key.write(self.node(0).network_pid(), INITIAL);
-        response.expect("a response").expect(201);
+        let response = response.expect("a response");
+        assert!(matches!(response.status, 200 | 201), "{response:?}");
         self.start_clients(Register::Key, count)
     }
 

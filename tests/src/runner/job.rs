@@ -1,6 +1,7 @@
 //! Finds the tests, and describes each as a command with a cost.
 
 use super::Test;
+use super::options::Tier;
 use super::sandbox::can_drop_root;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -26,7 +27,7 @@ pub enum Kind {
 pub struct Job {
     pub name: String,
     pub kind: Kind,
-    pub full: bool,
+    pub tier: Tier,
     pub slots: usize,
     /// The expected duration of a long test, or 0.
     pub seconds: u32,
@@ -45,7 +46,7 @@ impl Job {
         let job = |test: &Test| Self {
             name: test.name(),
             kind: Kind::EndToEnd,
-            full: test.full,
+            tier: test.tier,
             slots: test.slots,
             seconds: test.seconds,
             unprivileged: false,
@@ -87,7 +88,7 @@ impl Job {
         let job = |test: &String| Self {
             name: format!("{binary}::{test}"),
             kind: if binary == SIMULATION { Kind::Simulation } else { Kind::Unit },
-            full: test.starts_with(FULL_PREFIX),
+            tier: if test.starts_with(FULL_PREFIX) { Tier::Extra } else { Tier::Quick },
             slots: UNIT_TEST_SLOTS,
             seconds: 0,
             unprivileged: can_drop_root && !ignored.contains(test),
@@ -116,7 +117,7 @@ impl Job {
         Self {
             name: name.into(),
             kind: Kind::Unit,
-            full: false,
+            tier: Tier::Quick,
             slots: 1,
             seconds: 0,
             unprivileged: false,

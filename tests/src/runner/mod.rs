@@ -17,7 +17,7 @@ pub use sandbox::test_id;
 use anyhow::{Result, bail};
 use clap::Parser;
 use job::Job;
-use options::Options;
+use options::{Options, Tier};
 use report::Report;
 use std::path::Path;
 use std::process::ExitCode;
@@ -31,7 +31,7 @@ pub struct Test {
     module: &'static str,
     function: &'static str,
     run: fn(),
-    full: bool,
+    tier: Tier,
     slots: usize,
     seconds: u32,
 }
@@ -40,11 +40,15 @@ inventory::collect!(Test);
 
 impl Test {
     pub const fn new(module: &'static str, function: &'static str, run: fn()) -> Self {
-        Self { module, function, run, full: false, slots: 1, seconds: 0 }
+        Self { module, function, run, tier: Tier::Quick, slots: 1, seconds: 0 }
     }
 
     pub const fn full(self) -> Self {
-        Self { full: true, ..self }
+        Self { tier: Tier::Extra, ..self }
+    }
+
+    pub const fn soak(self) -> Self {
+        Self { tier: Tier::Soak, ..self }
     }
 
     pub const fn slots(self, slots: usize) -> Self {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 /// Slots for each CPU. With more, nodes are starved for so long that their timeouts expire.
 const SLOTS_PER_CPU: usize = 8;
 
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
     /// The tests of `make test`
     Quick,
@@ -15,6 +15,8 @@ pub enum Tier {
     Extra,
     /// Both
     Full,
+    /// The tests that only `make soak` runs
+    Soak,
 }
 
 #[derive(Parser)]
@@ -75,7 +77,8 @@ impl Options {
         let matches = |filter: &String| {
             if self.exact { job.name == *filter } else { job.name.contains(filter) }
         };
-        let is_in_tier = self.tier == Tier::Full || job.full == (self.tier == Tier::Extra);
+        let is_in_tier =
+            self.tier == job.tier || (self.tier == Tier::Full && job.tier != Tier::Soak);
         is_in_tier
             && (self.filters.is_empty() || self.filters.iter().any(matches))
             && !self.skip.iter().any(matches)
