@@ -233,7 +233,9 @@ impl Volumes {
     /// Mounts the copies that no assignment covers, so that users can list, export and promote them.
     async fn mount_unassigned(self) {
         let mut has_mounted = false;
-        for id in self.node.layout.stored() {
+        let mut stored = self.node.layout.stored();
+        stored.retain(|id| self.assigned(id).is_none());
+        for id in stored {
             let closed = self.closed.lock().await;
             let store = self.store(&id).ok().filter(|_| !*closed && self.assigned(&id).is_none());
             if let Some(store) = store.filter(|store| store.is_btrfs() && !store.is_mounted()) {
