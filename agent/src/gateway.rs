@@ -21,7 +21,9 @@ use bramble_protocol::gateway::{
     FromGateway, GATEWAY_SOCKET, NodeNetwork, OverlayIdentity, OverlayStatus, PortForward,
     ToGateway,
 };
-use bramble_protocol::message::{CertificateUpdate, ServiceUpdate, ServiceUpdateAssembler};
+use bramble_protocol::message::{
+    CertificateUpdate, ServiceUpdate, ServiceUpdateAssembler, TableDigest,
+};
 use bramble_protocol::secret::Secret;
 use cache::GatewayCache;
 use dns::{Redirect, overlay_listener};
@@ -187,6 +189,12 @@ impl Gateway {
     /// Resets per-leader state at the start of a session.
     pub fn begin_session(&self) {
         self.numbered.send_replace(false);
+        // The previous session may have ended in the middle of an update.
+        *self.assembler.lock() = ServiceUpdateAssembler::default();
+    }
+
+    pub fn table_digest(&self) -> Option<TableDigest> {
+        TableDigest::of(&self.table.borrow().table)
     }
 
     /// Returns the number of the table that the gateway routes by, and whether the leader expects

@@ -250,7 +250,7 @@ async fn session(
     let (mut send, mut receive) = opened.map_err(classify_error)?;
     let handshake_result = messages::handshake(
         &agent,
-        (endpoint.incarnation(), session_context.gateway.routes_services()),
+        (endpoint.incarnation(), Some(&session_context.gateway)),
         &mut send,
         &mut receive,
     )

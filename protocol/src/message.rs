@@ -7,9 +7,11 @@
 
 mod exec;
 mod os;
+mod table_digest;
 
 pub use exec::{Builtin, ExecInput, ExecOptions, ExecOutput};
 pub use os::{DiskChange, DiskUse, OsDisk, OsDisks, OsReply, OsRequest, OsSlots};
+pub use table_digest::TableDigest;
 
 use crate::heartbeat::Heartbeat;
 pub use crate::observation::NodeObservation;
@@ -51,6 +53,9 @@ pub enum ToMaster {
         /// [`ToMaster::TableApplied`].
         #[serde(default)]
         serves: bool,
+        /// The service table that the agent has, which the leader need not send again.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        table: Option<TableDigest>,
     },
     /// The number of the service table that the gateway is using to route connections.
     #[serde(rename = "Serves")]
@@ -531,6 +536,22 @@ mod tests {
             Arc::new(Service { ports: vec![], backends: (0..tasks).map(backend).collect() });
         let services = (0..apps).map(|app| (AppId::new(format!("/a{app}")), service.clone()));
         ServiceTable { services: services.collect(), ..ServiceTable::default() }
+    }
+
+    #[test]
+    fn a_table_with_the_same_digest_needs_only_the_nodes() {
+        let with_leader = |name: &str| {
+            let (name, ip) = (name.into(), [10, 0, 0, 1].into());
+            let node = NodeAddress { name, ip, agent: true, master: true, is_leader: true };
+            ServiceTable { nodes: vec![node].into(), ..table(20, 2, 1) }
+        };
+        let (held, current) = (with_leader("old"), with_leader("new"));
+        assert_eq!(TableDigest::of(&held), TableDigest::of(&current));
+        assert_ne!(TableDigest::of(&held), TableDigest::of(&table(20, 2, 2)));
+        let mut updates = ServiceUpdate::between(Some(&TableDigest::covered(&current)), &current);
+        let update = updates.remove(0);
+        assert!(update.put.is_empty() && updates.is_empty());
+        assert_eq!(ServiceUpdateAssembler::default().push(&held, update), Some(current));
     }
 
     #[test]

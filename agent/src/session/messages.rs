@@ -31,11 +31,10 @@ const PORT_SCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// Capacity of the resync request queue. One pending request is enough.
 const RESYNCS_MAX: usize = 1;
 
-/// Sends the agent's record and waits for `Welcome`. `routes_services` is whether the gateway
-/// routes service ports.
+/// Sends the agent's record and waits for `Welcome`.
 pub(super) async fn handshake(
     agent: &Agent,
-    (incarnation, routes_services): (u64, bool),
+    (incarnation, gateway): (u64, Option<&Gateway>),
     send: &mut (impl AsyncWrite + Unpin),
     receive: &mut (impl AsyncRead + Unpin),
 ) -> Result<(), SessionError> {
@@ -43,7 +42,8 @@ pub(super) async fn handshake(
         agent: agent.clone(),
         incarnation,
         services: true,
-        serves: routes_services,
+        serves: gateway.is_some_and(Gateway::routes_services),
+        table: gateway.and_then(Gateway::table_digest),
     };
     write_frame(send, &hello).await?;
     let response = tokio::time::timeout(HANDSHAKE_TIMEOUT, read_frame(receive));

@@ -25,7 +25,7 @@ pub async fn run_session(
     welcomed: impl FnOnce(),
 ) -> Result<(), SessionError> {
     // The simulation does not distinguish between process incarnations of a node.
-    messages::handshake(agent, (0, false), &mut send, &mut receive).await?;
+    messages::handshake(agent, (0, None), &mut send, &mut receive).await?;
     welcomed();
     reconciling.set_connected(true).await;
     // The simulation has no images.

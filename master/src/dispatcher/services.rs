@@ -7,13 +7,13 @@ use bramble_core::services::{
     self, AcmeChallenge, NodeAddress, Readiness, ServiceTable, TableBuilder,
 };
 use bramble_net::{FrameError, encode_chunked};
-use bramble_protocol::message::{NodeObservation, ServiceUpdate, ToAgent};
+use bramble_protocol::message::{NodeObservation, ServiceUpdate, TableDigest, ToAgent};
 use bramble_protocol::secret::Secret;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -52,9 +52,18 @@ pub(super) struct PublishedTable {
     pub current: NumberedTable,
     /// By the number of the table that the update applies to.
     updates: Mutex<BTreeMap<Option<u64>, Bytes>>,
+    digest: OnceLock<Option<TableDigest>>,
 }
 
 impl PublishedTable {
+    /// Returns the part of this table that an agent with the digest `held` already has.
+    pub fn part_held(&self, held: &TableDigest) -> Option<NumberedTable> {
+        let table = &self.current.table;
+        let is_current = self.digest.get_or_init(|| TableDigest::of(table)).as_ref() == Some(held);
+        // No published table has the number 0.
+        is_current.then(|| NumberedTable { number: 0, table: TableDigest::covered(table).into() })
+    }
+
     /// Returns the frames that lead to this table from `previous`, or from no table.
     pub fn updates_since(&self, previous: Option<&NumberedTable>) -> Result<Bytes, FrameError> {
         let mut encoded = self.updates.lock();
@@ -193,10 +202,12 @@ impl Dispatcher {
                 (tables.update(self, (state, &changed.apps), proof, masters), state.applied_index)
             });
             if is_new {
-                let (current, updates) = (tables.latest.clone(), Mutex::default());
-                self.services
-                    .table
-                    .send_replace(Some(Arc::new(PublishedTable { current, updates })));
+                let (current, (updates, digest)) = (tables.latest.clone(), <_>::default());
+                self.services.table.send_replace(Some(Arc::new(PublishedTable {
+                    current,
+                    updates,
+                    digest,
+                })));
             }
             self.services.routing.send_modify(|routing| {
                 routing.index = index;

@@ -7,7 +7,7 @@ use super::updates::{GatewayKind, Updates};
 use super::{DispatchError, Dispatcher, lease, registration, table_sender};
 use bramble_core::model::{Agent, AgentId, NodeId};
 use bramble_net as frame;
-use bramble_protocol::message::{ToAgent, ToMaster};
+use bramble_protocol::message::{TableDigest, ToAgent, ToMaster};
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -31,6 +31,7 @@ pub(super) struct Opened<S, R> {
     receive: R,
     agent: Agent,
     gateway: GatewayKind,
+    table: Option<TableDigest>,
 }
 
 /// Reads and validates the agent's hello. Any existing session is left untouched until the agent is
@@ -43,8 +44,8 @@ pub(super) async fn open<S, R: AsyncRead + Unpin>(
 ) -> Result<Opened<S, R>, DispatchError> {
     let handshake = async {
         let (send, mut receive) = accepted.await?;
-        let (agent, incarnation, gateway) = hello(agent_id, &mut receive).await?;
-        Ok::<_, DispatchError>((Opened { send, receive, agent, gateway }, incarnation))
+        let (agent, incarnation, gateway, table) = hello(agent_id, &mut receive).await?;
+        Ok::<_, DispatchError>((Opened { send, receive, agent, gateway, table }, incarnation))
     };
     let (opened, incarnation) = tokio::time::timeout(HELLO_TIMEOUT, handshake)
         .await
@@ -68,7 +69,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     opened: Opened<S, R>,
     (wake, cancel): (&Notify, CancellationToken),
 ) -> Result<(), DispatchError> {
-    let Opened { mut send, receive, mut agent, gateway } = opened;
+    let Opened { mut send, receive, mut agent, gateway, table } = opened;
     let advertised_ip = agent.reach.ip.parse::<IpAddr>().ok();
     if let Some(tunnel) = &mut agent.tunnel {
         let seen =
@@ -95,7 +96,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let (lease_tx, lease_rx) = mpsc::channel(LEASES_MAX);
     tokio::select! {
         () = lease::grant(dispatcher, agent_id, lease_rx, outbox.clone()) => Ok(()),
-        result = table_sender::run(dispatcher, (gateway, proxy.as_ref()), outbox.clone()) => result,
+        result = table_sender::run(dispatcher, (gateway, proxy.as_ref()), table, outbox.clone()) => result,
         result = listen(dispatcher, (agent_id, proxy.as_ref()), receive, outbox, lease_tx) => result,
         result = updates.run(inbox, wake, &cancel) => result,
         closed = link.closed() => Err(closed),
@@ -123,9 +124,9 @@ fn issuer(dispatcher: &Dispatcher, agent_link: &AgentLink) -> Vec<u8> {
 async fn hello(
     agent_id: &AgentId,
     receive: &mut (impl AsyncRead + Unpin),
-) -> Result<(Agent, u64, GatewayKind), DispatchError> {
+) -> Result<(Agent, u64, GatewayKind, Option<TableDigest>), DispatchError> {
     let message = frame::read_frame(receive).await?;
-    let Some(ToMaster::Hello { agent, incarnation, services, serves }) = message else {
+    let Some(ToMaster::Hello { agent, incarnation, services, serves, table }) = message else {
         return Err(DispatchError::NoHello);
     };
     let gateway = match (services, serves) {
@@ -137,5 +138,5 @@ async fn hello(
         let node = NodeId::new(agent_id.as_str());
         return Err(DispatchError::WrongAgent { node, agent: agent.id });
     }
-    Ok((agent, incarnation, gateway))
+    Ok((agent, incarnation, gateway, table))
 }

@@ -7,6 +7,7 @@ use super::gateways::Gateway;
 use super::services::NumberedTable;
 use super::updates::{GatewayKind, Outbound};
 use super::{DispatchError, Dispatcher};
+use bramble_protocol::message::TableDigest;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -30,9 +31,11 @@ pub(super) async fn trim_after_rounds(dispatcher: &Dispatcher) {
 }
 
 /// Runs until the session ends. A gateway that waits for its turn skips the tables that it misses.
+/// `held` identifies the table that the agent had when the session began.
 pub(super) async fn run(
     dispatcher: &Dispatcher,
     (kind, proxy): (GatewayKind, Option<&Gateway<'_>>),
+    mut held: Option<TableDigest>,
     outbox: mpsc::Sender<Outbound>,
 ) -> Result<(), DispatchError> {
     if kind == GatewayKind::None {
@@ -43,6 +46,9 @@ pub(super) async fn run(
     while tables.changed().await.is_ok() {
         let turn = dispatcher.table_turns.acquire().await;
         let Some(latest) = tables.borrow_and_update().clone() else { continue };
+        if let Some(held) = held.take() {
+            sent = latest.part_held(&held);
+        }
         let (frames, number) = (latest.updates_since(sent.as_ref())?, latest.current.number);
         sent = Some(latest.current.clone());
         drop(latest);

@@ -1,5 +1,6 @@
 //! A simulated agent's responses. A task runs as soon as it is assigned.
 
+use crate::shared_table;
 use bramble_core::model::{
     AdvertisedAddress, Agent, AgentId, Offer, PortRange, Resources, TaskId, TaskState, TaskStatus,
     without_ports,
@@ -58,6 +59,8 @@ pub struct SimulatedAgent {
     unacknowledged: Vec<TaskStatus>,
     is_connected: bool,
     is_synced: bool,
+    /// The number of the last complete service table.
+    table_number: u64,
     counters: Arc<Counters>,
 }
 
@@ -80,13 +83,23 @@ impl SimulatedAgent {
             storage: None,
             level: 0,
         };
-        let (running, unacknowledged, is_connected, is_synced) = <_>::default();
-        Self { record, has_gateway, running, unacknowledged, is_connected, is_synced, counters }
+        let (running, unacknowledged, is_connected, is_synced, table_number) = <_>::default();
+        Self {
+            record,
+            has_gateway,
+            running,
+            unacknowledged,
+            is_connected,
+            is_synced,
+            table_number,
+            counters,
+        }
     }
 
     pub fn hello(&self, incarnation: u64) -> ToMaster {
         let (services, serves) = (self.has_gateway, self.has_gateway);
-        ToMaster::Hello { agent: self.record.clone(), incarnation, services, serves }
+        let table = shared_table::digest(self.table_number);
+        ToMaster::Hello { agent: self.record.clone(), incarnation, services, serves, table }
     }
 
     pub fn disconnect(&mut self) {
@@ -116,7 +129,14 @@ impl SimulatedAgent {
                 });
                 Vec::new()
             }
-            ToAgent::Services(update) if !update.more => {
+            ToAgent::Services(update) => {
+                if self.record.reach.ip == FIRST_ADDRESS.to_string() {
+                    shared_table::apply(update);
+                }
+                if update.more {
+                    return Vec::new();
+                }
+                self.table_number = update.number;
                 let is_first = !std::mem::replace(&mut self.is_synced, true);
                 self.counters.synced.fetch_add(is_first.into(), Relaxed);
                 self.counters.tables.fetch_add(1, Relaxed);

@@ -2,6 +2,7 @@
 
 mod agent;
 mod session;
+mod shared_table;
 
 use agent::{Counters, SimulatedAgent};
 use anyhow::Result;

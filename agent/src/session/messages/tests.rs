@@ -123,7 +123,8 @@ async fn the_handshake_is_hello_then_welcome() {
                     agent: record(),
                     incarnation: 7,
                     services: true,
-                    serves: true
+                    serves: false,
+                    table: None
                 })
             );
             if let Some(response) = response {
@@ -131,7 +132,7 @@ async fn the_handshake_is_hello_then_welcome() {
             }
         });
         let (mut receive, mut send) = split(leader_end);
-        let result = within(handshake(&record(), (7, true), &mut send, &mut receive)).await;
+        let result = within(handshake(&record(), (7, None), &mut send, &mut receive)).await;
         assert_eq!(result.err().map(|error| error.to_string()).as_deref(), expected);
         leader.await.unwrap();
     }
