@@ -2,6 +2,8 @@
 
 use crate::netns::cluster::Cluster;
 use bramble_tests::e2e;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
@@ -91,4 +93,39 @@ fn job_run_survives_a_master_restart_and_a_power_cut_leaves_an_unknown_outcome()
     assert_eq!(second.wait().expect("the process exits").code(), Some(1));
     wait_for_runs(&cluster, json!(["failed", "unknown"]));
     assert!(cluster.sleepers("77091").is_empty());
+}
+
+#[e2e(slots = 2)]
+fn job_run_waits_for_the_output_while_its_node_reconnects() {
+    let mut cluster = Cluster::form(1, 1);
+    let job = json!({"command": "echo output", "mem": 8, "disk": 1,
+        "constraints": [["hostname", "EQUALS", cluster.lab.node(1).name]]});
+    cluster.write(&[0], "PUT", "/v1/bramble/jobs/short", &job.to_string());
+    let stop_agent = |cluster: &mut Cluster| {
+        cluster.lab.node_mut(1).stop(Signal::SIGTERM);
+        cluster.wait_for("the disconnection", || (cluster.connected(0)? == 1).then_some(()));
+    };
+    let wait_for = |cluster: &Cluster, pointer: &str| {
+        cluster.wait_for(pointer, || {
+            let job = cluster.try_get(0, "/v1/bramble/jobs/short")?;
+            job.pointer(pointer).filter(|value| !value.is_null()).map(drop)
+        });
+    };
+    stop_agent(&mut cluster);
+    let mut command = cluster.lab.node(0).command(&["job", "run", "short"]);
+    let mut client =
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let pid = Pid::from_raw(client.id() as i32);
+    wait_for(&cluster, "/runs/0");
+    kill(pid, Signal::SIGSTOP).expect("the client runs");
+    cluster.lab.start([1]);
+    wait_for(&cluster, "/runs/0/ended");
+    stop_agent(&mut cluster);
+    kill(pid, Signal::SIGCONT).expect("the client runs");
+    let mut notes =
+        BufReader::new(client.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    assert!(notes.any(|note| note == "waiting for the node that has the output"));
+    cluster.lab.start([1]);
+    let output = client.wait_with_output().expect("the process exits");
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"output\n"[..]));
 }

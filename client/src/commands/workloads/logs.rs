@@ -11,11 +11,13 @@ use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
 
 /// Poll interval for new tasks while following an app's output.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a node may take to reconnect after a leader change.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The value of `--tail all`.
 const TAIL_ALL: u32 = u32::MAX;
 /// Largest byte offset at which a reconnect can resume. A longer log may have been rotated, which
@@ -59,6 +61,9 @@ pub struct LogOptions {
     /// Without --follow, the lines of all tasks and streams are sorted by time.
     #[arg(short, long)]
     timestamps: bool,
+    /// The task has a log, but its node may be reconnecting. Until then, an exited task is unknown.
+    #[arg(skip)]
+    waits_for_node: bool,
 }
 
 impl LogsArgs {
@@ -108,7 +113,8 @@ fn duration_ms(text: &str) -> Option<u64> {
 
 /// Follows a task's standard output and standard error until the task exits.
 pub async fn of_task(client: &Client, task: &str) -> Result<()> {
-    run(client, LogsArgs::of_task(task.into(), true, None)).await.map(|_| ())
+    let options = LogOptions { follow: true, waits_for_node: true, ..<_>::default() };
+    run(client, LogsArgs { task: task.into(), options }).await.map(|_| ())
 }
 
 /// One log stream (standard output or standard error) of a task.
@@ -229,7 +235,24 @@ async fn print_log(client: Client, args: LogOptions, source: Source) -> Result<b
     let path = log_path(&args, &source);
     let tail = args.tail.filter(|lines| *lines != TAIL_ALL);
     let initial_path = tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
-    let mut body = open(&client, &initial_path).await?;
+    let (deadline, mut has_noted) = (Instant::now() + RECONNECT_TIMEOUT, source.stderr);
+    let mut body = loop {
+        match open(&client, &initial_path).await {
+            Err(error)
+                if args.waits_for_node
+                    && Instant::now() < deadline
+                    && error
+                        .status()
+                        .is_none_or(|status| status == 404 || status.is_server_error()) =>
+            {
+                if !std::mem::replace(&mut has_noted, true) {
+                    note!("waiting for the node that has the output");
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            result => break result?,
+        }
+    };
     let mut lines = LinePrefixer::new(source.prefix);
     // Bytes printed so far, and bytes to skip after a reconnect.
     let (mut printed, mut skip_bytes) = (0, 0);
