@@ -56,10 +56,8 @@ async fn node_with_users() -> Node {
 async fn the_paths_of_admin_router_respond_like_their_targets() {
     let node = node_with_users().await;
     node.edit(|state| state.level = level::LEVEL);
-    let (app, job) = (
-        r#"{"id": "/other", "cmd": "true"}"#,
-        r#"{"name": "a", "command": "true", "schedule": "R//P1D"}"#,
-    );
+    let (app, job) =
+        (r#"{"id": "/invalid"}"#, r#"{"name": "a", "command": "true", "schedule": "R//P1D"}"#);
     for (prefix, method, path, body) in [
         ("/marathon", "GET", "/v2/apps?id=a", ""),
         ("/marathon", "POST", "/v2/apps", app),
