@@ -10,6 +10,7 @@ use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+/// Only recent rows change and keep their padding, so that a long run fills neither the link nor the volume.
 const WRITER: &str = r#"
 PATH=$(echo /usr/lib/postgresql/*/bin):$PATH
 export PGDATA=$PWD/data/pg PGHOST=/tmp PGDATABASE=postgres
@@ -22,9 +23,11 @@ sqlite3 data/s.db 'pragma journal_mode=wal; create table if not exists t (id int
 pg_amcheck --install-missing --heapallindexed -t t || log corrupt
 [ "$(sqlite3 data/s.db 'pragma integrity_check')" = ok ] || log corrupt
 [ "$(psql -Atc 'select count(*) = coalesce(max(id), 0) from t')" = t ] || log corrupt
-while a=$(psql -qAtc "update t set pad = md5(random()::text) where id % 7 = 0;
+while a=$(psql -qAtc "update t set pad = md5(random()::text) where id % 7 = 0 and id > ${a:-0} - 140;
+        update t set pad = '' where id = ${a:-0} - 500;
         insert into t select coalesce(max(id), 0) + 1, repeat(md5(random()::text), 50) from t returning id") &&
-    b=$(sqlite3 data/s.db 'insert into t (pad) values (randomblob(4000)) returning id'); do
+    b=$(sqlite3 data/s.db "update t set pad = '' where id = ${b:-0} - 500;
+        insert into t (pad) values (randomblob(4000)) returning id"); do
     log $a $b
 done"#;
 
