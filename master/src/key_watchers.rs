@@ -11,7 +11,7 @@ use tokio::sync::{Notify, oneshot};
 
 type Waiting = BTreeMap<u64, (KeyFilter, oneshot::Sender<Watched>)>;
 
-/// What ends the wait of a watcher.
+/// The result of a watch.
 #[derive(Debug)]
 pub enum Watched {
     Change(Arc<KeyChange>),

@@ -124,7 +124,7 @@ pub struct ExecutorSpec {
     pub mesos: Option<MesosEndpoint>,
 }
 
-/// What the executor needs to serve Mesos' executor API to its container.
+/// Settings of the endpoint that serves Mesos' executor API to the container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MesosEndpoint {
     /// The local socket of the node's API.

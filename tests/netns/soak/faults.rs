@@ -50,7 +50,7 @@ impl Fault {
         matches!(self.kind, Kind::PowerCut) && self.host == host
     }
 
-    /// Returns when the fault is over.
+    /// Returns when the fault is over. Its seeded delay and duration total less than 50 seconds.
     pub fn inject(&self, lab: &mut Lab) {
         sleep(self.delay);
         match self.kind {

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 pub const ID: &str = "runner";
 pub const COMMAND: &str = "run 1500 ms";
-/// The longest task, and the longest pause of an endpoint, in milliseconds.
+/// The longest task, and the longest pause of an endpoint, in milliseconds of virtual time.
 const TASK_MS_MAX: u64 = 1000;
 const PAUSE_MS_MAX: u64 = 400;
 

@@ -1,4 +1,4 @@
-//! What an executor's endpoint remembers between the executor's streams and those of the leaders. It does no I/O.
+//! The state of an executor's endpoint, which outlives its streams. It does no I/O.
 
 use bramble_core::model::ExecutorUpdate;
 use bramble_protocol::mesos::event::id;
