@@ -1,34 +1,39 @@
 //! Logs of a task, relayed from its agent without delay.
 
-use super::task_lookup::find;
+use super::task_lookup::{TaskMatch, find};
 use super::{open, stream_permit};
-use crate::api::call::RequestContext;
+use crate::api::call::{RequestContext, Shared};
 use crate::api::error::ApiError;
 use crate::api::limits::RELAY_BYTES;
 use crate::api::transport::reply::{self, Reply};
-use crate::streams::AgentStream;
+use crate::streams::{AgentStream, StreamError};
 use axum::body::Body;
-use bramble_core::model::{TaskId, Time};
+use bramble_core::model::{State, TaskId, TaskState, Time};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::timestamp;
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderValue, StatusCode, header};
 use std::io;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio_util::sync::CancellationToken;
+use std::sync::Arc;
+
+/// An error aborts the response, so that the reader knows that data is missing.
+type Output = stream::BoxStream<'static, io::Result<Bytes>>;
 
 /// `GET tasks/{name}/logs?stderr=&follow=&tail=&since=&timestamps=`.
 pub(in crate::api) async fn logs(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
     let (options, stderr) = (LogOptions::of(call)?, call.query.flag("stderr", false));
     let permit = stream_permit(&call.shared)?;
-    let stream = match call.api().store.read(|state| find(state, name)) {
-        Ok(target) => {
-            open(call.api(), &target.agent_id, options.request(target.task_id, stderr)).await?
+    let output = match call.api().store.read(|state| find(state, name)) {
+        Ok(target) => output_of(call.shared.clone(), target, options, stderr).await?,
+        Err(unknown) => {
+            relay(open_exited_task_log(call, name, options, stderr).await.ok_or(unknown)?)
         }
-        Err(unknown) => open_exited_task_log(call, name, options, stderr).await.ok_or(unknown)?,
     };
-    let relay = Relay { stream, stop: call.shared.shutdown.clone(), _permit: permit };
-    let body = Body::from_stream(futures_util::stream::unfold(relay, next));
+    let output = output.take_until(call.shared.shutdown.clone().cancelled_owned());
+    let body = Body::from_stream(output.inspect(move |_| {
+        let _held = &permit;
+    }));
     let mut response = reply::typed(StatusCode::OK, "text/plain; charset=utf-8", body);
     // A task's output is untrusted text: a browser must not display it as a web page.
     response
@@ -87,23 +92,51 @@ async fn open_exited_task_log(
     None
 }
 
-/// Owned by the response body. Dropping it closes both halves of the QUIC stream, which notifies
-/// the agent that the reader is gone.
-struct Relay {
-    stream: AgentStream,
-    stop: CancellationToken,
-    _permit: OwnedSemaphorePermit,
+/// A task has no log until its agent has prepared it, which may include an image pull. Its output is
+/// then empty, or begins when the task starts if it is followed.
+async fn output_of(
+    shared: Arc<Shared>,
+    TaskMatch { task_id, agent_id, .. }: TaskMatch,
+    options: LogOptions,
+    stderr: bool,
+) -> Result<Output, ApiError> {
+    let mut changes = shared.api.store.watch();
+    let request = options.request(task_id.clone(), stderr);
+    let was_starting = shared.api.store.read(|state| is_starting(state, &task_id));
+    match open(&shared.api, &agent_id, request.clone()).await {
+        Err(ApiError::Stream(StreamError::NotFound(_))) if was_starting => {}
+        opened => return opened.map(relay),
+    }
+    if !options.follow {
+        return Ok(stream::empty().boxed());
+    }
+    let started = async move {
+        while shared.api.store.read(|state| is_starting(state, &task_id)) {
+            changes.changed().await.map_err(io::Error::other)?;
+        }
+        match open(&shared.api, &agent_id, request).await {
+            // The task ended before it could start.
+            Err(ApiError::Stream(StreamError::NotFound(_))) => Ok(stream::empty().boxed()),
+            opened => opened.map(relay).map_err(io::Error::other),
+        }
+    };
+    Ok(stream::once(started).try_flatten().boxed())
 }
 
-async fn next(mut relay: Relay) -> Option<(Result<Bytes, io::Error>, Relay)> {
-    let chunk = tokio::select! {
-        () = relay.stop.cancelled() => return None,
-        chunk = relay.stream.receive.read_chunk(RELAY_BYTES, true) => chunk,
+/// `task_id` may also name a container of a pod.
+fn is_starting(state: &State, task_id: &TaskId) -> bool {
+    let task = task_id.instance().and_then(|id| state.instances.get(&id)?.task.as_ref());
+    task.is_some_and(|task| {
+        task.state < TaskState::Running && task.id.of_container("") == task_id.of_container("")
+    })
+}
+
+/// Dropping the result closes both halves of the QUIC stream, which notifies the agent that the
+/// reader is gone.
+fn relay(stream: AgentStream) -> Output {
+    let next = |mut stream: AgentStream| async move {
+        let chunk = stream.receive.read_chunk(RELAY_BYTES, true).await?;
+        Ok(chunk.map(|chunk| (chunk.bytes, stream)))
     };
-    match chunk {
-        Ok(chunk) => chunk.map(|chunk| (Ok(chunk.bytes), relay)),
-        // Abort the connection instead of ending it normally, so that the reader knows that data is
-        // missing.
-        Err(error) => Some((Err(io::Error::other(error)), relay)),
-    }
+    stream::try_unfold(stream, next).boxed()
 }

@@ -126,6 +126,10 @@ async fn handle_stream(
         StreamRequest::Logs { tail_lines: Some(0), .. } => {
             write_frame(&mut send, &StreamReply::NotFound("no log".into())).await.unwrap();
         }
+        // The sandbox of this task appears after the first request.
+        StreamRequest::Logs { tail_lines: Some(1), .. } if requests.lock().len() == 1 => {
+            write_frame(&mut send, &StreamReply::NotFound("no log".into())).await.unwrap();
+        }
         StreamRequest::Logs { follow, .. } => {
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();
             send.write_all(b"one\ntwo\n").await.unwrap();

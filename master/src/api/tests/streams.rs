@@ -95,6 +95,27 @@ async fn a_followed_log_arrives_at_once_and_ends_with_its_reader() {
     node.agents.unfollowed.notified().await;
 }
 
+fn set_task_state(node: &Node, state: TaskState) {
+    let id = bramble_core::model::TaskId::new(TASK).instance().unwrap();
+    node.edit(|all| all.instances.get_mut(&id).unwrap().task.as_mut().unwrap().state = state);
+}
+
+#[tokio::test]
+async fn the_log_of_a_starting_task_is_empty_and_following_it_waits_for_the_start() {
+    let node = node().await;
+    set_task_state(&node, TaskState::Staging);
+    let (mut client, mut other) = (node.tcp().await, node.tcp().await);
+    let starts = client.open("GET", "/v1/bramble/tasks/a/logs?follow=true&tail=1", &[], "").await;
+    let fails = other.open("GET", "/v1/bramble/tasks/a/logs?follow=true&tail=0", &[], "").await;
+    let empty = node.get("/v1/bramble/tasks/a/logs?tail=0").await;
+    assert_eq!((empty.status, empty.text.as_str()), (200, ""));
+
+    set_task_state(&node, TaskState::Running);
+    let first = starts.into_body().frame().await.unwrap().unwrap();
+    assert!(first.data_ref().unwrap().starts_with(b"one"));
+    assert_eq!(fails.into_body().collect().await.unwrap().to_bytes(), "");
+}
+
 #[tokio::test]
 async fn a_followed_log_does_not_hold_up_a_shutdown() {
     let node = node().await;
