@@ -360,6 +360,7 @@ impl Agent {
         let image_gc_task =
             tokio::spawn(garbage_collect_images(&streams, &reconciling, hardware.clone()));
         let directory = Arc::clone(links.directory());
+        self.peers.record_leaders_in(Arc::clone(&directory));
         let volumes = streams.volumes.clone();
         volumes.connect(links.clone());
         streams.images.enable_peer_fetch(links, NodeId::new(agent.id.as_str()));

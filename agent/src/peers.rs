@@ -8,10 +8,10 @@ mod blobs;
 use crate::images::Images;
 use crate::streams::{REQUEST_BYTES_MAX, StreamError, Streams};
 use bramble_core::model::NodeId;
-use bramble_net::{FrameError, Link, read_frame_within, write_frame};
+use bramble_net::{Directory, FrameError, Link, Peer, read_frame_within, write_frame};
 use bramble_protocol::peer::{PEER_REQUEST_BYTES_MAX, PeerReply, PeerRequest};
 use quinn::{RecvStream, SendStream};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::Semaphore;
@@ -52,6 +52,8 @@ pub struct PeerServer {
     name: String,
     /// Set if this node may send user requests to itself. These normally come from a master.
     local_streams: Option<(NodeId, Arc<Streams>)>,
+    /// Receives the announcements of new leaders.
+    directory: OnceLock<Arc<Directory>>,
     requests: Arc<Semaphore>,
     blobs: Semaphore,
 }
@@ -59,7 +61,13 @@ pub struct PeerServer {
 impl PeerServer {
     pub fn new(images: Arc<Images>, name: String) -> Self {
         let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
-        Self { images, name, local_streams: None, requests, blobs: Semaphore::new(BLOBS_MAX) }
+        let (directory, blobs) = (OnceLock::new(), Semaphore::new(BLOBS_MAX));
+        Self { images, name, local_streams: None, directory, requests, blobs }
+    }
+
+    /// Records the leaders that announce themselves in `directory`. Only the first call has an effect.
+    pub fn record_leaders_in(&self, directory: Arc<Directory>) {
+        let _ = self.directory.set(directory);
     }
 
     /// Serves requests from `node`, which is this node itself, in the same way as requests from the
@@ -70,7 +78,7 @@ impl PeerServer {
 
     /// Serves requests on one link until it closes.
     pub async fn serve(self: &Arc<Self>, link: Link) {
-        let peer = link.peer.as_ref().map(|peer| &peer.node_id);
+        let peer = link.peer.as_ref();
         let mut serving = JoinSet::new();
         loop {
             tokio::select! {
@@ -104,8 +112,10 @@ impl PeerServer {
         &self,
         send: &mut SendStream,
         mut receive: RecvStream,
-        peer: Option<NodeId>,
+        peer: Option<Peer>,
     ) -> Result<(), PeerError> {
+        let is_master = peer.as_ref().is_some_and(Peer::is_master);
+        let peer = peer.map(|peer| peer.node_id);
         let local = self.local_streams.as_ref().filter(|(node, _)| Some(node) == peer.as_ref());
         let local_streams = local.map(|(_, streams)| streams);
         // Requests from this node to itself have the same size limit as requests from the leader.
@@ -146,6 +156,15 @@ impl PeerServer {
                 }
                 None => Ok(write_frame(send, &PeerReply::NotUnderstood).await?),
             },
+            (PeerRequest::NewLeader, _) => {
+                if let Some((directory, leader)) = self.directory.get().zip(peer)
+                    && is_master
+                {
+                    tracing::info!(%leader, "new leader announced");
+                    directory.set_leader(&leader);
+                }
+                Ok(())
+            }
             // Only this node may send such requests here; masters use the agent's session.
             (PeerRequest::Node(_), None) => Ok(write_frame(send, &PeerReply::NotUnderstood).await?),
         }

@@ -41,6 +41,9 @@ const REDIAL_MAX: Duration = Duration::from_secs(2);
 const REDIAL_REJECTED: Duration = Duration::from_secs(30);
 /// Head start that each address gets before the next address is dialed.
 const STAGGER: Duration = Duration::from_millis(100);
+/// Additional head start of a master that has just been elected. All agents connect to it at once, so it may be slow
+/// to respond, and each handshake with another master would be wasted.
+const NEW_LEADER_HEAD_START: Duration = Duration::from_secs(2);
 /// Codes with which the agent closes a connection.
 const CLOSE_LEAVING: u32 = 0;
 const CLOSE_FAILED: u32 = 1;
@@ -59,6 +62,8 @@ pub enum SessionError {
     HandshakeTimeout,
     #[error("this master is not the leader")]
     NotLeading { leader: Option<NodeId>, masters: Vec<NodeObservation> },
+    #[error("master {0} was elected")]
+    Elected(NodeId),
     #[error("the leader sent an unexpected message")]
     UnexpectedMessage,
     #[error("the leader closed the session")]
@@ -94,6 +99,18 @@ pub(crate) struct SessionContext {
     pub gateway: Gateway,
 }
 
+/// The master to dial first, and how long to wait before dialing the others.
+struct Preferred {
+    master: NodeId,
+    head_start: Duration,
+}
+
+impl Preferred {
+    fn elected(master: NodeId) -> Self {
+        Self { master, head_start: NEW_LEADER_HEAD_START }
+    }
+}
+
 /// Maintains a session with the leader until `shutdown` is cancelled.
 pub(crate) async fn maintain(
     endpoint: Arc<Endpoint>,
@@ -101,7 +118,7 @@ pub(crate) async fn maintain(
     shutdown: CancellationToken,
 ) {
     let mut delay = REDIAL_MIN;
-    let mut preferred: Option<NodeId> = None;
+    let mut preferred: Option<Preferred> = None;
     let mut rejecting = RejectingMasters::default();
     let mut addresses = session_context.directory.changes();
     loop {
@@ -132,8 +149,9 @@ pub(crate) async fn maintain(
                 if leader.is_some() {
                     delay = REDIAL_MIN;
                 }
-                preferred = leader;
+                preferred = leader.map(|master| Preferred { master, head_start: Duration::ZERO });
             }
+            Err(SessionError::Elected(leader)) => preferred = Some(Preferred::elected(leader)),
             Err(SessionError::CloseReason(dismissal)) => {
                 handle_dismissal(&endpoint, &session_context, dismissal).await;
                 tokio::select! {
@@ -151,6 +169,9 @@ pub(crate) async fn maintain(
         tokio::select! {
             () = shutdown.cancelled() => return,
             _ = addresses.changed() => {}
+            leader = session_context.directory.next_leader(None) => {
+                preferred = Some(Preferred::elected(leader));
+            }
             () = tokio::time::sleep(jittered(delay)) => delay = (delay * 2).min(REDIAL_MAX),
         }
     }
@@ -179,18 +200,21 @@ fn jittered(delay: Duration) -> Duration {
 async fn dial(
     endpoint: &Endpoint,
     directory: &Directory,
-    preferred: Option<&NodeId>,
+    preferred: Option<&Preferred>,
     rejecting: &RejectingMasters,
 ) -> Result<Link, SessionError> {
     let mut masters = directory.masters();
+    let head_start = preferred.map_or(Duration::ZERO, |preferred| preferred.head_start);
+    let preferred = preferred.map(|preferred| &preferred.master);
     // The sort is stable, so among equals the most recently seen address stays first.
     masters.sort_by_key(|(id, _)| {
         (rejecting.contains(id.as_ref()), preferred.is_some() && id.as_ref() != preferred)
     });
     let dials = masters.into_iter().enumerate().map(|(index, (id, address))| async move {
-        tokio::time::sleep(STAGGER * u32::try_from(index).unwrap_or(u32::MAX)).await;
         // Accept any master, even if it has taken over another master's address.
         let expected = id.as_ref().filter(|id| preferred == Some(*id));
+        let stagger = STAGGER * u32::try_from(index).unwrap_or(u32::MAX);
+        tokio::time::sleep(if expected.is_some() { stagger } else { stagger + head_start }).await;
         endpoint.connect(address, Alpn::Agent, expected).await
     });
     let mut dials: FuturesUnordered<_> = dials.collect();
@@ -208,7 +232,7 @@ async fn dial(
 async fn session(
     endpoint: &Arc<Endpoint>,
     session_context: &SessionContext,
-    preferred: Option<&NodeId>,
+    preferred: Option<&Preferred>,
     rejecting: &RejectingMasters,
     welcomed: &mut bool,
 ) -> Result<(), SessionError> {
@@ -298,14 +322,14 @@ async fn session(
         lost = serve_streams(&connection.0, streams, &mut stream_tasks) => Err(SessionError::Lost(lost)),
         () = wait_for_silence(&connection.0) => Err(SessionError::Silent),
         leader = directory.next_leader(link.peer.as_ref().map(|peer| &peer.node_id)) => {
-            Err(SessionError::NotLeading { leader: Some(leader), masters: Vec::new() })
+            Err(SessionError::Elected(leader))
         }
     };
     let result = result.map_err(classify_error);
     match &result {
         // A new session will follow, but keep this connection open for the user streams still using
         // it.
-        Err(SessionError::Ended | SessionError::Changed | SessionError::NotLeading { .. })
+        Err(SessionError::Ended | SessionError::Changed | SessionError::Elected(_))
             if !stream_tasks.is_empty() =>
         {
             tokio::spawn(finish(connection, stream_tasks));

@@ -543,8 +543,12 @@ async fn run_peer_tasks(
     // leader has lost power.
     let mut elections = leadership.clone();
     let announce = stop.run_until_cancelled(async {
+        let mut previous = None;
         while elections.changed().await.is_ok() {
-            elections.borrow().leader.iter().for_each(|leader| server.directory.set_leader(leader));
+            let elected = elections.borrow().leader.clone();
+            if let Some(leader) = elected.filter(|leader| previous.as_ref() != Some(leader)) {
+                server.directory.set_leader(previous.insert(leader));
+            }
         }
     });
     tokio::join!(

@@ -30,7 +30,7 @@ pub struct Directory {
     addresses: Mutex<AddressBook>,
     changed: watch::Sender<u64>,
     masters_changed: watch::Sender<()>,
-    /// The leader according to the master in this process, if there is one.
+    /// The leader according to the master in this process, or to the leader's announcement.
     leader: watch::Sender<Option<NodeId>>,
 }
 
@@ -76,12 +76,11 @@ impl Default for Directory {
 impl Directory {
     /// Records the result of an election.
     pub fn set_leader(&self, leader: &NodeId) {
-        self.leader
-            .send_if_modified(|current| current.replace(leader.clone()).as_ref() != Some(leader));
+        self.leader.send_replace(Some(leader.clone()));
     }
 
-    /// Waits until a master other than `previous` is elected. Never returns on a node without a
-    /// master.
+    /// Waits until a master other than `previous` is elected. A node without a master may miss an
+    /// election.
     pub async fn next_leader(&self, previous: Option<&NodeId>) -> NodeId {
         let mut leader = self.leader.subscribe();
         // This fails only if the sender is dropped, and `self` owns the sender.

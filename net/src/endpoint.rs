@@ -13,6 +13,8 @@ use super::tls::{self, NodeTrustStore, SERVER_NAME, TlsError, Trust};
 use super::transport;
 use bramble_core::model::NodeId;
 use bramble_protocol::heartbeat::Heartbeat;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::RwLock;
 use quinn::{ConnectError, ConnectionError, VarInt};
 use rustls::pki_types::CertificateDer;
@@ -323,6 +325,18 @@ impl Endpoint {
             Alpn::Join => self.client_config(None, alpn, own_ca(&configs.identity))?,
         };
         self.dial(addr, alpn, config, expected_node).await
+    }
+
+    /// Dials all addresses of `node` at once, and returns the first link.
+    pub async fn connect_to_any(
+        &self,
+        addresses: &[SocketAddr],
+        alpn: Alpn,
+        node: &NodeId,
+    ) -> Option<Link> {
+        let handshakes = addresses.iter().map(|address| self.connect(*address, alpn, Some(node)));
+        let handshakes: FuturesUnordered<_> = handshakes.collect();
+        handshakes.filter_map(|result| std::future::ready(result.ok())).next().await
     }
 
     /// Connects in order to join, trusting the CA whose certificate has this SHA-256 digest.

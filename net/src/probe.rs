@@ -8,9 +8,7 @@
 use super::echo;
 use super::endpoint::{Alpn, Endpoint};
 use bramble_core::model::NodeId;
-use futures_util::StreamExt;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -48,18 +46,11 @@ pub async fn probe(
     if addresses.is_empty() {
         return NodeProbeResult::Unknown;
     }
-    let mut handshakes: FuturesUnordered<_> = addresses
-        .iter()
-        .map(|address| endpoint.connect(*address, Alpn::Peer, Some(node)))
-        .collect();
     let connected = async {
-        while let Some(dialled) = handshakes.next().await {
-            if let Ok(link) = dialled {
-                link.connection.close(0u32.into(), b"a look");
-                return;
-            }
+        match endpoint.connect_to_any(addresses, Alpn::Peer, node).await {
+            Some(link) => link.connection.close(0u32.into(), b"a look"),
+            None => std::future::pending().await,
         }
-        std::future::pending::<()>().await;
     };
     let responses = join_all(addresses.iter().map(|address| host_responds(*address)));
     tokio::select! {

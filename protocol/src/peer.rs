@@ -33,6 +33,8 @@ pub enum PeerRequest {
     Node(StreamRequest),
     /// Sends data of a volume.
     Volume(crate::volume::TransferRequest),
+    /// Tells an agent that the sender has been elected. The stream ends without a reply.
+    NewLeader,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

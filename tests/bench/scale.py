@@ -154,7 +154,8 @@ def change_leader(lab: Lab, agents: Agents, size: Size, rows: Rows) -> None:
     leader.kill()
     agents.wait("all sessions", lambda it: it["sessions"] >= before["sessions"] + size.agents
                 and it["connected"] == size.agents)
-    rows.append(("  leader killed, until all agents reconnect", f"{time.monotonic() - begin:.1f} s", ""))
+    rows.append(("  leader killed, until all agents reconnect", f"{time.monotonic() - begin:.1f} s",
+                 "<= 7 s with 1,000 agents"))
     agents.wait("all service tables", lambda it: it["synced"] == size.gateways)
     rows.append(("  until all gateways have the new leader's table", f"{time.monotonic() - begin:.1f} s", ""))
     agents.wait_until_idle()

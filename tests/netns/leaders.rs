@@ -47,6 +47,27 @@ fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
     assert_consistent(&cluster, clients);
 }
 
+#[e2e(slots = 3)]
+fn a_new_leader_announces_itself_to_an_agent() {
+    let mut cluster = Cluster::form(3, 1);
+    // After a slow election, the agent may find the leader first.
+    let is_announced = (0..3).any(|_| {
+        let announcements =
+            |cluster: &Cluster| cluster.lab.node(3).log().matches("new leader announced").count();
+        let (leader, before) = (cluster.leader(), announcements(&cluster));
+        let sessions =
+            |cluster: &Cluster| cluster.lab.node(3).log().matches("connected to leader").count();
+        let sessions_before = sessions(&cluster);
+        cluster.lab.power_off(leader);
+        cluster.wait_for("a new session", || (sessions(&cluster) > sessions_before).then_some(()));
+        let is_announced = announcements(&cluster) > before;
+        cluster.lab.power_on(leader);
+        cluster.wait_healthy();
+        is_announced
+    });
+    assert!(is_announced, "{}", cluster.lab.node(3).log());
+}
+
 #[e2e(slots = 2)]
 fn a_leader_without_a_quorum_reports_no_leader() {
     let mut cluster = Cluster::form(3, 0);

@@ -50,9 +50,13 @@ struct Node {
 }
 
 fn node(ca: &ClusterCa, name: &str, mode: ServeMode) -> Arc<Node> {
+    node_with_role(ca, name, mode, NodeRole::Agent)
+}
+
+fn node_with_role(ca: &ClusterCa, name: &str, mode: ServeMode, role: NodeRole) -> Arc<Node> {
     let key = NodeKey::generate().unwrap();
     let id = key.node_id();
-    let certificate = ca.issue(key.public_key(), &id, NodeRole::Agent).unwrap();
+    let certificate = ca.issue(key.public_key(), &id, role).unwrap();
     let identity = Identity::new(key, certificate, ca.certificate().to_vec()).unwrap();
     let endpoint = Endpoint::bind((Ipv4Addr::LOCALHOST, 0).into(), Some(identity)).unwrap();
     let endpoint = Arc::new(endpoint);
@@ -419,4 +423,23 @@ async fn requests_are_bounded_and_unknown_requests_are_rejected() {
     assert_eq!(busy, PeerReply::Busy);
     drop(permits);
     assert_eq!(within(call(PeerRequest::Blob { digest, offset: 0 })).await, PeerReply::NotFound);
+}
+
+#[tokio::test]
+async fn only_a_master_can_announce_itself_as_the_leader() {
+    let ca = ClusterCa::generate("c").unwrap();
+    let [agent, other] = ["one", "other"].map(|n| node(&ca, n, ServeMode::Agent));
+    let master = node_with_role(&ca, "master", ServeMode::Agent, NodeRole::Full);
+    agent.peers.record_leaders_in(Arc::clone(agent.links.directory()));
+    let announce = async {
+        for sender in [&other, &master] {
+            sender.discover(&agent);
+            let request = PeerRequest::NewLeader;
+            let ended = sender.links.call::<_, PeerReply>(&agent.id, Alpn::Peer, &request).await;
+            assert!(matches!(ended, Err(bramble_net::LinkError::NoResponse(_))), "{ended:?}");
+        }
+    };
+    let elected = agent.links.directory().next_leader(None);
+    let (leader, ()) = within(futures_util::future::join(elected, announce)).await;
+    assert_eq!(leader, master.id);
 }

@@ -3,9 +3,9 @@
 use super::{Control, RETRY_MS, sleep_or_never};
 use crate::backup::{Leader, offsite};
 use bramble_core::command::{BackupChange, Command};
-use bramble_core::model::{BackupSchedule, State, Time};
+use bramble_core::model::{Agent, BackupSchedule, Time};
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum interval between passes, so that clock adjustments are noticed.
@@ -15,6 +15,8 @@ const CLOCK_STEP_BACK_MAX_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// How long a new leader waits for its agents to connect.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A check after each new session would take quadratic time in a large cluster.
+const RECONNECT_POLL: Duration = Duration::from_millis(250);
 /// How long a new leader puts off a backup that is already due. After a power cut, nodes and databases
 /// are still starting.
 const CATCH_UP_DELAY: Duration = Duration::from_secs(10 * 60);
@@ -33,21 +35,21 @@ async fn take_backups(control: &Control, leader: &Leader) {
         tracing::warn!(error, "failed to stop the backup tasks of an earlier leader");
     }
     let (mut changes, mut activity) = (control.store.watch(), control.offers.backup.watch());
-    let (began, mut reports) = (Instant::now(), control.offers.watch());
+    let began = Instant::now();
     let was_due = control
         .store
         .read(|state| state.backups.as_ref()?.due())
         .is_some_and(|due| due <= control.store.date());
     let mut not_before = if was_due { began + CATCH_UP_DELAY } else { began };
-    let is_connected = |state: &State| {
+    let all_connected = || {
         let connected = control.streams.connected();
-        state.agents.values().all(|agent| !agent.reachable || connected.contains(&agent.id))
+        let is_back =
+            |agent: &Agent| !agent.reachable || connected.binary_search(&agent.id).is_ok();
+        control.store.read(|state| state.agents.values().all(is_back))
     };
-    while !control.store.read(is_connected)
-        && timeout_at(began + RECONNECT_TIMEOUT, reports.changed())
-            .await
-            .is_ok_and(|changed| changed.is_ok())
-    {}
+    while !all_connected() && began.elapsed() < RECONNECT_TIMEOUT {
+        tokio::time::sleep(RECONNECT_POLL).await;
+    }
     loop {
         changes.mark_unchanged();
         let (schedule, date) =

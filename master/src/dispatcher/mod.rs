@@ -5,6 +5,7 @@
 //! exec and image streams use the same connection.
 
 mod agent_link;
+mod announcement;
 mod assignments;
 mod certificates;
 mod changes;
@@ -202,7 +203,11 @@ impl Dispatcher {
         let (router, publisher) = (self.clone(), self.clone());
         let (router_stop, publisher_stop) = (stop.clone(), stop.clone());
         let mut loops = tokio::task::JoinSet::new();
-        loops.spawn(async move { router_stop.run_until_cancelled(router.route_changes()).await });
+        loops.spawn(async move {
+            let routing =
+                async { _ = tokio::join!(router.route_changes(), router.announce_leadership()) };
+            router_stop.run_until_cancelled(routing).await
+        });
         loops.spawn(async move {
             let trimming = table_sender::trim_after_rounds(&publisher);
             let publishing = async { _ = tokio::join!(publisher.publish_services(), trimming) };

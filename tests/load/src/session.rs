@@ -4,10 +4,12 @@ use crate::agent::{SimulatedAgent, name};
 use anyhow::{Context, Result, bail};
 use bramble_core::model::{AgentId, NodeRole};
 use bramble_net::{
-    Alpn, Endpoint, Identity, JoinToken, JoiningNode, NodeKey, wait_for_silence, write_frame,
+    Alpn, Endpoint, Identity, JoinToken, JoiningNode, NodeKey, read_frame, wait_for_silence,
+    write_frame,
 };
 use bramble_protocol::codec;
 use bramble_protocol::message::ToAgent;
+use bramble_protocol::peer::PeerRequest;
 use futures_util::future::select_ok;
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream};
@@ -17,7 +19,7 @@ use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::sleep;
 
 const JOIN_ATTEMPTS_MAX: u32 = 10;
@@ -25,6 +27,7 @@ const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(2);
 /// Head start that each master gets before the next is dialed.
 const STAGGER: Duration = Duration::from_millis(100);
+const NEW_LEADER_HEAD_START: Duration = Duration::from_secs(2);
 /// The number of service table updates that stay decoded.
 const DECODED_MAX: usize = 32;
 
@@ -56,21 +59,61 @@ pub async fn join(
 pub async fn maintain(
     endpoint: &Endpoint,
     masters: &[SocketAddr],
+    agent: SimulatedAgent,
+) -> Result<Infallible> {
+    let leader = watch::Sender::new(None);
+    tokio::select! {
+        result = reconnect(endpoint, masters, agent, leader.subscribe()) => result,
+        result = accept_announcements(endpoint, &leader) => result,
+    }
+}
+
+/// Publishes the address of each new leader that announces itself.
+async fn accept_announcements(
+    endpoint: &Endpoint,
+    leader: &watch::Sender<Option<SocketAddr>>,
+) -> Result<Infallible> {
+    loop {
+        let link = endpoint.accept().await.context("the endpoint is closed")?;
+        let Ok((send, mut receive)) = link.connection.accept_bi().await else { continue };
+        if let Ok(Some(PeerRequest::NewLeader)) = read_frame(&mut receive).await {
+            leader.send_replace(Some(link.connection.remote_address()));
+        }
+        drop(send);
+        link.connection.closed().await;
+    }
+}
+
+async fn reconnect(
+    endpoint: &Endpoint,
+    masters: &[SocketAddr],
     mut agent: SimulatedAgent,
+    mut leader: watch::Receiver<Option<SocketAddr>>,
 ) -> Result<Infallible> {
     let (mut masters, mut delay) = (masters.to_vec(), REDIAL_MIN);
     loop {
         let mut turn = Some(CONNECTING.acquire().await?);
+        let mut head_start = Duration::ZERO;
+        if leader.has_changed()? {
+            head_start = NEW_LEADER_HEAD_START;
+            let announced = *leader.borrow_and_update();
+            masters.sort_by_key(|master| Some(*master) != announced);
+        }
         let dials = masters.iter().zip(0..).map(|(&address, position)| {
             Box::pin(async move {
-                sleep(STAGGER * position).await;
+                sleep(STAGGER * position + head_start * position.min(1)).await;
                 endpoint.connect(address, Alpn::Agent, None).await.map(|link| (link, address))
             })
         });
         if let Ok((link, address)) = select_ok(dials).await.map(|(first, _)| first) {
+            let mut elections = leader.clone();
+            let replaced = async {
+                while elections.changed().await.is_ok() && *elections.borrow() == Some(address) {}
+            };
             let is_leader = tokio::select! {
                 result = exchange(&link.connection, endpoint, &mut agent, &mut turn) => result.is_ok(),
                 () = wait_for_silence(&link.connection) => false,
+                () = replaced => false,
             };
             link.connection.close(1u32.into(), b"");
             agent.disconnect();

@@ -125,7 +125,7 @@ impl LiveAgents {
     }
 
     pub fn is_connected(&self, agent: &AgentId) -> bool {
-        self.connected.contains(agent)
+        self.connected.binary_search(agent).is_ok()
     }
 }
 
