@@ -11,13 +11,13 @@ mod table_digest;
 
 pub use exec::{Builtin, ExecInput, ExecOptions, ExecOutput};
 pub use os::{DiskChange, DiskUse, OsDisk, OsDisks, OsReply, OsRequest, OsSlots};
-pub use table_digest::TableDigest;
+pub use table_digest::{TableDigest, TableParts};
 
 use crate::heartbeat::Heartbeat;
 pub use crate::observation::NodeObservation;
 use crate::secret::Secret;
 use crate::usage::Span;
-use crate::volume::{VolumeAssignments, VolumeReportUpdate, VolumeRequest};
+use crate::volume::{VolumeAssignments, VolumeChanges, VolumeReportUpdate, VolumeRequest};
 use bramble_core::model::{Agent, AppId, Assignment, NodeId, Offer, TaskId, TaskStatus, VolumeId};
 use bramble_core::services::{
     AcmeChallenge, ClusterNetwork, Members, NodeAddress, Service, ServiceTable,
@@ -115,6 +115,8 @@ pub enum ToAgent {
     /// Sent before the assignments that depend on it, and only to agents that registered with
     /// storage support.
     Volumes(VolumeAssignments),
+    /// Follows [`ToAgent::Volumes`], if the agent supports `level::VOLUME_RECORDS`.
+    VolumeChanges(VolumeChanges),
     /// Response to [`ToMaster::Renew`], sent only after the leader has confirmed its leadership
     /// since the request. Leased tasks may run until `requested_ms + ttl_ms` on the agent's clock.
     Lease {
@@ -171,6 +173,9 @@ pub struct ServiceUpdate {
     /// Clears the table before the update is applied.
     #[serde(rename = "anew")]
     pub reset: bool,
+    /// Clears these parts first. Only an agent that has sent a [`TableDigest`] gets any.
+    #[serde(default, skip_serializing_if = "TableParts::is_empty")]
+    pub clear: TableParts,
     pub put: BTreeMap<AppId, Arc<Service>>,
     pub remove: Vec<AppId>,
     /// `None` means unchanged.
@@ -321,6 +326,7 @@ impl ServiceUpdate {
         if self.reset {
             *table = ServiceTable::default();
         }
+        self.clear.clear(table);
         self.remove.iter().for_each(|id| drop(table.services.remove(id)));
         table.services.extend(self.put);
         if let Some(nodes) = self.nodes {
@@ -539,19 +545,28 @@ mod tests {
     }
 
     #[test]
-    fn a_table_with_the_same_digest_needs_only_the_nodes() {
-        let with_leader = |name: &str| {
+    fn an_agent_with_a_digest_gets_the_nodes_and_the_parts_that_differ() {
+        let with_leader = |name: &str, table| {
             let (name, ip) = (name.into(), [10, 0, 0, 1].into());
             let node = NodeAddress { name, ip, agent: true, master: true, is_leader: true };
-            ServiceTable { nodes: vec![node].into(), ..table(20, 2, 1) }
+            ServiceTable { nodes: vec![node].into(), ..table }
         };
-        let (held, current) = (with_leader("old"), with_leader("new"));
-        assert_eq!(TableDigest::of(&held), TableDigest::of(&current));
-        assert_ne!(TableDigest::of(&held), TableDigest::of(&table(20, 2, 2)));
-        let mut updates = ServiceUpdate::between(Some(&TableDigest::covered(&current)), &current);
-        let update = updates.remove(0);
-        assert!(update.put.is_empty() && updates.is_empty());
-        assert_eq!(ServiceUpdateAssembler::default().push(&held, update), Some(current));
+        let held = with_leader("old", table(200, 2, 1));
+        for (current, apps_sent) in [
+            (with_leader("new", table(200, 2, 1)), 0..1),
+            (with_leader("new", table(201, 2, 1)), 1..20),
+            (with_leader("new", table(199, 2, 1)), 0..20),
+            (with_leader("new", table(200, 2, 2)), 200..201),
+            (ServiceTable::default(), 0..1),
+        ] {
+            let [ours, theirs] = [&current, &held].map(|table| TableDigest::of(table).unwrap());
+            let updates = ours.differing_parts(&theirs).updates_to(&current);
+            let sent: usize = updates.iter().map(|update| update.put.len()).sum();
+            assert!(apps_sent.contains(&sent), "{sent} is not in {apps_sent:?}");
+            let mut assembler = ServiceUpdateAssembler::default();
+            let result = updates.into_iter().find_map(|update| assembler.push(&held, update));
+            assert_eq!(result, Some(current));
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use crate::observation::NodeObservation;
 use bramble_core::model::{Snapshot, SnapshotId, VolumeAssignment, VolumeId, VolumeReport};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum size of a data chunk in bytes.
 pub const CHUNK_BYTES_MAX: usize = 128 * 1024;
@@ -18,6 +18,28 @@ pub const REPORTS_PER_FRAME_MAX: usize = 100;
 pub struct VolumeAssignments {
     pub volumes: BTreeMap<VolumeId, VolumeAssignment>,
     /// The addresses of the nodes to which the agent sends data.
+    pub peers: Vec<NodeObservation>,
+}
+
+impl VolumeAssignments {
+    /// Returns what turns `earlier` into these assignments.
+    pub fn changes_since(&self, earlier: &Self) -> VolumeChanges {
+        let put = self.volumes.iter().filter(|(id, it)| earlier.volumes.get(id) != Some(it));
+        let remove = earlier.volumes.keys().filter(|id| !self.volumes.contains_key(id));
+        VolumeChanges {
+            put: put.map(|(id, assignment)| (id.clone(), assignment.clone())).collect(),
+            remove: remove.cloned().collect(),
+            peers: self.peers.clone(),
+        }
+    }
+}
+
+/// The difference from the assignments that the agent has received in this session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeChanges {
+    pub put: BTreeMap<VolumeId, VolumeAssignment>,
+    pub remove: BTreeSet<VolumeId>,
+    /// All of [`VolumeAssignments::peers`].
     pub peers: Vec<NodeObservation>,
 }
 

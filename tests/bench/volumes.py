@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 
 import lab
+from jobs import used
 
 Rows = list[tuple[str, str, str]]
 PAGE_BYTES, FAILOVER_AFTER_S = 4096, 15
@@ -201,8 +202,30 @@ def failover(cluster: lab.Lab) -> float:
         cluster.wait("the node's return", cluster.is_formed)
 
 
+def creation(binary: str, root: str, rows: Rows, count: int) -> None:
+    """Compares the CPU time of a master and an agent for the first and the last tenth of many volumes."""
+    cluster, batch = lab.Lab(binary, root, 1, 1), count // 10
+    master, agent = cluster.hosts
+
+    def create(first: int) -> list[float]:
+        before = [used(host.process.pid)[0] for host in cluster.hosts]
+        for number in range(first, first + batch):
+            bramble(master, "volume", "create", f"v{number}", "--node", agent.name)
+        return [used(host.process.pid)[0] - start for host, start in zip(cluster.hosts, before)]
+
+    try:
+        cluster.form()
+        batches = [create(first) for first in range(0, count, batch)]
+        for name, first, last in zip(("master", "agent"), batches[0], batches[-1]):
+            rows.append((f"CPU time of the {name} for a new volume, first and last {batch} of {count}",
+                         f"{first / batch * 1000:.1f} and {last / batch * 1000:.1f} ms", "the same"))
+    finally:
+        cluster.close()
+
+
 def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
     megabytes, rounds = (64, 3) if quick else (1024, 9)
+    creation(binary, f"{root}/many", rows, 50 if quick else 500)
     cluster = lab.Lab(binary, root, 3, 0)
     try:
         cluster.form()

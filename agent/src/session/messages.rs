@@ -205,6 +205,12 @@ async fn receive_loop(
                 }
                 volumes_assigned.send_replace(true);
             }
+            ToAgent::VolumeChanges(changes) => {
+                changes.peers.iter().for_each(|peer| directory.record_gossip(peer));
+                if let Some(volumes) = context.volumes {
+                    volumes.change(changes.put, &changes.remove).await;
+                }
+            }
             // Handled by `read_ahead`.
             ToAgent::Holders { .. } => {}
             ToAgent::Assignments(set) => {
@@ -307,6 +313,7 @@ async fn send_loop(
             write_frame(&mut send, &ToMaster::Offer(offer)).await?;
         }
         let leased = allocated.borrow().leased;
+        let ports = allocated.borrow().ports.clone();
         if leased && next_renewal <= Instant::now() {
             // Take the time before sending, so that a slow response cannot extend the lease.
             write_frame(&mut send, &ToMaster::Renew { requested_ms: uptime_ms() }).await?;
@@ -317,7 +324,9 @@ async fn send_loop(
         tokio::select! {
             Ok(()) = statuses.changed() => {}
             // Ports of an exited task can be offered at once.
-            Ok(()) = allocated.changed() => offers.scan_ports(),
+            Ok(()) = allocated.changed() => if allocated.borrow().ports != ports {
+                offers.scan_ports();
+            },
             Ok(()) = removed.changed() => {}
             Ok(()) = occupied.changed() => {}
             Ok(()) = overlay.changed() => {}

@@ -205,12 +205,31 @@ impl Volumes {
 
     /// Applies the leader's assignments. Returns before the workers have acted on them.
     pub async fn assign(&self, assignments: BTreeMap<VolumeId, VolumeAssignment>) {
+        let mut remove: BTreeSet<VolumeId> = self.workers.borrow().keys().cloned().collect();
+        remove.retain(|id| !assignments.contains_key(id));
+        self.apply(assignments, &remove).await;
+        tokio::spawn(disk_bound::run(self.clone().mount_unassigned()));
+    }
+
+    /// Like [`Volumes::assign`], but leaves the other volumes as they are.
+    pub async fn change(
+        &self,
+        put: BTreeMap<VolumeId, VolumeAssignment>,
+        remove: &BTreeSet<VolumeId>,
+    ) {
+        self.apply(put, remove).await;
+        if !remove.is_empty() {
+            tokio::spawn(disk_bound::run(self.clone().mount_unassigned()));
+        }
+    }
+
+    async fn apply(&self, put: BTreeMap<VolumeId, VolumeAssignment>, remove: &BTreeSet<VolumeId>) {
         let closed = self.closed.lock().await;
         if *closed {
             return;
         }
-        self.stop_workers(|id| !assignments.contains_key(id)).await;
-        for (id, assignment) in assignments {
+        self.stop_workers(remove).await;
+        for (id, assignment) in put {
             let assignment = Some(assignment);
             if let Some(volume) = self.assigned(&id) {
                 let current = &volume.assignment;
@@ -227,7 +246,6 @@ impl Volumes {
                 workers.insert(id, Worker { task, volume });
             });
         }
-        tokio::spawn(disk_bound::run(self.clone().mount_unassigned()));
     }
 
     /// Mounts the copies that no assignment covers, so that users can list, export and promote them.
@@ -248,10 +266,9 @@ impl Volumes {
         }
     }
 
-    async fn stop_workers(&self, is_selected: impl Fn(&VolumeId) -> bool) {
+    async fn stop_workers(&self, ids: &BTreeSet<VolumeId>) {
         let mut stopping = Vec::new();
         self.workers.send_if_modified(|workers| {
-            let ids: Vec<VolumeId> = workers.keys().filter(|id| is_selected(id)).cloned().collect();
             stopping.extend(ids.iter().filter_map(|id| workers.remove(id)));
             !stopping.is_empty()
         });

@@ -7,7 +7,7 @@ use bramble_core::services::{
     self, AcmeChallenge, NodeAddress, Readiness, ServiceTable, TableBuilder,
 };
 use bramble_net::{FrameError, encode_chunked};
-use bramble_protocol::message::{NodeObservation, ServiceUpdate, TableDigest, ToAgent};
+use bramble_protocol::message::{NodeObservation, ServiceUpdate, TableDigest, TableParts, ToAgent};
 use bramble_protocol::secret::Secret;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -50,31 +50,47 @@ pub(super) struct NumberedTable {
 
 pub(super) struct PublishedTable {
     pub current: NumberedTable,
-    /// By the number of the table that the update applies to.
-    updates: Mutex<BTreeMap<Option<u64>, Bytes>>,
+    updates: Mutex<BTreeMap<Base, Bytes>>,
     digest: OnceLock<Option<TableDigest>>,
 }
 
+/// What an update applies to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Base {
+    Empty,
+    /// A table from an earlier session that differs in these parts.
+    Outdated(TableParts),
+    Numbered(u64),
+}
+
 impl PublishedTable {
-    /// Returns the part of this table that an agent with the digest `held` already has.
-    pub fn part_held(&self, held: &TableDigest) -> Option<NumberedTable> {
+    /// Returns the first frames of a session, for an agent whose table has the digest `held`.
+    pub fn updates_for(&self, held: Option<&TableDigest>) -> Result<Bytes, FrameError> {
         let table = &self.current.table;
-        let is_current = self.digest.get_or_init(|| TableDigest::of(table)).as_ref() == Some(held);
-        // No published table has the number 0.
-        is_current.then(|| NumberedTable { number: 0, table: TableDigest::covered(table).into() })
+        let digest = || self.digest.get_or_init(|| TableDigest::of(table)).as_ref();
+        match held.and_then(|held| Some(digest()?.differing_parts(held))) {
+            Some(parts) => self.encoded(Base::Outdated(parts), || parts.updates_to(table)),
+            None => self.encoded(Base::Empty, || ServiceUpdate::between(None, table)),
+        }
     }
 
-    /// Returns the frames that lead to this table from `previous`, or from no table.
-    pub fn updates_since(&self, previous: Option<&NumberedTable>) -> Result<Bytes, FrameError> {
+    /// Returns the frames that lead to this table from `previous`.
+    pub fn updates_since(&self, previous: &NumberedTable) -> Result<Bytes, FrameError> {
+        let updates = || ServiceUpdate::between(Some(&previous.table), &self.current.table);
+        self.encoded(Base::Numbered(previous.number), updates)
+    }
+
+    fn encoded(
+        &self,
+        base: Base,
+        updates: impl FnOnce() -> Vec<ServiceUpdate>,
+    ) -> Result<Bytes, FrameError> {
         let mut encoded = self.updates.lock();
-        let base = previous.map(|previous| previous.number);
         if let Some(frames) = encoded.get(&base) {
             return Ok(frames.clone());
         }
         let mut frames = Vec::new();
-        for update in
-            ServiceUpdate::between(previous.map(|previous| &*previous.table), &self.current.table)
-        {
+        for update in updates() {
             let update = ServiceUpdate { number: self.current.number, ..update };
             frames.extend(encode_chunked(&ToAgent::Services(update))?);
         }

@@ -46,10 +46,11 @@ pub(super) async fn run(
     while tables.changed().await.is_ok() {
         let turn = dispatcher.table_turns.acquire().await;
         let Some(latest) = tables.borrow_and_update().clone() else { continue };
-        if let Some(held) = held.take() {
-            sent = latest.part_held(&held);
-        }
-        let (frames, number) = (latest.updates_since(sent.as_ref())?, latest.current.number);
+        let frames = match &sent {
+            Some(previous) => latest.updates_since(previous)?,
+            None => latest.updates_for(held.take().as_ref())?,
+        };
+        let number = latest.current.number;
         sent = Some(latest.current.clone());
         drop(latest);
         // With fewer gateways than turns, a slow gateway holds up nobody.

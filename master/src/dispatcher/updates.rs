@@ -198,7 +198,12 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
         let volumes = volumes.map(|volumes| volumes::with_addresses(dispatcher, agent_id, volumes));
         if let Some(volumes) = volumes.filter(|volumes| self.sent.volumes.as_ref() != Some(volumes))
         {
-            self.send(&ToAgent::Volumes(volumes.clone())).await?;
+            let message = match self.sent.volumes.as_ref().filter(|_| self.accepts_volume_changes())
+            {
+                Some(sent) => ToAgent::VolumeChanges(volumes.changes_since(sent)),
+                None => ToAgent::Volumes(volumes.clone()),
+            };
+            self.send(&message).await?;
             self.sent.volumes = Some(volumes);
         }
         if let Some(set) = set {
@@ -216,6 +221,13 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
             self.sent.released = released;
         }
         Ok(recheck_at)
+    }
+
+    fn accepts_volume_changes(&self) -> bool {
+        self.dispatcher.store.read(|state| {
+            let agent = state.agents.get(self.agent_id);
+            agent.is_some_and(|agent| agent.level >= level::VOLUME_RECORDS)
+        })
     }
 
     async fn send_certificates(&mut self) -> Result<(), FrameError> {

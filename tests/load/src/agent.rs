@@ -1,6 +1,6 @@
 //! A simulated agent's responses. A task runs as soon as it is assigned.
 
-use crate::shared_table;
+use crate::shared_table::SharedTable;
 use bramble_core::model::{
     AdvertisedAddress, Agent, AgentId, Offer, PortRange, Resources, TaskId, TaskState, TaskStatus,
     without_ports,
@@ -59,8 +59,7 @@ pub struct SimulatedAgent {
     unacknowledged: Vec<TaskStatus>,
     is_connected: bool,
     is_synced: bool,
-    /// The number of the last complete service table.
-    table_number: u64,
+    table: SharedTable,
     counters: Arc<Counters>,
 }
 
@@ -83,7 +82,7 @@ impl SimulatedAgent {
             storage: None,
             level: 0,
         };
-        let (running, unacknowledged, is_connected, is_synced, table_number) = <_>::default();
+        let (running, unacknowledged, is_connected, is_synced, table) = <_>::default();
         Self {
             record,
             has_gateway,
@@ -91,18 +90,19 @@ impl SimulatedAgent {
             unacknowledged,
             is_connected,
             is_synced,
-            table_number,
+            table,
             counters,
         }
     }
 
     pub fn hello(&self, incarnation: u64) -> ToMaster {
         let (services, serves) = (self.has_gateway, self.has_gateway);
-        let table = shared_table::digest(self.table_number);
+        let table = self.table.digest();
         ToMaster::Hello { agent: self.record.clone(), incarnation, services, serves, table }
     }
 
     pub fn disconnect(&mut self) {
+        self.table.disconnect();
         self.counters.connected.fetch_sub(std::mem::take(&mut self.is_connected).into(), Relaxed);
         self.counters.synced.fetch_sub(std::mem::take(&mut self.is_synced).into(), Relaxed);
     }
@@ -130,13 +130,10 @@ impl SimulatedAgent {
                 Vec::new()
             }
             ToAgent::Services(update) => {
-                if self.record.reach.ip == FIRST_ADDRESS.to_string() {
-                    shared_table::apply(update);
-                }
+                self.table.apply(update);
                 if update.more {
                     return Vec::new();
                 }
-                self.table_number = update.number;
                 let is_first = !std::mem::replace(&mut self.is_synced, true);
                 self.counters.synced.fetch_add(is_first.into(), Relaxed);
                 self.counters.tables.fetch_add(1, Relaxed);

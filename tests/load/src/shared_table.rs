@@ -1,35 +1,52 @@
-//! One copy of the service table for all agents, which would each need megabytes for their own.
+//! The service table of a simulated agent. Agents with the same table share it, because each copy takes megabytes.
 
 use bramble_core::services::ServiceTable;
 use bramble_protocol::message::{ServiceUpdate, ServiceUpdateAssembler, TableDigest};
 use parking_lot::Mutex;
-use std::sync::LazyLock;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
 
 #[derive(Default)]
-struct Shared {
+struct Table {
+    content: ServiceTable,
+    digest: OnceLock<Option<TableDigest>>,
+}
+
+/// The tables that some agent has, by their numbers.
+static TABLES: Mutex<BTreeMap<u64, Weak<Table>>> = Mutex::new(BTreeMap::new());
+
+#[derive(Default)]
+pub struct SharedTable {
+    current: Option<Arc<Table>>,
+    /// The result of the update that is being received, once any agent has assembled it.
+    next: Option<Arc<Table>>,
     assembler: ServiceUpdateAssembler,
-    table: ServiceTable,
-    /// The number and the digest of the last table whose digest an agent asked for.
-    digest: Option<(u64, TableDigest)>,
-    number: u64,
 }
 
-static SHARED: LazyLock<Mutex<Shared>> = LazyLock::new(Mutex::default);
-
-/// Applies an update that the first agent has received.
-pub fn apply(update: &ServiceUpdate) {
-    let shared = &mut *SHARED.lock();
-    if let Some(table) = shared.assembler.push(&shared.table, update.clone()) {
-        (shared.table, shared.number) = (table, update.number);
+impl SharedTable {
+    pub fn apply(&mut self, update: &ServiceUpdate) {
+        let mut tables = TABLES.lock();
+        self.next = self.next.take().or_else(|| tables.get(&update.number)?.upgrade());
+        if self.next.is_none() {
+            let current = self.current.clone().unwrap_or_default();
+            if let Some(content) = self.assembler.push(&current.content, update.clone()) {
+                let table = self.next.insert(Arc::new(Table { content, digest: OnceLock::new() }));
+                tables.retain(|_, table| table.strong_count() > 0);
+                tables.insert(update.number, Arc::downgrade(table));
+            }
+        }
+        if !update.more {
+            *self = Self { current: self.next.take(), ..Self::default() };
+        }
     }
-}
 
-/// Returns the digest of the table with this number, if it is known.
-pub fn digest(number: u64) -> Option<TableDigest> {
-    let shared = &mut *SHARED.lock();
-    let is_cached = shared.digest.as_ref().is_some_and(|(cached, _)| *cached == number);
-    if !is_cached && shared.number == number {
-        shared.digest = TableDigest::of(&shared.table).map(|digest| (number, digest));
+    /// Drops an incomplete update.
+    pub fn disconnect(&mut self) {
+        *self = Self { current: self.current.take(), ..Self::default() };
     }
-    shared.digest.clone().filter(|(cached, _)| *cached == number).map(|(_, digest)| digest)
+
+    pub fn digest(&self) -> Option<TableDigest> {
+        let table = self.current.as_ref()?;
+        table.digest.get_or_init(|| TableDigest::of(&table.content)).clone()
+    }
 }
