@@ -45,6 +45,7 @@ use bramble_protocol::executor::{
     EXECUTOR_PROTOCOL, EXIT_FILE, ExecutorSpec, ExitRecord, Input, PID_FILE, ProcessKey, RootFs,
     SPEC_FILE,
 };
+use bramble_protocol::mesos::OWN_ENDPOINT_VARIABLE;
 use handle::{InitialState, read_file};
 use run_dir::{TASKS_DIR, dir_name, make_private};
 use std::collections::BTreeSet;
@@ -454,6 +455,8 @@ impl Shared {
         let task = &launch.assignment.spec;
         let input =
             if launch.assignment.app_id.owner().is_job() { Input::Attached } else { Input::Open };
+        let has_own_endpoint = task.is_mesos_executor()
+            && task.env.iter().any(|(name, _)| name == OWN_ENDPOINT_VARIABLE);
         let spec = ExecutorSpec {
             protocol: EXECUTOR_PROTOCOL,
             task_id: launch.assignment.task_id.as_str().to_string(),
@@ -487,7 +490,7 @@ impl Shared {
             shares: mounts::shares(&launch).cloned().collect(),
             mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),
             leased: task.disconnect.needs_lease(),
-            mesos: task.is_mesos_executor().then(|| MesosEndpoint {
+            mesos: has_own_endpoint.then(|| MesosEndpoint {
                 api_socket: text(&self.config.run_dir.join(API_SOCKET_FILE)),
                 work_dir: text(&launch.work_dir),
             }),

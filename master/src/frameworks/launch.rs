@@ -10,7 +10,7 @@ use bramble_core::model::{
 };
 use bramble_core::sharing::OpenOffer;
 use bramble_core::taskenv::SANDBOX;
-use bramble_protocol::mesos::{Field, Invalid, task};
+use bramble_protocol::mesos::{Field, Invalid, OWN_ENDPOINT_VARIABLE, task};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use thiserror::Error;
@@ -39,7 +39,7 @@ pub(super) enum TaskError {
     TooLarge,
     #[error("A task larger than 64 KiB must request {MEMORY_PER_BYTE} times its size as mem")]
     TooLittleMemory,
-    #[error("The task's agent_id is not that of its offers")]
+    #[error("The task's agent_id does not match the agent_id of its offers")]
     OtherAgent,
     #[error("Task should have either a command or an executor, but not both")]
     CommandAndExecutor,
@@ -160,10 +160,12 @@ impl Launcher {
             let app = self.definition(state, framework, &executor, (own, &own_ports))?;
             let launch = ExecutorLaunch { id: executor_id, info: description, task: json };
             let grace_ms = task::duration_ms(&executor.get("shutdown_grace_period"))?;
-            (
-                self.as_executor(app, &launch.id, grace_ms.unwrap_or(EXECUTOR_GRACE_MS))?,
-                Some(launch),
-            )
+            let mut app =
+                self.as_executor(app, &launch.id, grace_ms.unwrap_or(EXECUTOR_GRACE_MS))?;
+            if has_level {
+                app.env.insert(OWN_ENDPOINT_VARIABLE.into(), EnvValue::Plain("own".into()));
+            }
+            (app, Some(launch))
         };
         let (name, labels) = (info.get("name").name()?, task::labels(info)?);
         let discovery = task::discovery(info, &framework.info.name, &ports)?
@@ -271,7 +273,7 @@ impl Launcher {
         let port =
             self.agent.as_ref().and_then(|agent| agent.api_port).filter(|_| app.is_host_network());
         let variables = [
-            // An agent of this version replaces it with the address of the executor's own endpoint.
+            // The agent replaces it if the executor gets an endpoint of its own.
             ("MESOS_AGENT_ENDPOINT", format!("127.0.0.1:{}", port.ok_or(TaskError::NoEndpoint)?)),
             ("MESOS_FRAMEWORK_ID", self.offer.framework.to_string()),
             ("MESOS_EXECUTOR_ID", id.into()),

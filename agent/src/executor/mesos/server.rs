@@ -1,4 +1,4 @@
-//! Answers an executor's calls, and moves its events and updates between it and the leader.
+//! Serves an executor's calls, and moves its events and updates between it and the leader.
 
 use super::{Journal, Leader, Session};
 use crate::runtime::cgroup::Hierarchies;
@@ -16,7 +16,9 @@ use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -63,6 +65,8 @@ pub(super) struct Server {
     cgroup: (Hierarchies, String),
     session: watch::Sender<Session>,
     stream: watch::Sender<Option<Stream>>,
+    /// The UUIDs of the pending updates that the journal lacks.
+    unwritten: Mutex<BTreeSet<String>>,
 }
 
 fn reply(status: StatusCode, text: impl ToString) -> Reply {
@@ -78,7 +82,8 @@ fn with_type(mut reply: Reply, encoding: Encoding) -> Reply {
 
 impl Server {
     pub fn new(leader: Leader, journal: Journal, cgroup: (Hierarchies, String)) -> Self {
-        Self { leader, journal, cgroup, session: <_>::default(), stream: <_>::default() }
+        let (session, stream, unwritten) = <_>::default();
+        Self { leader, journal, cgroup, session, stream, unwritten }
     }
 
     pub async fn run(self: Arc<Self>, listener: TcpListener) {
@@ -189,11 +194,13 @@ impl Server {
                 let encoding = Api::Executor.encoding(head.headers.get(ACCEPT));
                 let (records, mut receiver) = mpsc::channel(RECORDS_MAX);
                 let stream = Stream { encoding, records };
+                for update in &updates {
+                    self.store(update).await;
+                }
                 self.session.send_modify(|session| session.subscribe(received));
                 self.session.borrow().greeting().inspect(|greeting| stream.send(greeting, None));
                 self.stream.send_replace(Some(stream));
-                // Without a wait in between, no leader is asked for the tasks of these updates.
-                updates.iter().for_each(|update| self.store(update));
+                updates.iter().for_each(|update| self.acknowledge(update));
                 let frames = futures_util::stream::poll_fn(move |context| {
                     receiver
                         .poll_recv(context)
@@ -205,8 +212,8 @@ impl Server {
                 ));
             }
             ExecutorCall::Update(update) => {
-                drop(self.session.subscribe().wait_for(Session::has_room).await);
-                self.store(&update);
+                self.store(&update).await;
+                self.acknowledge(&update);
             }
             // As in Mesos, a message may be lost.
             ExecutorCall::Message { data } => {
@@ -223,8 +230,9 @@ impl Server {
         Ok(reply(StatusCode::ACCEPTED, ""))
     }
 
-    /// Syncs an update to the disk, and acknowledges it. On a full disk, it is still forwarded from memory.
-    fn store(&self, update: &ExecutorUpdate) {
+    /// Waits for room, and syncs an update to the disk. On a full disk, it is still forwarded from memory.
+    async fn store(&self, update: &ExecutorUpdate) {
+        drop(self.session.subscribe().wait_for(|session| session.has_room_for(update)).await);
         self.session.send_modify(|session| {
             if let Some(Err(error)) =
                 session.store(update).map(|number| self.journal.write(number, update))
@@ -233,12 +241,18 @@ impl Server {
                     "failed to store a status update: {}",
                     crate::error_chain::chain(&*error)
                 );
+                self.unwritten.lock().insert(update.uuid.clone());
             }
         });
-        self.stream
-            .borrow()
-            .iter()
-            .for_each(|stream| stream.send(&event::acknowledged(update), None));
+    }
+
+    /// Does nothing while the update is only in memory.
+    fn acknowledge(&self, update: &ExecutorUpdate) {
+        if let Some(stream) = &*self.stream.borrow()
+            && !self.unwritten.lock().contains(&update.uuid)
+        {
+            stream.send(&event::acknowledged(update), None);
+        }
     }
 
     async fn forward_updates(&self) {
@@ -260,6 +274,10 @@ impl Server {
                 Some(StatusCode::ACCEPTED | StatusCode::BAD_REQUEST) => {
                     self.journal.remove(number);
                     self.session.send_modify(|session| session.commit(number));
+                    let was_unwritten = self.unwritten.lock().remove(&update.uuid);
+                    if was_unwritten {
+                        self.acknowledge(&update);
+                    }
                 }
                 _ => sleep(RETRY_DELAY).await,
             }

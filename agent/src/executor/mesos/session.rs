@@ -51,15 +51,19 @@ impl Session {
         }
     }
 
-    pub fn has_room(&self) -> bool {
-        self.pending.iter().map(|(_, update)| update.details.len()).sum::<usize>()
-            < PENDING_BYTES_MAX
+    /// A repetition needs no room.
+    pub fn has_room_for(&self, update: &ExecutorUpdate) -> bool {
+        let bytes: usize = self.pending.iter().map(|(_, other)| other.details.len()).sum();
+        bytes < PENDING_BYTES_MAX || self.is_pending(update)
+    }
+
+    fn is_pending(&self, update: &ExecutorUpdate) -> bool {
+        self.pending.iter().any(|(_, other)| other.uuid == update.uuid)
     }
 
     /// Queues an update, and returns its number unless it is a repetition.
     pub fn store(&mut self, update: &ExecutorUpdate) -> Option<u64> {
-        let is_new = self.pending.iter().all(|(_, other)| other.uuid != update.uuid);
-        is_new.then(|| {
+        (!self.is_pending(update)).then(|| {
             self.stored += 1;
             self.launched.insert(update.task_id.clone());
             self.pending.push_back((self.stored, update.clone()));
@@ -96,12 +100,13 @@ mod tests {
         assert_eq!([session.store(&update), session.store(&update)], [Some(1), None]);
         session.subscribe(["b".to_string()].into());
         assert_eq!(session.subscription()["unacknowledged_tasks"].as_array().unwrap().len(), 2);
-        assert!(!session.has_room());
+        let next = ExecutorUpdate { uuid: "AQ==".into(), ..update.clone() };
+        assert!(session.has_room_for(&update) && !session.has_room_for(&next));
         session.commit(1);
         assert_eq!(
             session.subscription(),
             json!({"unacknowledged_tasks": [{"task_id": {"value": "b"}}]})
         );
-        assert!(session.has_room());
+        assert!(session.has_room_for(&next));
     }
 }
