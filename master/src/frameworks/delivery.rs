@@ -60,14 +60,14 @@ impl Frameworks {
         wakes.extend(sessions.report_lost_agents(state, now));
         let mut commands = sessions.expire(state, instant);
         for (id, framework) in state.active_frameworks() {
-            let changes = idle_executors(state, framework)
-                .into_iter()
-                .chain(overdue_tasks(state, framework, now, &mut wakes));
+            let changes = idle_executors(state, framework).into_iter();
             commands
                 .extend(changes.map(|change| Command::ChangeFramework { id: id.clone(), change }));
         }
+        commands.extend(sessions.stop_overdue_tasks(state, now, instant));
         let deadlines =
             sessions.failover_deadlines.values().chain(sessions.registration_deadlines.values());
+        let deadlines = deadlines.chain(sessions.completion_deadlines.values());
         wakes.extend(deadlines.map(|deadline| now.plus_ms(deadline.remaining_ms(instant))));
         (commands, wakes.into_iter().filter(|at| *at > now).min())
     }
@@ -90,6 +90,29 @@ impl Sessions {
             }
         }
         state.unreachable_since.keys().filter_map(lost_at).filter(|at| *at > now).min()
+    }
+
+    /// The cluster time matters only when this leader first sees a task run.
+    fn stop_overdue_tasks(&mut self, state: &State, now: Time, instant: Instant) -> Vec<Command> {
+        let remaining_ms = |task: &FrameworkTask| {
+            let limit_ms = task.max_completion_ms.filter(|_| !task.killing)?;
+            let started_at = state.instances.get(&task.instance_id)?.task.as_ref()?.started_at?;
+            Some(limit_ms.saturating_sub(now.since_ms(started_at)))
+        };
+        let (known, mut commands) = (std::mem::take(&mut self.completion_deadlines), Vec::new());
+        for (id, framework) in state.active_frameworks() {
+            for (task_id, task) in &framework.tasks {
+                let Some(remaining_ms) = remaining_ms(task) else { continue };
+                let first = Countdown { started: instant, timeout_ms: remaining_ms };
+                let deadline = known.get(&task.instance_id).copied().unwrap_or(first);
+                self.completion_deadlines.insert(task.instance_id.clone(), deadline);
+                if deadline.remaining_ms(instant) == 0 {
+                    let change = FrameworkChange::TimeOut { task_id: task_id.clone() };
+                    commands.push(Command::ChangeFramework { id: id.clone(), change });
+                }
+            }
+        }
+        commands
     }
 
     fn expire(&mut self, state: &State, now: Instant) -> Vec<Command> {
@@ -136,29 +159,6 @@ fn idle_executors(state: &State, framework: &Framework) -> Vec<FrameworkChange> 
         .iter()
         .filter(|(id, executor)| state.is_draining(&executor.agent_id) && is_idle(id));
     idle.map(|(id, _)| FrameworkChange::Shutdown { executor: id.clone() }).collect()
-}
-
-/// Stops the tasks that have reached their time limit, and adds the other limits to `wakes`.
-fn overdue_tasks(
-    state: &State,
-    framework: &Framework,
-    now: Time,
-    wakes: &mut Vec<Time>,
-) -> Vec<FrameworkChange> {
-    let deadline = |task: &FrameworkTask| {
-        let limit_ms = task.max_completion_ms.filter(|_| !task.killing)?;
-        Some(state.instances.get(&task.instance_id)?.task.as_ref()?.started_at?.plus_ms(limit_ms))
-    };
-    let mut changes = Vec::new();
-    for (task_id, task) in &framework.tasks {
-        match deadline(task) {
-            Some(at) if at <= now => {
-                changes.push(FrameworkChange::TimeOut { task_id: task_id.clone() })
-            }
-            later => wakes.extend(later),
-        }
-    }
-    changes
 }
 
 /// Returns whether a running executor has a task to launch or to kill.
@@ -247,7 +247,8 @@ impl ExecutorSession {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bramble_core::model::FrameworkId;
+    use crate::api::testing::state;
+    use bramble_core::model::{FrameworkId, MesosState, MesosStatus, Resources};
     use std::time::Duration;
 
     #[tokio::test(start_paused = true)]
@@ -261,5 +262,28 @@ mod tests {
         }
         tokio::time::advance(Duration::from_millis(LEADER_CHANGE_GRACE_MS)).await;
         assert_eq!(frameworks.deliver(&state, Time(0)).0.len(), 1);
+    }
+
+    #[test]
+    fn a_time_limit_is_not_reached_by_a_clock_jump() {
+        let mut state = State::default();
+        state::add_app(&mut state, "/a", 1);
+        let instance_id = state::running(&mut state, "/a", "1").instance().unwrap();
+        let started_at = state.instances[&instance_id].task.as_ref().unwrap().started_at.unwrap();
+        let task = json!({
+            "name": "", "role": "*", "labels": [], "resources": Resources::default(), "ports": [],
+            "agent_id": "a", "instance_id": instance_id, "killing": false, "max_completion_ms": 60_000,
+            "status": MesosStatus::new(MesosState::Running, None, "", started_at),
+        });
+        let mut framework = Framework::default();
+        framework.tasks.insert("slow".into(), serde_json::from_value(task).unwrap());
+        state.frameworks.insert(FrameworkId::new("batch"), framework);
+        let (mut sessions, begin) = (Sessions::default(), Instant::now());
+        // The task has already run for 20 s when this leader first sees it.
+        for (clock_s, elapsed_s, stopped) in [(20, 0, 0), (3600, 39, 0), (0, 40, 1)] {
+            let (now, instant) =
+                (started_at.plus_ms(clock_s * 1000), begin + Duration::from_secs(elapsed_s));
+            assert_eq!(sessions.stop_overdue_tasks(&state, now, instant).len(), stopped);
+        }
     }
 }

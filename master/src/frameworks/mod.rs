@@ -44,6 +44,8 @@ struct Sessions {
     executors: BTreeMap<InstanceId, ExecutorSession>,
     /// When running executors without a session are stopped.
     registration_deadlines: BTreeMap<InstanceId, Countdown>,
+    /// When tasks reach their `max_completion_time`.
+    completion_deadlines: BTreeMap<InstanceId, Countdown>,
     /// The agents whose loss has to be reported to the schedulers.
     agents: BTreeSet<AgentId>,
 }
