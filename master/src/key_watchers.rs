@@ -1,8 +1,9 @@
 //! Delivers each change of a key to the watchers of that key, and to nothing else.
 
+use bramble_core::command::KeyError;
 use bramble_core::event::Event;
 use bramble_core::kv::{HISTORY_BYTES_MAX, HISTORY_CHANGES_MAX, KeyFilter, parents};
-use bramble_core::model::{KeyChange, SpaceId, Time};
+use bramble_core::model::{KeyChange, KeySpace, SpaceId, Time};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -18,6 +19,23 @@ pub enum Watched {
     /// No change up to this index matches. A watch must note that, or its index leaves the history, and it could
     /// not continue on another master.
     NothingUntil(u64),
+}
+
+impl Watched {
+    /// Returns `None` if the watch has to wait. A watch that begins far behind, as it may after each leader change,
+    /// gets the current index.
+    ///
+    /// # Errors
+    /// The history no longer reaches back to the filter's index.
+    pub fn in_history(keys: &KeySpace, filter: &KeyFilter) -> Result<Option<Self>, KeyError> {
+        if let Some(change) = keys.first_change(filter)? {
+            return Ok(Some(Self::Change(change)));
+        }
+        let passed = keys.history.iter().rev().take_while(|change| change.index() >= filter.since);
+        let bytes: u64 = passed.clone().map(|change| change.bytes()).sum();
+        let is_behind = passed.count() >= HISTORY_CHANGES_MAX / 4 || bytes >= HISTORY_BYTES_MAX / 4;
+        Ok(is_behind.then_some(Self::NothingUntil(keys.index)))
+    }
 }
 
 #[derive(Default)]
@@ -136,6 +154,42 @@ impl KeyWatchers {
             unreported.remove(space);
             for (_, sender) in std::mem::take(keys).into_values().flat_map(Waiting::into_values) {
                 let _ = sender.send(Watched::NothingUntil(change.index()));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_core::model::{KeyAction, KeyNode};
+
+    fn after_changes(count: u64, value_bytes: usize) -> KeySpace {
+        let change = |index| {
+            let node = KeyNode {
+                key: "/other".into(),
+                value: Some("x".repeat(value_bytes).into()),
+                is_dir: false,
+                created: index,
+                modified: index,
+                deadline: None,
+                children: Vec::new(),
+            };
+            let (action, removed) = (KeyAction::Set, Vec::new());
+            Arc::new(KeyChange { action, node, previous: None, is_refresh: false, removed })
+        };
+        KeySpace { index: count, history: (1..=count).map(change).collect(), ..<_>::default() }
+    }
+
+    #[test]
+    fn a_watch_that_begins_far_behind_gets_the_current_index() {
+        for (count, value_bytes, since, is_behind) in
+            [(300, 1, 1, true), (300, 1, 100, false), (10, 60_000, 1, true), (10, 60_000, 5, false)]
+        {
+            let filter = KeyFilter { key: "/a".into(), recursive: false, since, is_replay: false };
+            match Watched::in_history(&after_changes(count, value_bytes), &filter).unwrap() {
+                Some(Watched::NothingUntil(index)) => assert!(is_behind && index == count),
+                other => assert!(!is_behind && other.is_none(), "{count} {since}"),
             }
         }
     }

@@ -162,10 +162,13 @@ impl Store {
     ) -> Result<Watched, KeyError> {
         loop {
             let (past, mut watcher) = self.read(|state| {
-                (state.kv.space(space).first_change(filter), self.keys.watch(space, filter))
+                (
+                    Watched::in_history(&state.kv.space(space), filter),
+                    self.keys.watch(space, filter),
+                )
             });
-            if let Some(change) = past? {
-                return Ok(Watched::Change(change));
+            if let Some(watched) = past? {
+                return Ok(watched);
             }
             if let Ok(change) = (&mut watcher.change).await {
                 return Ok(change);
