@@ -402,7 +402,10 @@ fn tasks_get_names_limits_and_the_states_of_mesos() {
     assert!(node.succeeds(&["frameworks", "kill", "db"]).contains("My Batch"));
     scheduler.until("db", "TASK_KILLING");
     scheduler.until("db", "TASK_KILLED");
-    assert!(node.fails(&["frameworks", "kill", "db"]).contains("db"));
+    for command in [&["frameworks", "kill", "db"][..], &["exec", "db", "--", "true"]] {
+        assert!(node.fails(command).contains("task db is not running"), "{command:?}");
+    }
+    assert!(node.succeeds(&["ps", "db"]).contains("killed"));
     assert_eq!(node.get("/mesos_dns/v1/hosts/main-db.mybatch.mesos")[0]["ip"], "");
     let metrics = node.get("/metrics/snapshot");
     assert_eq!(

@@ -64,7 +64,6 @@ impl Client {
         self.native(Method::GET, &path, None).await
     }
 
-    /// With `move_volumes`, plain volumes move too.
     /// `options` are the names of the query's flags.
     pub async fn drain(&self, agent: &str, options: &[&str]) -> ApiResult<DrainView> {
         let flags: Vec<String> = options.iter().map(|option| format!("{option}=true")).collect();
@@ -180,15 +179,15 @@ impl Client {
         self.native(Method::GET, &format!("/v1/bramble/frameworks/{}", encode(name)), None).await
     }
 
-    /// Returns the active tasks of all frameworks, or the latest ones with this ID.
+    /// Returns the active tasks of all frameworks, or those with this ID, or else the one with this ID that ended last.
     pub async fn framework_tasks(&self, id: Option<&str>) -> ApiResult<Vec<FrameworkTaskView>> {
         let query = id.map(|id| format!("?id={}", encode(id))).unwrap_or_default();
         self.native(Method::GET, &format!("/v1/bramble/framework-tasks{query}"), None).await
     }
 
     /// Returns no tasks if the user may not view them or the cluster is older.
-    pub async fn active_framework_tasks(&self) -> Vec<FrameworkTaskView> {
-        let response = self.framework_tasks(None).await.ok();
+    pub async fn visible_framework_tasks(&self, id: Option<&str>) -> Vec<FrameworkTaskView> {
+        let response = self.framework_tasks(id).await.ok();
         response.and_then(|response| response.parse().ok()).unwrap_or_default()
     }
 

@@ -36,8 +36,10 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: PsArgs) -> Result<u
     for name in &args.names {
         let apps = super::names::resolve(client, name).await?;
         if apps.is_empty() && client.pod(name).await.is_err() {
-            let tasks = client.active_framework_tasks().await;
-            if tasks.iter().any(|task| task.id == *name || task.framework == *name) {
+            let active = client.visible_framework_tasks(None).await;
+            if active.iter().any(|task| task.framework == *name)
+                || !client.visible_framework_tasks(Some(name)).await.is_empty()
+            {
                 ids.push(name.clone());
             } else {
                 client.app(name).await?;
@@ -75,8 +77,13 @@ pub async fn list(
     let mut exited = if args.all { client.exited_tasks().await?.parse()? } else { Vec::new() };
     exited.retain(|exit| is_shown(&exit.app));
     let mut of_frameworks =
-        if stale.is_some() { Vec::new() } else { client.active_framework_tasks().await };
+        if stale.is_some() { Vec::new() } else { client.visible_framework_tasks(None).await };
     of_frameworks.retain(|task| is_shown(&task.framework) || is_shown(&task.id));
+    for name in args.names.iter().filter(|name| stale.is_none() && is_shown(name)) {
+        if of_frameworks.iter().all(|task| task.id != *name) {
+            of_frameworks.extend(client.visible_framework_tasks(Some(name)).await);
+        }
+    }
     if json {
         let mut json = response.json;
         if !of_frameworks.is_empty() {

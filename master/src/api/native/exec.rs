@@ -10,7 +10,7 @@ use crate::api::limits::LINGER_TIMEOUT;
 use crate::api::transport::reply::{self, Reply};
 use crate::streams::AgentStream;
 use bramble_core::level;
-use bramble_core::model::State;
+use bramble_core::model::{State, TaskId};
 use bramble_protocol::message::{Builtin, ExecOptions, StreamRequest};
 use bramble_protocol::native::EXEC_UPGRADE;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -78,7 +78,9 @@ pub(super) async fn begin(
     let target = call.api().store.read(|state| find(state, name))?;
     authorization::permit_task(call, &target.task_id)?;
     if !target.running {
-        return Err(ApiError::NotRunning(target.task_id.to_string()));
+        // Users know the tasks of jobs and frameworks by other names.
+        let id = Some(target.task_id.as_str()).filter(|id| TaskId::is_of_app(id));
+        return Err(ApiError::NotRunning(id.unwrap_or(name).into()));
     }
     let is_supported = |state: &State| {
         state

@@ -1,6 +1,7 @@
 //! `frameworks` and `roles`.
 
 use super::agents::amounts;
+use super::task_lookup::active_or_latest;
 use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
@@ -91,21 +92,22 @@ fn task_view(
     }
 }
 
-/// Returns the active tasks, or each framework's latest task with the id in the query.
+/// Returns the active tasks. With an id in the query and no such task, returns the one that ended last.
 fn selected_tasks(
     call: &RequestContext,
     state: &State,
 ) -> Result<Vec<(FrameworkId, FrameworkTaskView)>, ApiError> {
     let only = call.query.get("framework").map(|name| find(state, name)).transpose()?;
-    let (wanted, mut tasks) = (call.query.get("id").map(String::from), Vec::new());
-    for (id, framework) in
-        state.frameworks.iter().filter(|entry| only.as_ref().is_none_or(|only| only == entry.0))
-    {
+    let wanted = call.query.get("id").map(String::from);
+    let frameworks =
+        state.frameworks.iter().filter(|entry| only.as_ref().is_none_or(|only| only == entry.0));
+    let tasks = frameworks.flat_map(|(id, framework)| {
         let named = wanted.as_ref().and_then(|wanted| Some((wanted, framework.any_task(wanted)?)));
         let selected = framework.tasks.iter().filter(|_| wanted.is_none()).chain(named);
-        tasks.extend(selected.map(|task| (id.clone(), task_view(state, framework, task))));
-    }
-    Ok(tasks)
+        selected.map(move |task| (id, framework, task))
+    });
+    let tasks = active_or_latest(tasks, |(_, _, task)| task.1).into_iter();
+    Ok(tasks.map(|(id, framework, task)| (id.clone(), task_view(state, framework, task))).collect())
 }
 
 /// `GET framework-tasks?id=&framework=`.
@@ -119,9 +121,6 @@ pub(in crate::api) async fn kill(call: &RequestContext) -> Result<Reply, ApiErro
     let task_id =
         call.query.get("id").ok_or_else(|| ApiError::Argument("id is required".into()))?;
     let mut tasks = call.api().store.read(|state| selected_tasks(call, state))?;
-    tasks.retain(|(_, task)| {
-        MesosState::parse(&task.state).is_some_and(|state| !state.is_terminal())
-    });
     if tasks.len() > 1 {
         let ids = Vec::from_iter(tasks.iter().map(|task| task.0.as_str())).join(", ");
         return Err(ApiError::Argument(format!(
@@ -129,6 +128,9 @@ pub(in crate::api) async fn kill(call: &RequestContext) -> Result<Reply, ApiErro
         )));
     }
     let (id, task) = tasks.pop().ok_or_else(|| ApiError::TaskUnknown(task_id.into()))?;
+    if MesosState::parse(&task.state).is_some_and(MesosState::is_terminal) {
+        return Err(ApiError::NotRunning(task.id));
+    }
     change::commit(
         call,
         Command::ChangeFramework { id, change: FrameworkChange::Kill { task_id: task_id.into() } },

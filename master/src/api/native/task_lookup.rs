@@ -2,7 +2,7 @@
 
 use crate::api::error::ApiError;
 use bramble_core::model::{
-    AgentId, AppId, AppRecord, State, Task, TaskContainer, TaskId, TaskState,
+    AgentId, AppId, AppRecord, FrameworkTask, State, Task, TaskContainer, TaskId, TaskState,
 };
 
 /// A task and where it runs or ran.
@@ -68,11 +68,7 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
         );
     }
     let known = state.frameworks.values().filter_map(|framework| framework.any_task(name));
-    let (mut of_frameworks, ended): (Vec<_>, Vec<_>) =
-        known.partition(|task| !task.status.state.is_terminal());
-    if of_frameworks.is_empty() {
-        of_frameworks.extend(ended.into_iter().max_by_key(|task| task.status.at));
-    }
+    let of_frameworks = active_or_latest(known, |task| task);
     let of_frameworks = of_frameworks.into_iter().map(|task| TaskMatch {
         task_id: task.container(),
         agent_id: task.agent_id.clone(),
@@ -88,6 +84,19 @@ pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
         name,
         all().filter(|candidate| candidate.task_id.as_str().starts_with(name)).collect(),
     )
+}
+
+/// Of the framework tasks with one ID, returns the active ones, or else the one that ended last.
+pub(super) fn active_or_latest<T>(
+    tasks: impl Iterator<Item = T>,
+    task_of: impl Fn(&T) -> &FrameworkTask,
+) -> Vec<T> {
+    let (mut selected, ended): (Vec<T>, Vec<T>) =
+        tasks.partition(|task| !task_of(task).status.state.is_terminal());
+    if selected.is_empty() {
+        selected.extend(ended.into_iter().max_by_key(|task| task_of(task).status.at));
+    }
+    selected
 }
 
 fn unique_match(name: &str, mut matching: Vec<TaskMatch>) -> Result<TaskMatch, ApiError> {

@@ -14,6 +14,8 @@ pub(super) fn check(check: &Field<'_>) -> Result<Value, Invalid> {
         json!({ "protocol": protocol, "port": http.get("port").required()?.port()?, "path": path })
     } else if tcp.has_content() {
         json!({ "protocol": "MESOS_TCP", "port": tcp.get("port").required()?.port()? })
+    } else if !check.get("command").is_set() {
+        return Err(check.invalid("is required to have http.port, tcp.port or command.value"));
     } else {
         json!({ "protocol": "COMMAND", "command": { "value": shell_line(&check.get("command"))? } })
     };
