@@ -4,6 +4,7 @@ As a script, `frameworks.py URL` checks only fair sharing, on an idle node that 
 `--resources=cpus:9;mem:18000`. It exits with 1 unless the task counts converge to the DRF shares.
 """
 
+import contextlib
 import json
 import pathlib
 import queue
@@ -12,11 +13,11 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
-from lab import Host, Lab
+from lab import Host, Lab, start_app
 
 EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "examples"
 sys.path.append(str(EXAMPLES))
@@ -34,20 +35,35 @@ WAIT_S = 120
 
 def measure(binary: str, root: str, rows: list[tuple[str, str, str]], quick: bool) -> None:
     """Adds rows: name, value, target."""
-    tasks, rounds, generations = (100, 5, 2) if quick else (1000, 40, 10)
-    lab = Lab(binary, root, masters=1, agents=0)
-    lab.resources = ["--resources", ";".join(f"{name}:{amount}" for name, amount in NODE.items())]
-    try:
-        lab.form()
-        host = lab.hosts[0]
+    tasks, bursts, rounds, generations = (100, 1, 5, 2) if quick else (500, 5, 40, 10)
+    rates = []
+    # Each burst gets a new node, which has no sandboxes of earlier bursts to remove.
+    for number in range(bursts):
+        with node(binary, f"{root}/short{number}") as host:
+            short = throughput(f"http://{host.address}:8080", tasks)
+        with node(binary, f"{root}/plain{number}") as host:
+            app = {"id": "plain", "cmd": "sleep 100000", "cpus": 0.01, "mem": 16, "instances": tasks}
+            rates.append((short, tasks / start_app(host.address, app)))
+    short, plain = map(statistics.median, zip(*rates))
+    ratio = statistics.median(short / plain for short, plain in rates)
+    rows.append((f"frameworks: {tasks:,} short tasks on one node, median of {bursts}",
+                 f"{short:.0f} tasks/s, {ratio:.2f} x the {plain:.0f} plain starts/s", ">= 0.9 x"))
+    with node(binary, root) as host:
         url = f"http://{host.address}:8080"
-        rows.append((f"frameworks: {tasks:,} short tasks on one node",
-                     f"{throughput(url, tasks):.0f} tasks/s", ">= 120 tasks/s"))
         rows.append((f"  task exit to offer, median of {rounds}",
                      f"{offer_latency(host, url, rounds) * 1000:.0f} ms", "<= 50 ms"))
         for name, counts in zip(("mean", "settled"), compete(url, generations)):
             rows.append((f"  DRF deviation, {name} ({describe(counts)})",
                          f"{deviation(counts):.1f} %", f"<= {DEVIATION_PERCENT_MAX} %"))
+
+
+@contextlib.contextmanager
+def node(binary: str, root: str) -> Iterator[Host]:
+    lab = Lab(binary, root, masters=1, agents=0)
+    lab.resources = ["--resources", ";".join(f"{name}:{amount}" for name, amount in NODE.items())]
+    try:
+        lab.form()
+        yield lab.hosts[0]
     finally:
         lab.close()
 

@@ -4,6 +4,7 @@ The caller must already be in a private network namespace. The bridge is created
 benchmark reaches every host and nothing else.
 """
 
+import contextlib
 import glob
 import http.client
 import json
@@ -28,6 +29,25 @@ def cgroup_directories(parent):
         if kind.startswith("cgroup"):
             for directory, _, _ in os.walk(point + parent, topdown=False):
                 yield directory
+
+
+def start_app(address: str, app: dict[str, object]) -> float:
+    """Returns the seconds until all tasks run. Polling would take CPU time from the starts."""
+    stream, requests = (http.client.HTTPConnection(address, 8080, timeout=PATIENCE_S) for _ in range(2))
+    with contextlib.closing(stream), contextlib.closing(requests):
+        stream.request("GET", "/v2/events?event_type=status_update_event",
+                       headers={"Accept": "text/event-stream"})
+        events, running = stream.getresponse(), set()
+        start = time.monotonic()
+        requests.request("POST", "/v2/apps", json.dumps(app), {"Content-Type": "application/json"})
+        response = requests.getresponse()
+        assert response.status == 201, response.read()
+        for line in events:
+            if b'"TASK_RUNNING"' in line:
+                running.add(json.loads(line.removeprefix(b"data:"))["taskId"])
+            if len(running) == app["instances"]:
+                return time.monotonic() - start
+    raise RuntimeError("the event stream ended")
 
 
 class Host:

@@ -46,6 +46,7 @@ import frameworks  # noqa: E402
 import gateway  # noqa: E402
 import jobs  # noqa: E402
 import kv  # noqa: E402
+import lab  # noqa: E402
 import network  # noqa: E402
 import nomad  # noqa: E402
 import scale  # noqa: E402
@@ -128,19 +129,7 @@ class Node:
         return answer
 
     def start_app(self, app: dict[str, object]) -> float:
-        """Returns the seconds until all tasks run. Polling would take CPU time from the starts."""
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", 8080, timeout=60)) as link:
-            link.request("GET", "/v2/events?event_type=status_update_event",
-                         headers={"Accept": "text/event-stream"})
-            events, running = link.getresponse(), set()
-            start = time.monotonic()
-            self.must("POST", "/v2/apps", app)
-            for line in events:
-                if b'"TASK_RUNNING"' in line:
-                    running.add(json.loads(line.removeprefix(b"data:"))["taskId"])
-                if len(running) == app["instances"]:
-                    return time.monotonic() - start
-        sys.exit("the event stream ended")
+        return lab.start_app("127.0.0.1", app)
 
     def gone(self):
         while self.must("GET", "/v2/tasks")["tasks"] or self.must("GET", "/v2/deployments"):

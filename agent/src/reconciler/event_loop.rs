@@ -26,12 +26,16 @@ use disconnected::Connectivity;
 use released_volumes::ReleasedVolumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Capacity of the event queue. Senders wait when it is full.
 const EVENTS_MAX: usize = 1024;
+/// Each collection of sandboxes measures all that are retained.
+const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 /// Reconciles the containers on this node with its assignments.
 pub struct Reconciler<P: Driver> {
@@ -44,7 +48,8 @@ pub struct Reconciler<P: Driver> {
     limits: Arc<ConcurrencyLimits>,
     controls: BTreeMap<TaskId, TaskControls>,
     runners: JoinSet<()>,
-    sweeping: Option<tokio::task::AbortHandle>,
+    /// The latest collection of sandboxes, and when it began.
+    sweeping: Option<(tokio::task::AbortHandle, Instant)>,
     released_volumes: ReleasedVolumes,
     events: mpsc::Receiver<Event>,
     sender: mpsc::Sender<Event>,
@@ -477,14 +482,17 @@ impl<P: Driver> Reconciler<P> {
         });
     }
 
-    /// Garbage-collects old sandboxes, unless a collection is already running.
+    /// Garbage-collects old sandboxes, unless a collection is running or has just run.
     fn sweep(&mut self) {
-        if self.sweeping.as_ref().is_some_and(|sweep| !sweep.is_finished()) {
+        if self.sweeping.as_ref().is_some_and(|(sweep, began)| {
+            !sweep.is_finished() || began.elapsed() < SWEEP_INTERVAL_MIN
+        }) {
             return;
         }
         let mut keep = self.task_table.assigned_ids();
         keep.extend(self.task_states.active_ids());
         let driver = Arc::clone(&self.driver);
-        self.sweeping = Some(self.runners.spawn(async move { driver.sweep(keep).await }));
+        let sweep = self.runners.spawn(async move { driver.sweep(keep).await });
+        self.sweeping = Some((sweep, Instant::now()));
     }
 }
