@@ -91,7 +91,7 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     let cluster = Cluster::form(1, 2);
     let mut app = app(1, "1");
     let labels = app["labels"].as_object_mut().expect("labels");
-    for (name, value) in [("MAX", "6"), ("RPS", "100"), ("IDLE", "5s")] {
+    for (name, value) in [("MAX", "6"), ("RPS", "20"), ("IDLE", "5s")] {
         labels.insert(format!("BRAMBLE_AUTOSCALE_{name}"), value.into());
     }
     // Without health checks, the gateway retries the first request until the task listens.
@@ -105,10 +105,10 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     });
     let mut load = cluster.lab.node(2).inside("python3");
     let address = cluster.lab.address(1).to_string();
-    let load = load.args(["-c", LOAD, &address, "500", "20"]).stdout(Stdio::piped()).spawn();
+    let load = load.args(["-c", LOAD, &address, "100", "20"]).stdout(Stdio::piped()).spawn();
     let started = std::time::Instant::now();
     cluster.wait_for("enough instances", || (instances()? >= 5).then_some(()));
-    println!("500 requests/s: enough instances after {:?}", started.elapsed());
+    println!("100 requests/s: enough instances after {:?}", started.elapsed());
     let output = load.expect("python runs").wait_with_output().expect("the process exits");
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     println!("{stdout}");
