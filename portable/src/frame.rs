@@ -122,7 +122,7 @@ pub async fn write_chunked<T: Serialize>(
     writer: &mut (impl AsyncWrite + Unpin + ?Sized),
     value: &T,
 ) -> Result<(), FrameError> {
-    writer.write_all(&encode_chunked(value)?).await.map_err(FrameError::Write)
+    send(writer, &encode_chunked(value)?).await
 }
 
 /// Returns the bytes that [`write_chunked`] writes, for a value that many peers receive.
@@ -154,7 +154,16 @@ pub async fn write_frame<T: Serialize + ?Sized>(
     value: &T,
 ) -> Result<(), FrameError> {
     let frame = to_frame(&value).map_err(FrameError::Codec)?;
-    writer.write_all(&frame).await.map_err(FrameError::Write)
+    send(writer, &frame).await
+}
+
+async fn send(
+    writer: &mut (impl AsyncWrite + Unpin + ?Sized),
+    frames: &[u8],
+) -> Result<(), FrameError> {
+    writer.write_all(frames).await.map_err(FrameError::Write)?;
+    // TLS keeps what a full socket did not accept until the next write or flush.
+    writer.flush().await.map_err(FrameError::Write)
 }
 
 #[cfg(test)]
@@ -175,6 +184,19 @@ mod tests {
         assert!(matches!(partial, Err(FrameError::Truncated { .. })), "{partial:?}");
         assert!(read_chunked(&mut reader).await.expect("read") == Some(large));
         assert_eq!(read_chunked::<String>(&mut reader).await.expect("ended"), None);
+    }
+
+    #[tokio::test]
+    async fn a_written_frame_does_not_stay_in_a_buffering_stream() {
+        let mut stream = tokio::io::BufWriter::new(Vec::new());
+        write_frame(&mut stream, &"one").await.expect("written");
+        assert_eq!(stream.buffer(), b"");
+        write_chunked(&mut stream, &"two").await.expect("written");
+        assert_eq!(stream.buffer(), b"");
+        let mut reader = stream.get_ref().as_slice();
+        for text in ["one", "two"] {
+            assert_eq!(read_frame(&mut reader).await.expect("read"), Some(text.to_string()));
+        }
     }
 
     #[tokio::test]
