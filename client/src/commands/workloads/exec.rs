@@ -2,7 +2,7 @@
 
 use crate::api::{Client, encode, full_body, response_error};
 use crate::commands::terminal;
-use crate::output::{Stream, write, write_to};
+use crate::output::{Stream, note, write, write_to};
 use crate::platform::Resizes;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_core::level;
@@ -144,7 +144,9 @@ pub(super) async fn exchange(
     output: impl FnMut(&[u8]) -> Result<bool>,
 ) -> Result<u8> {
     let (mut reader, writer) = tokio::io::split(connection);
-    let input = tokio::spawn(send_input(input, writer, tty));
+    let resized = Resizes::listen().context("failed to watch the terminal's size")?;
+    // Sending fails only with the connection, and `receive` reports that.
+    let input = tokio::spawn(send_input(input, writer, resized, tty));
     let result = receive(&mut reader, output).await;
     input.abort();
     result
@@ -184,14 +186,14 @@ async fn receive(
 async fn send_input(
     mut stdin: impl AsyncRead + Unpin,
     mut writer: impl AsyncWrite + Unpin,
+    mut resized: Resizes,
     tty: bool,
-) -> Result<()> {
-    let mut resized = Resizes::listen().context("failed to watch the terminal's size")?;
+) -> Result<(), frame::FrameError> {
     let mut buffer = vec![0; INPUT_BYTES];
     let mut stdin_open = true;
     loop {
         tokio::select! {
-            read = stdin.read(&mut buffer), if stdin_open => match read.context("failed to read standard input")? {
+            count = read_input(&mut stdin, &mut buffer), if stdin_open => match count {
                 0 => {
                     stdin_open = false;
                     frame::write_frame(&mut writer, &ExecInput::StdinClosed).await?;
@@ -208,5 +210,28 @@ async fn send_input(
             // Returning would close the connection, which ends the command.
             else => std::future::pending().await,
         }
+    }
+}
+
+/// Reads input, and returns 0 at its end. As with Docker, an error also ends it, because the command
+/// would otherwise wait forever.
+async fn read_input(stdin: &mut (impl AsyncRead + Unpin), buffer: &mut [u8]) -> usize {
+    stdin.read(buffer).await.unwrap_or_else(|error| {
+        note!("warning: the input is incomplete, because it could not be read: {error}");
+        0
+    })
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn unreadable_input_is_closed() {
+        let directory = tokio::fs::File::open("/").await.expect("opened");
+        let (writer, mut node) = tokio::io::duplex(64);
+        tokio::spawn(send_input(directory, writer, Resizes::listen().expect("listens"), false));
+        let sent = frame::read_frame(&mut node).await.expect("read");
+        assert!(matches!(sent, Some(ExecInput::StdinClosed)), "{sent:?}");
     }
 }
