@@ -303,8 +303,9 @@ fn a_leak_cannot_exceed_the_offer_and_a_lower_offer_kills_nothing() {
     let large = node.running("large", 1);
     eventually("the allocation", || node.succeeds(&["logs", "large"]).find("full"));
 
-    // The leak is smaller than the other app when they reach the limit.
-    let leak = "perl -e 'push @a, q(x) x 100_000 . $_ for 1..3000; sleep 1000'";
+    // The leak is smaller than the other app when they reach the limit. It is one allocation, because
+    // the kernel can evict and reload an interpreter's code for minutes before it kills anything.
+    let leak = "perl -e 'vec($x, 300 << 20, 8) = 1; sleep 1000'";
     let failure = failure(&node, "leak", leak, unlimited(16));
     assert!(failure["message"].as_str().unwrap().contains("out of memory"), "{failure}");
 

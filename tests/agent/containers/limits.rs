@@ -51,7 +51,7 @@ fn two_mib_are_enough_for_hello(fixture: Fixture) -> Outcome {
 
 #[e2e(with = Fixture::run_test)]
 fn oom_kill_is_reported(fixture: Fixture) -> Outcome {
-    let line = "x=$(head -c 100000000 /dev/zero | tr '\\0' x); echo survived";
+    let line = "x=x; while [ ${#x} -lt 100000000 ]; do x=$x$x; done; echo survived";
     let mut launch = fixture.command("t", line);
     launch.assignment.spec.mem_limit_bytes = Some(16 * MIB);
     let record = fixture.run(launch)?;
