@@ -205,18 +205,19 @@ fn due_times_by_brute_force(
     let mut due = Vec::new();
     let mut last = zone.to_datetime(from);
     let mut seen = std::collections::BTreeSet::new();
-    for minute in 1..=(4 * 24 * 60) {
-        let timestamp = from + Span::new().minutes(minute);
+    // Arithmetic with a `Span` is several times slower in a debug build.
+    let minute = jiff::SignedDuration::from_mins(1);
+    for timestamp in (1..=4 * 24 * 60).map(|count| from + minute * count) {
         let local = zone.to_datetime(timestamp);
         let is_due = match hours {
             None => matches(local),
             Some(_) => {
                 // A time that a DST gap skips is due at the end of the gap.
-                let mut skipped = last.checked_add(1.minute()).expect("in range");
+                let mut skipped = last.checked_add(minute).expect("in range");
                 let mut in_gap = false;
                 while skipped < local {
                     in_gap |= matches(skipped) && seen.insert(skipped);
-                    skipped = skipped.checked_add(1.minute()).expect("in range");
+                    skipped = skipped.checked_add(minute).expect("in range");
                 }
                 (matches(local) && seen.insert(local)) || in_gap
             }
