@@ -73,7 +73,7 @@ acceptance: ## Run the user journeys on the output of `make dist` or `make dist-
 bench: release ## Measure speed and memory
 	@cross/prerequisites.sh bench
 	@# The benchmarks have no network access, so they cannot install the browser's driver themselves.
-	@! command -v chromium >/dev/null || tests/conformance/install.sh page target/conformance
+	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *services* ]] || tests/conformance/install.sh page target/conformance
 	@# Nomad is optional, and conda-forge does not have it for every CPU.
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *nomad* ]] || ! command -v micromamba >/dev/null || \
 		tests/conformance/install.sh nomad target/conformance || echo "Nomad could not be installed."

@@ -133,11 +133,13 @@ test-full)
     need rclone rclone "serves a restic repository"
     need patroni patroni "elects a primary through the key-value endpoint"
     ;;
-screenshots)
-    need chromium chromium "takes the screenshots"
+bench | screenshots)
+    need chromium chromium "shows the web UI"
     need_pip "installs the browser's driver"
     need npm npm "installs the browser's driver"
     need btrfs btrfs-progs "stores replicated volumes"
+    ;;&
+screenshots)
     need /usr/share/doc/fonts-inter fonts-inter "the font of the screenshots"
     ;;
 bench)
@@ -149,7 +151,6 @@ bench)
     need wireguard-go wireguard-go "a WireGuard implementation to compare with"
     need wg wireguard-tools "configures wireguard-go"
     need ethtool ethtool "turns off segmentation offload on virtual links"
-    need btrfs btrfs-progs "stores replicated volumes"
     need iptables iptables "Docker, the reference for Compose projects"
     need dmsetup dmsetup "has a library that Docker needs"
     need restic restic "a backup program to compare with"
