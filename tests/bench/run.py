@@ -18,7 +18,7 @@ Docker. `docker-compose` compares `compose up`, and measures service addresses.
 idle nodes are measured.
 
 Everything happens in a network namespace and temporary directories of its own, removed at the end.
-Targets are printed beside what was measured; nothing passes or fails here.
+Targets are printed beside what was measured. The exit status is 1 only if a benchmark could not finish.
 """
 
 import argparse
@@ -34,6 +34,8 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
+from collections.abc import Callable
 
 # Keep bytecode out of the source tree.
 sys.dont_write_bytecode = True
@@ -56,6 +58,11 @@ import services  # noqa: E402
 import slow  # noqa: E402
 import volumes  # noqa: E402
 from image import busybox_image  # noqa: E402
+
+Rows = list[tuple[str, str, str]]
+# The arguments are the binary, an empty directory, the rows to append to, and whether `--quick` is set.
+Benchmark = Callable[[str, str, Rows, bool], None]
+ON_REQUEST = ("scale", "scale-10000")
 
 parser = argparse.ArgumentParser(description="Measure bramble on this machine.")
 parser.add_argument("binary")
@@ -312,74 +319,66 @@ def main():
     # Stop the nodes and their tasks on SIGTERM, as on Ctrl-C.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     rows = [("binary", f"{os.path.getsize(binary) / 1e6:.1f} MB", "<= 34 MB (Docker 191)")]
+    failed = False
     try:
-        if OPTIONS.only in (None, "one"):
-            on_one_node(binary, rows)
-        if OPTIONS.only in (None, "many"):
-            on_many_nodes(binary, rows)
-        if OPTIONS.only in (None, "gateway"):
-            in_a_directory(gateway.measure, binary, rows)
-        if OPTIONS.only in (None, "services"):
-            in_a_directory(services.measure, binary, rows)
-        if OPTIONS.only in (None, "jobs"):
-            in_a_directory(jobs.measure, binary, rows)
-        if OPTIONS.only in (None, "frameworks"):
-            in_a_directory(frameworks.measure, binary, rows)
-        if OPTIONS.only in (None, "scaling"):
-            in_a_directory(scaling.measure, binary, rows)
-        if OPTIONS.only in (None, "network"):
-            in_a_directory(functools.partial(network.measure, image=busybox_image), binary, rows)
-        if OPTIONS.only in (None, "volumes"):
-            in_a_directory(volumes.measure, binary, rows)
-        if OPTIONS.only in (None, "backup"):
-            in_a_directory(backup.measure, binary, rows)
-        if OPTIONS.only in (None, "kv"):
-            in_a_directory(kv.measure, binary, rows)
-        if OPTIONS.only in (None, "slow"):
-            in_a_directory(slow.measure, binary, rows)
-        if OPTIONS.only in (None, "nomad"):
-            in_a_directory(nomad.measure, binary, rows)
-        if OPTIONS.only in (None, "docker"):
-            in_a_directory(docker.measure, binary, rows)
-        if OPTIONS.only in (None, "docker-compose"):
-            in_a_directory(compose.measure, binary, rows)
-            in_a_directory(service_addresses.measure, binary, rows)
-        if OPTIONS.only in (None, "coexistence"):
-            in_a_directory(functools.partial(coexistence.measure, generator=OPTIONS.generator), binary, rows)
-        if OPTIONS.only in ("scale", "scale-10000"):
-            size = scale.HUGE if OPTIONS.only == "scale-10000" else scale.LARGE
-            measure_it = functools.partial(scale.measure, generator=OPTIONS.generator, size=size)
-            in_a_directory(measure_it, binary, rows)
+        for name, benchmark in benchmarks():
+            if name == OPTIONS.only or (OPTIONS.only is None and name not in ON_REQUEST):
+                print(f"== {name}", flush=True)
+                failed |= not run(name, benchmark, binary, rows)
     finally:
         report(rows)
+    sys.exit(1 if failed else 0)
 
 
-def on_one_node(binary, rows):
+def benchmarks() -> list[tuple[str, Benchmark]]:
+    return [
+        ("one", on_one_node),
+        ("many", on_many_nodes),
+        ("gateway", gateway.measure),
+        ("services", services.measure),
+        ("jobs", jobs.measure),
+        ("frameworks", frameworks.measure),
+        ("scaling", scaling.measure),
+        ("network", functools.partial(network.measure, image=busybox_image)),
+        ("volumes", volumes.measure),
+        ("backup", backup.measure),
+        ("kv", kv.measure),
+        ("slow", slow.measure),
+        ("nomad", nomad.measure),
+        ("docker", docker.measure),
+        ("docker-compose", compose.measure),
+        ("docker-compose", service_addresses.measure),
+        ("coexistence", functools.partial(coexistence.measure, generator=OPTIONS.generator)),
+        ("scale", functools.partial(scale.measure, generator=OPTIONS.generator, size=scale.LARGE)),
+        ("scale-10000", functools.partial(scale.measure, generator=OPTIONS.generator, size=scale.HUGE)),
+    ]
+
+
+def run(name: str, benchmark: Benchmark, binary: str, rows: Rows) -> bool:
+    """Returns whether the benchmark finished. A full run takes over an hour, so a failure does not end it."""
     root = tempfile.mkdtemp(prefix="bramble-bench-")
+    try:
+        benchmark(binary, root, rows, QUICK)
+    except Exception:
+        traceback.print_exc()
+        rows.append((name, "FAILED", "see the traceback above"))
+        return False
+    finally:
+        shutil.rmtree(root, ignore_errors=True)
+    return True
+
+
+def on_one_node(binary: str, root: str, rows: Rows, _quick: bool) -> None:
     node = Node(binary, root)
     try:
         measure(node, rows)
     finally:
         node.down()
-        shutil.rmtree(root, ignore_errors=True)
 
 
-def on_many_nodes(binary, rows):
-    root = tempfile.mkdtemp(prefix="bramble-bench-")
-    try:
-        # Default to ten minutes, so that infrequent writes are not missed.
-        idle = OPTIONS.idle or (20 if QUICK else 600)
-        cluster.measure(binary, root, rows, QUICK, idle)
-    finally:
-        shutil.rmtree(root, ignore_errors=True)
-
-
-def in_a_directory(measure_it, binary, rows):
-    root = tempfile.mkdtemp(prefix="bramble-bench-")
-    try:
-        measure_it(binary, root, rows, QUICK)
-    finally:
-        shutil.rmtree(root, ignore_errors=True)
+def on_many_nodes(binary: str, root: str, rows: Rows, quick: bool) -> None:
+    # Default to ten minutes, so that infrequent writes are not missed.
+    cluster.measure(binary, root, rows, quick, OPTIONS.idle or (20 if quick else 600))
 
 
 main()
