@@ -91,7 +91,9 @@ async fn revoke(node: &Node, method: &str, token: &str) {
     assert!(response.status < 300, "{method}: {response:?}");
 }
 
-#[tokio::test]
+// Starting all the nodes can block this thread for longer than QUIC's idle timeout, so their
+// connections are driven by other threads.
+#[tokio::test(flavor = "multi_thread")]
 async fn every_stream_ends_when_its_credential_is_revoked() {
     let table: [(&str, &[&str]); 5] = [
         ("password", &["remove user", "demote", "change password"]),
