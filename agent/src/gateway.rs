@@ -63,7 +63,7 @@ pub struct Gateway {
     nft_table: String,
     table: watch::Sender<NumberedTable>,
     certificates: watch::Sender<BTreeMap<String, Secret>>,
-    cache: Arc<GatewayCache>,
+    cache: Arc<Mutex<GatewayCache>>,
     assembler: Arc<Mutex<ServiceUpdateAssembler>>,
     /// The bridge address, which containers use as their DNS server, and the subnet's prefix
     /// length.
@@ -138,7 +138,7 @@ impl Gateway {
             nft_table,
             table: watch::Sender::new(NumberedTable { table: cache.table(), number: 0 }),
             certificates: watch::Sender::new(cache.certificates()),
-            cache: Arc::new(cache),
+            cache: Arc::new(Mutex::new(cache)),
             assembler: Arc::default(),
             bridge: watch::Sender::default(),
             dns_redirect: watch::Sender::default(),
@@ -446,7 +446,9 @@ impl Gateway {
                 Ok(()) = certificates.changed() => {}
             }
             let saved = self.table.borrow().table.clone();
-            self.save();
+            let gateway = self.clone();
+            // This only fails when the runtime shuts down.
+            let _ = tokio::task::spawn_blocking(move || gateway.save()).await;
             let moved = async {
                 sleep(MEMBERS_SAVE_INTERVAL).await;
                 let has_moved =
@@ -457,9 +459,13 @@ impl Gateway {
         }
     }
 
-    /// Saves the state needed to start without a master.
+    /// Saves the state needed to start without a master. Blocks while the disk is busy.
     pub fn save(&self) {
-        self.cache.save(&self.table.borrow().table, &self.certificates.borrow());
+        let cache = self.cache.lock();
+        // A borrow would block updates, and with them the runtime's threads, while the disk is busy.
+        let table = self.table.borrow().table.clone();
+        let certificates = self.certificates.borrow().clone();
+        cache.save(&table, &certificates);
     }
 
     /// Stops the gateway if it is running, and removes what a killed gateway left in the kernel.
@@ -506,18 +512,50 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_stalled_save_blocks_neither_the_runtime_nor_updates() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let gateway = gateway_in(directory.path());
+        // A write to a FIFO waits for its reader, as on a stalled disk.
+        let fifos = ["services.new", "certificates.new"].map(|name| directory.path().join(name));
+        let created = std::process::Command::new("mkfifo").args(&fifos).status();
+        assert!(created.expect("mkfifo").success());
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime = runtime.expect("a runtime");
+        let update = |number| ServiceUpdate { number, ..ServiceUpdate::default() };
+        let saver = gateway.clone();
+        runtime.spawn(async move {
+            let change = async { saver.update_services(update(5)) };
+            tokio::join!(saver.save_periodically(), change)
+        });
+        fs::read(&fifos[0]).expect("the table");
+
+        let (sender, updated) = std::sync::mpsc::channel();
+        runtime.spawn(async move {
+            gateway.update_services(update(6));
+            gateway.certificates.send_replace(BTreeMap::new());
+            sender.send(())
+        });
+        let result = updated.recv_timeout(Duration::from_secs(30));
+        fs::read(&fifos[1]).expect("the certificates");
+        assert_eq!(result, Ok(()));
+    }
+
+    fn gateway_in(directory: &Path) -> Gateway {
+        let key = NodeKey::generate().expect("a key");
+        Gateway::new(
+            directory.into(),
+            (DnsAccess::Network, ServiceAccess::Network),
+            String::new(),
+            GatewayCache::new(directory, &key),
+            overlay::identity(&key, 7444, "bramble0"),
+        )
+    }
+
+    #[test]
     fn tables_from_older_leaders_are_not_acknowledged() {
         let directory = tempfile::tempdir().expect("a directory");
-        let key = NodeKey::generate().expect("a key");
-        let cache = GatewayCache::new(directory.path(), &key);
-        let access = (DnsAccess::Network, ServiceAccess::Network);
-        let gateway = Gateway::new(
-            directory.path().into(),
-            access,
-            String::new(),
-            cache,
-            overlay::identity(&key, 7444, "bramble0"),
-        );
+        let gateway = gateway_in(directory.path());
         let (_, ack_required) = gateway.applied_table();
         for (number, expected) in [(5, true), (0, false), (6, true)] {
             gateway.update_services(ServiceUpdate { number, ..ServiceUpdate::default() });
