@@ -38,6 +38,7 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
         lab.form()
         lab.masters[0].call("POST", "/v2/apps", LEASED)
         lab.wait("the single-instance app", lambda: cluster.places(lab.masters[0], "leased"))
+        first_term = term(lab)
         with kv.etcd(lab, root) as etcd:
             pull(lab, etcd, root, megabytes, rows)
             # The limit that `doctor` recommends, for the cards only. It needs Linux 6.2.
@@ -48,6 +49,8 @@ def measure(binary: str, root: str, rows: Rows, quick: bool) -> None:
                     copy(lab, etcd, megabytes, "limited", rows)
             copy(lab, etcd, megabytes, "unlimited", rows)
         largest_write(lab, rows)
+        if term(lab) > first_term:
+            print_election_logs(lab)
         failovers: Rows = []
         cluster.leader_power_offs(lab, failovers, 1 if quick else 5, targets=(1.5, 5))
         rows += [(f"slow disks: {name}", value, target) for name, value, target in failovers]
@@ -156,3 +159,12 @@ def term(lab: Lab) -> int:
         with open(host.log, errors="replace") as file:
             terms += re.findall(r"leadership changed term=(\d+)", file.read())
     return max(map(int, terms))
+
+
+def print_election_logs(lab: Lab) -> None:
+    """An unexpected election is hard to reproduce, and the logs are deleted with the cluster."""
+    for host in lab.masters:
+        with open(host.log, errors="replace") as file:
+            for line in file:
+                if re.search(r"leadership", line):
+                    print(f"{host.name}: {line}", end="")
