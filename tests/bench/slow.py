@@ -166,5 +166,5 @@ def print_election_logs(lab: Lab) -> None:
     for host in lab.masters:
         with open(host.log, errors="replace") as file:
             for line in file:
-                if re.search(r"leadership", line):
+                if "leadership" in line:
                     print(f"{host.name}: {line}", end="")
