@@ -1,51 +1,7 @@
 //! Describes which parts of the state have changed, so that control loops can skip the rest.
 
 use crate::command::Command;
-use crate::model::{Agent, AgentId, AppId, Deployment, State};
-use std::collections::BTreeSet;
-
-/// The keys that may have changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Scope<T> {
-    Only(BTreeSet<T>),
-    All,
-}
-
-impl<T> Default for Scope<T> {
-    fn default() -> Self {
-        Self::Only(BTreeSet::new())
-    }
-}
-
-impl<T: Clone + Ord> Scope<T> {
-    pub fn is_all(&self) -> bool {
-        matches!(self, Self::All)
-    }
-
-    pub fn add<'a>(&mut self, keys: impl IntoIterator<Item = &'a T>)
-    where
-        T: 'a,
-    {
-        if let Self::Only(own) = self {
-            own.extend(keys.into_iter().cloned());
-        }
-    }
-
-    pub fn merge(&mut self, other: &Self) {
-        match other {
-            Self::Only(keys) => self.add(keys),
-            Self::All => *self = Self::All,
-        }
-    }
-
-    /// Returns the changed keys, which are `all` unless they are known.
-    pub fn keys<'a>(&'a self, all: impl Iterator<Item = &'a T>) -> BTreeSet<&'a T> {
-        match self {
-            Self::Only(keys) => keys.iter().collect(),
-            Self::All => all.collect(),
-        }
-    }
-}
+use crate::model::{Agent, AgentId, AppId, Deployment, Scope, State};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {

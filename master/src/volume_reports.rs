@@ -1,6 +1,6 @@
 //! The agents' latest volume reports and lease requests, and the number of voters. Only the leader has them.
 
-use bramble_core::model::{AgentId, VolumeReports};
+use bramble_core::model::{AgentId, Scope, VolumeId, VolumeReports};
 use bramble_protocol::volume::VolumeReportUpdate;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -11,6 +11,8 @@ use tokio::time::Instant;
 #[derive(Debug, Default)]
 pub struct VolumeReportBook {
     reports: watch::Sender<VolumeReports>,
+    /// Locked only while `reports` is.
+    changed: Mutex<Scope<VolumeId>>,
     voters: AtomicUsize,
     lease_requests: Mutex<BTreeMap<AgentId, Instant>>,
 }
@@ -18,6 +20,7 @@ pub struct VolumeReportBook {
 impl VolumeReportBook {
     pub fn apply(&self, agent_id: &AgentId, update: VolumeReportUpdate) {
         self.reports.send_modify(|all| {
+            self.changed.lock().add(update.iter().map(|(id, _)| id));
             let reports = all.entry(agent_id.clone()).or_default();
             for (id, report) in update {
                 match report {
@@ -30,7 +33,11 @@ impl VolumeReportBook {
 
     /// Drops an agent's reports when its session begins or ends.
     pub fn clear(&self, agent_id: &AgentId) {
-        self.reports.send_if_modified(|all| all.remove(agent_id).is_some());
+        self.reports.send_if_modified(|all| {
+            let removed = all.remove(agent_id);
+            self.changed.lock().add(removed.iter().flat_map(BTreeMap::keys));
+            removed.is_some()
+        });
     }
 
     pub fn watch(&self) -> watch::Receiver<VolumeReports> {
@@ -39,6 +46,14 @@ impl VolumeReportBook {
 
     pub fn read<T>(&self, read: impl FnOnce(&VolumeReports) -> T) -> T {
         read(&self.reports.borrow())
+    }
+
+    /// Like [`Self::read`], with the volumes whose reports have changed since the previous call.
+    pub fn read_changes<T>(&self, read: impl FnOnce(&VolumeReports, Scope<VolumeId>) -> T) -> T {
+        self.read(|reports| {
+            let changed = std::mem::take(&mut *self.changed.lock());
+            read(reports, changed)
+        })
     }
 
     pub fn record_lease_request(&self, agent_id: &AgentId) {

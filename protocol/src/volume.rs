@@ -21,19 +21,6 @@ pub struct VolumeAssignments {
     pub peers: Vec<NodeObservation>,
 }
 
-impl VolumeAssignments {
-    /// Returns what turns `earlier` into these assignments.
-    pub fn changes_since(&self, earlier: &Self) -> VolumeChanges {
-        let put = self.volumes.iter().filter(|(id, it)| earlier.volumes.get(id) != Some(it));
-        let remove = earlier.volumes.keys().filter(|id| !self.volumes.contains_key(id));
-        VolumeChanges {
-            put: put.map(|(id, assignment)| (id.clone(), assignment.clone())).collect(),
-            remove: remove.cloned().collect(),
-            peers: self.peers.clone(),
-        }
-    }
-}
-
 /// The difference from the assignments that the agent has received in this session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeChanges {

@@ -105,7 +105,7 @@ impl AlertSubject {
             Self::Cluster | Self::Node { .. } => true,
             Self::App(id) => state.apps.contains_key(id),
             Self::Job(name) => state.jobs.contains_key(name),
-            Self::Volume(name) => state.volumes.values().any(|volume| volume.name == *name),
+            Self::Volume(name) => state.volume_named(name).is_some(),
             Self::Image(name) => state.image_users().contains_key(name),
             Self::Host(_) => state.apps.values().any(|record| self.concerns(state, &record.app)),
         }

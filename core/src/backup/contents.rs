@@ -185,7 +185,7 @@ fn volume_sets(
         volume.instance_of.as_ref().is_some_and(|app| state.apps.contains_key(app))
     };
     let mut sets = Vec::new();
-    for (id, volume) in &state.volumes {
+    for (id, volume) in state.volumes.iter() {
         let Some(owner) =
             volume.node.as_ref().filter(|_| is_included(volume) && !planned.contains(id))
         else {

@@ -100,7 +100,7 @@ pub(super) fn owners<'a>(
     let mut free: BTreeMap<&AgentId, u64> =
         free_resources(state).into_iter().map(|(id, free)| (id, free.disk_bytes)).collect();
     let mut owners = BTreeMap::new();
-    for (id, volume) in &saved.volumes {
+    for (id, volume) in saved.volumes.iter() {
         let Some(old) = volume.node.as_ref().filter(|_| !owners.contains_key(id)) else { continue };
         let members: BTreeSet<&VolumeId> = saved.moves_with(id);
         let records = || members.iter().filter_map(|id| saved.volumes.get(id));

@@ -1,10 +1,9 @@
 //! Scales apps that run on every node.
 
 use super::IdSource;
-use crate::changes::Scope;
 use crate::command::Command;
 use crate::level;
-use crate::model::{Agent, App, AppId, DeploymentId, State};
+use crate::model::{Agent, App, AppId, DeploymentId, Scope, State};
 use crate::scaling::was_autoscaled;
 use crate::scheduler::AgentFit;
 

@@ -3,9 +3,8 @@
 use super::instance_sets::InstanceSets;
 use super::select::has_valid_placement;
 use super::{IdSource, Moves, migration, scale, to_commands};
-use crate::changes::Scope;
 use crate::command::Command;
-use crate::model::{AppId, Deployment, Goal, Instance, State};
+use crate::model::{AppId, Deployment, Goal, Instance, Scope, State};
 use crate::scheduler::CapacityPlan;
 use std::collections::BTreeSet;
 

@@ -104,7 +104,7 @@ pub struct State {
     pub overlay: super::Overlay,
     /// Named volumes, and from [`crate::level::VOLUMES`] on the persistent volumes of instances.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub volumes: BTreeMap<VolumeId, super::VolumeRecord>,
+    pub volumes: super::VolumeTable,
     /// The apps that stay stopped while a backup copies their bound paths.
     #[serde(default, skip_serializing_if = "std::collections::BTreeSet::is_empty")]
     pub paused_apps: std::collections::BTreeSet<AppId>,

@@ -3,8 +3,7 @@
 use super::members::{self, Members};
 use super::ports::{self, PortOwners, oldest_version};
 use super::{Service, ServicePort, backends, frameworks, networks};
-use crate::changes::Scope;
-use crate::model::{AppId, FrameworkId, Ipv4Cidr, NetworkRecord, OwnerId, State, Time};
+use crate::model::{AppId, FrameworkId, Ipv4Cidr, NetworkRecord, OwnerId, Scope, State, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -24,10 +24,7 @@ pub(super) fn change(state: &mut State, change: &BackupChange) -> Result<Vec<Eve
             let Some(saved) = volumes else { return Ok(Vec::new()) };
             backups.last_success = Some(*started_at);
             for id in saved {
-                state
-                    .volumes
-                    .entry(id.clone())
-                    .and_modify(|volume| volume.backed_up_at = Some(*started_at));
+                state.volumes.update(id, |volume| volume.backed_up_at = Some(*started_at));
             }
         }
         BackupChange::Restore { restore, records } => add_records(state, restore, records)?,
@@ -111,8 +108,10 @@ fn add(state: &mut State, record: &RestoredRecord) {
         }
         RestoredRecord::KeyIndex(index) => state.kv.skip_to(state.kv.next_index().max(*index)),
         RestoredRecord::Group(id, group) => add_missing(&mut state.groups, id, group),
-        RestoredRecord::Volume(id, volume) if state.volume_named(&volume.name).is_none() => {
-            add_missing(&mut state.volumes, id, volume);
+        RestoredRecord::Volume(id, volume)
+            if state.volume_named(&volume.name).is_none() && !state.volumes.contains_key(id) =>
+        {
+            state.volumes.insert(id.clone(), (**volume).clone());
         }
         RestoredRecord::App(record, instances) if !state.apps.contains_key(&record.app.id) => {
             add_missing(&mut state.apps, &record.app.id, record);

@@ -31,7 +31,7 @@ pub(super) fn retain(state: &mut State, instance_id: InstanceId, data: RetainedD
         return;
     }
     for (id, retention) in data.retentions(&instance_id) {
-        state.volumes.entry(id).and_modify(|volume| volume.retention = Some(retention));
+        state.volumes.update(&id, |volume| volume.retention = Some(retention));
     }
 }
 
@@ -40,7 +40,7 @@ fn take(state: &mut State, instance_id: &InstanceId) -> Option<RetainedData> {
     let data = state.retained_of(instance_id)?;
     state.legacy_retained.remove(instance_id);
     for id in data.reservation.volume_ids() {
-        state.volumes.entry(id.clone()).and_modify(|volume| volume.retention = None);
+        state.volumes.update(id, |volume| volume.retention = None);
     }
     Some(data)
 }

@@ -46,8 +46,7 @@ pub(super) fn begin(
 }
 
 fn volumes_of(state: &State, operation: u64) -> Vec<VolumeId> {
-    let all = state.volumes.iter();
-    let members = all.filter(|(_, volume)| {
+    let members = state.volumes.managed().filter(|(_, volume)| {
         volume.operation.as_ref().is_some_and(|current| current.id == operation)
     });
     members.map(|(id, _)| id.clone()).collect()

@@ -31,7 +31,7 @@ pub(super) fn change(state: &mut State, change: &VolumeChange) -> Outcome {
             volume_owners::end(state, *operation, error.as_deref());
         }
         VolumeChange::Provisioned { id } => {
-            state.volumes.entry(id.clone()).and_modify(|volume| {
+            state.volumes.update(id, |volume| {
                 (volume.provisioned, volume.seed) = (true, None);
             });
         }
@@ -145,7 +145,7 @@ fn remove(state: &mut State, id: &VolumeId, force: bool) -> Outcome {
     let mut events = volume_owners::evict(state, id, "its volume was removed");
     // A converted volume is still in its instance's reservation, whose other volumes must stay.
     if volume.instance_of.is_none() {
-        state.volumes.entry(id.clone()).and_modify(|volume| volume.retention = None);
+        state.volumes.update(id, |volume| volume.retention = None);
         for reservation in
             compat::reservations_mut(state).filter(|reservation| reservation.volumes.len() > 1)
         {

@@ -4,7 +4,7 @@ use super::report_of;
 use crate::command::{FoundVolume, VolumeChange};
 use crate::model::{
     AgentId, ReplicaState, Snapshot, State, StoredVolume, VolumeFault, VolumeFormat, VolumeId,
-    VolumeRecord, VolumeReports, newest_copy,
+    VolumeRecord, VolumeReport, VolumeReports, newest_copy,
 };
 
 /// A copy that can become the primary.
@@ -97,11 +97,27 @@ pub fn orphans<'a>(
     reports: &'a VolumeReports,
 ) -> impl Iterator<Item = (&'a str, &'a VolumeId, &'a AgentId)> {
     reports.iter().flat_map(move |(agent_id, volumes)| {
-        let unrecorded = volumes.iter().filter(move |(id, report)| {
-            report.data.is_some()
-                && !state.volumes.contains_key(*id)
-                && !state.is_released(agent_id, id)
-        });
+        let unrecorded =
+            volumes.iter().filter(|(id, report)| is_orphan(state, agent_id, id, report));
         unrecorded.filter_map(move |(id, _)| Some((id.original_name()?, id, agent_id)))
     })
+}
+
+/// Returns the [`orphans`] with one name.
+pub fn orphans_named<'a>(
+    state: &'a State,
+    reports: &'a VolumeReports,
+    name: &'a str,
+) -> impl Iterator<Item = (&'a VolumeId, &'a AgentId)> {
+    let ids = VolumeId::range_named(name);
+    reports.iter().flat_map(move |(agent_id, volumes)| {
+        let unrecorded = volumes.range(ids.clone()).filter(move |(id, report)| {
+            id.original_name() == Some(name) && is_orphan(state, agent_id, id, report)
+        });
+        unrecorded.map(move |(id, _)| (id, agent_id))
+    })
+}
+
+fn is_orphan(state: &State, agent_id: &AgentId, id: &VolumeId, report: &VolumeReport) -> bool {
+    report.data.is_some() && !state.volumes.contains_key(id) && !state.is_released(agent_id, id)
 }

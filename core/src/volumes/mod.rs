@@ -11,7 +11,7 @@ mod replicas;
 mod requests;
 
 pub(crate) use copies::substitutes;
-pub use copies::{VolumeCopy, copies, orphans};
+pub use copies::{VolumeCopy, copies, orphans, orphans_named};
 pub use destination::{best_destination, leaves_with_drain};
 pub(crate) use destination::{check_move, check_storage};
 pub(crate) use failover::NO_COPY;
@@ -23,8 +23,8 @@ pub use requests::{
 
 use crate::command::{Command, FoundVolume, VolumeChange, VolumeRejection};
 use crate::model::{
-    AgentId, NodeId, OperationKind, OperationStage, ReplicaReport, ReplicaState, State, Time,
-    VolumeFault, VolumeFormat, VolumeId, VolumeOperation, VolumeRecord, VolumeReport,
+    AgentId, NodeId, OperationKind, OperationStage, ReplicaReport, ReplicaState, Scope, State,
+    Time, VolumeFault, VolumeFormat, VolumeId, VolumeOperation, VolumeRecord, VolumeReport,
     VolumeReports,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,7 +74,7 @@ pub fn fault_of(reports: &VolumeReports, agent_id: &AgentId, id: &VolumeId) -> O
 /// Returns the copies of replicated volumes that are unusable or cannot be sent, and those whose
 /// owners report nothing.
 pub fn failing_copies(state: &State, reports: &VolumeReports) -> BTreeSet<(VolumeId, AgentId)> {
-    let replicated = state.volumes.iter().filter(|(_, volume)| volume.desired_replicas() > 0);
+    let replicated = state.volumes.managed().filter(|(_, volume)| volume.desired_replicas() > 0);
     let failing = replicated.flat_map(|(id, volume)| {
         let is_failing = move |holder: &&AgentId| match report_of(reports, holder, id) {
             Some(report) => {
@@ -168,13 +168,23 @@ impl VolumeRecord {
 
 /// Returns the commands that are due. Commands that choose a node come one at a time, because each
 /// changes the free capacity on which the next depends.
-pub fn reconcile(state: &State, seen: &Observations<'_>) -> Vec<Command> {
+///
+/// `changed` has the volumes whose records or reports have changed since the last call that returned no
+/// commands. It must be all volumes after a node has been removed.
+pub fn reconcile(
+    state: &State,
+    seen: &Observations<'_>,
+    changed: &Scope<VolumeId>,
+) -> Vec<Command> {
+    // Any change may make room for a volume that waits to leave its node.
+    let is_evacuating = state.draining.values().any(|drain| drain.moves_volumes);
+    let volumes = state.volumes.managed_and(if is_evacuating { &Scope::All } else { changed });
     let mut changes = Vec::new();
     if !state.paused_apps.is_empty() && !seen.paused.contains(&Paused::Apps) {
         changes.push(VolumeChange::PauseApps { apps: BTreeSet::new() });
     }
     let mut operations = BTreeSet::new();
-    for (id, volume) in &state.volumes {
+    for &(id, volume) in &volumes {
         let has_data =
             volume.owner_report(seen.reports, id).is_some_and(|report| report.data.is_some());
         if has_data && !volume.provisioned {
@@ -194,7 +204,7 @@ pub fn reconcile(state: &State, seen: &Observations<'_>) -> Vec<Command> {
                 .or_else(|| destination::evacuation(state, id, volume))
                 .or_else(|| replicas::membership_change(state, id, volume, seen))
         };
-        changes.extend(state.volumes.iter().find_map(next));
+        changes.extend(volumes.into_iter().find_map(next));
     }
     changes.into_iter().map(Command::ChangeVolume).collect()
 }
@@ -209,7 +219,7 @@ fn advance(
     let is_member = |volume: &VolumeRecord| {
         volume.operation.as_ref().is_some_and(|current| current.id == operation)
     };
-    let members: Vec<_> = state.volumes.iter().filter(|(_, volume)| is_member(volume)).collect();
+    let members: Vec<_> = state.volumes.managed().filter(|(_, volume)| is_member(volume)).collect();
     let stage = |(id, volume): &(&VolumeId, &VolumeRecord)| {
         let report = reports.get(volume.node.as_ref()?)?.get(*id)?;
         let stage = &report.operation.as_ref().filter(|current| current.id == operation)?.stage;

@@ -113,7 +113,7 @@ fn a_pause_lasts_only_while_the_leaders_backup_needs_it() {
             failing_ms,
             paused,
         };
-        for command in reconcile(&cluster.state, &seen) {
+        for command in reconcile(&cluster.state, &seen, &Scope::All) {
             cluster.must(command);
         }
         cluster.obey();

@@ -4,7 +4,7 @@ use crate::harness::*;
 use bramble_core::command::{Command, NewVolume, VolumeChange};
 use bramble_core::model::*;
 use bramble_core::volumes::{
-    Observations, failing_copies, manual_failover, movable_before_removal, reconcile,
+    Observations, failing_copies, manual_failover, movable_before_removal, orphans_named, reconcile,
 };
 use std::collections::BTreeMap;
 
@@ -104,7 +104,7 @@ fn next_change(
             .map(|copy| (copy, waited_ms))
             .collect(),
     };
-    match reconcile(state, &seen).into_iter().next()? {
+    match reconcile(state, &seen, &Scope::All).into_iter().next()? {
         Command::ChangeVolume(change) => Some(change),
         other => panic!("{other:?}"),
     }
@@ -324,7 +324,10 @@ fn only_a_move_that_succeeded_lets_its_source_delete_the_data() {
         let operation = cluster.state.volumes[&id].operation.as_ref().unwrap().id;
         let expected = error.is_none().then_some(operation);
         cluster.must(Command::ChangeVolume(VolumeChange::End { operation, error }));
-        assert_eq!(cluster.state.volume_assignments(&AgentId::new("n1"))[&id].last_move, expected);
+        assert_eq!(
+            cluster.state.volume_assignment(&id, &AgentId::new("n1")).unwrap().last_move,
+            expected
+        );
     }
 }
 
@@ -401,9 +404,50 @@ fn a_move_fails_if_the_owner_cannot_set_the_volume_up() {
             unreachable_ms: &BTreeMap::new(),
             failing_ms: &BTreeMap::new(),
         };
-        reconcile(&cluster.state, &seen)
+        reconcile(&cluster.state, &seen, &Scope::All)
     };
     assert_eq!(decide(OperationStage::Prepared), []);
     let end = VolumeChange::End { operation, error: Some("no space".into()) };
     assert_eq!(decide(OperationStage::Failed("no space".into())), [Command::ChangeVolume(end)]);
+}
+
+/// Returns a cluster with the plain volume `db` on n1.
+fn plain() -> TestCluster {
+    let storage = Some(StorageSupport { btrfs_missing: None });
+    let agents =
+        ["n1", "n2"].map(|name| Agent { storage: storage.clone(), ..agent(name, 1000, 1024) });
+    let mut cluster = TestCluster::with(agents.into());
+    let (name, scope, node) = ("db".into(), "/".into(), Some(AgentId::new("n1")));
+    let new = NewVolume { name, scope, node, ..NewVolume::default() };
+    cluster.must(Command::ChangeVolume(VolumeChange::Create(Box::new(new))));
+    cluster
+}
+
+#[test]
+fn a_plain_volume_is_examined_only_after_a_change_or_while_its_node_is_evacuated() {
+    let mut cluster = plain();
+    let (id, n1) = (id(&cluster), AgentId::new("n1"));
+    let reports = &[(n1.clone(), [(id.clone(), report(None))].into())].into();
+    let (unreachable_ms, failing_ms) = (&BTreeMap::new(), &BTreeMap::new());
+    let seen =
+        Observations { reports, voters: 1, now: Time(0), unreachable_ms, failing_ms, paused: &[] };
+    let provisioned = [Command::ChangeVolume(VolumeChange::Provisioned { id: id.clone() })];
+    assert_eq!(reconcile(&cluster.state, &seen, &Scope::default()), []);
+    assert_eq!(reconcile(&cluster.state, &seen, &Scope::Only([id.clone()].into())), provisioned);
+
+    cluster.must(provisioned[0].clone());
+    cluster.state.draining.insert(n1, Drain { since: Time(0), moves_volumes: true });
+    let kind = OperationKind::Move { to: AgentId::new("n2") };
+    let moved = [Command::ChangeVolume(VolumeChange::Begin { id, kind })];
+    assert_eq!(reconcile(&cluster.state, &seen, &Scope::default()), moved);
+}
+
+#[test]
+fn orphans_are_found_by_their_whole_name() {
+    let cluster = plain();
+    let earlier = ["d", "db", "db-2", "db2"].map(|name| VolumeId::named(name, Time(1), 99));
+    let all = earlier.iter().cloned().chain([id(&cluster)]);
+    let reports = [(AgentId::new("n2"), all.map(|id| (id, report(None))).collect())].into();
+    let found: Vec<_> = orphans_named(&cluster.state, &reports, "db").collect();
+    assert_eq!(found, [(&earlier[1], &AgentId::new("n2"))]);
 }

@@ -5,7 +5,7 @@ use super::compat;
 use super::error::ApiError;
 use bramble_core::command::{Command, VolumeChange};
 use bramble_core::model::{AgentId, App, Resources, State, VolumeReports};
-use bramble_core::volumes::orphans;
+use bramble_core::volumes::orphans_named;
 use bramble_protocol::rest::error::FieldError;
 use std::collections::BTreeMap;
 
@@ -75,13 +75,8 @@ pub(super) fn check_orphans(
         names.extend(new.from.is_none().then_some(new.name.as_str()));
     }
     names.retain(|name| state.volume_named(name).is_none());
-    if names.is_empty() {
-        return Ok(());
-    }
-    let Some((name, id, node)) = orphans(state, reports).find(|(name, ..)| names.contains(name))
-    else {
-        return Ok(());
-    };
+    let orphan = |name| Some((name, orphans_named(state, reports, name).next()?));
+    let Some((name, (id, node))) = names.into_iter().find_map(orphan) else { return Ok(()) };
     let for_others = || {
         format!(
             "a node has orphaned data of a volume named {name}. Ask an administrator to adopt or delete it"

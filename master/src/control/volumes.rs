@@ -4,7 +4,8 @@ use super::deployer::UnreachableSince;
 use super::{Control, RETRY_MS, sleep_or_never};
 use crate::volume_reports::VolumeReportBook;
 use bramble_core::autopilot::RaftRole;
-use bramble_core::model::{AgentId, State, VolumeId, VolumeReports};
+use bramble_core::command::Command;
+use bramble_core::model::{AgentId, NodeId, Scope, State, VolumeId, VolumeReports, VolumeRevision};
 use bramble_core::volumes::{FAILOVER_POLL_MS, Observations, failing_copies, reconcile, report_of};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,12 +45,47 @@ impl FailingSince {
     }
 }
 
+/// The volumes that have changed since the last pass without commands.
+#[derive(Default)]
+struct Backlog {
+    volumes: Scope<VolumeId>,
+    revision: VolumeRevision,
+    nodes: Vec<NodeId>,
+}
+
+impl Backlog {
+    /// `reported` has the volumes whose reports have changed.
+    fn reconcile(
+        &mut self,
+        state: &State,
+        seen: &Observations<'_>,
+        reported: &Scope<VolumeId>,
+    ) -> Vec<Command> {
+        self.volumes.merge(reported);
+        self.volumes.merge(&state.volumes.take_changes(&mut self.revision));
+        if !state.volumes.is_empty() && !state.nodes.keys().eq(&self.nodes) {
+            (self.volumes, self.nodes) = (Scope::All, state.nodes.keys().cloned().collect());
+        }
+        let commands = reconcile(state, seen, &self.volumes);
+        debug_assert_eq!(
+            commands,
+            reconcile(state, seen, &Scope::All),
+            "a change was not recorded"
+        );
+        if commands.is_empty() {
+            self.volumes = Scope::default();
+        }
+        commands
+    }
+}
+
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let book = &control.offers.volumes;
     let (mut changes, mut reports) = (control.store.watch(), book.watch());
     let mut held = control.offers.pauses.watch();
     let mut unreachable = UnreachableSince::default();
     let mut failing = FailingSince::default();
+    let mut backlog = Backlog::default();
     loop {
         changes.mark_unchanged();
         reports.mark_unchanged();
@@ -61,7 +97,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             let paused = held.borrow_and_update().clone();
             unreachable.update(state);
             let (now, unreachable_ms) = (control.store.now(), &unreachable.elapsed_ms());
-            let (commands, failing_ms) = book.read(|reports| {
+            let (commands, failing_ms) = book.read_changes(|reports, reported| {
                 let failing_ms = failing.update(state, reports, book);
                 let seen = Observations {
                     reports,
@@ -71,10 +107,10 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                     failing_ms: &failing_ms,
                     paused: &paused,
                 };
-                (reconcile(state, &seen), failing_ms)
+                (backlog.reconcile(state, &seen, &reported), failing_ms)
             });
             let replicated =
-                state.volumes.iter().filter(|(_, volume)| volume.desired_replicas() > 0);
+                state.volumes.managed().filter(|(_, volume)| volume.desired_replicas() > 0);
             let pauses = replicated.map(|(id, volume)| match &volume.node {
                 Some(owner)
                     if (unreachable_ms.contains_key(owner)

@@ -1,11 +1,12 @@
 //! Wakes only the sessions that a state change concerns.
 
 use super::Dispatcher;
-use bramble_core::changes::Scope;
-use bramble_core::model::{AgentId, NodeId, NodeRole, State, VolumeId, VolumeRecord};
+use bramble_core::model::{
+    AgentId, NodeId, NodeRole, Scope, State, VolumeId, VolumeRecord, VolumeRevision,
+};
 use bramble_protocol::heartbeat::Heartbeat;
 use bramble_protocol::message::{NodeObservation, ToAgent};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The facts about the cluster that every session needs.
@@ -30,33 +31,34 @@ impl ClusterFacts {
 /// The volumes as of the previous change.
 #[derive(Default)]
 struct KnownVolumes {
-    volumes: BTreeMap<VolumeId, VolumeRecord>,
+    revision: VolumeRevision,
+    /// The agents that hold a copy of a volume, or have held one.
+    holders: BTreeSet<AgentId>,
     released: Vec<(AgentId, VolumeId)>,
 }
 
 impl KnownVolumes {
-    fn agents(&self) -> impl Iterator<Item = AgentId> {
-        let volumes = self.volumes.values();
-        let holders = volumes.flat_map(|volume| {
-            volume.node.iter().chain(volume.replicas.keys()).chain(volume.moving_to())
-        });
-        holders.chain(self.released.iter().map(|(agent_id, _)| agent_id)).cloned()
-    }
-
     /// Returns the agents whose volume assignments may have changed. These also depend on the
     /// reachability and the addresses of other nodes.
     fn update(&mut self, state: &State, have_nodes_changed: bool) -> BTreeSet<AgentId> {
+        let changed = state.volumes.take_changes(&mut self.revision);
         let released =
             state.released_copies().map(|(agent_id, id, _)| (agent_id.clone(), id.clone()));
         let released: Vec<_> = released.collect();
-        let is_same = (&self.volumes, &self.released) == (&state.volumes, &released);
+        let is_same = changed == Scope::default() && self.released == released;
         // An operation may wait for a task on any node to stop.
-        let is_busy = state.volumes.values().any(|volume| volume.operation.is_some());
+        let is_busy = state.volumes.managed().any(|(_, volume)| volume.operation.is_some());
         if is_same && !is_busy && !have_nodes_changed {
             return BTreeSet::new();
         }
-        let current = Self { volumes: state.volumes.clone(), released };
-        std::mem::replace(self, current).agents().chain(self.agents()).collect()
+        let earlier =
+            if changed.is_all() { std::mem::take(&mut self.holders) } else { BTreeSet::new() };
+        let volumes =
+            changed.keys(state.volumes.keys()).into_iter().filter_map(|id| state.volumes.get(id));
+        self.holders.extend(volumes.flat_map(VolumeRecord::holders).cloned());
+        self.holders.extend(released.iter().map(|(agent_id, _)| agent_id.clone()));
+        self.released = released;
+        &earlier | &self.holders
     }
 }
 

@@ -1,9 +1,9 @@
 //! Records an agent in the state when its session begins.
 
 use super::{DispatchError, Dispatcher};
-use bramble_core::changes::{Scope, is_registered};
+use bramble_core::changes::is_registered;
 use bramble_core::command::Command;
-use bramble_core::model::{Agent, AgentId, State};
+use bramble_core::model::{Agent, AgentId, Scope, State};
 use bramble_core::taskenv;
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! Builds the service table once for all agents, and encodes each update once.
 
 use super::Dispatcher;
-use bramble_core::changes::Scope;
-use bramble_core::model::{AppId, NodeId, NodeRole, State, TaskId, Time};
+use bramble_core::model::{AppId, NodeId, NodeRole, Scope, State, TaskId, Time};
 use bramble_core::services::{
     self, AcmeChallenge, NodeAddress, Readiness, ServiceTable, TableBuilder,
 };

@@ -3,13 +3,13 @@
 use super::assignments::SentAssignments;
 use super::changes::ClusterFacts;
 use super::services::CertificateSet;
-use super::{DispatchError, Dispatcher, gateways, volumes};
+use super::volumes::SentVolumes;
+use super::{DispatchError, Dispatcher, gateways, holders};
 use bramble_core::level;
 use bramble_core::model::NodeSettings;
 use bramble_core::model::{AgentId, NodeId, State, TaskId, VolumeId};
 use bramble_net::{FrameError, write_chunked};
 use bramble_protocol::message::{CertificateUpdate, NodeObservation, ToAgent};
-use bramble_protocol::volume::VolumeAssignments;
 use bytes::Bytes;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(super) enum GatewayKind {
 #[derive(Default)]
 struct Sent {
     assignments: SentAssignments,
-    volumes: Option<VolumeAssignments>,
+    volumes: SentVolumes,
     released: Vec<VolumeId>,
     masters: Vec<NodeObservation>,
     facts: Option<Arc<ClusterFacts>>,
@@ -191,20 +191,19 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
             // All come from the same state, so that no task arrives before its volume.
             let desired = dispatcher.store.read(|state| {
                 let set = self.sent.assignments.next(state, agent_id, &dispatcher.vault, is_routed);
-                (set, volumes::of(state, agent_id), released_volumes(state, agent_id))
+                (set, self.sent.volumes.next(state, agent_id), released_volumes(state, agent_id))
             });
             (desired, recheck_at.get())
         };
-        let volumes = volumes.map(|volumes| volumes::with_addresses(dispatcher, agent_id, volumes));
-        if let Some(volumes) = volumes.filter(|volumes| self.sent.volumes.as_ref() != Some(volumes))
-        {
-            let message = match self.sent.volumes.as_ref().filter(|_| self.accepts_volume_changes())
-            {
-                Some(sent) => ToAgent::VolumeChanges(volumes.changes_since(sent)),
-                None => ToAgent::Volumes(volumes.clone()),
+        if let Some(update) = volumes {
+            // The state must not be locked for this.
+            let peers = match &update.receivers[..] {
+                [] => Vec::new(),
+                receivers => holders::addresses(dispatcher, agent_id, receivers),
             };
-            self.send(&message).await?;
-            self.sent.volumes = Some(volumes);
+            if let Some(message) = self.sent.volumes.send(update, peers) {
+                self.send(&message).await?;
+            }
         }
         if let Some(set) = set {
             tracing::debug!(%agent_id, generation = set.generation, put = set.put.len(),
@@ -221,13 +220,6 @@ impl<'a, S: AsyncWrite + Unpin> Updates<'a, S> {
             self.sent.released = released;
         }
         Ok(recheck_at)
-    }
-
-    fn accepts_volume_changes(&self) -> bool {
-        self.dispatcher.store.read(|state| {
-            let agent = state.agents.get(self.agent_id);
-            agent.is_some_and(|agent| agent.level >= level::VOLUME_RECORDS)
-        })
     }
 
     async fn send_certificates(&mut self) -> Result<(), FrameError> {

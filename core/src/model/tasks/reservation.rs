@@ -181,7 +181,7 @@ impl State {
             added.push((volume.id.clone(), record));
         }
         let ids = added.iter().map(|(id, _)| id.clone()).collect();
-        self.volumes.extend(added);
+        added.into_iter().for_each(|(id, volume)| self.volumes.insert(id, volume));
         ids
     }
 

@@ -138,20 +138,14 @@ pub enum OperationStage {
 pub type VolumeReports = BTreeMap<AgentId, BTreeMap<VolumeId, VolumeReport>>;
 
 impl State {
-    /// Returns the desired state of the volumes on an agent.
-    pub fn volume_assignments(&self, agent_id: &AgentId) -> BTreeMap<VolumeId, VolumeAssignment> {
-        let assignment = |(id, volume): (&VolumeId, &VolumeRecord)| {
-            let role = self.volume_role(id, volume, agent_id)?;
-            let VolumeRecord { epoch, format, size_bytes, last_move, .. } = *volume;
-            let takes_over = format == VolumeFormat::Btrfs && volume.moving_to() == Some(agent_id);
-            let verify =
-                volume.operation.as_ref().filter(|_| takes_over).map(|operation| operation.id);
-            Some((
-                id.clone(),
-                VolumeAssignment { epoch, format, size_bytes, role, last_move, verify },
-            ))
-        };
-        self.volumes.iter().filter_map(assignment).collect()
+    /// Returns the desired state of a volume on an agent, or `None` if the agent has no role for it.
+    pub fn volume_assignment(&self, id: &VolumeId, agent_id: &AgentId) -> Option<VolumeAssignment> {
+        let volume = self.volumes.get(id)?;
+        let role = self.volume_role(id, volume, agent_id)?;
+        let VolumeRecord { epoch, format, size_bytes, last_move, .. } = *volume;
+        let takes_over = format == VolumeFormat::Btrfs && volume.moving_to() == Some(agent_id);
+        let verify = volume.operation.as_ref().filter(|_| takes_over).map(|operation| operation.id);
+        Some(VolumeAssignment { epoch, format, size_bytes, role, last_move, verify })
     }
 
     fn volume_role(

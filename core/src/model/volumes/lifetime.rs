@@ -73,7 +73,7 @@ impl State {
     ) -> BTreeMap<InstanceId, RetainedData> {
         let legacy = self.legacy_retained.iter().filter(|(id, data)| matches(id, &data.app_id));
         let mut all: BTreeMap<_, _> = legacy.map(|(id, data)| (id.clone(), data.clone())).collect();
-        let marked = self.volumes.iter().filter_map(|(id, volume)| {
+        let marked = self.volumes.managed().filter_map(|(id, volume)| {
             let retention = volume.retention.as_ref()?;
             matches(&retention.instance_id, &retention.app_id).then_some((
                 id,

@@ -6,4 +6,5 @@ pub mod external;
 pub mod lifetime;
 pub mod record;
 pub mod snapshot;
+pub mod table;
 pub mod users;

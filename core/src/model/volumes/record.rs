@@ -159,6 +159,12 @@ impl VolumeId {
         Self::new(format!("volume#{name}#{:x}-{index:x}", now.0))
     }
 
+    /// Returns a range that contains all ids that [`Self::named`] builds for a name.
+    pub(crate) fn range_named(name: &str) -> std::ops::Range<Self> {
+        // `$` follows `#` in ASCII.
+        Self::new(format!("volume#{name}#"))..Self::new(format!("volume#{name}$"))
+    }
+
     /// Returns the name with which a named volume was created.
     pub fn original_name(&self) -> Option<&str> {
         let (name, unique) = self.as_str().strip_prefix("volume#")?.split_once('#')?;
@@ -315,7 +321,7 @@ pub fn volume_name_error(name: &str) -> Option<String> {
 
 impl State {
     pub fn volume_named(&self, name: &str) -> Option<(&VolumeId, &VolumeRecord)> {
-        self.volumes.iter().find(|(_, volume)| volume.name == name)
+        self.volumes.named(name)
     }
 
     /// Looks a volume up by name or by id.
@@ -330,12 +336,12 @@ impl State {
 
     /// Whether an agent may extend the leases of its tasks.
     pub fn grants_lease(&self, agent_id: &AgentId) -> bool {
-        let is_fenced = |volume: &VolumeRecord| {
+        let is_fenced = |(_, volume): (_, &VolumeRecord)| {
             let operation = volume.operation.as_ref().filter(|operation| !operation.stops_tasks);
             operation.is_some_and(|operation| operation.kind.is_failover())
                 && volume.node.as_ref() == Some(agent_id)
         };
-        !self.unreachable_since.contains_key(agent_id) && !self.volumes.values().any(is_fenced)
+        !self.unreachable_since.contains_key(agent_id) && !self.volumes.managed().any(is_fenced)
     }
 
     pub fn is_reachable(&self, agent_id: &AgentId) -> bool {

@@ -45,8 +45,6 @@ impl State {
         if self.volumes.is_empty() {
             return Vec::new();
         }
-        let by_name: BTreeMap<&str, &VolumeId> =
-            self.volumes.iter().map(|(id, volume)| (volume.name.as_str(), id)).collect();
         let apps = self.apps.values().map(|record| &*record.app);
         let definitions = apps.chain(self.jobs.values().map(|record| &*record.job.app));
         let active = self.instances.values().filter(|instance| !instance.is_parked());
@@ -54,9 +52,9 @@ impl State {
             .filter_map(|instance| Some((self.app_of(instance)?, instance.reservation.as_ref())));
         let all = definitions.map(|app| (app, None)).chain(instances);
         let users = all.map(|(app, reservation)| {
-            let named = app.named_mounts().filter_map(|mount| by_name.get(mount.name).copied());
-            let reserved = reservation.into_iter().flat_map(Reservation::volume_ids);
-            VolumeUser { app, volumes: named.chain(reserved).collect() }
+            let mut volumes = self.named_volumes_of(app);
+            volumes.extend(reservation.into_iter().flat_map(Reservation::volume_ids));
+            VolumeUser { app, volumes }
         });
         users.filter(|user| !user.volumes.is_empty()).collect()
     }
@@ -75,7 +73,7 @@ impl State {
     /// Returns the volumes of each reservation, including those of parked and removed instances.
     fn reserved_sets(&self) -> Vec<Vec<&VolumeId>> {
         let mut retained: BTreeMap<&InstanceId, Vec<&VolumeId>> = BTreeMap::new();
-        for (id, volume) in &self.volumes {
+        for (id, volume) in self.volumes.managed() {
             if let Some(retention) = &volume.retention {
                 retained.entry(&retention.instance_id).or_default().push(id);
             }

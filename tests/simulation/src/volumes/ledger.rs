@@ -129,7 +129,7 @@ impl Ledger {
             return;
         }
         self.index = state.applied_index;
-        let previous = std::mem::replace(&mut self.records, state.volumes.clone());
+        let previous = std::mem::replace(&mut self.records, (*state.volumes).clone());
         for (id, (before, after)) in
             previous.iter().filter_map(|(id, before)| Some((id, (before, state.volumes.get(id)?))))
         {

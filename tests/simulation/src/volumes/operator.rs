@@ -79,7 +79,7 @@ impl Operator {
         if is_finishing {
             return self.repair().await;
         }
-        let (id, volume) = self.read(|state, _| pick(state.volumes.clone().into_iter()))?;
+        let (id, volume) = self.read(|state, _| pick((*state.volumes).clone().into_iter()))?;
         let (target, node) = ((&id, &volume), pick(self.storage.disks.iter())?.0.clone());
         let choice = rand::rng().random_range(0..42);
         match choice {

@@ -16,6 +16,7 @@ use bramble_protocol::native::{
 use bramble_protocol::timestamp;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 type Key = (AgentId, VolumeId);
 
@@ -223,9 +224,8 @@ pub(in crate::api) fn recorded(
     let (book, now) = (&call.api().offers.volumes, call.api().store.now());
     call.api().store.read(|state| {
         let (mut views, mut users) = (reserved_volumes(state), state.apps_by_volume());
-        for (id, volume) in
-            state.volumes.iter().filter(|(id, _)| only.is_none_or(|only| only == *id))
-        {
+        let bound = only.map_or(Bound::Unbounded, Bound::Included);
+        for (id, volume) in state.volumes.range::<VolumeId, _>((bound, bound)) {
             let agent_id = volume.node.clone().unwrap_or(AgentId::new(""));
             let host = volume.node.as_ref().map(|node| state.agent_name(node)).unwrap_or_default();
             let unused = view(&agent_id, host, id, VolumeState::Kept);
