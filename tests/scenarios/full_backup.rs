@@ -238,6 +238,8 @@ fn a_backup_that_fails_keeps_the_earlier_one_and_resumes_the_apps() {
         (node.volume("big")["operation"]["tasksStopped"] == true).then_some(())
     });
     sh(node.root(), &format!("kill -STOP {}", client.id()));
+    // `tasksStopped` is set when the stop is requested.
+    eventually("the end of the task", || node.tasks("app").is_empty().then_some(()));
     let other = node.root().join("other");
     assert!(
         node.fails(&["backup", "--all", text(&other), "--unencrypted", "--live"])
