@@ -18,6 +18,8 @@ from jobs import used
 
 Rows = list[tuple[str, str, str]]
 PAGE_BYTES, FAILOVER_AFTER_S = 4096, 15
+# From linux/sched.h: the process has forked, but has not called exec.
+PF_FORKNOEXEC = 0x40
 INTERVAL_MINUTES = itertools.count(61)
 
 
@@ -93,14 +95,19 @@ def sampled(sample: Callable[[], float], pause: float) -> Iterator[list[float]]:
 
 
 def anonymous_mb(pid: int) -> float:
-    """The anonymous memory of a process and its descendants."""
+    """The anonymous memory of a process and its descendants.
+
+    A process counts only after `exec`, because until then it reports its parent's pages.
+    """
     try:
+        flags = int(pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[6])
         found = re.search(r"RssAnon:\s+(\d+)", pathlib.Path(f"/proc/{pid}/status").read_text())
         children = [int(child) for file in pathlib.Path(f"/proc/{pid}/task").glob("*/children")
                     for child in file.read_text().split()]
     except OSError:
         return 0
-    return (int(found[1]) / 1024 if found else 0) + sum(map(anonymous_mb, children))
+    own = int(found[1]) / 1024 if found and not flags & PF_FORKNOEXEC else 0
+    return own + sum(map(anonymous_mb, children))
 
 
 def transfers(cluster: lab.Lab, root: str, rows: Rows, megabytes: int) -> None:
