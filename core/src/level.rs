@@ -6,7 +6,7 @@
 //! are used only from that level on.
 
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = 11;
+pub const LEVEL: u32 = 12;
 
 /// Data of removed apps is retained for a while.
 pub(crate) const RETAINED_DATA: u32 = 1;

@@ -145,7 +145,16 @@ fn volumes_of_the_previous_release_become_named_volumes_in_place() {
 
 #[e2e(full)]
 fn a_project_keeps_its_task_and_data_through_the_upgrade_and_its_next_deployment() {
-    let previous = Release::Previous.binary();
+    upgrade_and_redeploy_project(Release::Previous);
+}
+
+#[e2e(full)]
+fn a_project_gets_the_lifecycle_of_docker_at_its_first_deployment_after_the_upgrade() {
+    upgrade_and_redeploy_project(Release::BeforeLifecycle);
+}
+
+fn upgrade_and_redeploy_project(release: Release) {
+    let previous = release.binary();
     let mut node = Node::builder().prepare();
     node.set_program(&previous);
     node.up();
@@ -167,7 +176,8 @@ fn a_project_keeps_its_task_and_data_through_the_upgrade_and_its_next_deployment
     node.set_env("BRAMBLE_UPDATE_GRACE", "1s");
     node.up();
     eventually("the new feature level", || {
-        (node.get("/v1/bramble/agents")[0]["featureLevel"].as_u64() >= Some(11)).then_some(())
+        (node.get("/v1/bramble/agents")[0]["featureLevel"] == bramble_core::level::LEVEL)
+            .then_some(())
     });
     assert_eq!(node.tasks("shop/db")[0]["id"], task);
     // `compose up` binds the paths of new projects only.

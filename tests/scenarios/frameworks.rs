@@ -306,9 +306,9 @@ fn a_custom_executor_runs_tasks_and_only_it_reaches_its_endpoint() {
 }
 
 #[e2e(full)]
-fn an_executor_of_the_previous_release_survives_the_upgrade() {
+fn an_executor_without_its_own_endpoint_survives_the_upgrade() {
     let mut node = Node::builder().prepare();
-    node.set_program(&Release::Previous.binary());
+    node.set_program(&Release::BeforeLifecycle.binary());
     node.up();
     let (scheduler, offer) = subscribe(&node, "old");
     let mut task = shell_task(&offer, "one", "", 0.1);

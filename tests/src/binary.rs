@@ -33,6 +33,8 @@ pub fn repository_path(path: &str) -> PathBuf {
 pub enum Release {
     /// The latest release before this one.
     Previous,
+    /// The last release without Docker's lifecycle and the executors' own endpoints (format 3).
+    BeforeLifecycle,
     /// The last release without networks and named volumes (format 2).
     BeforeNetworks,
 }
@@ -42,6 +44,7 @@ impl Release {
     pub fn binary(self) -> PathBuf {
         let name = match self {
             Self::Previous => "previous",
+            Self::BeforeLifecycle => "before-lifecycle",
             Self::BeforeNetworks => "before-networks",
         };
         let path = target_dir().join("releases").join(name);
