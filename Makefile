@@ -4,7 +4,8 @@ SHELL := /bin/bash
 export PATH := $(HOME)/.cargo/bin:$(PATH)
 # Containers, cgroups and namespaces need root.
 ROOT := $(if $(filter 0,$(shell id -u)),,sudo --preserve-env=CI,PATH)
-# Concurrent compilers, or virtual machines.
+# Concurrent compilers, or virtual machines. For `make run` and `make install`, the default depends on the memory.
+BUILD_JOBS := $(or $(JOBS),$(shell cross/jobs.sh))
 export JOBS ?= 2
 # `make test`, `make test-full` and `make stress`: run only the tests whose names contain one of these words.
 TEST ?=
@@ -33,13 +34,13 @@ CASES ?= 250
 MINUTES ?= 60
 
 .PHONY: run help install dist dist-fast check test test-full stress test-boot acceptance bench soak lint fix
-.PHONY: build release cross deb test-vm test-arm fuzz fuzz-check verify deny advisories
+.PHONY: build release release-fast cross deb test-vm test-arm fuzz fuzz-check verify deny advisories
 .PHONY: soak-simulation soak-properties soak-corruption soak-system screenshots
 
 run: build ## Build an unoptimised binary and start a node (default)
 	@$(ROOT) $$(cat target/bramble-path) up $(ARGS)
 
-install: release ## Build the release binary and install it in /usr/local/bin
+install: release-fast ## Build an optimised binary and install it in /usr/local/bin
 	$(ROOT) install -m 755 $$(cat target/bramble-path) /usr/local/bin/bramble
 
 dist: ## Build packages, node images and the installer into target/dist
@@ -112,11 +113,17 @@ fix: ## Format the code and apply clippy's suggestions
 help: ## Show this list
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
 
-build: PROFILE = quick
-release: PROFILE = release
-build release:
+# The same build as for the tests, so that `make test` compiles nothing twice.
+build:
 	@cross/prerequisites.sh run
-	@mkdir -p target && JOBS= PROFILE=$(PROFILE) cross/build.sh | tail -n 1 > target/bramble-path
+	@JOBS=$(BUILD_JOBS) tests/build.sh --bin bramble --test skip
+	@mkdir -p target && echo "$${CARGO_TARGET_DIR:-target}/debug/bramble" > target/bramble-path
+
+release: PROFILE = release
+release-fast: PROFILE = dist-fast
+release release-fast:
+	@cross/prerequisites.sh run
+	@mkdir -p target && JOBS=$(BUILD_JOBS) PROFILE=$(PROFILE) cross/build.sh | tail -n 1 > target/bramble-path
 
 # Static binaries for another CPU. CROSS_WITH selects the compiler; see cross/toolchain.sh.
 cross:

@@ -7,7 +7,7 @@
 #
 # TARGET  aarch64 | armv7 | x86_64; default: only bramble, for this host
 # BINARY  bramble-init, bramble-image, bramble, or the load generator bramble-load; default: the first three
-# PROFILE=dist-fast omits link-time optimisation, and PROFILE=quick almost all optimisation.
+# PROFILE=dist-fast omits link-time optimisation.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH"
@@ -32,11 +32,11 @@ toolchain "$target"
 # Panics abort, so nothing unwinds. The compiler still emits unwind tables, a sixth of the binary, and the
 # linker script discards them. RUSTFLAGS is space-separated, so the path must not contain spaces.
 RUSTFLAGS+=" -C force-unwind-tables=no"
-[[ $profile == quick || ${cargo[0]} != cargo || $PWD == *[[:space:]]* ]] ||
+[[ ${cargo[0]} != cargo || $PWD == *[[:space:]]* ]] ||
     RUSTFLAGS+=" -C link-arg=-Wl,-T,$PWD/cross/no-unwinding.ld"
 # Fold identical functions. This needs LLVM's linker, which ships with rustup's toolchain.
 folding="$(rustc --print sysroot)/lib/rustlib/$(rustc -vV | sed -n 's/^host: //p')/bin/gcc-ld"
-if [[ $profile != quick && ${cargo[0]} == cargo && -x $folding/ld.lld ]]; then
+if [[ ${cargo[0]} == cargo && -x $folding/ld.lld ]]; then
     RUSTFLAGS+=" -C link-arg=-B$folding -C link-arg=-fuse-ld=lld -C link-arg=-Wl,--icf=all"
 fi
 release_environment "$profile"

@@ -23,6 +23,12 @@ build() {
     git archive "$commit" | tar -x -C "$source"
     # Cargo identifies workspace packages by name and version rather than by path.
     sed -i -E '0,/^version = "([^"]*)"/s//version = "\1-previous"/' "$source/Cargo.toml"
+    # Dependencies are reused only if their profiles match.
+    {
+        awk '/^\[/ { is_profile = /^\[profile\./ } !is_profile' "$source/Cargo.toml"
+        awk '/^\[/ { is_dev = /^\[profile\.dev/ } is_dev' Cargo.toml
+    } > "$source/Cargo.new"
+    mv "$source/Cargo.new" "$source/Cargo.toml"
     # Reuse the dependencies of tests/build.sh without overwriting its binaries, which may be in use. Unset
     # the wrapper, because current lints do not apply to old code.
     env -u RUSTC_WORKSPACE_WRAPPER CARGO_BUILD_BUILD_DIR="$target" CARGO_TARGET_DIR="$source/target" \

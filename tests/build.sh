@@ -5,7 +5,7 @@
 #
 # Cargo unifies a dependency's features across the selected packages and recompiles it when the selection
 # changes, so every debug build goes through this script. Select at least one test, which gives dependencies
-# their test features.
+# their test features; `--test skip` is the smallest.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH"

@@ -144,6 +144,8 @@ fn main() -> ExitCode {
     unsafe {
         std::env::set_var("RUST_LIB_BACKTRACE", "0");
     }
+    #[cfg(panic = "unwind")]
+    abort_on_panic();
     let arguments: Vec<OsString> = std::env::args_os().collect();
     // Dispatch to the executor first: it must not have a second thread, an async runtime or a large
     // heap when it clones its container.
@@ -164,6 +166,17 @@ fn main() -> ExitCode {
     let matches = help::with_groups(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     program::exit_code(run(cli))
+}
+
+/// Makes a debug build behave like a release. Otherwise, a node would keep running without the async
+/// task that panicked.
+#[cfg(panic = "unwind")]
+fn abort_on_panic() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::abort();
+    }));
 }
 
 fn exit(code: i32) -> ExitCode {
