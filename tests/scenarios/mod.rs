@@ -36,6 +36,7 @@ mod jobs;
 mod joining;
 mod kv;
 mod large_input;
+mod leaks;
 mod local_paths;
 mod monitoring;
 mod networks;

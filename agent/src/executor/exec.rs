@@ -12,8 +12,8 @@ use bramble_protocol::executor::{
     CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, ExecutorSpec, SPEC_FILE,
 };
 use bramble_protocol::message::ExecOptions;
-use libcontainer::container::Container;
 use libcontainer::container::builder::ContainerBuilder;
+use libcontainer::container::{Container, State};
 use libcontainer::syscall::syscall::SyscallType;
 use nix::unistd::Pid;
 use rustix::io::Errno;
@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Exit code when the command could not be run at all, the same as that of `docker exec`.
 const EXIT_CANNOT_RUN: i32 = 126;
@@ -72,7 +72,7 @@ fn join(exec_dir: &Path) -> Result<Pid, ExecutorError> {
     let filter = read_filter(task.seccomp_bpf.as_deref())?;
     let mut builder = ContainerBuilder::new(CONTAINER_ID.to_string(), SyscallType::default())
         .with_executor(Workload::new(filter, secret_env).with_builtin(exec.options.builtin.clone()))
-        .with_root_path(task_dir.join(STATE_DIR))
+        .with_root_path(own_state_root(exec_dir, task_dir)?)
         .map_err(|e| ExecutorError::Exec(Box::new(e)))?;
     if exec.tty {
         builder = builder.with_console_socket(Some(exec_dir.join(CONSOLE_FILE)));
@@ -84,6 +84,18 @@ fn join(exec_dir: &Path) -> Result<Pid, ExecutorError> {
         .with_detach(true)
         .build()
         .map_err(|e| ExecutorError::Exec(Box::new(e)))
+}
+
+/// Creates a state root for one command, which refers to the container's state. libcontainer never
+/// removes the sockets that it creates there, so they must disappear with `exec_dir`.
+fn own_state_root(exec_dir: &Path, task_dir: &Path) -> Result<PathBuf, ExecutorError> {
+    let root = exec_dir.join(STATE_DIR);
+    let own = root.join(CONTAINER_ID);
+    let state = State::file_path(&task_dir.join(STATE_DIR).join(CONTAINER_ID));
+    fs::create_dir_all(&own)
+        .and_then(|()| std::os::unix::fs::symlink(state, State::file_path(&own)))
+        .map_err(|source| ExecutorError::Write { path: own, source })?;
+    Ok(root)
 }
 
 /// Returns the cgroup below the task's to which the container has moved its init process. On cgroup v2,

@@ -27,6 +27,12 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 /// Maximum bytes read from a failed command's error message.
 const MESSAGE_BYTES_MAX: u64 = 4096;
 
+/// The directory in a task's directory that has one directory for each exec session.
+const SESSIONS_DIR: &str = "exec";
+/// Versions before 0.4.0 left a socket with this prefix in this directory for each command.
+const LEAKED_PREFIX: &str = "tenant-";
+const LEAKED_DIR: &str = "state/c";
+
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
 /// A command to run in a container.
@@ -215,6 +221,17 @@ async fn receive_terminal(listener: &UnixListener) -> io::Result<Terminal> {
     }
 }
 
+/// Removes the files of the commands that earlier agent processes ran in a task. This process must
+/// not have started one yet.
+pub(super) fn remove_stale_files(task_dir: &Path) {
+    let _removed_with_the_task = fs::remove_dir_all(task_dir.join(SESSIONS_DIR));
+    for entry in fs::read_dir(task_dir.join(LEAKED_DIR)).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with(LEAKED_PREFIX) {
+            let _removed_with_the_task = fs::remove_file(entry.path());
+        }
+    }
+}
+
 /// The directory of one exec session, removed on drop.
 #[derive(Debug)]
 struct ExecDir {
@@ -226,7 +243,7 @@ impl ExecDir {
         // Include the pid, because the counter restarts at zero when the agent restarts.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{number}", std::process::id());
-        let dir = Self { path: task_dir.join("exec").join(name) };
+        let dir = Self { path: task_dir.join(SESSIONS_DIR).join(name) };
         make_private(&dir.path)?;
         let spec = ExecSpec {
             protocol: EXECUTOR_PROTOCOL,

@@ -117,6 +117,9 @@ impl Runtime {
     pub fn open(config: RuntimeConfig) -> Result<Self, RuntimeError> {
         let tasks = config.run_dir.join(TASKS_DIR);
         make_private(&tasks)?;
+        for task in fs::read_dir(&tasks).into_iter().flatten().flatten() {
+            exec::remove_stale_files(&task.path());
+        }
         let host =
             Host::detect(&config.cgroup_parent, config.memory_bytes, mounts::visible_on_host())?;
         // Precompile the default profile, so that typical container starts do not have to.
