@@ -157,25 +157,30 @@ fn user_for_token(
     })
 }
 
-fn argon() -> Argon2<'static> {
+/// Runs Argon2, and returns its memory to the kernel. The allocator does not reuse the aligned buffer,
+/// so each run would otherwise add one to the heap.
+fn with_argon<T>(work: impl FnOnce(Argon2<'static>) -> T) -> T {
     let params = Params::new(MEMORY_KIB, PASSES, 1, None).unwrap_or_default();
-    Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
+    let result = work(Argon2::new(Algorithm::Argon2id, Version::V0x13, params));
+    bramble_host::trim_memory();
+    result
 }
 
 /// Verifies a password against a hash. Without a hash, it takes equally long and returns false.
 fn password_matches(hash: Option<&str>, password: &Secret) -> bool {
-    match hash {
-        Some(hash) => argon().verify_password(password.expose(), hash).is_ok(),
+    with_argon(|argon| match hash {
+        Some(hash) => argon.verify_password(password.expose(), hash).is_ok(),
         None => {
-            let _ = argon().hash_password(password.expose());
+            let _ = argon.hash_password(password.expose());
             false
         }
-    }
+    })
 }
 
 /// Hashes a password for storage. Returns `None` if memory or randomness is unavailable.
 pub(crate) async fn hash(password: Secret) -> Option<String> {
-    let hashing = spawn_blocking(move || argon().hash_password(password.expose()));
+    let hashing =
+        spawn_blocking(move || with_argon(|argon| argon.hash_password(password.expose())));
     hashing.await.ok()?.ok().map(|hash| hash.to_string())
 }
 

@@ -92,7 +92,10 @@ pub(crate) async fn check(shared: &Shared, peer: Peer, input: &str) -> Result<()
 fn matches_chosen(chosen: &Secret, input: &Secret) -> bool {
     match str::from_utf8(chosen.expose()) {
         Ok(hash) if hash.starts_with("$y$") => {
-            Yescrypt::default().verify_password(input.expose(), hash).is_ok()
+            let result = Yescrypt::default().verify_password(input.expose(), hash);
+            // The hash needs about 16 MB, which the allocator would retain.
+            bramble_host::trim_memory();
+            result.is_ok()
         }
         _ => token_hash(chosen) == token_hash(input),
     }
