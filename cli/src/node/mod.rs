@@ -362,6 +362,7 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
             // root anyway.
             owner: std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok()),
             tasks: config.cgroup_parent.clone(),
+            own_pid: Some(std::process::id()),
         },
         hostname: config.name.clone(),
         default_network_name: config.default_network_name.clone(),

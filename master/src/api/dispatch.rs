@@ -5,7 +5,7 @@ use super::edit_locks::EditLocks;
 use super::endpoint::{self, PathBehavior, ResponseFormat, RouteMatch};
 use super::error::ApiError;
 use super::limits::{REQUESTS_MAX, STREAMS_MAX};
-use super::local_access::ConnectionTask;
+use super::local_access::{ConnectionTask, LocalClient};
 use super::login::revocation::{self, Access};
 use super::login::{self, Principal};
 use super::relay::{self, Forwarded, LeaderlessSince, Origin};
@@ -120,7 +120,11 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     let behavior = target.as_ref().map(|matched| matched.resource.behavior);
     let admits_guests = matches!(behavior, Some(PathBehavior::Guests | PathBehavior::TasksOnly));
     let connection = request.extensions().get::<ConnectionTask>().cloned().unwrap_or_default();
+    let is_own_download = behavior == Some(PathBehavior::Fetchable)
+        && is_read(method)
+        && matches!(peer, Peer::UntrustedLocal(_, LocalClient::Node));
     let principal = match forward_target {
+        None if is_own_download => Principal::Trusted,
         // Handlers of public paths do not depend on the client's identity.
         _ if behavior == Some(PathBehavior::Public) => {
             access::check(peer, method, headers, shared.open_api, true)?;

@@ -145,6 +145,8 @@ pub(crate) enum PathBehavior {
     Guests,
     /// Every client is a guest, because only its task identifies it.
     TasksOnly,
+    /// The node itself may read the path, in order to fetch files for its tasks.
+    Fetchable,
 }
 
 /// A path and its endpoints.

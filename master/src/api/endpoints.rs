@@ -138,7 +138,7 @@ resources! {
     "/v2/artifacts", Node {
         POST Operate Any => |call, _, content| artifacts::put(call, String::new(), content.body).await,
     }
-    "/v2/artifacts/{path+}", Node {
+    "/v2/artifacts/{path+}", Node, Fetchable {
         GET ViewAll Any => |call, at, _| artifacts::get(call, at.text(0)).await,
         POST Operate Any => |call, at, content| artifacts::put(call, at.text(0).into(), content.body).await,
         PUT Operate Any => |call, at, content| artifacts::put(call, at.text(0).into(), content.body).await,

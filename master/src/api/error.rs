@@ -509,6 +509,7 @@ fn rejection_message(rejection: &Rejection) -> String {
 fn describe_local_client(client: LocalClient) -> String {
     match client {
         LocalClient::Task => "a task".into(),
+        LocalClient::Node => "a download, check or callback".into(),
         LocalClient::User(uid) => format!("local user {uid}"),
         LocalClient::Trusted | LocalClient::Unknown => "a process that has exited".into(),
     }

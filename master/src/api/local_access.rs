@@ -2,7 +2,8 @@
 //!
 //! An API client can run code as root. Every local user and every task on the host network can
 //! reach 127.0.0.1, so this module reads the owner of the client's socket from the kernel, and
-//! looks for a task that holds the socket open.
+//! looks for a task that holds the socket open. A node's own processes are not trusted either,
+//! because users choose the URLs of their downloads, checks and callbacks.
 
 use bramble_core::model::TaskId;
 use bramble_net::{connection_owner, find_socket, holds_socket};
@@ -14,6 +15,9 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
+/// The subcommands of the processes that make up a node.
+const NODE_SUBCOMMANDS: [&str; 5] = ["up", "master", "agent", "gateway", "executor"];
+
 /// Defines which local clients may use this node's API.
 #[derive(Clone, Debug)]
 pub struct LocalAccess {
@@ -21,6 +25,8 @@ pub struct LocalAccess {
     pub owner: Option<u32>,
     /// The cgroup that holds all tasks of this node.
     pub tasks: String,
+    /// The process that serves the API. `None` in tests, which are their own clients.
+    pub own_pid: Option<u32>,
 }
 
 /// The kind of a local client.
@@ -28,6 +34,8 @@ pub struct LocalAccess {
 pub(crate) enum LocalClient {
     Trusted,
     Task,
+    /// A process of a node on this host.
+    Node,
     User(u32),
     /// The kernel does not list the socket, usually because the client has exited.
     Unknown,
@@ -46,8 +54,8 @@ impl LocalAccess {
         if entry.uid != 0 && entry.uid != geteuid().as_raw() && Some(entry.uid) != self.owner {
             return LocalClient::User(entry.uid);
         }
-        match self.task_with_socket(entry.inode) {
-            Ok(Some(_)) => LocalClient::Task,
+        match find_holder(entry.inode, |process| self.untrusted_kind(process)) {
+            Ok(Some(kind)) => kind,
             // If the socket has disappeared, the client may have been a task that did not wait for
             // the response.
             Ok(None) if find() == Some(entry) => LocalClient::Trusted,
@@ -62,17 +70,19 @@ impl LocalAccess {
         cache: &ConnectionTask,
     ) -> Option<TaskId> {
         let access = self.clone();
-        let find = move || access.task_with_socket(find_socket(client)?.inode).ok()?;
+        let find = move || {
+            find_holder(find_socket(client)?.inode, |process| access.task_of_process(process))
+                .ok()?
+        };
         cache.0.get_or_init(async || tokio::task::spawn_blocking(find).await.ok()?).await.clone()
     }
 
-    fn task_with_socket(&self, inode: u64) -> io::Result<Option<TaskId>> {
-        let processes = fs::read_dir("/proc")?.flatten().filter(|process| {
-            process.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit)
-        });
-        let mut paths = processes.map(|process| process.path());
-        Ok(paths
-            .find_map(|path| self.task_of_process(&path).filter(|_| holds_socket(&path, inode))))
+    fn untrusted_kind(&self, process: &Path) -> Option<LocalClient> {
+        if self.task_of_process(process).is_some() {
+            return Some(LocalClient::Task);
+        }
+        let is_own = self.own_pid.is_some_and(|pid| process.ends_with(pid.to_string()));
+        (is_own || is_part_of_node(process)).then_some(LocalClient::Node)
     }
 
     /// Returns the task whose cgroup a process is in, in any hierarchy.
@@ -87,6 +97,29 @@ impl LocalAccess {
     }
 }
 
+/// Finds the holder of a socket among the processes for which `classify` returns a value.
+fn find_holder<T>(inode: u64, classify: impl Fn(&Path) -> Option<T>) -> io::Result<Option<T>> {
+    let processes = fs::read_dir("/proc")?
+        .flatten()
+        .filter(|process| process.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit));
+    let mut paths = processes.map(|process| process.path());
+    Ok(paths.find_map(|path| classify(&path).filter(|_| holds_socket(&path, inode))))
+}
+
+/// Recognizes a node's processes by their command lines, because they may have an earlier version
+/// or belong to another node on this host.
+fn is_part_of_node(process: &Path) -> bool {
+    // Reading a command line waits for the process's memory, so the name is checked first. A process
+    // that was started through /proc/self/exe is named `exe`.
+    let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
+    if !name.starts_with("bramble") && name != "exe\n" {
+        return false;
+    }
+    let line = fs::read(process.join("cmdline")).unwrap_or_default();
+    let line = String::from_utf8_lossy(&line);
+    line.split('\0').nth(1).is_some_and(|subcommand| NODE_SUBCOMMANDS.contains(&subcommand))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -99,14 +132,17 @@ mod tests {
             let server = listener.local_addr().unwrap();
             let stream = TcpStream::connect(server).unwrap();
             let client = stream.local_addr().unwrap();
-            let access = LocalAccess { owner: None, tasks: "/no such cgroup".into() };
+            let access =
+                LocalAccess { owner: None, tasks: "/no such cgroup".into(), own_pid: None };
+            let of_node = LocalAccess { own_pid: Some(std::process::id()), ..access.clone() };
+            assert_eq!(of_node.identify(client, server), LocalClient::Node);
             assert_eq!(access.identify(client, server), LocalClient::Trusted);
             let redirected = SocketAddr::new(server.ip(), 1);
             assert_eq!(access.identify(client, redirected), LocalClient::Trusted);
             let cgroups = fs::read_to_string("/proc/self/cgroup").unwrap();
             let tasks = cgroups.lines().next().unwrap().splitn(3, ':').nth(2).unwrap().to_string();
             assert_eq!(
-                LocalAccess { owner: None, tasks }.identify(client, server),
+                LocalAccess { tasks, ..access.clone() }.identify(client, server),
                 LocalClient::Task
             );
             drop(stream);

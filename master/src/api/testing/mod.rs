@@ -184,7 +184,7 @@ impl Node {
                 .setup_code
                 .map(|code| bramble_protocol::secret::Secret::new(code.into())),
             open_to_external: false,
-            local_access: super::LocalAccess { owner: None, tasks: "/none".into() },
+            local_access: super::LocalAccess { owner: None, tasks: "/none".into(), own_pid: None },
             hostname: setup.name.unwrap_or("node1").into(),
             default_network_name: None,
             allow_origins: setup.allow_origins,

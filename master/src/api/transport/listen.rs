@@ -487,7 +487,7 @@ mod tests {
             open_api: false,
             setup_code: None,
             open_to_external: false,
-            local_access: LocalAccess { owner: None, tasks: "/none".into() },
+            local_access: LocalAccess { owner: None, tasks: "/none".into(), own_pid: None },
             hostname: "node".into(),
             default_network_name: None,
             allow_origins: Vec::new(),
