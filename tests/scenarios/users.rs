@@ -174,3 +174,26 @@ fn a_user_logs_in_from_another_host() {
     let users = succeed(node.command(&["user", "ls"]));
     assert!(users.contains("joe") && !users.contains("login-"), "{users}");
 }
+
+#[e2e]
+fn an_open_api_does_not_let_anonymous_clients_become_administrators() {
+    let mut node = Node::builder().arg("--open-api").prepare();
+    node.connect(&format!("{ADDRESS}/24"));
+    node.up();
+    let added = node.bramble_with_input(&["user", "add", "joe", "admin"], PASSWORD.as_bytes());
+    assert!(added.status.success(), "{added:?}");
+    let status = |method: &str, path: &str, credentials: &[&str]| {
+        let mut curl = node.inside("curl");
+        curl.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", "-X", method, "-d", "{}"]);
+        curl.args(["-H", "Content-Type: application/json"]).args(credentials);
+        curl.arg(format!("http://{ADDRESS}:8080/v1/bramble/users/{path}"));
+        succeed(curl)
+    };
+    for path in ["new", "joe", "joe/tokens/ci"] {
+        for method in ["PUT", "DELETE"] {
+            assert_eq!(status(method, path, &[]), "403", "{method} {path}");
+            assert_eq!(status(method, path, &["-u", "joe:wrong"]), "403", "{method} {path}");
+        }
+    }
+    assert_eq!(status("PUT", "joe/tokens/ci", &["-u", &format!("joe:{PASSWORD}")]), "201");
+}

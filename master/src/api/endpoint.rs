@@ -103,7 +103,10 @@ impl Requirement {
             | Requirement::Operate
             | Requirement::Admin => Ok(()),
             Requirement::LocalOnly | Requirement::Trusted if call.peer.is_local() => Ok(()),
-            Requirement::LocalOnly | Requirement::Trusted => Err(ApiError::NodeOnly),
+            Requirement::LocalOnly => Err(ApiError::NodeOnly),
+            Requirement::Trusted => Err(ApiError::Forbidden(
+                "even with open-api, this endpoint is only available on the node itself, or to an administrator who is logged in to a master",
+            )),
             Requirement::Root | Requirement::VerifiedAdmin
                 if call.peer == Peer::Unix && call.forward_target.is_none() =>
             {

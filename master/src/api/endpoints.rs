@@ -332,17 +332,17 @@ resources! {
     }
     "/v1/bramble/users/{user}", Leader {
         /// Create or update a user
-        PUT Admin => |call, at, content| native::put_user(call, at.text(0), content.body).await,
+        PUT Trusted => |call, at, content| native::put_user(call, at.text(0), content.body).await,
         /// Remove a user
-        DELETE Admin => |call, at, _| native::remove_user(call, at.text(0)).await,
+        DELETE Trusted => |call, at, _| native::remove_user(call, at.text(0)).await,
     }
     "/v1/bramble/users/{user}/tokens/{token}", Leader {
         /// Create a token for a user
-        PUT Admin => |call, at, content| {
+        PUT Trusted => |call, at, content| {
             native::put_token(call, (at.text(0), at.text(1)), content.body).await
         },
         /// Revoke a user's token
-        DELETE Admin => |call, at, _| native::remove_token(call, (at.text(0), at.text(1))).await,
+        DELETE Trusted => |call, at, _| native::remove_token(call, (at.text(0), at.text(1))).await,
     }
     "/v1/bramble/first-user", Leader {
         /// Get the one-time code for creating the first user
