@@ -300,3 +300,32 @@ fn remote_clients_are_rejected_without_open_api() {
         }
     }
 }
+
+#[e2e]
+fn a_dry_run_is_performed_or_refused() {
+    let node = Node::start();
+    node.succeeds(&["volume", "create", "v"]);
+    node.api("POST", "/v2/apps", Some(r#"{"id": "a", "cmd": "true", "instances": 0}"#)).expect(201);
+    node.deployed();
+    let state = || [node.get("/v2/groups"), node.get("/v1/bramble/volumes")];
+    let before = state();
+    let new = r#"{"id": "b", "cmd": "true"}"#;
+    for (method, path, body) in [
+        ("DELETE", "/v1/bramble/volumes/v?dryRun=true", None),
+        ("DELETE", "/v2/apps/a?dryRun=true", None),
+        ("PATCH", "/v2/apps/a?dryRun=true", Some(r#"{"mem": 99}"#)),
+        ("PUT", "/v2/apps?dryRun=true", Some(r#"[{"id": "a", "mem": 99}]"#)),
+        ("POST", "/v2/groups?dryRun=true", Some(r#"{"id": "g"}"#)),
+        ("POST", "/v2/apps?dryRun=1", Some(new)),
+        ("POST", "/v2/apps?dryRun", Some(new)),
+        ("POST", "/v2/apps?dry_run=true", Some(new)),
+        ("POST", "/v2/apps?dryRun=false&dryRun=true", Some(new)),
+        ("POST", "/v1/bramble/restore?dryRun=yes", None),
+    ] {
+        let response = node.api(method, path, body).expect(422);
+        assert!(response.body.contains("dryRun"), "{method} {path}: {}", response.body);
+    }
+    node.api("POST", "/v2/apps?dryRun=True", Some(new)).expect(200);
+    assert_eq!(state(), before);
+    node.api("DELETE", "/v2/apps/a?dryRun=False", None).expect(200);
+}

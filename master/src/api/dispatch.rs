@@ -12,7 +12,7 @@ use super::relay::{self, Forwarded, LeaderlessSince, Origin};
 use super::transport::query::Query;
 use super::transport::reply::{self, Reply};
 use super::transport::{accept, compress, cors};
-use super::{Api, ApiConfig, authorization, native, web_ui};
+use super::{Api, ApiConfig, authorization, dry_run, native, web_ui};
 use crate::api::call::Content;
 use crate::api::call::Counts;
 use crate::api::call::Hangup;
@@ -181,6 +181,9 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         method: parts.method,
         headers: parts.headers,
     };
+    if let Some(endpoint) = target.endpoint(&call.method).filter(|_| !is_read(&call.method)) {
+        dry_run::check(endpoint, &call.query)?;
+    }
     revocation::watch(&call);
     let own_removal = native::own_removal(&call, &target);
     let reply = relay::route_request(target, &call, Content { body, upgrade }).await;

@@ -16,10 +16,10 @@ pub(crate) type HandlerFuture<'a> =
 pub(crate) type Handler =
     for<'a> fn(&'a RequestContext, &'a PathParams, Content) -> HandlerFuture<'a>;
 
-/// Syntax: `path, served_by[, behavior] { METHOD requirement[ format] => handler, ... }`
+/// Syntax: `path, served_by[, behavior] { METHOD requirement[ format][ + DryRun] => handler, ... }`
 macro_rules! resources {
     ($($path:literal, $served_by:ident $(, $behavior:ident)? {
-        $($(#[doc = $summary:literal])? $method:ident $requirement:ident $($format:ident)? => |$call:pat_param, $at:pat_param, $content:pat_param|
+        $($(#[doc = $summary:literal])? $method:ident $requirement:ident $($format:ident)? $(+ $option:ident)? => |$call:pat_param, $at:pat_param, $content:pat_param|
             $body:expr),+ $(,)?
     })+) => {
         pub(crate) static RESOURCES: &[Resource] = &[$(Resource {
@@ -30,6 +30,7 @@ macro_rules! resources {
                 method: Method::$method,
                 format: resources!(@format $($format)?),
                 requirement: Requirement::$requirement,
+                has_dry_run: resources!(@dry_run $($option)?),
                 #[cfg(test)]
                 summary: concat!($($summary)?),
                 handler: |$call, $at, $content| Box::pin(async move { $body }),
@@ -38,6 +39,8 @@ macro_rules! resources {
     };
     (@behavior) => { PathBehavior::Usual };
     (@behavior $behavior:ident) => { PathBehavior::$behavior };
+    (@dry_run) => { false };
+    (@dry_run DryRun) => { true };
     (@format) => { ResponseFormat::Json };
     (@format $format:ident) => { ResponseFormat::$format };
 }
@@ -165,6 +168,8 @@ pub(crate) struct Endpoint {
     pub(crate) method: Method,
     pub(crate) format: ResponseFormat,
     pub(crate) requirement: Requirement,
+    /// Whether the handler changes nothing if the query has `dryRun=true`.
+    pub(crate) has_dry_run: bool,
     #[cfg(test)]
     pub(crate) summary: &'static str,
     pub(crate) handler: Handler,

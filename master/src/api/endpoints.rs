@@ -35,7 +35,7 @@ resources! {
 
     "/v2/apps", Leader {
         GET View => |call, _, _| apps::list(call),
-        POST Change => |call, _, content| apps::create(call, content.body).await,
+        POST Change + DryRun => |call, _, content| apps::create(call, content.body).await,
         PUT Change => |call, _, content| apps::put_many(call, content.body).await,
         PATCH Change => |call, _, content| apps::patch_many(call, content.body).await,
     }
@@ -59,7 +59,7 @@ resources! {
     }
     "/v2/apps/{app+}", Leader {
         GET View => |call, at, _| apps::get(call, &at.app()),
-        PUT Operate => |call, at, content| apps::put(call, at.app(), content.body).await,
+        PUT Operate + DryRun => |call, at, content| apps::put(call, at.app(), content.body).await,
         PATCH Operate => |call, at, content| apps::patch(call, at.app(), content.body).await,
         DELETE Operate => |call, at, _| apps::delete(call, at.app()).await,
     }
@@ -76,14 +76,14 @@ resources! {
     "/v2/groups/{group*}", Leader {
         GET View => |call, at, _| groups::get(call, &at.group()),
         POST Change => |call, at, content| groups::create(call, at.group(), content.body).await,
-        PUT Change => |call, at, content| groups::put(call, at.group(), content.body).await,
+        PUT Change + DryRun => |call, at, content| groups::put(call, at.group(), content.body).await,
         PATCH Operate => |call, at, content| groups::enforce_role(call, at.group(), content.body).await,
         DELETE Operate => |call, at, _| groups::delete(call, at.group()).await,
     }
 
     "/v2/pods", Leader {
         GET View => |call, _, _| pods::list(call),
-        POST Change => |call, _, content| pods::create(call, content.body).await,
+        POST Change + DryRun => |call, _, content| pods::create(call, content.body).await,
     }
     "/v2/pods/::status", Leader { GET View => |call, _, _| pods::statuses(call) }
     "/v2/pods/{pod+}::status", Leader { GET View => |call, at, _| pods::status(call, &at.app()) }
@@ -99,7 +99,7 @@ resources! {
     }
     "/v2/pods/{pod+}", Leader {
         GET View => |call, at, _| pods::get(call, &at.app()),
-        PUT Operate => |call, at, content| pods::put(call, at.app(), content.body).await,
+        PUT Operate + DryRun => |call, at, content| pods::put(call, at.app(), content.body).await,
         DELETE Operate => |call, at, _| pods::delete(call, at.app()).await,
     }
 
@@ -430,11 +430,11 @@ resources! {
     }
     "/v1/bramble/plan", Leader {
         /// Get the changes that deploying a definition would make
-        POST Change => |call, _, content| native::plan(call, content.body).await,
+        POST Change + DryRun => |call, _, content| native::plan(call, content.body).await,
     }
     "/v1/bramble/translate", Leader {
         /// Translate a Compose file or a docker run command
-        POST Own => |call, _, content| native::translate(call, content.body).await,
+        POST Own + DryRun => |call, _, content| native::translate(call, content.body).await,
     }
     "/v1/bramble/usage", Leader {
         /// Get the resource usage of nodes and tasks
@@ -482,7 +482,7 @@ resources! {
     }
     "/v1/bramble/restore", Leader, Streamed {
         /// Restore the state of a full backup into an empty cluster
-        POST Trusted => |call, _, content| backups::restore(call, content.body).await,
+        POST Trusted + DryRun => |call, _, content| backups::restore(call, content.body).await,
     }
     "/v1/bramble/restore/directory", Leader, Streamed {
         /// Fill an empty host directory from a tar archive
@@ -497,7 +497,7 @@ resources! {
         /// Get a job and its runs
         GET View => |call, at, _| jobs::one(call, at.text(0)),
         /// Create or replace a job
-        PUT Operate => |call, at, content| jobs::put(call, at.text(0), content.body).await,
+        PUT Operate + DryRun => |call, at, content| jobs::put(call, at.text(0), content.body).await,
         /// Enable or disable a job
         PATCH Operate => |call, at, content| jobs::patch(call, at.text(0), content.body).await,
         /// Remove a job

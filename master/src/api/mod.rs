@@ -13,6 +13,7 @@ mod change;
 mod compat;
 mod dispatch;
 mod docker;
+mod dry_run;
 mod edit_locks;
 mod endpoint;
 mod endpoints;

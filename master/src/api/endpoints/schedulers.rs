@@ -13,12 +13,12 @@ resources! {
     "/v1/scheduler/jobs/search", Leader { GET View Any => |call, _, _| Ok(jobs::search(call)) }
     "/v1/scheduler/jobs/summary", Leader { GET View Any => |call, _, _| Ok(jobs::summary(call)) }
     "/v1/scheduler/iso8601", Leader {
-        POST Change Any => |call, _, content| jobs::put_scheduled(call, content.body).await,
-        PUT Change Any => |call, _, content| jobs::put_scheduled(call, content.body).await,
+        POST Change Any + DryRun => |call, _, content| jobs::put_scheduled(call, content.body).await,
+        PUT Change Any + DryRun => |call, _, content| jobs::put_scheduled(call, content.body).await,
     }
     "/v1/scheduler/dependency", Leader {
-        POST Change Any => |call, _, content| jobs::put_dependent(call, content.body).await,
-        PUT Change Any => |call, _, content| jobs::put_dependent(call, content.body).await,
+        POST Change Any + DryRun => |call, _, content| jobs::put_dependent(call, content.body).await,
+        PUT Change Any + DryRun => |call, _, content| jobs::put_dependent(call, content.body).await,
     }
     "/v1/scheduler/job/stat/{job}", Leader { GET View Any => |call, at, _| jobs::stat(call, at.text(0)) }
     "/v1/scheduler/job/success/{job}", Leader {
