@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tar::{Archive, Builder, Entry, EntryType};
 
 /// The name in an archive of a source that is copied. Its real name travels separately.
@@ -39,9 +39,12 @@ pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
 /// # Errors
 /// The destination's parent is missing, a file would replace a directory or the reverse, or I/O fails.
 pub fn unpack(input: impl Read, destination: &Path, name: Option<&str>) -> io::Result<()> {
-    let root = name
-        .filter(|_| destination.is_dir())
-        .map_or(destination.into(), |name| destination.join(name));
+    let child = name.filter(|_| destination.is_dir()).map(|name| destination.join(name));
+    // The source of an earlier copy may have chosen the target of a link there.
+    if let Some(link) = child.as_ref().filter(|child| child.is_symlink()) {
+        fs::remove_file(link).map_err(at(link))?;
+    }
+    let root = child.unwrap_or_else(|| destination.into());
     let mut archive = Archive::new(input);
     archive.set_preserve_mtime(true);
     for (number, entry) in archive.entries()?.enumerate() {
@@ -58,6 +61,16 @@ pub fn unpack(input: impl Read, destination: &Path, name: Option<&str>) -> io::R
         entry.unpack_in(&root)?;
     }
     Ok(())
+}
+
+/// Returns the target of an archive's source, if that is a symlink.
+///
+/// # Errors
+/// The archive cannot be read.
+pub fn link_target(input: impl Read) -> io::Result<Option<PathBuf>> {
+    let mut archive = Archive::new(input);
+    let Some(source) = archive.entries()?.next().transpose()? else { return Ok(None) };
+    Ok(source.link_name()?.map(PathBuf::from))
 }
 
 fn write_file(entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {

@@ -285,3 +285,30 @@ fn validation_errors_are_sentences() {
         assert!(!error.contains("error.") && !error.contains("regular expression"), "{error}");
     }
 }
+
+#[e2e]
+fn cp_never_writes_through_a_link_that_a_task_has_chosen() {
+    use crate::scenarios::volumes::{create, sh};
+    let node = Node::start();
+    create(&node, &serde_json::json!({"id": "a", "cmd": "sleep 1000", "mem": 64}));
+    let root = node.root().display();
+    sh(node.root(), "mkdir -m 700 copies outside && echo mine > outside/file");
+    let copies = format!("{root}/copies");
+    let links = format!(
+        "cd /tmp && mkdir tree && ln -s {root}/outside/file file && ln -s {root}/outside dir && cp -P file dir tree"
+    );
+    node.shell("a", &links);
+    let error = node.fails(&["cp", "a:/tmp/dir", &format!("{copies}/named")]);
+    assert!(error.contains("symbolic link"), "{error}");
+    for source in ["a:/tmp/file", "a:/tmp/dir", "a:/tmp/tree"] {
+        node.succeeds(&["cp", source, &copies]);
+    }
+
+    node.shell("a", "cd /tmp && rm file dir tree/* && mkdir -m 777 dir && echo app | tee file dir/file && cp -a file dir tree");
+    for source in ["a:/tmp/file", "a:/tmp/dir"] {
+        node.succeeds(&["cp", source, &copies]);
+    }
+    let _may_refuse_the_nested_link = node.bramble(&["cp", "a:/tmp/tree", &copies]);
+    assert_eq!(sh(node.root(), "cat copies/file copies/dir/file"), "app\napp\n");
+    assert_eq!(sh(node.root(), "cat outside/* && stat -c %a outside"), "mine\n700\n");
+}

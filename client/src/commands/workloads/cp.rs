@@ -5,7 +5,7 @@ use crate::api::Client;
 use crate::output::write;
 use crate::private_file::temporary_file;
 use anyhow::{Context, Result, bail};
-use bramble_portable::copy::{SOURCE_NAME, pack, unpack};
+use bramble_portable::copy::{SOURCE_NAME, link_target, pack, unpack};
 use clap::Args;
 use std::io::{BufReader, BufWriter, Seek, Write};
 use std::path::Path;
@@ -72,6 +72,15 @@ async fn download(client: &Client, task: &str, path: String, destination: &str) 
     })
     .await?;
     if code == 0 {
+        archive.rewind()?;
+        // A destination is followed if it is a link, so a task must never turn it into one.
+        let creates_child = name.is_some() && Path::new(destination).is_dir();
+        if let Some(target) = link_target(&mut archive)?.filter(|_| !creates_child) {
+            bail!(
+                "the source is a symbolic link to {}. Copy that path, or copy the link into a directory",
+                target.display()
+            );
+        }
         archive.rewind()?;
         unpack(BufReader::new(archive), Path::new(destination), name.as_deref())
             .context("failed to copy")?;
