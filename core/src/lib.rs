@@ -27,6 +27,7 @@ mod missing;
 pub mod model;
 pub mod pattern;
 mod readiness;
+pub mod redaction;
 mod resizing;
 pub mod scaling;
 pub mod scheduler;

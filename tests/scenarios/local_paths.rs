@@ -10,7 +10,7 @@ use std::process::Command;
 const PROJECT: &str = "services: {web: {image: app, init: true, volumes: ['./config:/config', './state.db:/state.db'], \
                        x-bramble: {labels: {BRAMBLE_READY_AFTER: 0s}}}}";
 
-fn started(name: &str) -> Node {
+pub fn started(name: &str) -> Node {
     let node = Node::builder().name(name).start();
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
     node
@@ -35,7 +35,7 @@ pub fn compose(node: &Node, directory: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-fn error_of(mut command: Command) -> String {
+pub fn error_of(mut command: Command) -> String {
     let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     String::from_utf8_lossy(&output.stderr).into()

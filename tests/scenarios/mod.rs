@@ -14,6 +14,7 @@ mod clock;
 mod commands;
 mod compose_data;
 pub(crate) mod compose_files;
+mod compose_safety;
 mod containers;
 mod devices;
 mod disconnected;

@@ -111,6 +111,12 @@ pub fn label_warning(name: &str, value: &str) -> Option<String> {
         let error = label.error(value).filter(|_| matches!(label.on_invalid, OnInvalid::Warn))?;
         return Some(format!("{name} has no effect: it {error}"));
     }
+    if crate::redaction::hides_caddy_routes(name, value) {
+        return Some(format!(
+            "{name} may hold a credential, so the Docker socket omits all caddy labels of this app. Move \
+             the directive to a snippet in the Caddyfile, and use caddy.import"
+        ));
+    }
     name.to_ascii_uppercase().starts_with(OWN_PREFIX).then(|| {
         let known =
             LABELS.iter().map(|label| label.name).filter(|known| known.starts_with(OWN_PREFIX));

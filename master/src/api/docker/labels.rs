@@ -1,42 +1,12 @@
 //! The labels of a container, without the credentials that labels often hold.
 
 use super::container::Container;
+use bramble_core::redaction;
 use std::collections::BTreeMap;
-
-/// A label holds a credential if the last part of its name ends with one of these. The other parts are names
-/// that users choose: omitting a router's `middlewares` because of its name would remove its protection.
-const CREDENTIAL_SUFFIXES: [&str; 18] = [
-    "apikey",
-    "auth",
-    "authorization",
-    "bearer",
-    "command",
-    "cookie",
-    "credential",
-    "credentials",
-    "hash",
-    "key",
-    "pass",
-    "passphrase",
-    "passwd",
-    "password",
-    "pwd",
-    "secret",
-    "token",
-    "users",
-];
-/// Every label below these parts holds one, whatever its name: Caddy's are named after the user.
-const CREDENTIAL_SECTIONS: [&str; 3] = ["basic_auth", "basicauth", "digestauth"];
-/// Replaces a value that contains a credential. No program accepts it as a URL or a rule.
-const REDACTED: &str = "<redacted>";
 
 pub(super) fn of(container: &Container<'_>) -> BTreeMap<String, String> {
     let (app, own) = (container.app, container.member.iter().flat_map(|member| &member.labels));
-    let labels = app.labels.iter().chain(own).filter(|(name, _)| !names_credential(name));
-    let redact =
-        |value: &String| if contains_credential(value) { REDACTED.into() } else { value.clone() };
-    let mut labels: BTreeMap<String, String> =
-        labels.map(|(name, value)| (name.clone(), redact(value))).collect();
+    let mut labels = redaction::public_labels(app.labels.iter().chain(own));
     if app.policy().project().is_some() {
         let service = app.id.segments().next_back().unwrap_or_default();
         labels.insert("com.docker.compose.service".into(), service.into());
@@ -45,75 +15,4 @@ pub(super) fn of(container: &Container<'_>) -> BTreeMap<String, String> {
     labels.insert("bramble.app".into(), app.id.to_string());
     labels.extend(container.task().map(|task| ("bramble.node".into(), task.host.clone())));
     labels
-}
-
-fn names_credential(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    let last = name.trim_end_matches(|c: char| !c.is_ascii_alphabetic());
-    CREDENTIAL_SUFFIXES.iter().any(|suffix| last.ends_with(suffix))
-        || (name.split('.').any(|part| CREDENTIAL_SECTIONS.contains(&part))
-            && !name.contains(".routers."))
-}
-
-/// Finds a URL with a user, a password hash, an HTTP credential, or a setting such as `token=...`.
-fn contains_credential(value: &str) -> bool {
-    let value = value.to_ascii_lowercase();
-    let authorities = value.split("://").skip(1).filter_map(|rest| rest.split(['/', ' ']).next());
-    let is_assigned = |suffix: &&str| {
-        value.match_indices(suffix).any(|(at, _)| {
-            let rest = value[at + suffix.len()..].trim_start_matches(['"', '\'']);
-            rest.starts_with('=')
-                || (rest.starts_with(':') && !rest[1..].starts_with(|c: char| c.is_ascii_digit()))
-        })
-    };
-    authorities.into_iter().any(|authority| authority.contains('@'))
-        || ["$2a$", "$2b$", "$2y$", "$5$", "$6$", "$apr1$", "bearer "]
-            .iter()
-            .any(|marker| value.contains(marker))
-        || CREDENTIAL_SUFFIXES.iter().any(is_assigned)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn credentials_are_found_by_name_and_by_value() {
-        for name in [
-            "HAPROXY_0_AUTH",
-            "BRAMBLE_BACKUP_COMMAND",
-            "homepage.widget.key",
-            "homepage.widgets[0].password",
-            "traefik.http.middlewares.a.basicauth.users",
-            "caddy.basic_auth.admin",
-            "DB_PASSWORD_2",
-            "traefik.http.middlewares.a.headers.customrequestheaders.X-Api-Key",
-        ] {
-            assert!(names_credential(name), "{name}");
-        }
-        for value in [
-            "postgres://u:p@db/x",
-            "http://h/?a=1&apiKey=2",
-            "u:$apr1$x",
-            "Bearer x",
-            r#"{"token": "x"}"#,
-        ] {
-            assert!(contains_credential(value), "{value}");
-        }
-    }
-
-    #[test]
-    fn the_labels_that_protect_a_route_are_kept() {
-        for (name, value) in [
-            ("traefik.http.routers.basicauth.middlewares", "auth@docker,secret"),
-            ("traefik.http.routers.secret.rule", "Host(`key.test`)"),
-            (
-                "traefik.http.middlewares.auth.forwardauth.address",
-                "http://auth:9091/api/verify?rd=https://auth.test",
-            ),
-            ("homepage.href", "https://a.test/@me"),
-        ] {
-            assert!(!names_credential(name) && !contains_credential(value), "{name}");
-        }
-    }
 }

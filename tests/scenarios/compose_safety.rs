@@ -1,0 +1,26 @@
+//! Compose commands expose and delete only what their files and arguments say.
+
+use crate::scenarios::compose_files::project;
+use crate::scenarios::local_paths::{compose, started};
+use bramble_tests::{e2e, succeed};
+
+#[e2e]
+fn the_docker_socket_shows_no_caddy_route_without_its_authentication() {
+    let node = started("n1");
+    let file = "
+services:
+  basic: {image: app, init: true, labels: {caddy: a.test, caddy.basic_auth.bob: x, caddy.reverse_proxy: 'a:80'}}
+  forward: {image: app, init: true, labels: {caddy: b.test, caddy.forward_auth: 'auth:9091'}}";
+    let directory = project(&node, &[("compose.yaml", file)]);
+    let output = compose(&node, &directory, &["up", "-d"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(notes.matches("omits all caddy labels").count(), 1, "{notes}");
+    let mut curl = node.inside("curl");
+    curl.args(["-sSf", "http://docker/containers/json", "--unix-socket"]);
+    curl.arg(node.run_dir().join("docker.sock"));
+    let shown = succeed(curl);
+    assert!(shown.contains("/shop/basic"), "{shown}");
+    assert!(!shown.contains("a.test") && !shown.contains("reverse_proxy"), "{shown}");
+    assert!(shown.contains("b.test") && shown.contains("auth:9091"), "{shown}");
+}
