@@ -34,6 +34,14 @@ pub(crate) struct PendingMount {
     pub location: String,
 }
 
+impl PendingMount {
+    /// Returns the name in the cluster of a named volume.
+    pub(crate) fn volume_name(&self) -> String {
+        let generated = || format!("{}{}", self.declaration.prefix, self.mount.source);
+        self.declaration.name.clone().unwrap_or_else(generated)
+    }
+}
+
 /// The top-level declaration of a mount's volume or config.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Declaration {

@@ -156,6 +156,20 @@ pub fn mounted_paths(
     Ok(drafts.iter().flat_map(storage::paths).collect())
 }
 
+/// Returns the project's own named volumes that the apps with these IDs mount.
+///
+/// # Errors
+/// As [`services`].
+pub fn named_volumes(
+    project: &Project,
+    name: &str,
+    app_ids: &[String],
+) -> Result<Vec<String>, TranslateError> {
+    let (drafts, _) = compose::translate(project, name, Addressing::ServicePorts)?;
+    let selected = drafts.iter().filter(|draft| app_ids.contains(&draft.id()));
+    Ok(selected.flat_map(storage::own_volumes).collect())
+}
+
 /// Returns whether a text starts with `docker run`, optionally preceded by `sudo`, a shell prompt,
 /// comments or other Docker commands. Also accepts `podman` and `nerdctl`.
 pub fn looks_like_run(text: &str) -> bool {

@@ -67,6 +67,17 @@ pub(crate) fn paths(draft: &AppDraft) -> impl Iterator<Item = (String, PathUse)>
     files.chain(mounts.map(|entry| (entry.mount.source.clone(), PathUse::Mount)))
 }
 
+/// Returns the names of the volumes that a draft mounts, except for external ones and local paths.
+pub(crate) fn own_volumes(draft: &AppDraft) -> impl Iterator<Item = String> {
+    let is_own = |entry: &&PendingMount| {
+        entry.mount.source_kind() == SourceKind::Named
+            && !entry.mount.source.is_empty()
+            && !entry.declaration.external
+            && entry.declaration.config.is_none()
+    };
+    pending(draft).filter(is_own).map(PendingMount::volume_name)
+}
+
 /// Translates all pending mounts.
 pub(crate) fn resolve(
     drafts: &mut [AppDraft],
@@ -259,8 +270,7 @@ impl Resolver<'_> {
             (SourceKind::Named, _) => match declaration.protocol() {
                 Some(protocol) => self.share(draft, pending, protocol)?,
                 None => {
-                    let generated = || format!("{}{source}", declaration.prefix);
-                    let name = declaration.name.clone().unwrap_or_else(generated);
+                    let name = pending.volume_name();
                     let stays_persistent =
                         self.storage.is_some_and(|storage| storage.keeps_persistent_volumes)
                             && !self.exists(&name)

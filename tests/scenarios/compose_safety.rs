@@ -2,7 +2,7 @@
 
 use crate::scenarios::compose_files::project;
 use crate::scenarios::local_paths::{compose, started};
-use bramble_tests::{e2e, succeed};
+use bramble_tests::{e2e, eventually, succeed};
 
 #[e2e]
 fn the_docker_socket_shows_no_caddy_route_without_its_authentication() {
@@ -23,4 +23,36 @@ services:
     assert!(shown.contains("/shop/basic"), "{shown}");
     assert!(!shown.contains("a.test") && !shown.contains("reverse_proxy"), "{shown}");
     assert!(shown.contains("b.test") && shown.contains("auth:9091"), "{shown}");
+}
+
+#[e2e(seconds = 30)]
+fn down_deletes_only_the_volumes_of_the_selected_services() {
+    let node = started("n1");
+    let file = "
+services:
+  db: {image: app, init: true, volumes: ['pg15:/d', /anonymous]}
+  cache: {image: app, init: true, volumes: ['cache:/d']}
+  web: {image: app, init: true}
+volumes: {pg15: {}, cache: {}}";
+    let directory = project(&node, &[("compose.yaml", file)]);
+    let run = |arguments: &[&str]| succeed(compose(&node, &directory, arguments));
+    let volumes = || node.succeeds(&["volume", "ls"]);
+    run(&["up", "-d"]);
+    node.shell("shop/db", "echo kept | tee /d/f /anonymous/f");
+    run(&["down"]);
+    run(&["down", "-v", "web"]);
+    assert!(volumes().contains("shop_cache"));
+    run(&["down", "-v", "cache"]);
+    eventually("the removal of the cache", || (!volumes().contains("shop_cache")).then_some(()));
+    run(&["up", "-d", "web"]);
+    succeed(compose(&node, node.root(), &["-p", "shop", "down", "-v", "web"]));
+    run(&["up", "-d", "db"]);
+    assert_eq!(node.shell("shop/db", "cat /d/f /anonymous/f"), "kept\nkept\n");
+
+    run(&["down"]);
+    project(&node, &[("compose.yaml", &file.replace("pg15", "pg16"))]);
+    run(&["down", "-v"]);
+    project(&node, &[("compose.yaml", file)]);
+    run(&["up", "-d", "db"]);
+    assert_eq!(node.shell("shop/db", "cat /d/f && ls /anonymous"), "kept\n");
 }

@@ -20,7 +20,7 @@ use crate::output::{note, print, print_json};
 use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_compose::project_id;
-use bramble_protocol::native::PullPolicy;
+use bramble_protocol::native::{PullPolicy, VolumeState, VolumeView};
 use serde_json::json;
 use std::io::{IsTerminal, stdin, stdout};
 
@@ -38,21 +38,26 @@ struct Deployed {
     apps: Vec<App>,
     /// The apps of services that the file lacks, or whose profile is not active.
     others: Vec<(App, bool)>,
+    /// The app IDs of the services that a command applies to, whether or not they are deployed.
+    selected_ids: Vec<String>,
+    /// The named volumes of those services. `None` without a file.
+    volume_names: Option<Vec<String>>,
 }
 
 /// Returns the apps of `services`, or of all active services. With a project name, no file is needed.
 async fn deployed(client: &Client, source: &SourceArgs, services: &[String]) -> Result<Deployed> {
-    let (group, apps, loaded) = match (read_files(source), &source.project_name) {
+    let (group, apps, file) = match (read_files(source), &source.project_name) {
         (Err(_), Some(name)) if source.files.files.is_empty() => {
             (project_id(name), client.apps().await?.parse()?.apps, None)
         }
         (files, _) => {
             let found = Box::pin(project::identify(client, &files?, source, services)).await?;
-            (found.group, found.cluster.apps, Some(found.loaded))
+            (found.group, found.cluster.apps, Some((found.loaded, found.spelling)))
         }
     };
+    let loaded = file.as_ref().map(|(loaded, _)| loaded);
     let name = |app: &App| app.id.strip_prefix(&format!("/{group}/")).map(str::to_string);
-    let in_file = loaded.as_ref().and_then(|loaded| {
+    let in_file = loaded.and_then(|loaded| {
         Some(loaded.model()["services"].as_object()?.keys().map(|key| project_id(key)).collect())
     });
     let known: Vec<String> = in_file.unwrap_or_else(|| apps.iter().filter_map(name).collect());
@@ -66,11 +71,15 @@ async fn deployed(client: &Client, source: &SourceArgs, services: &[String]) -> 
     };
     let members = apps.into_iter().filter_map(|app| Some((name(&app)?, app)));
     let (selected, others): (Vec<_>, Vec<_>) = members.partition(|(name, _)| wanted.contains(name));
-    let is_orphan = |name: &str| {
-        services.is_empty() && loaded.as_ref().is_some_and(|loaded| !loaded.is_inactive(name))
-    };
+    let is_orphan =
+        |name: &str| services.is_empty() && loaded.is_some_and(|loaded| !loaded.is_inactive(name));
     let others = others.into_iter().map(|(name, app)| (app, is_orphan(&name))).collect();
-    Ok(Deployed { apps: selected.into_iter().map(|(_, app)| app).collect(), others, group })
+    let selected_ids: Vec<String> = wanted.iter().map(|name| format!("/{group}/{name}")).collect();
+    let volume_names = file
+        .map(|(loaded, name)| bramble_compose::named_volumes(&loaded, &name, &selected_ids))
+        .transpose()?;
+    let apps = selected.into_iter().map(|(_, app)| app).collect();
+    Ok(Deployed { group, apps, others, selected_ids, volume_names })
 }
 
 /// Returns the ID of a running task of a service.
@@ -105,13 +114,8 @@ pub async fn run(
             return Box::pin(compose_run::run(client, global, source, args)).await;
         }
         ComposeCommand::Down { volumes, remove_orphans, services } => {
-            return Box::pin(down(
-                client,
-                deployed(client, &source, &services.selected().services).await?,
-                volumes,
-                remove_orphans,
-            ))
-            .await;
+            let services = services.selected().services;
+            return Box::pin(down(client, &source, &services, volumes, remove_orphans)).await;
         }
         ComposeCommand::Ps { args, services, format } => {
             let Deployed { mut apps, others, .. } = deployed(client, &source, &args.names).await?;
@@ -247,12 +251,48 @@ async fn keep_existing(client: &Client, definition: &mut Definition) -> Result<(
     Ok(())
 }
 
+/// Returns the IDs of the volumes that `down --volumes` applies to. The anonymous volumes of deployed
+/// apps are not among them, because they are removed with their apps.
+async fn selected_volumes(
+    client: &Client,
+    project: &Deployed,
+    names_services: bool,
+) -> Result<Vec<String>> {
+    let is_selected = |volume: &VolumeView| {
+        if !volume.named {
+            let is_retained = |id: &String| {
+                project.selected_ids.contains(id) && project.apps.iter().all(|app| app.id != *id)
+            };
+            return volume.state == VolumeState::Kept
+                && volume.app.as_ref().is_some_and(is_retained);
+        }
+        let is_mounted = || volume.users.iter().any(|user| project.selected_ids.contains(user));
+        volumes::is_of_project(volume, &project.group)
+            && match &project.volume_names {
+                Some(names) if !volumes::copies_local_path(volume) => {
+                    names.iter().any(|name| name == volume.display_name())
+                }
+                _ => !names_services || is_mounted(),
+            }
+    };
+    let all = client.volume_records().await?.parse()?;
+    Ok(all.into_iter().filter(is_selected).map(|volume| volume.id).collect())
+}
+
 async fn down(
     client: &Client,
-    Deployed { group, mut apps, others }: Deployed,
+    source: &SourceArgs,
+    services: &[String],
     volumes: bool,
     remove_orphans: bool,
 ) -> Result<u8> {
+    let project = deployed(client, source, services).await?;
+    let volume_ids = if volumes {
+        selected_volumes(client, &project, !services.is_empty()).await?
+    } else {
+        Vec::new()
+    };
+    let Deployed { group, mut apps, others, .. } = project;
     let mut is_whole = true;
     for (app, is_orphan) in others {
         if is_orphan && !remove_orphans {
@@ -271,19 +311,22 @@ async fn down(
     if apps.iter().any(|app| !app.dependencies.is_empty()) {
         groups::apply(client, Action::Stop, apps, true, &wait).await?;
     }
+    // Wiping the group would also delete the retained volumes of services that are not selected.
     let mut removals = Vec::new();
-    if is_whole && client.group(&group).await.is_ok() {
-        removals.push(client.remove_group(&group, volumes).await?.parse()?);
-    }
-    for id in ids.iter().filter(|_| !is_whole) {
+    for id in ids.iter().filter(|_| volumes || !is_whole) {
         removals.push(client.remove_app(id, volumes).await?.parse()?);
     }
     for removal in removals {
         wait::wait_for_deployment(client, &removal.deployment_id, &removal.version, &[], &wait)
             .await?;
     }
+    if is_whole && client.group(&group).await.is_ok() {
+        let removal = client.remove_group(&group, false).await?.parse()?;
+        wait::wait_for_deployment(client, &removal.deployment_id, &removal.version, &[], &wait)
+            .await?;
+    }
     if volumes {
-        volumes::remove_unused_of_group(client, &group).await?;
+        volumes::remove_unused(client, |volume| volume_ids.contains(&volume.id)).await?;
     }
     if is_whole {
         remove_unused_files(client, &group, "").await;

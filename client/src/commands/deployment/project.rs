@@ -91,7 +91,7 @@ pub(super) struct Identity {
     /// The value of the project's label.
     project: String,
     /// The name with the underscores that the group's name lacks, for the names of networks.
-    spelling: String,
+    pub spelling: String,
     working_dir: Option<String>,
     pub cluster: Cluster,
     /// The response to `GET /v2/apps`.

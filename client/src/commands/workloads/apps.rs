@@ -237,7 +237,7 @@ pub async fn remove(client: &Client, global: &GlobalArgs, args: RemoveArgs) -> R
         response => wait::report(client, global, &response?, &[], &wait).await?,
     };
     if removes_named {
-        volumes::remove_unused_of_group(client, &app).await?;
+        volumes::remove_unused(client, |volume| volumes::is_of_project(volume, &app)).await?;
     }
     if group && volumes {
         remove_unused_files(client, app.trim_matches('/'), "").await;

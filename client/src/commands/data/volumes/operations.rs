@@ -156,16 +156,21 @@ pub(crate) fn copies_local_path(volume: &VolumeView) -> bool {
         || name.ends_with("_local")
 }
 
-/// Removes the named volumes of a removed Compose project that nothing else uses, as `docker compose
-/// down --volumes` does.
-pub(crate) async fn remove_unused_of_group(client: &Client, group: &str) -> Result<()> {
-    let scope = format!("/{}", group.trim_matches('/'));
+/// Returns whether a volume is a named volume that the Compose project in `group` has created.
+pub(crate) fn is_of_project(volume: &VolumeView, group: &str) -> bool {
+    volume.named
+        && volume.scope == format!("/{}", group.trim_matches('/'))
+        && volume.labels.contains_key(LABEL_PROJECT)
+}
+
+/// Removes the selected volumes, unless they are in use or have the files of a local path.
+pub(crate) async fn remove_unused(
+    client: &Client,
+    is_selected: impl Fn(&VolumeView) -> bool,
+) -> Result<()> {
     let volumes = client.volume_records().await?.parse()?;
-    let is_own = |volume: &&VolumeView| {
-        volume.named && volume.scope == scope && volume.labels.contains_key(LABEL_PROJECT)
-    };
-    for volume in volumes.iter().filter(is_own) {
-        match volume.users.first() {
+    for volume in volumes.iter().filter(|volume| is_selected(volume)) {
+        match volume.users.first().filter(|_| volume.named) {
             None if copies_local_path(volume) => {
                 let name = volume.display_name();
                 note!(
