@@ -105,6 +105,8 @@ pub(crate) struct AppDraft {
     pub unsupported_volume: Option<String>,
     /// A port that this translation cannot keep at its address, and the reason.
     pub unbound_port: Option<(String, &'static str)>,
+    /// Why the routes cannot be translated. It stops a deployment, but not commands such as `down`.
+    pub route_error: Option<crate::TranslateError>,
     /// Whether a port that is bound to an address needs a network in place of the bridge.
     pub has_bound_port: bool,
     pub network_mode: NetworkMode,

@@ -18,6 +18,7 @@ mod declared_networks;
 mod deploy;
 mod docker_lifecycle;
 mod docker_socket;
+mod entry_points;
 mod error;
 mod extension;
 mod file;

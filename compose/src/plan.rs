@@ -144,9 +144,12 @@ impl Input<'_> {
 
     fn checked(
         self,
-        Translated { mut translation, drafts, obstacles }: Translated,
+        Translated { mut translation, mut drafts, obstacles }: Translated,
         cluster: &Cluster,
     ) -> Result<Translation, TranslateError> {
+        if let Some(error) = drafts.iter_mut().find_map(|draft| draft.route_error.take()) {
+            return Err(error);
+        }
         if let Some((port, problem)) = drafts.iter().find_map(|draft| draft.unbound_port.as_ref()) {
             return Err(TranslateError::at(port, *problem));
         }

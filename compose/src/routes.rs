@@ -3,9 +3,11 @@
 
 use crate::app::{AppDraft, EnvValue, PortMapping};
 use crate::cluster::Cluster;
+use crate::entry_points::{EntryPoints, Exposure};
 use crate::notes::Topic;
 use crate::ports::exposed;
 use crate::traefik::{self, Restrictions, Router};
+use bramble_core::model::LABEL_ENTRY_POINTS;
 use std::collections::BTreeMap;
 
 const PRIVATE_NETWORKS: &str = "127.0.0.0/8 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16";
@@ -17,6 +19,7 @@ struct Route {
     paths: Vec<String>,
     port: Option<u16>,
     restrictions: Restrictions,
+    exposure: Exposure,
 }
 
 /// Adds marathon-lb labels for the apps' hostnames and their access restrictions.
@@ -38,7 +41,16 @@ impl AppDraft {
             let name = &self.name;
             self.notes.add(format!("{name}: {label} is ignored: publish the port instead"));
         }
-        let routers = traefik.routers();
+        let mappings = self.labels.get(LABEL_ENTRY_POINTS).map_or("", String::as_str);
+        let routers = match EntryPoints::parse(&self.name, mappings)
+            .and_then(|known| traefik.routers(&known))
+        {
+            Ok(routers) => routers,
+            Err(error) => {
+                self.route_error = Some(error);
+                return;
+            }
+        };
         let routes = if routers.is_empty() {
             Vec::from_iter(self.nginx_route())
         } else {
@@ -67,7 +79,8 @@ impl AppDraft {
             self.notes.add(format!("{name}: not routed: it has more than {ROUTERS_MAX} routers"));
             return routes;
         }
-        for (index, router) in routers.iter().enumerate() {
+        let published = routers.iter().filter(|router| router.exposure != Exposure::Unpublished);
+        for (index, router) in published.enumerate() {
             let Router { name, hosts, paths, .. } = router;
             if hosts.is_empty() {
                 self.notes.add(format!(
@@ -89,6 +102,7 @@ impl AppDraft {
                     ));
                 }
                 route.port = route.port.or(own_port);
+                route.exposure = route.exposure.max(router.exposure);
                 continue;
             }
             if index > 0 && !self.uses_networks {
@@ -112,7 +126,13 @@ impl AppDraft {
                         ));
                     }
                     let (hosts, paths) = (hosts.clone(), paths.clone());
-                    routes.push(Route { hosts, paths, port: own_port, restrictions });
+                    routes.push(Route {
+                        hosts,
+                        paths,
+                        port: own_port,
+                        restrictions,
+                        exposure: router.exposure,
+                    });
                 }
                 Err(reason) => self.note_unpublished(hosts, &reason),
             }
@@ -126,7 +146,7 @@ impl AppDraft {
         let internal = self.variable_text("NETWORK_ACCESS") == Some("internal");
         let networks = internal.then(|| PRIVATE_NETWORKS.into());
         let restrictions = Restrictions { networks, ..<_>::default() };
-        Some(Route { hosts, paths: Vec::new(), port: None, restrictions })
+        Some(Route { hosts, paths: Vec::new(), port: None, restrictions, exposure: Exposure::Http })
     }
 
     fn variable_text(&self, name: &str) -> Option<&str> {
@@ -140,12 +160,17 @@ impl AppDraft {
         self.notes.add(format!("{}: {} is not published: {reason}", self.name, hosts.join(",")));
     }
 
-    fn add_route(&mut self, Route { hosts, paths, port, restrictions }: Route) {
+    fn add_route(&mut self, Route { hosts, paths, port, restrictions, exposure }: Route) {
         let port = port.unwrap_or_else(|| self.default_route_port());
         let at = self.route_mapping_index(port);
         let hosts = hosts.join(",");
         self.notes.list(Topic::Routed, format!("{hosts} ({})", self.name));
         self.labels.insert(format!("HAPROXY_{at}_VHOST"), hosts);
+        if exposure == Exposure::HttpsOnly {
+            self.labels
+                .entry(format!("HAPROXY_{at}_REDIRECT_TO_HTTPS"))
+                .or_insert_with(|| "true".into());
+        }
         let Restrictions { auth, networks, forward_auth, identity_headers } = restrictions;
         let path = (!paths.is_empty()).then(|| paths.join(" "));
         for (name, value) in [

@@ -1,6 +1,8 @@
 //! Translates access control in Traefik labels. A route is published only if all of its
 //! restrictions can be enforced.
 
+use crate::entry_points::{EntryPoints, Exposure, list};
+use crate::error::TranslateError;
 use bramble_core::services::{Cidr, ForwardAuth};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,6 +44,7 @@ pub(super) struct Router<'a> {
     pub rule: &'a str,
     pub hosts: Vec<String>,
     pub paths: Vec<String>,
+    pub exposure: Exposure,
 }
 
 impl Router<'_> {
@@ -99,14 +102,55 @@ impl Labels {
     }
 
     /// Returns the routers that have a rule.
-    pub fn routers(&self) -> Vec<Router<'_>> {
-        let router = |(label, rule)| Router {
-            name: router_name(label),
-            hosts: arguments(rule, "Host("),
-            paths: arguments(rule, "PathPrefix("),
-            rule,
+    ///
+    /// # Errors
+    /// A router that could be published has an unknown entry point.
+    pub fn routers(
+        &self,
+        entry_points: &EntryPoints<'_>,
+    ) -> Result<Vec<Router<'_>>, TranslateError> {
+        let router = |(label, rule)| {
+            let name = router_name(label);
+            let hosts = arguments(rule, "Host(");
+            let names = self.router_setting(name, "entrypoints");
+            let names = names.filter(|_| !hosts.is_empty() && !self.is_disabled());
+            let mut exposure = entry_points.exposure(name, names.unwrap_or_default())?;
+            if self.requires_tls(name) {
+                exposure = exposure.min(Exposure::HttpsOnly);
+            }
+            Ok(Router { name, hosts, paths: arguments(rule, "PathPrefix("), rule, exposure })
         };
         self.router_labels(".rule").map(router).collect()
+    }
+
+    fn is_disabled(&self) -> bool {
+        self.0.get("traefik.enable").is_some_and(|value| !is_true(value))
+    }
+
+    fn router_setting(&self, router: &str, key: &str) -> Option<&str> {
+        self.0.get(&format!("{ROUTERS}{router}.{key}")).map(String::as_str)
+    }
+
+    /// Returns whether a router passes no plain HTTP request to its service.
+    fn requires_tls(&self, router: &str) -> bool {
+        let tls_options = format!("{ROUTERS}{router}.tls.");
+        let has_tls_options = || self.0.keys().any(|key| key.starts_with(&tls_options));
+        let setting = |middleware: &str, key: &str| {
+            let name = middleware.trim_end_matches("@docker").to_lowercase();
+            self.0.get(&format!("traefik.http.middlewares.{name}.{key}")).map_or("", String::as_str)
+        };
+        let redirects = |middleware: &str| {
+            setting(middleware, "redirectscheme.scheme").eq_ignore_ascii_case("https")
+                || is_true(setting(middleware, "headers.sslredirect"))
+                || (setting(middleware, "redirectregex.regex").starts_with("^http://")
+                    && setting(middleware, "redirectregex.replacement").starts_with("https://"))
+        };
+        let mut middlewares = list(self.router_setting(router, "middlewares").unwrap_or_default());
+        self.router_setting(router, "tls")
+            .map_or_else(has_tls_options, |tls| tls.is_empty() || is_true(tls))
+            || middlewares.any(|name| {
+                redirects(name) || list(setting(name, "chain.middlewares")).any(redirects)
+            })
     }
 
     /// Returns the label of a TCP or UDP router, if there is one.
@@ -117,7 +161,7 @@ impl Labels {
 
     /// Returns the port of the service that a router names.
     pub fn port(&self, router: &Router<'_>) -> Option<&str> {
-        let service = self.0.get(&format!("{ROUTERS}{}.service", router.name))?.to_lowercase();
+        let service = self.router_setting(router.name, "service")?.to_lowercase();
         let service = service.trim_end_matches("@docker");
         let label = format!("traefik.http.services.{service}.loadbalancer.server.port");
         self.0.get(&label).map(String::as_str)
@@ -133,9 +177,7 @@ impl Labels {
         router: &Router<'_>,
         included: &dyn Fn(&str) -> bool,
     ) -> Result<Restrictions, String> {
-        let enabled = self.0.get("traefik.enable");
-        if enabled.is_some_and(|value| !["true", "t", "1"].contains(&value.to_lowercase().as_str()))
-        {
+        if self.is_disabled() {
             return Err("traefik.enable is false".into());
         }
         let labels = |suffix: &'static str| {
@@ -230,8 +272,8 @@ fn arguments(rule: &str, function: &str) -> Vec<String> {
     texts
 }
 
-fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|item| !item.is_empty())
+fn is_true(value: &str) -> bool {
+    ["true", "t", "1"].contains(&value.to_lowercase().as_str())
 }
 
 fn set(slot: &mut Option<String>, value: String) -> Result<(), &'static str> {

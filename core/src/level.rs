@@ -76,3 +76,5 @@ pub const DOCKER_LIFECYCLE: u32 = 11;
 pub const FRAMEWORK_RESULTS: u32 = 11;
 /// The time that keys have lived is recorded, so that their TTLs continue under a new leader.
 pub const COUNTED_TTLS: u32 = 11;
+/// Changing the label that maps Traefik's entry points does not restart tasks.
+pub(crate) const ENTRY_POINTS_LABEL: u32 = 12;

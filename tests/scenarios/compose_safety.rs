@@ -1,7 +1,7 @@
 //! Compose commands expose and delete only what their files and arguments say.
 
 use crate::scenarios::compose_files::project;
-use crate::scenarios::local_paths::{compose, started};
+use crate::scenarios::local_paths::{compose, error_of, started};
 use bramble_tests::{e2e, eventually, succeed};
 
 #[e2e]
@@ -55,4 +55,39 @@ volumes: {pg15: {}, cache: {}}";
     project(&node, &[("compose.yaml", file)]);
     run(&["up", "-d", "db"]);
     assert_eq!(node.shell("shop/db", "cat /d/f && ls /anonymous"), "kept\n");
+}
+
+#[e2e(seconds = 20)]
+fn an_unknown_entry_point_is_refused_until_it_is_mapped() {
+    let node = started("n1");
+    let up = |mappings: &str| {
+        let file = format!(
+            "services: {{web: {{image: app, init: true, labels: ['traefik.http.routers.a.rule=Host(`a.test`)', \
+             traefik.http.routers.a.entrypoints=lan, BRAMBLE_ENTRYPOINTS={mappings}]}}}}"
+        );
+        compose(&node, &project(&node, &[("compose.yaml", &file)]), &["up", "-d"])
+    };
+    let labels = || node.get("/v2/apps/shop/web")["app"]["labels"].clone();
+    succeed(up("lan=none"));
+    assert!(labels()["HAPROXY_0_VHOST"].is_null());
+    succeed(up("lan=https"));
+    eventually("a redirect", || {
+        let mut curl = node.inside("curl");
+        curl.args([
+            "-s",
+            "-o",
+            "/dev/null",
+            "-w",
+            "%{redirect_url}",
+            "-H",
+            "Host: a.test",
+            "127.0.0.1",
+        ]);
+        (curl.output().unwrap().stdout == b"https://a.test/").then_some(())
+    });
+    let before = labels();
+    assert!(error_of(up("lan=yes")).contains("expected NAME=http"));
+    assert!(error_of(up("other=http")).contains("unknown entry point 'lan'"));
+    assert_eq!(labels(), before);
+    succeed(compose(&node, &node.root().join("shop"), &["down"]));
 }

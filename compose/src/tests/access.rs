@@ -81,3 +81,27 @@ fn a_container_with_a_bound_port_has_no_open_host_port() {
         assert!(app["container"]["portMappings"][0]["hostPort"].is_null(), "{app}");
     }
 }
+
+#[test]
+fn a_route_serves_plain_http_only_if_one_of_its_routers_does() {
+    const SECOND: &str =
+        "routers.a.tls=true routers.b.rule=Host(`a.test`) routers.b.entrypoints=web";
+    let redirecting =
+        format!("{SECOND} routers.b.middlewares=s middlewares.s.redirectscheme.scheme=https");
+    for (settings, redirects) in [
+        ("routers.a.entrypoints=web,websecure", false),
+        ("routers.a.tls=false", false),
+        (SECOND, false),
+        ("routers.a.entryPoints=webSecure", true),
+        ("routers.a.tls=true routers.a.entrypoints=http,https", true),
+        ("routers.a.tls.certresolver=le", true),
+        (&redirecting, true),
+    ] {
+        let labels = ["routers.a.rule=Host(`a.test`)"].into_iter().chain(settings.split(' '));
+        let labels: Vec<String> = labels.map(|label| format!("traefik.http.{label}")).collect();
+        let site = format!("services: {{web: {{image: x, labels: {labels:?}}}}}");
+        let labels = &planned(file(&site, "site"), &current(Vec::new())).unwrap().apps[0]["labels"];
+        assert_eq!(labels["HAPROXY_0_VHOST"], "a.test", "{settings}");
+        assert_eq!(labels["HAPROXY_0_REDIRECT_TO_HTTPS"] == "true", redirects, "{settings}");
+    }
+}

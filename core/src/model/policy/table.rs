@@ -6,7 +6,8 @@ use super::parse::{
 use super::rollout::{CanarySize, canary_size};
 use super::{AppPolicy, Label, LabelTopic, OnInvalid, replication};
 use crate::level::{
-    DOCKER_LIFECYCLE, FULL_BACKUP, JOBS, PROJECT_LABEL, ROUTING_LABELS, VOLUMES, WORKING_DIR_LABEL,
+    DOCKER_LIFECYCLE, ENTRY_POINTS_LABEL, FULL_BACKUP, JOBS, PROJECT_LABEL, ROUTING_LABELS,
+    VOLUMES, WORKING_DIR_LABEL,
 };
 use crate::model::Schedule;
 use crate::model::{DeviceRequest, Replication, device_requests};
@@ -343,6 +344,10 @@ labels! {
         /// Only the translation of Compose files and `docker run` reads it.
         LABEL_DOCKER_SOCKET = "BRAMBLE_DOCKER_SOCKET", "`true`, `false`";
         wants_docker_socket() -> bool = parse::boolean, Warn, in_place(DOCKER_LIFECYCLE);
+        /// Maps the [entry points](../guides/compose.md#entry-points) of a service's Traefik routers. Only the
+        /// translation of Compose files and `docker run` reads it.
+        LABEL_ENTRY_POINTS = "BRAMBLE_ENTRYPOINTS", "`NAME=http`, `NAME=https` or `NAME=none`, separated by commas";
+        entry_points() -> Option<&'a str> = parse::text, Warn, in_place(ENTRY_POINTS_LABEL);
         /// The directory that a project without a name was deployed from.
         LABEL_WORKING_DIR = "com.docker.compose.project.working_dir", "A path";
         working_dir() -> Option<&'a str> = Ok::<_, String>, Warn, in_place(WORKING_DIR_LABEL);
