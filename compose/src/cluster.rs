@@ -1,6 +1,6 @@
 //! The facts about a cluster that a translation depends on.
 
-use bramble_core::model::{LABEL_SERVICE, Permission};
+use bramble_core::model::{LABEL_AUTOSCALE_IDLE, LABEL_SERVICE, Permission};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +22,8 @@ pub struct Cluster {
     /// Whether all nodes support Docker's lifecycle, service addresses, digests and updates of files.
     pub is_current: bool,
     pub has_several_nodes: bool,
+    /// Whether the deployment removes the apps of its project that the input lacks.
+    pub removes_orphans: bool,
     /// The permissions that the nodes have. `None` unless it is known for all of them.
     pub permissions: Option<BTreeSet<Permission>>,
 }
@@ -119,6 +121,21 @@ impl<'a> DeployedApp<'a> {
     /// Returns the names of the networks in `networks`.
     pub(crate) fn networks(self) -> impl Iterator<Item = &'a str> {
         self.list("/networks").filter_map(|network| network["name"].as_str())
+    }
+
+    /// An app that has scaled itself to zero is not stopped, because the next request starts it.
+    pub(crate) fn is_stopped(self) -> bool {
+        self.0["instances"] == 0 && self.0["labels"][LABEL_AUTOSCALE_IDLE].is_null()
+    }
+
+    /// Returns the only node on which the app's constraints let it run.
+    pub(crate) fn pinned_node(self) -> Option<&'a str> {
+        let is_pin = |rule: &&Value| {
+            rule[0] == "hostname"
+                && ["IS", "CLUSTER", "LIKE"].iter().any(|operator| rule[1] == *operator)
+        };
+        let name = self.list("/constraints").find(is_pin)?[2].as_str();
+        name.filter(|name| !name.contains(['|', '*', '+', '?', '[']))
     }
 
     pub(crate) fn is_on_networks(self) -> bool {

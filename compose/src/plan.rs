@@ -162,23 +162,16 @@ impl Input<'_> {
             ));
         }
         obstacles::check(&drafts, &obstacles, cluster)?;
-        let notes = match self {
-            Input::OneOff(_) => {
-                let without_apps = Cluster { api_port: cluster.api_port, ..Cluster::default() };
-                port_checks::check(&drafts, &without_apps, false)?
+        let mut notes = port_checks::check(&drafts, cluster, self)?;
+        if !matches!(self, Input::OneOff(_)) {
+            notes.extend(name_conflicts(&drafts, cluster));
+            for (draft, app) in drafts.iter().zip(&mut translation.apps) {
+                let deployed = cluster.deployed().find(|other| other.id() == draft.id());
+                notes.extend(
+                    deployed.and_then(|deployed| draft.keep_deployed_values(app, deployed.0)),
+                );
             }
-            _ => {
-                let mut notes = port_checks::check(&drafts, cluster, self.is_project())?;
-                notes.extend(name_conflicts(&drafts, cluster));
-                for (draft, app) in drafts.iter().zip(&mut translation.apps) {
-                    let deployed = cluster.deployed().find(|other| other.id() == draft.id());
-                    notes.extend(
-                        deployed.and_then(|deployed| draft.keep_deployed_values(app, deployed.0)),
-                    );
-                }
-                notes
-            }
-        };
+        }
         translation.notes.splice(0..0, notes);
         Ok(translation)
     }

@@ -1,44 +1,54 @@
 //! Checks the ports of translated apps against those of the API and of existing apps.
 
+use crate::Input;
 use crate::app::{AppDraft, PortMapping};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, DeployedApp};
 use crate::error::TranslateError;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The deployed apps that serve each port number and protocol.
-type Owners<'a> = BTreeMap<(u16, &'static str), Vec<&'a str>>;
+type Owners<'a> = BTreeMap<(u16, &'static str), Vec<DeployedApp<'a>>>;
 
-/// Returns a note for each port that is in use. `is_project` makes it an error if services would
-/// reach another app instead of each other.
+/// Returns a note for each port that is in use.
 ///
 /// # Errors
-/// An app cannot start, or would send its data to another project. A port that the app is already
+/// An app cannot start, would take the port of a running app, or would send its data to another
+/// project. A port that the app is already
 /// deployed with gets a note instead, so that the rest of its file can still be updated.
 pub(crate) fn check(
     drafts: &[AppDraft],
     cluster: &Cluster,
-    is_project: bool,
+    input: Input<'_>,
 ) -> Result<Vec<String>, TranslateError> {
     let mut owners = Owners::new();
-    for app in cluster.deployed() {
+    let replaces_apps = !matches!(input, Input::OneOff(_));
+    let ids: BTreeSet<String> = drafts.iter().filter(|_| replaces_apps).map(AppDraft::id).collect();
+    let is_removed = |app: &DeployedApp<'_>| {
+        cluster.removes_orphans
+            && !ids.contains(app.id())
+            && drafts.iter().any(|draft| draft.group == app.group_and_name().0)
+    };
+    for app in cluster.deployed().filter(|app| !is_removed(app)) {
         for port in app.ports() {
             for protocol in
                 ["tcp", "udp"].into_iter().filter(|protocol| port.has_protocol(protocol))
             {
-                owners.entry((port.number, protocol)).or_default().push(app.id());
+                owners.entry((port.number, protocol)).or_default().push(app);
             }
         }
     }
-    let ids: BTreeSet<String> = drafts.iter().map(AppDraft::id).collect();
     let mut notes = Vec::new();
     for draft in drafts {
         let id = draft.id();
         for mapping in &draft.port_mappings {
             let Some(number) = draft.fixed_port(mapping) else { continue };
             let users = owners.get(&(number, mapping.protocol)).map_or(&[][..], Vec::as_slice);
-            let other = users.iter().find(|user| !ids.contains(**user));
+            let others = || users.iter().filter(|user| !ids.contains(user.id()));
+            let rival =
+                others().find(|other| mapping.published && competes(draft, mapping, **other));
+            let other = rival.or(others().next()).map(|other| other.id());
             // Without networks, the other services connect to this service port by name.
-            let is_reached_by_name = is_project
+            let is_reached_by_name = input.is_project()
                 && drafts.len() > 1
                 && !draft.uses_networks
                 && mapping.service == Some(mapping.container_port);
@@ -49,16 +59,31 @@ pub(crate) fn check(
                     (api_conflict(draft, mapping, number), mapping.published || is_reached_by_name)
                 }
                 Some(other) if is_reached_by_name => (name_conflict(draft, number, other), true),
+                Some(other) if rival.is_some() => (port_in_use(number, other), true),
                 Some(other) => (app_conflict(number, other), false),
                 None => continue,
             };
-            if is_fatal && !users.contains(&id.as_str()) {
+            let is_deployed = replaces_apps && users.iter().any(|user| user.id() == id);
+            if is_fatal && !is_deployed {
                 return Err(TranslateError::at(&id, problem));
             }
             notes.push(format!("{id}: {problem}"));
         }
     }
     Ok(notes)
+}
+
+/// Returns whether a published port would take connections from `other`, or get none. Apps that are
+/// pinned to different nodes can each have the host port there.
+fn competes(draft: &AppDraft, mapping: &PortMapping, other: DeployedApp<'_>) -> bool {
+    let definition = draft.json();
+    let nodes = DeployedApp(&definition).pinned_node().zip(other.pinned_node());
+    let is_apart = mapping.host.is_some() && nodes.is_some_and(|(own, other)| own != other);
+    !other.is_stopped() && !is_apart
+}
+
+fn port_in_use(number: u16, other: &str) -> String {
+    format!("port {number} is in use by {other}. Publish another port, or remove {other} first")
 }
 
 fn api_conflict(draft: &AppDraft, mapping: &PortMapping, number: u16) -> String {
@@ -87,8 +112,8 @@ fn name_conflict(draft: &AppDraft, number: u16, other: &str) -> String {
 
 fn app_conflict(number: u16, other: &str) -> String {
     format!(
-        "service port {number} is also used by {other}, and only the older app gets its \
-         connections. Choose another port"
+        "service port {number} is also used by {other}, so a node that does not have it as a \
+         task's host port sends its connections only to the older app. Choose another port"
     )
 }
 

@@ -18,7 +18,7 @@ services:
     assert_eq!(notes.matches("omits all caddy labels").count(), 1, "{notes}");
     let mut curl = node.inside("curl");
     curl.args(["-sSf", "http://docker/containers/json", "--unix-socket"]);
-    curl.arg(node.run_dir().join("docker.sock"));
+    curl.arg(node.run_dir().join("docker-api.sock"));
     let shown = succeed(curl);
     assert!(shown.contains("/shop/basic"), "{shown}");
     assert!(!shown.contains("a.test") && !shown.contains("reverse_proxy"), "{shown}");
@@ -90,4 +90,29 @@ fn an_unknown_entry_point_is_refused_until_it_is_mapped() {
     assert!(error_of(up("other=http")).contains("unknown entry point 'lan'"));
     assert_eq!(labels(), before);
     succeed(compose(&node, &node.root().join("shop"), &["down"]));
+}
+
+#[e2e(seconds = 20)]
+fn the_port_of_a_running_app_cannot_be_published_again() {
+    let node = started("n1");
+    let up = |service: &str, flags: &[&str]| {
+        let file =
+            format!("services: {{{service}: {{image: app, init: true, ports: ['8000:80']}}}}");
+        let directory = project(&node, &[("compose.yaml", &file)]);
+        compose(&node, &directory, &[&["-p", "shop", "up", "-d"], flags].concat())
+    };
+    succeed(up("web", &[]));
+    let run = ["run", "-d", "--init", "-p", "8000:80", "--name", "second", "app"];
+    let one_off = node.bramble(&["run", "--rm", "-p", "8000:80", "app", "true"]);
+    for error in [
+        node.fails(&run),
+        error_of(up("renamed", &[])),
+        String::from_utf8_lossy(&one_off.stderr).into(),
+    ] {
+        assert!(error.contains("port 8000 is in use by /shop/web"), "{error}");
+    }
+    assert_eq!(node.get("/v2/apps")["apps"].as_array().map(Vec::len), Some(1));
+    succeed(up("renamed", &["--remove-orphans"]));
+    succeed(compose(&node, &node.root().join("shop"), &["stop"]));
+    node.succeeds(&run);
 }

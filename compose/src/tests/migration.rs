@@ -64,7 +64,8 @@ fn without_networks_a_project_must_not_reach_the_database_of_another() {
     let api = "services: {api: {image: x, expose: [8080]}, web: {image: x}}";
     refused(planned(file(api, "shop"), &old), api, "bramble's API");
     let old = Cluster { apps: shop.apps, ..old };
-    refused(planned(file(FILE, "blog"), &old), FILE, "db:5432 could reach /shop/db");
+    let blog = FILE.replace("81:80", "82:80");
+    refused(planned(file(&blog, "blog"), &old), &blog, "db:5432 could reach /shop/db");
     // Both are deployed already, so the collision must not block updates.
     let both = Cluster { apps: [old.apps.clone(), on_bridge(FILE, "blog")].concat(), ..old };
     noted(&planned(file(FILE, "blog"), &both).unwrap(), &["db:5432 could reach /shop/db"]);

@@ -173,7 +173,10 @@ fn conflicts_with_other_projects_are_noted() {
     let text = "services: {db: {image: x, ports: ['81:80', '82:80/udp'], networks: [a]}}\n\
                 networks: {a: {name: common}}";
     let other = text.replace("/udp", "");
-    let apps = planned(file(&other, "blog"), &cluster()).unwrap().apps;
+    let mut apps = planned(file(&other, "blog"), &cluster()).unwrap().apps;
+    let running = Cluster { apps: apps.clone(), ..cluster() };
+    refused(planned(file(text, "shop"), &running), text, "port 81 is in use by /blog/db");
+    apps[0]["instances"] = 0.into();
     let translation = on(&Cluster { apps, ..cluster() }, text);
     noted(&translation, &["service port 81", "/blog/db"]);
     noted(&translation, &["common", "both /shop/db and /blog/db"]);

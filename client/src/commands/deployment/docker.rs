@@ -150,14 +150,15 @@ async fn run_once(
     // Add `-d`, because the notes on differences between apps and containers do not apply here.
     let arguments: Vec<String> = ["-d".to_string()].iter().chain(arguments).cloned().collect();
     let has_network = option(options, &NETWORK).is_some();
-    let cluster = if has_network || option(options, &["publish"]).is_some() {
+    let publishes = option(options, &["publish"]).is_some();
+    let cluster = if has_network || publishes {
         cluster(client, Value::Null, has_network).await?
     } else {
         Cluster::default()
     };
     // A run has no earlier persistent volumes, and may mount any volume by its name.
     let mut cluster = with_nodes(client, cluster, false).await?;
-    if option(options, &NETWORK).is_some_and(|mode| mode.starts_with("container:")) {
+    if publishes || option(options, &NETWORK).is_some_and(|mode| mode.starts_with("container:")) {
         cluster.apps = client.apps().await?.json["apps"].as_array().cloned().unwrap_or_default();
     }
     let is_interactive = option(options, &["interactive"]) == Some("true");

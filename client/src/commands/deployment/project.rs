@@ -209,6 +209,7 @@ pub(crate) async fn translate(
         }
     }
     facts.storage = storage;
+    facts.removes_orphans = options.remove_orphans;
     let earlier = Deployed { client, group: &group, cluster: &facts };
     let mut translation = translation::translate(
         client,

@@ -94,6 +94,7 @@ fn cluster(call: &RequestContext) -> (Vec<Arc<App>>, Cluster) {
             tunnel_problems: problems(&tunnels),
             storage: storage(state),
             is_current: state.all_nodes_support(level::DOCKER_LIFECYCLE),
+            removes_orphans: false,
             has_several_nodes: state.agents.len() > 1,
             permissions: permissions(state, &offers),
         };
