@@ -78,3 +78,5 @@ pub const FRAMEWORK_RESULTS: u32 = 11;
 pub const COUNTED_TTLS: u32 = 11;
 /// Changing the label that maps Traefik's entry points does not restart tasks.
 pub(crate) const ENTRY_POINTS_LABEL: u32 = 12;
+/// A version whose rollout did not finish never becomes a rollback target.
+pub(crate) const TRUSTED_VERSIONS: u32 = 12;

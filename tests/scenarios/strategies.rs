@@ -189,3 +189,20 @@ fn an_unhealthy_version_is_rolled_back_automatically() {
     }
     events.wait_for("event: deployment_failed");
 }
+
+#[e2e(seconds = 25)]
+fn a_rollback_skips_a_withdrawn_canary() {
+    let node = Node::start();
+    for cmd in [ONE, TWO] {
+        assert!(
+            deploy(&node, &version(cmd, json!({ "BRAMBLE_READY_AFTER": "0s" }))).status.success()
+        );
+    }
+    let canary = deploy(&node, &version("sleep 10003", json!({ "BRAMBLE_CANARY": "1" })));
+    assert_eq!(canary.status.code(), Some(EXIT_AWAITING_PROMOTION), "{canary:?}");
+    node.succeeds(&["withdraw", "web", "--wait"]);
+    let versions = node.succeeds(&["versions", "web"]);
+    assert!(versions.contains("cmd,labels"), "{versions}");
+    node.succeeds(&["rollback", "web", "--wait"]);
+    assert_eq!(node.get("/v2/apps/web")["app"]["cmd"], ONE);
+}

@@ -83,6 +83,11 @@ pub(super) fn deploy_change(
     }
     let deployment = deployment(state, id, &draft, request.rollback_of.clone())?;
     // Nothing below this point can fail.
+    let is_untrusted = |id: &&AppId| {
+        state.level >= level::TRUSTED_VERSIONS
+            && state.rollout(id).is_some_and(|rollout| !rollout.is_trusted())
+    };
+    let untrusted: BTreeSet<AppId> = draft.apps.keys().filter(is_untrusted).cloned().collect();
     let mut events = Vec::new();
     for id in locks {
         if let Some(deployment) = state.deployments.remove(&id) {
@@ -94,7 +99,7 @@ pub(super) fn deploy_change(
     let touched: Vec<AppId> = draft.apps.keys().cloned().collect();
     for (id, app) in draft.apps {
         match app {
-            Some(app) => put(state, app, &mut events),
+            Some(app) => put(state, app, !untrusted.contains(&id), &mut events),
             None => remove(state, &id, &mut events),
         }
     }
@@ -229,7 +234,8 @@ fn overlay<K: Ord + Clone, V: Clone>(base: &mut BTreeMap<K, V>, drafted: &BTreeM
     }
 }
 
-fn put(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
+/// `is_trusted` is false if the version that is replaced has an unfinished rollout.
+fn put(state: &mut State, app: Arc<App>, is_trusted: bool, events: &mut Vec<Event>) {
     let id = app.id.clone();
     let version = app.version;
     let is_healthy = state.level >= level::HISTORY && state.has_healthy_task(&id);
@@ -239,7 +245,7 @@ fn put(state: &mut State, app: Arc<App>, events: &mut Vec<Event>) {
     if record.app == app {
         return;
     }
-    if is_healthy {
+    if is_healthy && is_trusted {
         record.known_good.insert(record.app.last_config_change);
     }
     let (mut added_checks, mut removed_checks) = (Vec::new(), 0);

@@ -7,6 +7,8 @@ use crate::output::print;
 use crate::table::Table;
 use anyhow::Result;
 use clap::Args;
+use serde_json::Value;
+use std::collections::BTreeSet;
 
 #[derive(Args, Debug)]
 pub struct VersionsArgs {
@@ -21,19 +23,35 @@ pub async fn run(client: &Client, global: &GlobalArgs, args: VersionsArgs) -> Re
     };
     let why = client.why(&args.app).await?.parse().unwrap_or_default();
     let target = why.way_back.unwrap_or_default().version;
-    let mut table = Table::new(&["VERSION", "INSTANCES", "IMAGE/COMMAND", ""]);
-    for (index, version) in list.versions.into_iter().enumerate() {
-        let app = client.app_version(&args.app, &version).await?.parse()?;
+    let mut definitions = Vec::new();
+    for version in &list.versions {
+        definitions.push(client.app_version(&args.app, version).await?);
+    }
+    let mut table = Table::new(&["VERSION", "INSTANCES", "IMAGE/COMMAND", "CHANGED", ""]);
+    for (index, (version, definition)) in list.versions.into_iter().zip(&definitions).enumerate() {
+        let app = definition.parse()?;
+        let previous = definitions.get(index + 1).unwrap_or(definition);
+        let changed = changed_fields(&previous.json, &definition.json);
         let note = match index {
             0 => "current",
             _ if version == target => "rollback target",
             _ => "",
         };
         let instances = app.instances.to_string();
-        table.row(vec![version, instances, image_or_command(&app), note.into()]);
+        table.row(vec![version, instances, image_or_command(&app), changed, note.into()]);
     }
     print(&table.render())?;
     Ok(0)
+}
+
+/// Lists the top-level fields in which two definitions differ.
+fn changed_fields(old: &Value, new: &Value) -> String {
+    let objects = [old, new].into_iter().filter_map(Value::as_object);
+    let names: BTreeSet<&str> =
+        objects.flat_map(|fields| fields.keys().map(String::as_str)).collect();
+    let is_changed = |name: &&str| !name.starts_with("version") && old[name] != new[name];
+    let changed: Vec<&str> = names.into_iter().filter(is_changed).collect();
+    if changed.is_empty() { "-".into() } else { changed.join(",") }
 }
 
 /// Returns the app's image, or else its command, truncated to one short line.
