@@ -112,3 +112,20 @@ fn commands_show_events_and_resource_usage() {
     bash.arg("-c").arg(format!("source {}; {completion_script}", script.display()));
     assert_eq!(succeed(bash).trim(), "deploy deployments");
 }
+
+#[e2e]
+fn a_node_shows_its_version_and_the_usage_of_its_disk() {
+    let node = Node::start();
+    let version = env!("CARGO_PKG_VERSION");
+    let id = node.get("/v1/bramble/agents")[0]["id"].clone();
+    let page = eventually("a measured disk", || {
+        let page =
+            node.api("GET", &format!("/ui/machines/{}", id.as_str()?), None).expect(200).body;
+        let gauge = page.split_once("<small>Disk</small>")?.1;
+        let width = gauge.split_once(r#"class="used" width=""#)?.1;
+        (!width.starts_with("0%")).then(|| page.clone())
+    });
+    assert!(page.contains(&format!("<dd>{version}</dd>")), "{page}");
+    assert!(node.succeeds(&["nodes"]).contains(version));
+    assert!(node.succeeds(&["inspect", &node.name]).contains(version));
+}

@@ -44,6 +44,15 @@ pub struct ClusterSnapshot<'a> {
 pub struct Usage {
     pub nodes: BTreeMap<AgentId, Used>,
     pub tasks: BTreeMap<AgentId, BTreeMap<InstanceId, Used>>,
+    pub disks: BTreeMap<AgentId, DiskUsage>,
+}
+
+/// The file system of a node's data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskUsage {
+    /// Includes the blocks that the file system reserves, so the rest is available.
+    pub used_bytes: u64,
+    pub total_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -19,7 +19,7 @@ mod texts;
 mod transitions;
 mod views;
 
-pub use context::{ClusterSnapshot, Query, Request, Usage, Used};
+pub use context::{ClusterSnapshot, DiskUsage, Query, Request, Usage, Used};
 pub use format::instance as instance_name;
 pub use login::{LoginError, LoginForm, LoginStage, continue_to_https, login};
 pub use texts::Language;

@@ -3,8 +3,8 @@
 use super::nodes;
 use crate::alerts;
 use crate::components::{
-    self, Action, Form, Header, Input, Table, badge, empty, facts, menu, meter, opener, paginate,
-    part, section, time, usage_section,
+    self, Action, Form, Header, Input, Table, badge, empty, facts, menu, opener, paginate, part,
+    section, time, usage_section,
 };
 use crate::context::{Context, View};
 use crate::{format, links};
@@ -28,7 +28,6 @@ pub(crate) fn view(context: &Context<'_>, id: &AgentId) -> Option<View> {
         actions: menu(t.more_actions(), nodes::actions(context, agent)),
         ..Header::default()
     };
-    let disk = load.disk;
     Some(View::new(
         &*agent.name,
         html! {
@@ -37,11 +36,7 @@ pub(crate) fn view(context: &Context<'_>, id: &AgentId) -> Option<View> {
             div.grid {
                 div.card.pad { (load.cpu.gauge(t, t.cpu())) }
                 div.card.pad { (load.memory.gauge(t, t.memory())) }
-                div.card.pad {
-                    p.row.spread { small { (t.disk()) } small { (format::size(disk.total)) } }
-                    (meter(0, disk.reserved, disk.total))
-                    small { (t.amount_reserved(format::size(disk.reserved))) }
-                }
+                div.card.pad { (load.disk.gauge(t, t.disk())) }
             }
             @if agent.reachable {
                 (usage_section(context.request, t.usage(),
@@ -70,6 +65,7 @@ fn hardware(context: &Context<'_>, agent: &Agent) -> Markup {
     let pressure = vitals.pressure.unwrap_or_default();
     facts([
         (t.address(), html! { code { (agent.reach.host) } }),
+        (t.version(), text(vitals.version)),
         (t.temperature(), text(vitals.temperature_c.map(|degrees| format!("{degrees}\u{a0}°C")))),
         (t.undervoltage(), occurrence(vitals.undervoltage)),
         (t.throttled(), occurrence(vitals.throttled)),

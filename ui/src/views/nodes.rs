@@ -31,6 +31,7 @@ pub(super) fn loads<'a>(context: &Context<'a>) -> BTreeMap<&'a AgentId, Load> {
         let (reserved, tasks) = sums.get(id).copied().unwrap_or_default();
         let (used, total) =
             (context.snapshot.usage.nodes.get(id).filter(|_| agent.reachable), agent.total);
+        let disk = context.snapshot.usage.disks.get(id).filter(|_| agent.reachable);
         (
             id,
             Load {
@@ -48,9 +49,9 @@ pub(super) fn loads<'a>(context: &Context<'a>) -> BTreeMap<&'a AgentId, Load> {
                 },
                 disk: Amount {
                     is_cpu: false,
-                    used: None,
+                    used: disk.map(|disk| disk.used_bytes),
                     reserved: reserved.disk_bytes,
-                    total: total.disk_bytes,
+                    total: disk.map_or(total.disk_bytes, |disk| disk.total_bytes),
                 },
                 tasks,
             },

@@ -187,6 +187,7 @@ mod tests {
             assert!(attribute(bad).is_err(), "{bad:?}");
         }
         let agent = AgentView {
+            version: None,
             named_volumes: true,
             host_volumes: false,
             privileged: false,

@@ -72,7 +72,7 @@ pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
         print_json(&serde_json::to_value(nodes)?)?;
         return Ok(0);
     }
-    let mut table = Table::new(&["NAME", "ID", "STATUS", "ROLE", "RAFT", "TASKS"]);
+    let mut table = Table::new(&["NAME", "ID", "STATUS", "ROLE", "RAFT", "TASKS", "VERSION"]);
     for node in &nodes {
         table.row(vec![
             node.name.clone(),
@@ -81,6 +81,7 @@ pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
             node.role().into(),
             node.raft_role().into(),
             node.agent.as_ref().map_or_else(|| "-".into(), |agent| agent.tasks.to_string()),
+            node.agent.as_ref().and_then(|agent| agent.version.as_deref()).unwrap_or("-").into(),
         ]);
     }
     table.sorted().print()?;

@@ -28,6 +28,9 @@ pub struct Vitals {
     pub alerts: Vec<HostAlert>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pressure: Option<Pressure>,
+    /// The version of bramble, from 0.4.0 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
 }
 
 /// Signs that a host is too slow or too small for its load.

@@ -156,6 +156,7 @@ fn view(state: &State, agent: &Agent, live: &LiveAgents) -> AgentView {
         devices: devices.iter().map(|device| device_view(state, &agent.id, device)).collect(),
         occupied_ports: offer.map(|offer| offer.occupied_ports.clone()).unwrap_or_default(),
         named_volumes: agent.storage.is_some(),
+        version: offer.and_then(|offer| offer.vitals.version.clone()),
         feature_level: agent.level.min(state.level),
         privileged: offer.is_some_and(|offer| {
             !offer.denied.contains(&bramble_core::model::Permission::Privileged)

@@ -5,7 +5,7 @@ use crate::api::call::RequestContext;
 use crate::api::native;
 use bramble_core::model::{AgentId, AppId, InstanceId, TaskId};
 use bramble_protocol::usage::{Span, UsageReport};
-use bramble_ui::{Request, Used};
+use bramble_ui::{DiskUsage, Request, Used};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,6 +18,9 @@ const SAMPLE_GAP: Duration = Duration::from_secs(1);
 /// Starts the measurements that a page needs, unless they are recent.
 pub(super) fn refresh(call: &RequestContext, request: Request<'_>) {
     let wanted: BTreeSet<Option<AgentId>> = match request.segments() {
+        ("machines", id) if call.shared.api.streams.connected().contains(&AgentId::new(id)) => {
+            [None, Some(AgentId::new(id))].into()
+        }
         ("" | "machines", _) => [None].into(),
         ("apps", id) if !id.is_empty() && !request.query.contains_key("tab") => {
             call.api().store.read(|state| {
@@ -38,7 +41,7 @@ pub(super) fn refresh(call: &RequestContext, request: Request<'_>) {
             tokio::spawn(async move {
                 match subject {
                     None => measure_nodes(&call).await,
-                    Some(agent) => measure_tasks(&call, agent).await,
+                    Some(agent) => measure_disk_and_tasks(&call, agent).await,
                 }
             });
             Instant::now()
@@ -59,9 +62,14 @@ async fn measure_nodes(call: &RequestContext) {
     call.shared.web_ui.usage.send_modify(|usage| usage.nodes = all.into_iter().flatten().collect());
 }
 
-async fn measure_tasks(call: &RequestContext, agent: AgentId) {
+async fn measure_disk_and_tasks(call: &RequestContext, agent: AgentId) {
     let sample = async || Some((native::measure(call, &agent).await.ok()?, Instant::now()));
     let first = sample().await;
+    if let Some((UsageReport { host, .. }, _)) = &first {
+        let used_bytes = host.disk_bytes.saturating_sub(host.disk_free_bytes);
+        let disk = DiskUsage { used_bytes, total_bytes: host.disk_bytes };
+        call.shared.web_ui.usage.send_modify(|usage| _ = usage.disks.insert(agent.clone(), disk));
+    }
     sleep(SAMPLE_GAP).await;
     let tasks = first
         .zip(sample().await)
