@@ -80,3 +80,5 @@ pub const COUNTED_TTLS: u32 = 11;
 pub(crate) const ENTRY_POINTS_LABEL: u32 = 12;
 /// A version whose rollout did not finish never becomes a rollback target.
 pub(crate) const TRUSTED_VERSIONS: u32 = 12;
+/// A full restore applies the saved settings even if the new cluster has some of its own.
+pub(crate) const RESTORED_SETTINGS: u32 = 12;

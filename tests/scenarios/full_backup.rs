@@ -259,3 +259,27 @@ fn a_backup_that_fails_keeps_the_earlier_one_and_resumes_the_apps() {
     assert!(error.contains("no backup was saved") && error.contains("second is"), "{error}");
     assert_eq!(backups_in(&directory), complete);
 }
+
+#[e2e(slots = 2)]
+fn a_restore_adds_the_saved_settings_to_those_of_the_new_cluster() {
+    let mut old = Node::start();
+    old.succeeds(&[
+        "settings",
+        "trusted-proxies=10.1.0.0/16",
+        "dropout-tolerance=30s",
+        "allow-privileged=true",
+    ]);
+    let directory = old.root().join("backup");
+    let passphrase = passphrase_file(&old);
+    let source = ["--all", text(&directory), "--passphrase-file", text(&passphrase)];
+    old.succeeds(&[&["backup"], &source[..]].concat());
+    let own_settings = ["settings", "allow-host-volumes=true", "dropout-tolerance=40s"];
+    old.succeeds(&own_settings);
+    let expected = old.succeeds(&["settings"]);
+    old.down();
+
+    let new = Node::start();
+    new.succeeds(&own_settings);
+    new.succeeds(&[&["restore", "--yes"], &source[..]].concat());
+    assert_eq!(new.succeeds(&["settings"]), expected);
+}

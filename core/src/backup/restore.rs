@@ -95,7 +95,7 @@ pub fn plan_restore(
     Ok(RestorePlan { nodes, records, pending_volumes, warnings })
 }
 
-/// Permissions that the restore itself needed stay, and the API keeps the port at which the client reaches it.
+/// The new cluster's own settings stay, and the API keeps the port at which the client reaches it.
 fn restored_settings(
     current: &ClusterSettings,
     saved: &ClusterSettings,
@@ -111,7 +111,16 @@ fn restored_settings(
         *own = merge(*own, *settings);
     }
     nodes.retain(|_, own| !own.is_empty());
-    ClusterSettings { all_nodes: merge(current.all_nodes, saved.all_nodes), nodes, ..saved.clone() }
+    let with_proxies = if current.trusted_proxies.is_empty() { saved } else { current };
+    ClusterSettings {
+        dropout_tolerance_ms: current.dropout_tolerance_ms.or(saved.dropout_tolerance_ms),
+        network_range: current.network_range.or(saved.network_range),
+        network_transport: current.network_transport.or(saved.network_transport),
+        cluster_address: current.cluster_address.or(saved.cluster_address),
+        trusted_proxies: with_proxies.trusted_proxies.clone(),
+        all_nodes: merge(current.all_nodes, saved.all_nodes),
+        nodes,
+    }
 }
 
 /// Returns the records that do not depend on the placement of volumes.

@@ -3,6 +3,7 @@
 use super::networks;
 use crate::command::{BackupChange, Rejection, RestoredRecord};
 use crate::event::Event;
+use crate::level;
 use crate::model::{BackupFailure, BackupSchedule, BackupSettings, RestoreRecord, State, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,7 +79,9 @@ fn add(state: &mut State, record: &RestoredRecord) {
         RestoredRecord::Clock { now, networks_since } => {
             (state.now, state.overlay.since) = (state.now.max(*now), *networks_since);
         }
-        RestoredRecord::Settings(settings) if state.settings.is_default() => {
+        RestoredRecord::Settings(settings)
+            if state.level >= level::RESTORED_SETTINGS || state.settings.is_default() =>
+        {
             // No task is running that a new network range would stop.
             networks::put_settings(state, settings);
         }
