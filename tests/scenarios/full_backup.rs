@@ -283,3 +283,32 @@ fn a_restore_adds_the_saved_settings_to_those_of_the_new_cluster() {
     new.succeeds(&[&["restore", "--yes"], &source[..]].concat());
     assert_eq!(new.succeeds(&["settings"]), expected);
 }
+
+#[e2e(slots = 2, seconds = 30)]
+fn the_id_of_an_anonymous_volume_works_in_every_command() {
+    let node = Node::start();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    node.succeeds(&["run", "-d", "--init", "--name", "db", "-v", "/var/data", "app"]);
+    node.shell("db", "echo saved > /var/data/file");
+    let listing = node.succeeds(&["volume", "ls"]);
+    let id = listing.split_whitespace().find(|word| word.contains("#/var/data#")).unwrap();
+    let passphrase = passphrase_file(&node);
+    let with_passphrase = |arguments: &[&str]| {
+        node.succeeds(&[arguments, &["--passphrase-file", text(&passphrase)]].concat())
+    };
+    let [whole, partial] = ["whole", "partial"].map(|name| node.root().join(name));
+    with_passphrase(&["backup", "--all", text(&whole), "--live"]);
+    // A volume that is in use and included would need --live or --pause.
+    with_passphrase(&["backup", "--all", text(&partial), "--exclude", id]);
+    node.shell("db", "echo exported > /var/data/file");
+    let exported = node.bramble(&["volume", "export", id]);
+    assert!(exported.status.success(), "{exported:?}");
+
+    with_passphrase(&["restore", "--volume", id, text(&whole)]);
+    assert_eq!(node.shell("db", "cat /var/data/file"), "saved\n");
+    let imported = node.bramble_with_input(&["volume", "import", id], &exported.stdout);
+    assert!(imported.status.success(), "{imported:?}");
+    let _second = node.add_joined_agent(&node, "second", "127.0.0.1:7443", &[]);
+    node.succeeds(&["volume", "move", id, "second"]);
+    assert_eq!(node.shell("db", "cat /var/data/file"), "exported\n");
+}

@@ -11,6 +11,11 @@ pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).to_string()
 }
 
+/// Like [`encode`], for a name that must stay one segment of a path.
+pub(super) fn encode_segment(text: &str) -> String {
+    encode(text).replace('/', "%2F")
+}
+
 pub(super) fn app(id: &str) -> String {
     format!("/v2/apps/{}", encode(id.trim_matches('/')))
 }

@@ -1,5 +1,6 @@
 //! The volume endpoints of the native API.
 
+use super::paths::encode_segment;
 use super::{ApiResult, Body, Client, ClientError, encode, full_body, response_error};
 use bramble_protocol::native::{
     SnapshotView, VolumeAction, VolumeFiles, VolumeSettings, VolumeView,
@@ -12,7 +13,7 @@ use serde_json::json;
 const VOLUMES: &str = "/v1/bramble/volumes";
 
 fn path(volume: &str, rest: &str) -> String {
-    format!("{VOLUMES}/{}{rest}", encode(volume))
+    format!("{VOLUMES}/{}{rest}", encode_segment(volume))
 }
 
 impl Client {

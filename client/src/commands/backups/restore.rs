@@ -107,7 +107,13 @@ impl Restore<'_> {
         timestamp::format(self.source.contents.started_at)
     }
 
-    async fn one_volume(&self, global: &GlobalArgs, name: &str) -> Result<()> {
+    async fn one_volume(&self, global: &GlobalArgs, name_or_id: &str) -> Result<()> {
+        // A backup has only names, and its volumes may be gone from the cluster.
+        let name = match self.client.volume(name_or_id, false).await {
+            Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => None,
+            response => response?.parse()?.name,
+        };
+        let name = name.as_deref().unwrap_or(name_or_id);
         let item =
             self.items(ItemKind::Volume).find(|item| item.name == name).with_context(|| {
                 let names: Vec<&str> =

@@ -1,6 +1,6 @@
 //! Sends the data of a full backup to the client, and receives host directories from it.
 
-use super::{FrameSender, check_host_path, check_options, leader, respond_with_frames};
+use super::{FrameSender, check_host_path, leader, resolve_options, respond_with_frames};
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
 use crate::api::native::{agents, open, parse, stream_permit, volumes::upload};
@@ -50,7 +50,7 @@ pub(in crate::api) async fn send_data(
 ) -> Result<Reply, ApiError> {
     let (leader, options): (_, BackupOptions) = (leader(call)?, parse(call, body).await?);
     let plan = leader.store.read(|state| {
-        check_options(state, &options)?;
+        let options = resolve_options(state, options)?;
         plan_backup(state, &options).map_err(ApiError::Volume)
     })?;
     respond_with_frames(call, |frames| async move {

@@ -73,16 +73,17 @@ fn leader(call: &RequestContext) -> Result<Leader, ApiError> {
     Ok(call.api().leader())
 }
 
-/// Checks the options that a user has just entered. Stored ones may name volumes that are gone.
-fn check_options(state: &State, options: &BackupOptions) -> Result<(), ApiError> {
-    if let Some(name) = options
-        .exclude
-        .iter()
-        .find(|name| !name.starts_with('/') && state.volume_named(name).is_none())
-    {
-        return Err(ApiError::VolumeUnknown(name.clone()));
-    }
-    options.host_directories.iter().try_for_each(|directory| check_host_path(&directory.path))
+/// Checks the options that a user has just entered, and replaces the IDs of volumes with their names.
+/// Stored options may name volumes that are gone.
+fn resolve_options(state: &State, options: BackupOptions) -> Result<BackupOptions, ApiError> {
+    options.host_directories.iter().try_for_each(|directory| check_host_path(&directory.path))?;
+    let resolve = |text: String| match state.find_volume(&text) {
+        Some((_, volume)) => Ok(volume.name.clone()),
+        None if text.starts_with('/') => Ok(text),
+        None => Err(ApiError::VolumeUnknown(text)),
+    };
+    let exclude = options.exclude.into_iter().map(resolve).collect::<Result<_, _>>()?;
+    Ok(BackupOptions { exclude, ..options })
 }
 
 fn check_host_path(path: &str) -> Result<(), ApiError> {

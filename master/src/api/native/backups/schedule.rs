@@ -1,7 +1,7 @@
 //! Shows and changes the scheduled backup.
 
 use super::state::check_passphrase;
-use super::{check_options, leader};
+use super::{leader, resolve_options};
 use crate::api::call::RequestContext;
 use crate::api::change;
 use crate::api::error::ApiError;
@@ -255,12 +255,12 @@ fn patched(
         exclude: patch.exclude.clone().unwrap_or_default(),
         host_directories: patch.host_directories.clone().unwrap_or(options.host_directories),
     };
-    check_options(state, &entered)?;
+    let entered = resolve_options(state, entered)?;
     let settings = BackupSettings {
         repository: repository(state, patch, current.map(|current| &current.repository))?,
         schedule,
         options: BackupOptions {
-            exclude: patch.exclude.clone().unwrap_or(options.exclude),
+            exclude: if patch.exclude.is_some() { entered.exclude } else { options.exclude },
             ..entered
         },
         keep: Retention {
