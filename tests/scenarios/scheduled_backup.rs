@@ -3,7 +3,9 @@
 use crate::scenarios::full_backup::{Workloads, passphrase_file, text};
 use crate::scenarios::volume_faults::alert;
 use crate::scenarios::volumes::{create, sh};
-use bramble_tests::{Node, ResticServer, e2e, eventually, restic, restic_image, volume_app};
+use bramble_tests::{
+    Node, ResticServer, e2e, eventually, restic, restic_image, succeed, volume_app,
+};
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -154,4 +156,40 @@ fn a_partial_backup_raises_an_alert_and_displaces_no_complete_one() {
             && !node.succeeds(&["secret", "ls"]).contains("bramble-backup")
     );
     assert_eq!(snapshots(), count - 1, "only the newest backup remains, without the directory");
+}
+
+/// Schedules backups to a directory, which takes the first one. Returns that directory.
+fn schedule_locally(node: &Node) -> PathBuf {
+    node.load(&restic_image(&["restic"]));
+    sh(node.root(), "mkdir disk");
+    let disk = node.root().join("disk");
+    let mut command = node.command(&["backups", "schedule", "--live", "--restic-image", "restic"]);
+    command.arg("--repository").arg(&disk).arg("--env-file").arg(env_file(node, PASSWORD));
+    command.arg("--passphrase-file").arg(passphrase_file(node));
+    succeed(command);
+    disk
+}
+
+#[e2e(full, seconds = 70, slots = 2)]
+fn neither_a_setting_nor_the_next_backup_removes_an_earlier_one_of_the_day() {
+    let node = Node::builder().name("first").arg("--allow-host-volumes").start();
+    node.succeeds(&["volume", "create", "db", "--node", "first"]);
+    schedule_locally(&node);
+    node.succeeds(&["backups", "schedule", "--restic-memory", "512", "--keep-daily", "0"]);
+    let last = node.get(SCHEDULE)["lastSuccess"].clone();
+    node.succeeds(&["backups", "schedule", "--keep-daily", "1", "--cron", "R1//PT1S"]);
+    eventually("a backup at its time", || {
+        (node.get(SCHEDULE)["lastSuccess"] != last).then_some(())
+    });
+    node.succeeds(&["backups", "pause"]);
+    let stored: Vec<Value> =
+        serde_json::from_str(&node.succeeds(&["backups", "ls", "--json"])).unwrap();
+    assert!(stored.len() >= 3, "{stored:?}");
+
+    node.api("PATCH", SCHEDULE, Some(r#"{"image": "gone", "memoryMib": 999999}"#)).expect(200);
+    let mut restore = node.command(&["restore", "--volume", "db"]);
+    restore.args(["--restic-image", "restic", "--restic-memory", "300"]);
+    restore.arg("--passphrase-file").arg(passphrase_file(&node));
+    succeed(restore);
+    assert_eq!(node.get(SCHEDULE)["image"], "gone");
 }

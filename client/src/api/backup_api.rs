@@ -65,6 +65,13 @@ impl BackupFrames {
     }
 }
 
+/// Settings of restic's task that replace those of the schedule for one request.
+#[derive(Clone, Debug, Default)]
+pub struct ResticOverrides {
+    pub image: Option<String>,
+    pub memory_mib: Option<u32>,
+}
+
 impl Client {
     async fn post_for_body(&self, path: &str, body: &Value) -> Result<Incoming, ClientError> {
         let (headers, body) =
@@ -108,8 +115,12 @@ impl Client {
     pub async fn use_repository(
         &self,
         request: &RepositoryRequest,
+        overrides: &ResticOverrides,
     ) -> Result<BackupFrames, ClientError> {
-        self.frames("/v1/bramble/backups/repository", &json!(request)).await
+        let image = overrides.image.as_ref().map(|image| format!("image={}", encode(image)));
+        let memory = overrides.memory_mib.map(|mib| format!("memoryMib={mib}"));
+        let query = Vec::from_iter(image.into_iter().chain(memory)).join("&");
+        self.frames(&format!("/v1/bramble/backups/repository?{query}"), &json!(request)).await
     }
 
     pub async fn backup_schedule(&self) -> ApiResult<BackupScheduleView> {

@@ -18,6 +18,7 @@ mod session;
 mod validation;
 mod volume_api;
 
+pub use backup_api::ResticOverrides;
 pub use discovery::{FoundCluster, find_clusters};
 pub use error::{ClientError, EXIT_REFUSED};
 pub use https::{fetch_unverified_ca, is_fingerprint};

@@ -2,7 +2,7 @@
 
 use super::args::RepositoryArgs;
 use super::source::Source;
-use crate::api::{Client, find_clusters};
+use crate::api::{Client, ResticOverrides, find_clusters};
 use crate::commands::args::GlobalArgs;
 use crate::commands::data::images::{UploadRejected, progress_bar, upload_image};
 use crate::commands::data::volumes::{follow, import_with};
@@ -72,11 +72,19 @@ pub async fn run(global: &GlobalArgs, args: RestoreArgs) -> Result<u8> {
             )
         }
         None => {
+            let restic =
+                ResticOverrides { image: patch.image.clone(), memory_mib: patch.memory_mib };
             if has_repository {
-                client.open_repository(patch).await?;
+                let has_credentials = !patch.environment.is_empty() || patch.ssh_key.is_some();
+                if client.open_repository(patch).await?.parse()?.has_passphrase && has_credentials {
+                    note!(
+                        "note: the credentials of the cluster's schedule are used, not those of this command"
+                    );
+                }
             }
             note!("opening the repository");
-            Source::from_repository(&client, args.backup.as_deref(), passphrase_file).await?
+            Source::from_repository(&client, restic, args.backup.as_deref(), passphrase_file)
+                .await?
         }
     };
     let restore = Restore { client: &client, source: &source };
@@ -293,7 +301,7 @@ impl Restore<'_> {
         }
         let request =
             RepositoryRequest::RestoreDirectory { item: item.clone(), agent: agent.into() };
-        self.client.use_repository(&request).await?.all_data().await.map(drop)
+        self.client.use_repository(&request, &self.source.restic).await?.all_data().await.map(drop)
     }
 
     async fn pending_volume(&self, item: &BackupItem) -> Result<()> {
@@ -314,7 +322,10 @@ impl Restore<'_> {
                     .await?
             } else {
                 self.client
-                    .use_repository(&RepositoryRequest::RestoreVolume(item.clone()))
+                    .use_repository(
+                        &RepositoryRequest::RestoreVolume(item.clone()),
+                        &self.source.restic,
+                    )
                     .await?
                     .json()
                     .await?

@@ -173,7 +173,7 @@ async fn back_up_now(client: &Client) -> Result<ApiResponse<BackupScheduleView>>
 
 async fn list(client: &Client, global: &GlobalArgs) -> Result<()> {
     let stored: Vec<StoredBackup> =
-        client.use_repository(&RepositoryRequest::List).await?.json().await?;
+        client.use_repository(&RepositoryRequest::List, &<_>::default()).await?.json().await?;
     if global.json {
         return print_json(&serde_json::to_value(stored)?);
     }

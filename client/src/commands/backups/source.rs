@@ -2,7 +2,7 @@
 
 use super::sealed_file::SealedReader;
 use super::{directory, passphrase};
-use crate::api::{Body, Client};
+use crate::api::{Body, Client, ResticOverrides};
 use anyhow::{Context, Result};
 use bramble_portable::SealingKey;
 use bramble_portable::backup::{Backup, is_sealed, open};
@@ -20,6 +20,7 @@ use std::sync::Arc;
 pub(super) struct Source {
     pub state: Backup,
     pub contents: BackupContents,
+    pub restic: ResticOverrides,
     /// The directory and the key of its files; `None` for a repository.
     files: Option<(PathBuf, Arc<SealingKey>)>,
 }
@@ -47,17 +48,18 @@ impl Source {
             .as_ref()
             .context("this is the state of a backup in a restic repository. Use --repository")?;
         let files = Some((directory, Arc::new(SealingKey::new(key)?)));
-        Ok(Self { state, contents, files })
+        Ok(Self { state, contents, files, restic: ResticOverrides::default() })
     }
 
     /// Opens the backup with this ID, or the newest.
     pub async fn from_repository(
         client: &Client,
+        restic: ResticOverrides,
         id: Option<&str>,
         passphrase_file: Option<&Path>,
     ) -> Result<Self> {
         let stored: Vec<StoredBackup> =
-            client.use_repository(&RepositoryRequest::List).await?.json().await?;
+            client.use_repository(&RepositoryRequest::List, &restic).await?.json().await?;
         let chosen = stored
             .into_iter()
             .rfind(|backup| id.is_none_or(|id| backup.id == id))
@@ -67,11 +69,11 @@ impl Source {
             })?;
         let request =
             RepositoryRequest::Read { snapshot: chosen.snapshot, path: format!("/{STATE_FILE}") };
-        let file = client.use_repository(&request).await?.all_data().await?;
+        let file = client.use_repository(&request, &restic).await?.all_data().await?;
         let opened = decrypt(&file, passphrase_file).await;
         let (state, contents) =
             opened.with_context(|| format!("failed to open the backup {}", chosen.id))?;
-        Ok(Self { state, contents, files: None })
+        Ok(Self { state, contents, files: None, restic })
     }
 
     /// Checks that an item's file is present and has its full length.
@@ -97,7 +99,10 @@ impl Source {
         }
         let snapshot = item.snapshot.clone().unwrap_or_default();
         let frames = client
-            .use_repository(&RepositoryRequest::Read { snapshot, path: item.path.clone() })
+            .use_repository(
+                &RepositoryRequest::Read { snapshot, path: item.path.clone() },
+                &self.restic,
+            )
             .await?;
         let chunks = stream::try_unfold(frames, |mut frames| async {
             Ok(frames.next_data().await?.map(|bytes| (bytes, frames)))

@@ -72,7 +72,7 @@ operations! {
     "PATCH /backups/schedule" changeBackupSchedule(run: Flag, forRestore: Flag), BackupSchedulePatch => 200 BackupScheduleView;
     "DELETE /backups/schedule" removeBackupSchedule => 204 Empty;
     "POST /backups/schedule/run" requestBackup => 200 BackupScheduleView;
-    "POST /backups/repository" useBackupRepository, RepositoryRequest => 200 Binary;
+    "POST /backups/repository" useBackupRepository(image: String, memoryMib: Number), RepositoryRequest => 200 Binary;
     "POST /restore" restoreState(dryRun: Flag, node: List), Binary => 200 RestoreView;
     "PUT /restore/directory" restoreDirectory(agent: Required, path: Required), Binary => 204 Empty;
 

@@ -26,6 +26,8 @@ use tokio::time::Instant;
 const EXIT_INCOMPLETE: i32 = 3;
 /// How much of the end of restic's output is searched for its summary, in bytes.
 const SUMMARY_BYTES_MAX: usize = 16 * 1024;
+/// restic keeps only the last backup of a day, which may be from just after a loss of data.
+const KEEP_ALL_WITHIN: &str = "2d";
 /// The number of snapshots that one `restic forget` removes.
 const FORGET_BATCH: usize = 200;
 /// restic takes the end of its input for the end of the file, so a truncated state must not reach it.
@@ -104,8 +106,14 @@ pub async fn take_backup(
         destination
             .save_state(&blocking(move || seal(&state, contents, &passphrase)).await?)
             .await?;
-        activity.update(|running| running.progress = "removing old backups".into());
-        let expired = async { expire(destination.session().await?, &host, settings.keep).await };
+        let expired = async {
+            // A user who requests a backup or changes a setting has not asked to delete anything.
+            if schedule.request.is_some() {
+                return Ok(());
+            }
+            activity.update(|running| running.progress = "removing old backups".into());
+            expire(destination.session().await?, &host, settings.keep).await
+        };
         let error = expired
             .await
             .err()
@@ -149,7 +157,7 @@ async fn open_repository(session: &Session, may_create: bool) -> Outcome<()> {
 async fn expire(session: &Session, host: &str, keep: Retention) -> Outcome<()> {
     let [daily, weekly, monthly] =
         [keep.daily, keep.weekly, keep.monthly].map(|count| count.to_string());
-    let policy = [
+    let mut policy = vec![
         "--keep-last",
         "1",
         "--keep-daily",
@@ -159,6 +167,9 @@ async fn expire(session: &Session, host: &str, keep: Retention) -> Outcome<()> {
         "--keep-monthly",
         &monthly,
     ];
+    if keep.daily > 0 {
+        policy.extend(["--keep-within", KEEP_ALL_WITHIN]);
+    }
     session
         .run(
             &[&["forget", "--quiet", "--host", host, "--tag", COMPLETE], &policy[..]].concat(),

@@ -1,9 +1,9 @@
 //! Reads from the restic repository of the scheduled backup, for `bramble restore`.
 
-use super::{FrameSender, check_host_path, leader, respond_with_frames};
+use super::{FrameSender, check_host_path, leader, respond_with_frames, schedule};
 use crate::api::call::RequestContext;
 use crate::api::error::ApiError;
-use crate::api::native::{agents, parse, volumes};
+use crate::api::native::{agents, invalid, parse, volumes};
 use crate::api::transport::reply::Reply;
 use crate::backup::{Directory, DirectorySource, Leader, Outcome, offsite};
 use crate::propose::ProposeError;
@@ -11,17 +11,26 @@ use axum::body::Body;
 use bramble_core::command::Rejection;
 use bramble_core::model::Repository;
 use bramble_protocol::backup::{BackupContents, BackupFrame, RepositoryRequest};
+use bramble_protocol::native::BackupSchedulePatch;
 use serde::Serialize;
 
-/// `POST backups/repository`.
+/// `POST backups/repository?image=&memoryMib=`. The parameters apply to this request only.
 pub(in crate::api) async fn use_repository(
     call: &RequestContext,
     body: Body,
 ) -> Result<Reply, ApiError> {
     let (leader, request) = (leader(call)?, parse(call, body).await?);
-    let repository =
-        leader.store.read(|state| Some(state.backups.as_ref()?.settings.repository.clone()));
-    let repository = repository.ok_or(ProposeError::Rejected(Rejection::NoBackupSchedule))?;
+    let memory_mib = call.query.get("memoryMib").map(str::parse).transpose();
+    let overrides = BackupSchedulePatch {
+        image: call.query.get("image").map(str::to_string),
+        memory_mib: memory_mib.map_err(|_| invalid("memoryMib", "must be a whole number"))?,
+        ..BackupSchedulePatch::default()
+    };
+    let repository = leader.store.read(|state| {
+        let backups =
+            state.backups.as_ref().ok_or(ProposeError::Rejected(Rejection::NoBackupSchedule))?;
+        schedule::repository(state, &overrides, Some(&backups.settings.repository))
+    })?;
     let own_call = call.clone();
     respond_with_frames(call, |frames| async move {
         serve(&own_call, &leader, &repository, request, &frames)

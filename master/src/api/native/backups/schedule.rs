@@ -282,7 +282,7 @@ fn patched(
     Ok(settings)
 }
 
-fn repository(
+pub(super) fn repository(
     state: &State,
     patch: &BackupSchedulePatch,
     current: Option<&Repository>,
