@@ -8,6 +8,7 @@ use bramble_tests::{
 };
 use serde_json::Value;
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
 const PASSWORD: &str = "of the repository";
 const SCHEDULE: &str = "/v1/bramble/backups/schedule";
@@ -192,4 +193,20 @@ fn neither_a_setting_nor_the_next_backup_removes_an_earlier_one_of_the_day() {
     restore.arg("--passphrase-file").arg(passphrase_file(&node));
     succeed(restore);
     assert_eq!(node.get(SCHEDULE)["image"], "gone");
+}
+
+#[e2e(full, seconds = 40, slots = 2)]
+fn a_backup_keeps_the_lock_of_another_restic_on_its_host() {
+    let node = Node::builder().name("first").arg("--allow-host-volumes").start();
+    let disk = schedule_locally(&node);
+    let script = "hostname first && exec restic --no-cache backup --stdin";
+    let mut other = Command::new("unshare");
+    other.args(["--uts", "sh", "-c", script]).stdin(Stdio::piped());
+    let mut other =
+        other.env("RESTIC_REPOSITORY", &disk).env("RESTIC_PASSWORD", PASSWORD).spawn().unwrap();
+    let is_locked = || !sh(&disk, "ls locks").is_empty();
+    eventually("the lock of the other restic", || is_locked().then_some(()));
+    node.succeeds(&["backups", "run"]);
+    assert!(is_locked());
+    other.kill().and_then(|()| other.wait()).unwrap();
 }

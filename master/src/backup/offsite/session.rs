@@ -85,12 +85,17 @@ fn job_with(
     let node = node.or(repository.node.as_deref());
     let constraints: Vec<Value> =
         node.iter().map(|node| json!(["hostname", "CLUSTER", node])).collect();
+    // restic takes a lock with its own host name for stale if it cannot see the process, and a task sees
+    // no process outside itself.
+    let hostname = format!("{BACKUP_JOB}-{:016x}", rand::random::<u64>());
     let definition = json!({
         "args": ["-c", script], "cpus": 0.1, "mem": repository.memory_mib, "env": env, "secrets": secrets,
         "resourceLimits": { "cpus": "unlimited" },
         "constraints": constraints, "networks": [{ "mode": "host" }], "portDefinitions": [], "user": "0",
         "container": { "type": "DOCKER", "volumes": volumes, "docker": {
-            "image": repository.image, "parameters": [{ "key": "entrypoint", "value": "/bin/sh" }],
+            "image": repository.image, "parameters": [
+                { "key": "entrypoint", "value": "/bin/sh" }, { "key": "hostname", "value": hostname },
+            ],
         } },
     });
     let (mut app, errors) = checked(&definition, state.now);
