@@ -23,6 +23,7 @@ pub mod seccomp;
 mod sockets;
 mod start;
 mod systemd;
+mod task_setup;
 mod usage;
 
 pub use error::{ConfigError, RuntimeError};
@@ -38,21 +39,15 @@ pub use systemd::{executors_cgroup, stop_for_shutdown};
 pub use usage::CgroupUsage;
 
 use bramble_core::model::TaskSpec;
-use bramble_oci::DirectoryOwner;
-use bramble_protocol::codec;
-use bramble_protocol::executor::{API_SOCKET_FILE, MesosEndpoint};
 use bramble_protocol::executor::{
-    EXECUTOR_PROTOCOL, EXIT_FILE, ExecutorSpec, ExitRecord, Input, PID_FILE, ProcessKey, RootFs,
-    SPEC_FILE,
+    EXIT_FILE, ExecutorSpec, ExitRecord, PID_FILE, ProcessKey, RootFs, SPEC_FILE,
 };
-use bramble_protocol::mesos::OWN_ENDPOINT_VARIABLE;
 use handle::{InitialState, read_file};
 use run_dir::{TASKS_DIR, dir_name, make_private};
 use std::collections::BTreeSet;
 use std::fs;
-use std::io;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -63,8 +58,7 @@ use tokio::time::timeout;
 const CREATIONS_MAX: usize = 8;
 /// Timeout in seconds for an executor to respond to a restarted agent.
 const ADOPT_TIMEOUT_S: u64 = 10;
-/// Maximum wait for a killed executor to exit.
-const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Node settings for the runtime.
 #[derive(Clone, Debug)]
 pub struct RuntimeConfig {
@@ -389,10 +383,6 @@ impl Runtime {
     }
 }
 
-fn owner(directory: &DirectoryOwner) -> (String, u32, u32, u32) {
-    (text(&directory.path), directory.mode, directory.uid, directory.gid)
-}
-
 /// Returns the kernel release if it lacks mount_setattr(2), which libcontainer needs.
 fn old_kernel() -> Option<String> {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").ok()?;
@@ -407,180 +397,6 @@ fn is_older(release: &str, version: (u32, u32)) -> bool {
         (Some(major), Some(minor)) => (major, minor) < version,
         _ => false,
     }
-}
-
-impl Shared {
-    fn cgroup_of(&self, dir: &Path) -> String {
-        let name = dir.file_name().unwrap_or_default().to_string_lossy();
-        format!("{}/{name}", self.config.cgroup_parent.trim_end_matches('/'))
-    }
-
-    fn limit_memory(&self) -> Result<(), cgroup::CgroupError> {
-        let RuntimeConfig { cgroup_parent, memory_bytes, run_dir, .. } = &self.config;
-        if self.host.hierarchies.has("memory") {
-            self.host.hierarchies.task(cgroup_parent).limit_all_tasks(*memory_bytes, run_dir)
-        } else {
-            Ok(())
-        }
-    }
-
-    fn prepare(&self, launch: &Launch, dir: &Path) -> Result<(), RuntimeError> {
-        let cgroup = self.cgroup_of(dir);
-        let mut launch = launch.clone();
-        // A launch cannot enable anything that the node forbids.
-        launch.allow_host_volumes &= self.config.allow_host_volumes;
-        launch.allow_privileged &= self.config.allow_privileged;
-        let configured = config::oci_config(&launch, &self.host, dir, &cgroup)?;
-        if launch.image.is_some() {
-            mounts::make_volumes(&launch, &configured.parameters)?;
-        }
-        limits::check_files(&configured.parameters.ulimits)?;
-        if let Some(path) = mounts::find_missing_volume(&launch, &configured.parameters) {
-            return Err(ConfigError::VolumeAbsent { path }.into());
-        }
-        // A leftover cgroup (from a crash, or frozen) would block container creation.
-        let task = self.host.hierarchies.task(&cgroup);
-        task.kill_all()?;
-        task.remove()?;
-        make_private(dir)?;
-        // Create the cgroup after the run directory, which is how a restarted agent finds it.
-        task.make()?;
-        // The parent may be new. The host monitor retries, and raises an alert.
-        let _retried = self.limit_memory();
-        task.restrict_devices(&configured)?;
-        files::write_name_resolution_files(&launch, &configured.parameters, dir)
-            .map_err(|source| RuntimeError::file(dir, source))?;
-        let rootfs = self.rootfs(&launch, dir)?;
-        let filter = match &configured.confined_with {
-            None => None,
-            Some(granted) => Some(text(&seccomp::compiled(&self.config.run_dir, granted)?)),
-        };
-        let task = &launch.assignment.spec;
-        let input =
-            if launch.assignment.app_id.owner().is_job() { Input::Attached } else { Input::Open };
-        let has_own_endpoint = task.is_mesos_executor()
-            && task.env.iter().any(|(name, _)| name == OWN_ENDPOINT_VARIABLE);
-        let spec = ExecutorSpec {
-            protocol: EXECUTOR_PROTOCOL,
-            task_id: launch.assignment.task_id.as_str().to_string(),
-            oci_config: serde_json::to_string(&configured.spec).map_err(ConfigError::Malformed)?,
-            rootfs,
-            sandbox: text(&launch.sandbox),
-            seccomp_bpf: filter,
-            log_bytes_max: self.config.log_bytes_max,
-            cpu_quota_us: task.cpu_limit_milli.map(limits::quota_us),
-            mem_limit_bytes: task.mem_limit_bytes,
-            term_all: launch.image.is_none(),
-            cgroup,
-            tty: task.tty,
-            user: configured.user,
-            groups: configured.groups,
-            stop_signal: configured.stop_signal,
-            network_of: launch.pod.network_of,
-            stops_with_network_ms: launch.pod.owner_dir.as_ref().map(|_| task.kill_grace_ms),
-            secrets: !launch.secrets.is_empty(),
-            seeds: configured.seeds.iter().map(|(dir, path)| (text(dir), path.clone())).collect(),
-            owners: launch.image.iter().flat_map(|image| &image.owners).map(owner).collect(),
-            init: configured.parameters.init,
-            swaps: limits::may_swap(task.mem_limit_bytes, &configured.parameters),
-            volumes: mounts::owned_by_user(&launch).map(|directory| text(directory)).collect(),
-            input: (task.docker_lifecycle && configured.parameters.interactive).then_some(input),
-            docker_env: task.docker_lifecycle && launch.image.is_some(),
-            docker_socket: launch
-                .external
-                .values()
-                .any(|mount| *mount == ExternalMount::DockerSocket),
-            shares: mounts::shares(&launch).cloned().collect(),
-            mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),
-            leased: task.disconnect.needs_lease(),
-            mesos: has_own_endpoint.then(|| MesosEndpoint {
-                api_socket: text(&self.config.run_dir.join(API_SOCKET_FILE)),
-                work_dir: text(&launch.work_dir),
-            }),
-        };
-        let bytes = codec::to_bytes(&spec).map_err(RuntimeError::Frame)?;
-        let path = dir.join(SPEC_FILE);
-        fs::write(&path, bytes).map_err(|source| RuntimeError::file(&path, source))
-    }
-
-    fn rootfs(&self, launch: &Launch, dir: &Path) -> Result<RootFs, RuntimeError> {
-        let work_dir = &launch.work_dir;
-        let Some(image) = &launch.image else {
-            let root = files::make_command_root(dir, work_dir)
-                .map_err(|source| RuntimeError::file(dir, source))?;
-            return Ok(RootFs::Directory { path: text(&root) });
-        };
-        Ok(RootFs::Overlay {
-            layers: image.layers.iter().map(|l| text(l)).collect(),
-            upper: text(&work_dir.join("upper")),
-            work: text(&work_dir.join("work")),
-            mountpoint: text(&dir.join(files::OVERLAY_ROOT)),
-        })
-    }
-
-    fn clean(&self, dir: &Path) -> Result<(), RuntimeError> {
-        // Kill the executor first, or it could recreate what is being removed.
-        if let Some(key) = read_file::<ProcessKey>(&dir.join(PID_FILE)) {
-            process::kill(key).map_err(|source| RuntimeError::file(&dir.join(PID_FILE), source))?;
-            if !process::wait_for_exit(key, KILL_TIMEOUT) {
-                return Err(RuntimeError::ExecutorStuck { pid: key.pid });
-            }
-        }
-        let cgroup = self.cgroup_of(dir);
-        let task = self.host.hierarchies.task(&cgroup);
-        task.kill_all()?;
-        task.remove()?;
-        if let Some(spec) = read_file::<ExecutorSpec>(&dir.join(SPEC_FILE)) {
-            remove_writable_dirs(&spec)?;
-        }
-        remove_dir(dir)
-    }
-}
-
-/// Removes the files that a container wrote outside its sandbox.
-fn remove_writable_dirs(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
-    let (dirs, parent) = match &spec.rootfs {
-        RootFs::Overlay { upper, work, .. } => {
-            (vec![PathBuf::from(upper), PathBuf::from(work)], Path::new(upper).parent())
-        }
-        RootFs::Directory { .. } => return remove_command_tmp(spec),
-    };
-    for dir in dirs {
-        remove_dir(&dir)?;
-    }
-    if let Some(parent) = parent {
-        for name in mounts::NAME_RESOLUTION_FILES {
-            let _not_there = fs::remove_file(parent.join(name));
-        }
-        // Remove the parent only if it is empty, since another process may keep files there.
-        let _not_empty = fs::remove_dir(parent);
-    }
-    Ok(())
-}
-
-/// The `/tmp` of a command task is recorded only as a mount in its configuration.
-fn remove_command_tmp(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
-    let config: serde_json::Value = serde_json::from_str(&spec.oci_config).unwrap_or_default();
-    let mounts = config["mounts"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let tmp = mounts.iter().find(|m| m["destination"] == "/tmp");
-    if let Some(source) = tmp.and_then(|m| m["source"].as_str()) {
-        remove_dir(Path::new(source))?;
-        if let Some(parent) = Path::new(source).parent() {
-            let _not_empty = fs::remove_dir(parent);
-        }
-    }
-    Ok(())
-}
-
-fn remove_dir(dir: &Path) -> Result<(), RuntimeError> {
-    match fs::remove_dir_all(dir) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(RuntimeError::file(dir, e)),
-        _ => Ok(()),
-    }
-}
-
-fn text(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
 }
 
 async fn run_blocking<T, F>(work: F) -> Result<T, RuntimeError>
