@@ -16,7 +16,7 @@ use crate::offers::Withheld;
 use crate::peers::PeerServer;
 use crate::reconciler::{LocalTask, ReconcileError, Reconciler, ReconcilerHandle};
 use crate::runtime::{Runtime, RuntimeConfig, RuntimeError, tasks_in};
-use crate::sandboxes::{SandboxError, Sandboxes};
+use crate::sandboxes::{SandboxError, Sandboxes, work_root};
 use crate::secrets::SecretStore;
 use crate::session::{self, SessionContext};
 use crate::streams::{InitClient, Streams};
@@ -198,7 +198,8 @@ impl Agent {
         let gateway = Gateway::open(&config, &data, key);
         let watcher = HardwareWatcher::new(&config.sysfs, &config.data_dir, memory_limits);
         let (ledger, contents) = Ledger::open(&data, &config.run_dir)?;
-        let sandboxes = Sandboxes::open(&config.data_dir, &config.run_dir)?;
+        let work_root = work_root::prepare(&config.data_dir, &config.run_dir);
+        let sandboxes = Sandboxes::open(&config.data_dir, work_root)?;
         let runtime = Runtime::open(RuntimeConfig {
             run_dir: config.run_dir.clone(),
             executable: config.executable.clone(),
@@ -414,6 +415,7 @@ impl Agent {
         }
         handle.stop_gateway().await;
         runtime.remove_parent();
+        work_root::release(&handle.meter.run_dir);
         stopped.map(|()| running_count)
     }
 }

@@ -4,6 +4,7 @@
 //! Owns their names and garbage collection. Never touches the directories of a running task.
 
 mod log;
+pub mod work_root;
 
 pub use log::{LogError, LogReader};
 
@@ -68,12 +69,6 @@ pub enum SandboxError {
     },
 }
 
-fn is_overlay(directory: &Path) -> bool {
-    let existing = directory.ancestors().find(|path| path.exists());
-    let stats = existing.and_then(|path| nix::sys::statfs::statfs(path).ok());
-    stats.is_some_and(|stats| stats.filesystem_type() == nix::sys::statfs::OVERLAYFS_SUPER_MAGIC)
-}
-
 #[derive(Clone, Debug)]
 pub struct Sandboxes {
     sandboxes: PathBuf,
@@ -84,25 +79,14 @@ pub struct Sandboxes {
 }
 
 impl Sandboxes {
-    /// Creates the parent directories under `data_dir`. Work directories go under `run_dir` instead
-    /// if the data disk cannot hold an overlay's upper layer.
+    /// Creates the parent directories of sandboxes under `data_dir`, and of work directories under
+    /// `work_root`.
     ///
     /// # Errors
     /// An I/O error occurs.
-    pub fn open(data_dir: &Path, run_dir: &Path) -> Result<Self, SandboxError> {
+    pub fn open(data_dir: &Path, work_root: &Path) -> Result<Self, SandboxError> {
         let sandboxes = data_dir.join("sandboxes");
-        let mut work_dir = data_dir.join("work");
-        // The data directory is on overlayfs, for example on a read-only SD card with an in-memory
-        // upper layer as set up by `raspi-config`. The kernel does not accept an upper layer on
-        // another overlay.
-        if is_overlay(data_dir) && !is_overlay(run_dir) {
-            tracing::warn!(
-                data_dir = %data_dir.display(),
-                "the data directory is on overlayfs, so containers will write to memory. \
-                 Put --data-dir on its own partition"
-            );
-            work_dir = run_dir.join("work");
-        }
+        let work_dir = work_root.join(work_root::WORK_DIR);
         create(&sandboxes, MODE_PRIVATE)?;
         create(&work_dir, MODE_PRIVATE)?;
         Ok(Self { sandboxes, work: work_dir, created_at: Arc::default() })

@@ -1,5 +1,6 @@
 //! Hosts that differ from a developer's: no CA roots, no DNS at boot, a kernel that rejects rules.
 
+use crate::scenarios::volumes::sh;
 use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
@@ -105,4 +106,21 @@ fn executors_are_recognizable_in_process_lists() {
     let pid = executors.into_iter().find(belongs_to_node).expect("the task has an executor");
     let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).expect("it runs");
     assert_eq!(name.trim(), "bramble-exec");
+}
+
+#[e2e]
+fn images_run_with_all_directories_on_overlayfs() {
+    let mut node = Node::builder().prepare();
+    let mount = "for d in data run; do mkdir $d $d.l $d.u $d.w && \
+                 mount -t overlay -o lowerdir=$d.l,upperdir=$d.u,workdir=$d.w overlay $d || exit; done";
+    sh(node.root(), mount);
+    node.up();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    node.succeeds(&["run", "-d", "--init", "--name", "web", "app"]);
+    node.shell("web", "echo written > /file");
+    node.stop(nix::sys::signal::Signal::SIGTERM);
+    node.up();
+    assert_eq!(node.shell("web", "cat /file"), "written\n");
+    assert!(node.down().status.success());
+    sh(node.root(), "umount data run");
 }

@@ -10,8 +10,8 @@ use std::path::{Component, Path};
 impl Hierarchies {
     /// Enables every controller for the children of `parent` (an absolute cgroup path, created if
     /// missing), and from then on uses only the controllers that could be enabled. A cgroup with
-    /// its own processes cannot enable controllers (cgroup v2's "no internal processes" rule, hit
-    /// for example inside a container), and setting their limits would then fail instead of being
+    /// its own processes cannot enable controllers (cgroup v2's "no internal processes" rule),
+    /// and setting their limits would then fail instead of being
     /// skipped. Does nothing on cgroup v1.
     ///
     /// # Errors
@@ -19,6 +19,7 @@ impl Hierarchies {
     /// either.
     pub fn delegate(&mut self, parent: &str) -> Result<(), CgroupError> {
         let (true, Some(unified)) = (self.is_unified(), &self.unified) else { return Ok(()) };
+        empty_namespace_root(unified);
         let mut dir = unified.clone();
         let mut enabled = enable(&dir, &self.unified_controllers);
         for part in Path::new(parent).components() {
@@ -34,6 +35,22 @@ impl Hierarchies {
         }
         self.unified_controllers = enabled;
         Ok(())
+    }
+}
+
+/// In a container, moves the processes at the root of its cgroups into a child, as Docker-in-Docker
+/// does, so that tasks can have limits. The host's real root is never changed.
+fn empty_namespace_root(root: &Path) {
+    /// The processes may fork while they are moved.
+    const PASSES_MAX: usize = 10;
+    let child = root.join("init");
+    for _ in 0..PASSES_MAX {
+        if !has_own_processes(root) || fs::create_dir_all(&child).is_err() {
+            return;
+        }
+        for pid in fs::read_to_string(root.join("cgroup.procs")).unwrap_or_default().lines() {
+            let _exited = fs::write(child.join("cgroup.procs"), pid);
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use super::down;
 use crate::config::{DATA_DIR, NodeConfig};
 use anyhow::{Context, Result, bail};
 use bramble_agent::runtime::executors_cgroup;
+use bramble_agent::sandboxes::work_root::WORK_DIR;
 use bramble_client::output::{print, print_json};
 use bramble_net::restore_forwarding;
 use serde_json::json;
@@ -55,8 +56,11 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
     }
     for (directory, markers) in &directories {
         check(directory, markers)?;
-        // Stopping the node unmounts its replicated volumes.
-        check_mounts(directory, (*directory == config.run_dir).then_some("volumes"))?;
+        // Stopping the node unmounts its replicated volumes, and the tmpfs of its work directories.
+        check_mounts(
+            directory,
+            if *directory == config.run_dir { &["volumes", WORK_DIR] } else { &[] },
+        )?;
     }
     if !options.yes && !confirm(&config, options).await? {
         bail!("nothing was removed");
@@ -85,7 +89,7 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
     cgroup.remove(&mut report)?;
     CgroupParent::of(&executors_cgroup(&config.cgroup_parent)).remove(&mut report)?;
     for (directory, _) in directories {
-        check_mounts(&directory, None)?;
+        check_mounts(&directory, &[])?;
         remove(&directory, &mut report)?;
     }
     if options.keep_data && config.data_dir.exists() {
@@ -121,8 +125,8 @@ fn check(directory: &Path, markers: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Checks that nothing is mounted below a directory, except in the subdirectory `except`.
-fn check_mounts(directory: &Path, except: Option<&str>) -> Result<()> {
+/// Checks that nothing is mounted below a directory, except in the subdirectories `except`.
+fn check_mounts(directory: &Path, except: &[&str]) -> Result<()> {
     let (Ok(canonical), display_path) = (directory.canonicalize(), directory.display()) else {
         return Ok(());
     };
@@ -139,13 +143,13 @@ fn check_mounts(directory: &Path, except: Option<&str>) -> Result<()> {
 }
 
 /// Returns the first mount point below a directory. A mount on the directory itself is ignored.
-fn mounted_below(mounts: &str, directory: &Path, except: Option<&str>) -> Option<String> {
+fn mounted_below(mounts: &str, directory: &Path, except: &[&str]) -> Option<String> {
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
     // The kernel escapes spaces and tabs as octal sequences.
     let mut points = points.map(|point| point.replace("\\040", " ").replace("\\011", "\t"));
     points.find(|point| {
         let path = Path::new(point);
-        let is_excepted = except.is_some_and(|name| path.starts_with(directory.join(name)));
+        let is_excepted = except.iter().any(|name| path.starts_with(directory.join(name)));
         path.starts_with(directory) && path != directory && !is_excepted
     })
 }
@@ -309,13 +313,13 @@ mod tests {
     fn only_mounts_inside_count() {
         let mounts = "/dev/sda1 / ext4 rw 0 0\n/dev/sdb1 /var/lib/bramble ext4 rw 0 0\n";
         let data = Path::new("/var/lib/bramble");
-        assert_eq!(mounted_below(mounts, data, None), None);
+        assert_eq!(mounted_below(mounts, data, &[]), None);
         let with_nfs = format!("{mounts}nas:/x /var/lib/bramble/volumes/a\\040b nfs rw 0 0\n");
         assert_eq!(
-            mounted_below(&with_nfs, data, None).as_deref(),
+            mounted_below(&with_nfs, data, &[]).as_deref(),
             Some("/var/lib/bramble/volumes/a b")
         );
-        assert_eq!(mounted_below(&with_nfs, Path::new("/var/lib/bram"), None), None);
+        assert_eq!(mounted_below(&with_nfs, Path::new("/var/lib/bram"), &[]), None);
     }
 
     #[test]
