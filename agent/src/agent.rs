@@ -2,6 +2,7 @@
 
 use crate::clock::{self, ClockError};
 use crate::config::AgentConfig;
+use crate::container_check::ContainerCheck;
 use crate::driver::{ContainerDriver, DockerSockets, KvSockets};
 use crate::fetch::{Fetcher, OpenError};
 use crate::gateway::{Gateway, HostState};
@@ -22,8 +23,8 @@ use crate::session::{self, SessionContext};
 use crate::streams::{InitClient, Streams};
 use crate::usage::UsageMeter;
 use crate::volumes::{HostDisk, VolumeError, Volumes};
-use bramble_core::model::NodeSettings;
 use bramble_core::model::{AdvertisedAddress, Agent as AgentRecord, KvSupport, NodeId, Permission};
+use bramble_core::model::{HostAlert, NodeSettings};
 use bramble_host::{DurableError, write_private};
 use bramble_net::{Endpoint, Link, Links, NodeKey};
 use bramble_protocol::secret::Secret;
@@ -92,6 +93,9 @@ pub struct Agent {
     gateway: Gateway,
     /// The binary that runs the gateway.
     executable: PathBuf,
+    check: ContainerCheck,
+    /// Cancelled once the first container check has finished or is overdue.
+    checked: CancellationToken,
 }
 
 /// Handle to a running agent, used to stop its tasks and to hand it peer connections.
@@ -105,9 +109,18 @@ pub struct AgentHandle {
     meter: UsageMeter,
     volumes: Volumes,
     access: HostAccess,
+    checked: CancellationToken,
 }
 
 impl AgentHandle {
+    /// Waits briefly for the first container check, and returns its failures.
+    pub async fn check_failures(&self) -> Vec<HostAlert> {
+        self.checked.cancelled().await;
+        let mut alerts = self.meter.hardware.borrow().vitals.alerts.clone();
+        alerts.retain(|alert| alert.kind.blocks().is_some());
+        alerts
+    }
+
     pub fn host_access(&self) -> &HostAccess {
         &self.access
     }
@@ -210,6 +223,8 @@ impl Agent {
             memory_bytes: crate::runtime::tasks_limit(record.total.mem_bytes),
         })?;
         claim(&config.run_dir, node_id)?;
+        let check = ContainerCheck::new(runtime.clone(), &config.run_dir, work_root);
+        check.clean().await;
         let images = ImagesConfig {
             insecure_registries: config.insecure_registries,
             docker_config: config.docker_config,
@@ -290,6 +305,8 @@ impl Agent {
             reach: advertised_address,
             gateway,
             executable: config.executable,
+            check,
+            checked: CancellationToken::new(),
         })
     }
 
@@ -304,6 +321,7 @@ impl Agent {
             meter: self.streams.meter.clone(),
             volumes: self.streams.volumes.clone(),
             access: self.streams.access.clone(),
+            checked: self.checked.clone(),
         }
     }
 
@@ -355,6 +373,9 @@ impl Agent {
             alerts: watcher.alerts(),
             pressure: watcher.pressure(),
         };
+        let check_task = tokio::spawn(
+            self.check.clone().run_until_passed(watcher.alerts(), self.checked.clone()),
+        );
         let monitor_task = tokio::spawn(monitor.run());
         let hardware_task = tokio::spawn(watcher.run());
         let meter_task = tokio::spawn(streams.meter.clone().record_history());
@@ -380,7 +401,11 @@ impl Agent {
         };
         // The session runs in its own async task, so that neither it nor the reconciler delays the
         // other's shutdown.
-        let session = tokio::spawn(session::maintain(endpoint, session_context, shutdown.clone()));
+        let session = session::maintain(endpoint, session_context, shutdown.clone());
+        let session = tokio::spawn(async move {
+            self.checked.cancelled().await;
+            session.await;
+        });
         self.reconciler.run(shutdown).await;
         if let Err(error) = session.await {
             tracing::error!(%error, "session task exited unexpectedly");
@@ -393,6 +418,10 @@ impl Agent {
         monitor_task.abort();
         meter_task.abort();
         device_task.abort();
+        check_task.abort();
+        if check_task.await.is_err() {
+            self.check.clean().await;
+        }
     }
 
     /// Stops every task on a node whose agent is not running (`bramble down` after Ctrl-C). Returns

@@ -404,6 +404,7 @@ impl ContainerDriver {
             allow_host_volumes: self.access.allows(Permission::HostVolumes),
             allow_privileged: self.access.allows(Permission::Privileged),
             pod,
+            builtin: None,
             assignment: assignment.clone(),
         })
     }

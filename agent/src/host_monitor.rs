@@ -4,6 +4,7 @@
 mod pressure;
 
 use crate::gateway::Gateway;
+use crate::hardware::AlertSender;
 use crate::host_access::HostAccess;
 use crate::network::Network;
 use crate::reconciler::Allocated;
@@ -40,7 +41,7 @@ pub(crate) struct HostMonitor {
     pub run_dir: PathBuf,
     pub data_dir: PathBuf,
     pub pressure: watch::Sender<Option<Pressure>>,
-    pub alerts: watch::Sender<Vec<HostAlert>>,
+    pub alerts: AlertSender,
 }
 
 impl HostMonitor {
@@ -101,6 +102,7 @@ impl HostMonitor {
 
     async fn check_host(&self) {
         let mut configuration = Vec::new();
+        let mut reported = Vec::new();
         let disk = pressure::describe_disk(&self.sysfs, &self.data_dir);
         for pass in 0_u64.. {
             if pass % WIFI_PASSES == 0 {
@@ -115,9 +117,8 @@ impl HostMonitor {
             let reading = pressure::read();
             alerts.extend(pressure::alerts(reading, &disk));
             self.pressure.send_replace(Some(reading));
-            alerts.sort();
-            alerts.dedup();
-            let previous = self.alerts.send_replace(alerts.clone());
+            let alerts = self.alerts.set_others(alerts);
+            let previous = std::mem::replace(&mut reported, alerts.clone());
             if pass == 0 || alerts != previous {
                 let encoded = codec::to_bytes(&alerts).unwrap_or_default();
                 let _also_logged = tokio::fs::write(self.run_dir.join(ALERTS_FILE), encoded).await;

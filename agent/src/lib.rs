@@ -11,6 +11,7 @@ pub mod checks;
 pub mod clock;
 mod clock_sync;
 pub mod config;
+pub mod container_check;
 mod disk_bound;
 pub mod driver;
 mod error_chain;

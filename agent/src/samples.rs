@@ -2,7 +2,7 @@
 
 use bramble_core::model::{
     AppId, Assignment, HealthCheck, HealthCheckKind, InstanceId, PodTask, ReadinessCheck,
-    ReadinessProbe, Resources, TaskCommand, TaskId, TaskImage, TaskNetwork, TaskSpec, Time,
+    ReadinessProbe, Resources, TaskCommand, TaskId, TaskImage, TaskSpec, Time,
 };
 
 /// A small command task with the given id.
@@ -13,40 +13,10 @@ pub fn assignment(task_id: &str, run: bool) -> Assignment {
         app_id: AppId::new("/app"),
         app_version: Time(1),
         spec: TaskSpec {
-            named_volumes: <_>::default(),
-            docker_lifecycle: false,
-            only_reports_health: false,
-            secret_files: Vec::new(),
-            network_of: None,
-            command: TaskCommand::Shell("sleep 100".into()),
-            image: None,
-            user: None,
-            env: Vec::new(),
             resources: Resources { cpus_milli: 100, mem_bytes: 1 << 20, disk_bytes: 0, gpus: 0 },
-            cpu_limit_milli: None,
             mem_limit_bytes: Some(1 << 20),
-            network: TaskNetwork::Host,
-            volumes: Vec::new(),
             kill_grace_ms: 3000,
-            privileged: false,
-            health_checks: Vec::new(),
-            host_ports: Vec::new(),
-            tty: false,
-            fetch: vec![],
-            readiness: vec![],
-            check: None,
-            local_volumes: Vec::new(),
-            pod: Vec::new(),
-            secrets: Vec::new(),
-            disconnect: <_>::default(),
-            devices: vec![],
-            check_ports: vec![],
-            probe_early: false,
-            subnet: None,
-            drain_ms: None,
-            key_space: None,
-            omit_stop_signal: false,
-            overlay: None,
+            ..TaskSpec::of_command(TaskCommand::Shell("sleep 100".into()))
         },
         run,
     }

@@ -87,9 +87,10 @@ enum Command {
     Uninstall(UninstallArgs),
     /// Check the kernel for required features
     ///
-    /// Creates a bridge, nftables rules and mounts in temporary namespaces, and changes nothing on
-    /// the host. Requires root.
-    CheckKernel,
+    /// Runs an empty container, and creates a bridge, nftables rules and mounts in temporary
+    /// namespaces. Requires root.
+    #[command(mut_args(config::hide_runtime_flags))]
+    CheckKernel(NodeArgs),
     /// Show HTTP requests proxied by this node
     Traffic(traffic::TrafficArgs),
     /// Stop the node and its containers at host shutdown
@@ -214,7 +215,10 @@ fn run(cli: Cli) -> Result<u8> {
             let options = node::UninstallOptions { yes: args.yes, keep_data: args.keep_data };
             block_on(node::uninstall(config, options, global.json))
         }
-        Command::CheckKernel => block_on(node::check_kernel(global.json)),
+        Command::CheckKernel(args) => {
+            let Some(config) = node_config(&args, &global)? else { return Ok(0) };
+            node::check_kernel(&config, global.json)
+        }
         Command::StopForShutdown(args) => {
             let Some(config) = node_config(&args, &global)? else { return Ok(0) };
             block_on(node::stop_for_shutdown(config))

@@ -122,6 +122,9 @@ pub struct ExecutorSpec {
     /// Set if the container is the custom executor of a framework.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesos: Option<MesosEndpoint>,
+    /// Runs instead of the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub builtin: Option<crate::message::Builtin>,
 }
 
 /// Settings of the endpoint that serves Mesos' executor API to the container.

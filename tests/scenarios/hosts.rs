@@ -87,7 +87,7 @@ fn a_rejected_ruleset_is_an_alert() {
     );
     assert!(succeed(node.command(&["status"])).contains("container networking is degraded"));
 
-    let output = node.command(&["check-kernel"]).env("PATH", path).output().expect("it runs");
+    let output = node.check_kernel().env("PATH", path).output().expect("it runs");
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stdout).contains("FAILED  nftables rules"), "{output:?}");
 }

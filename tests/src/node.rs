@@ -22,8 +22,9 @@ use tempfile::TempDir;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The resources that nodes offer unless a test sets others, so that placement is the same on all hosts.
 pub(crate) const RESOURCES: &str = "cpus:2;mem:16384;disk:20000";
-/// Other tests share the disk, so a slow sync must not raise an alert.
-const TIMERS: &str = "slow-sync=3600000";
+/// Other tests share the disk, so a slow sync must not raise an alert. A connected agent has always
+/// finished its container check.
+const TIMERS: &str = "slow-sync=3600000,container-check=3600000";
 /// Distinguishes the nodes of one test process.
 static NUMBER: AtomicU32 = AtomicU32::new(1);
 
@@ -341,6 +342,13 @@ impl Node {
         let mut child = command.spawn().expect("the command starts");
         child.stdin.take().expect("stdin is piped").write_all(input).expect("stdin is writable");
         child.wait_with_output().expect("the command exits")
+    }
+
+    /// Builds `bramble check-kernel` for this node's directories and cgroups.
+    pub fn check_kernel(&self) -> Command {
+        let mut command = self.command(&["check-kernel", "--cgroup-parent", &self.cgroup_parent]);
+        command.arg("--data-dir").arg(self.data_dir());
+        command
     }
 
     /// Load an image into the node.

@@ -80,7 +80,7 @@ pub fn create(
         rootfs::create_docker_env(&root)?;
     }
     let workload = Workload::new(read_filter(spec.seccomp_bpf.as_deref())?, secrets.env);
-    let workload = workload.with_init(spec.init);
+    let workload = workload.with_init(spec.init).with_builtin(spec.builtin.clone());
     let state = task_dir.join(STATE_DIR);
     fs::create_dir_all(&state)
         .map_err(|source| ExecutorError::Write { path: state.clone(), source })?;

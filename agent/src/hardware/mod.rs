@@ -3,15 +3,17 @@
 //!
 //! This module only reports. Other modules schedule tasks and stop them when a device disappears.
 
+mod alerts;
 mod claims;
 mod scan;
 mod sysfs;
 mod vitals;
 
+pub use alerts::AlertSender;
 pub use claims::{Claims, InUse};
 pub use scan::{Device, DeviceNode};
 
-use bramble_core::model::{HostAlert, Occurrence, OfferedDevice, Pressure, Vitals, WIFI_ATTRIBUTE};
+use bramble_core::model::{Occurrence, OfferedDevice, Pressure, Vitals, WIFI_ATTRIBUTE};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -126,7 +128,6 @@ pub struct HardwareWatcher {
     data: PathBuf,
     memory_limits: bool,
     latest: watch::Sender<Arc<Hardware>>,
-    alerts: watch::Sender<Vec<HostAlert>>,
     pressure: watch::Sender<Option<Pressure>>,
 }
 
@@ -134,23 +135,15 @@ impl HardwareWatcher {
     /// Reads the hardware for the first time.
     pub fn new(root: &Path, data: &Path, memory_limits: bool) -> Self {
         let latest = watch::Sender::new(Arc::new(Hardware::read(root, data, memory_limits)));
-        let (alerts, pressure) = Default::default();
-        Self {
-            root: root.to_path_buf(),
-            data: data.to_path_buf(),
-            memory_limits,
-            latest,
-            alerts,
-            pressure,
-        }
+        let pressure = watch::Sender::default();
+        Self { root: root.to_path_buf(), data: data.to_path_buf(), memory_limits, latest, pressure }
     }
 
-    /// Returns the sender for host alerts, which are included in subsequent readings.
-    pub fn alerts(&self) -> watch::Sender<Vec<HostAlert>> {
-        self.alerts.clone()
+    pub fn alerts(&self) -> AlertSender {
+        AlertSender(self.latest.clone())
     }
 
-    /// Like [`HardwareWatcher::alerts`], for the host's pressure.
+    /// Returns the sender for the host's pressure, which is included in subsequent readings.
     pub fn pressure(&self) -> watch::Sender<Option<Pressure>> {
         self.pressure.clone()
     }
@@ -189,10 +182,10 @@ impl HardwareWatcher {
                 break;
             }
         }
-        reading.vitals.alerts = self.alerts.borrow().clone();
         reading.vitals.pressure = *self.pressure.borrow();
-        let reading = reading.merged_with(&self.latest.borrow().clone());
+        let mut reading = reading.merged_with(&self.latest.borrow().clone());
         self.latest.send_if_modified(|latest| {
+            reading.vitals.alerts.clone_from(&latest.vitals.alerts);
             let changed = **latest != reading;
             if changed {
                 log_changes(latest, &reading);

@@ -27,7 +27,7 @@ pub use drain::drain_connections;
 pub use namespace::{NamespaceError, listen_on_loopback};
 pub use publish::{PortMaps, PublishError, Transport};
 pub use routed::OverlayLink;
-pub use self_test::self_test;
+pub use self_test::{check_links, self_test};
 
 use bramble_core::model::{HostAlert, PublishedPort, SubnetAssignment, TaskId};
 use bramble_net::NetlinkError;

@@ -5,6 +5,7 @@ use crate::hardware::DeviceNode;
 use bramble_core::model::{Assignment, VolumeMode};
 use bramble_oci::DirectoryOwner;
 use bramble_protocol::executor::{ExecutorSecrets, ProcessKey, ShareMount};
+use bramble_protocol::message::Builtin;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -32,6 +33,8 @@ pub struct Launch {
     /// Whether the node allows privileged containers.
     pub allow_privileged: bool,
     pub pod: PodContext,
+    /// Runs instead of the command.
+    pub builtin: Option<Builtin>,
 }
 
 /// The source of an external volume on this node.
@@ -128,14 +131,15 @@ impl Host {
     /// Reads the properties of this node, and prepares its cgroups for tasks below `cgroup_parent`.
     ///
     /// # Errors
-    /// No cgroup file system is mounted, or the parent cannot be created there.
+    /// No cgroup file system is mounted.
     pub fn detect(
         cgroup_parent: &str,
         memory_bytes: u64,
         visible: Vec<PathBuf>,
     ) -> Result<Self, super::cgroup::CgroupError> {
         let mut hierarchies = Hierarchies::detect()?;
-        hierarchies.delegate(cgroup_parent)?;
+        // The next container repeats this, and the container check reports the error.
+        let _retried = hierarchies.delegate(cgroup_parent);
         let swap_accounting_v1 = hierarchies
             .v1_mount("memory")
             .is_some_and(|m| m.join("memory.memsw.limit_in_bytes").exists());

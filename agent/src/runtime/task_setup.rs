@@ -102,6 +102,7 @@ impl Shared {
                 .any(|mount| *mount == ExternalMount::DockerSocket),
             shares: mounts::shares(&launch).cloned().collect(),
             mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),
+            builtin: launch.builtin.clone(),
             leased: task.disconnect.needs_lease(),
             mesos: has_own_endpoint.then(|| MesosEndpoint {
                 api_socket: text(&self.config.run_dir.join(API_SOCKET_FILE)),

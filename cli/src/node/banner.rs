@@ -1,7 +1,7 @@
 //! Messages printed when a node starts and stops.
 
 use crate::config::NodeConfig;
-use bramble_core::model::NodeRole;
+use bramble_core::model::{HostAlert, NodeRole};
 use bramble_master::server::Master;
 use std::io::{IsTerminal, stdout};
 use std::net::SocketAddr;
@@ -38,6 +38,11 @@ pub fn up(
         version = env!("CARGO_PKG_VERSION"),
         socket = config.run_dir.join("bramble.sock").display(),
     )
+}
+
+/// Returns the lines that the banner gets for a failure of the container check.
+pub fn not_ready(failure: &HostAlert) -> String {
+    format!("\nNOT READY: this node {}\n  {}\n", failure.describe(), failure.remedy())
 }
 
 /// Returns the startup banner of an agent-only node.

@@ -33,6 +33,20 @@ fn write_pid(file: &File, pid: u32) -> std::io::Result<()> {
 /// # Errors
 /// Another bramble process holds the lock, or a directory cannot be created.
 pub fn claim(config: &NodeConfig) -> Result<DataDirLock> {
+    claim_both(config).map_err(suggest_root)
+}
+
+/// Adds the remedy to an error that a user gets for one of root's files.
+fn suggest_root(error: anyhow::Error) -> anyhow::Error {
+    let cause = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
+    if cause != Some(std::io::ErrorKind::PermissionDenied) || nix::unistd::geteuid().is_root() {
+        return error;
+    }
+    let failure = bramble_agent::container_check::not_root();
+    anyhow::anyhow!("{error:#}. {}: {}", failure.detail, failure.remedy())
+}
+
+fn claim_both(config: &NodeConfig) -> Result<DataDirLock> {
     create_directory(&config.run_dir)?;
     // A shared directory (`--run-dir /tmp`) keeps its mode, because bramble's own files in it are
     // private anyway.

@@ -227,7 +227,11 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         None
     };
     bootstrap::withdraw_candidacy_later(candidacy);
-    bramble_client::output::print_best_effort(&banner::up(&config, role, http, master.as_deref()));
+    let mut banner = banner::up(&config, role, http, master.as_deref());
+    if let Some(agent) = agents.get() {
+        banner.extend(agent.check_failures().await.iter().map(banner::not_ready));
+    }
+    bramble_client::output::print_best_effort(&banner);
 
     let failed = async {
         match &master {

@@ -68,6 +68,8 @@ alert_kinds! {
     NodeDisconnected: "node-disconnected", Cluster, Long;
     /// A second host tried to connect with a node's key.
     NodeCloned: "node-cloned", Cluster, Short;
+    /// A node has failed its [container check](../guides/troubleshooting.md#a-node-is-not-ready).
+    NodeNotReady: "node-not-ready", Cluster, Short;
     /// A node's power supply is too weak.
     Undervoltage: "undervoltage", Cluster, Short;
     /// A node's CPU is throttled.

@@ -111,6 +111,7 @@ pub fn host_alert(node: &AlertSubject, problem: &HostAlert) -> Alert {
         Host::MemoryUnprotected | Host::MemoryPressure => Kind::Memory,
         Host::SlowDisk => Kind::SlowDisk,
         Host::WifiPowerSave | Host::NoFrequencyScaling | Host::Unknown => Kind::HostConfiguration,
+        kind if kind.blocks().is_some() => Kind::NodeNotReady,
         _ => Kind::HostNetwork,
     };
     node.alert(kind, problem.describe(), problem.remedy())

@@ -11,6 +11,7 @@ mod ports;
 mod reason;
 mod reserved;
 mod run;
+mod runtime;
 mod volumes;
 
 pub use crate::command::InstancePlacement;
@@ -21,6 +22,7 @@ pub use ports::{enrich_offers, with_fixed_ports};
 pub use reason::Reason;
 pub use reserved::without_reserved;
 pub use run::run_pending_reason;
+pub use runtime::runtime_obstacle;
 pub(crate) use volumes::{free_resources, storage_conflict};
 
 use crate::model::{
@@ -286,6 +288,10 @@ fn rejection_reasons(
                 host: host.clone(),
             }),
         );
+    }
+    // An instance with a reservation can run nowhere else, so its node keeps trying.
+    if demand.reservation.is_none() {
+        reasons.extend(runtime_obstacle(app, &candidate.offer.vitals));
     }
     if app.policy().has_kv_endpoint() {
         let host = candidate.offer.hostname.clone();

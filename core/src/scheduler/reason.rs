@@ -1,8 +1,8 @@
 //! The reasons for declining an offer, based on the list in Marathon's contract, section 2.5.
 
 use crate::model::{
-    AffinityConflict, BYTES_PER_MIB, Ipv4Cidr, LABEL_NETWORK_OF, LABEL_PLACE_APART, Permission,
-    ROLE_ANY, VolumeConflict,
+    AffinityConflict, BYTES_PER_MIB, HostAlert, Ipv4Cidr, LABEL_NETWORK_OF, LABEL_PLACE_APART,
+    Permission, ROLE_ANY, VolumeConflict,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +77,10 @@ pub enum Reason {
         id: String,
         in_use: bool,
     },
+    /// The node has failed its container check.
+    NodeNotReady {
+        alert: HostAlert,
+    },
     /// The agent runs an older version, which would restart a finished job run.
     JobsUnsupported {
         host: String,
@@ -125,6 +129,7 @@ impl Reason {
             }
             Reason::UnfulfilledConstraint { .. }
             | Reason::Forbidden { .. }
+            | Reason::NodeNotReady { .. }
             | Reason::Affinity { .. }
             | Reason::SecretMissing { .. }
             | Reason::DeviceMissing { .. }
@@ -176,6 +181,7 @@ impl Reason {
                     format!("this version of bramble does not support {LABEL_NETWORK_OF}")
                 }
             },
+            Reason::NodeNotReady { alert } => alert.describe(),
             Reason::AgentMaintenance { .. } => "node is draining".to_string(),
             Reason::TaskMigrating => "a task of the app is migrating off this node".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
@@ -266,6 +272,7 @@ impl Reason {
                 }
                 AffinityConflict::Unsupported => format!("update bramble on {host}"),
             },
+            Reason::NodeNotReady { alert } => alert.remedy(),
             Reason::AgentMaintenance { host } => format!("bramble undrain {host}"),
             Reason::TaskMigrating => "wait for the migration to finish".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {

@@ -121,6 +121,7 @@ impl Allocator {
         let agents: BTreeMap<&AgentId, &Offer> = agents
             .iter()
             .filter(|agent| agent.supports_jobs && !state.is_draining(&agent.agent_id))
+            .filter(|agent| !agent.vitals.blocks_all_tasks())
             .map(|agent| (&agent.agent_id, agent))
             .collect();
         let rescinded = self.rescind(state, &agents, &holdings, now);

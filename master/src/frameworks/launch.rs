@@ -8,6 +8,7 @@ use bramble_core::model::{
     Offer, Permission, PortDefinition, PortRange, Protocol, Resources, State, UnreachableStrategy,
     Volume, VolumeConflict, VolumeMode, without_ports,
 };
+use bramble_core::scheduler::{Reason, runtime_obstacle};
 use bramble_core::sharing::OpenOffer;
 use bramble_core::taskenv::SANDBOX;
 use bramble_protocol::mesos::{Field, Invalid, OWN_ENDPOINT_VARIABLE, task};
@@ -53,6 +54,8 @@ pub(super) enum TaskError {
     PortNotClaimed(u16),
     #[error("The agent does not allow {}. Start it with --{}", .0.describe(), .0.setting())]
     Denied(Permission),
+    #[error("The agent cannot run the task: {}", .0.describe())]
+    Runtime(Box<Reason>),
     #[error(
         "A custom executor needs the host network, and an agent of this version whose API listens on 127.0.0.1"
     )]
@@ -235,6 +238,11 @@ impl Launcher {
             denied.copied().find(|permission| app.permissions().contains(permission))
         {
             return Err(TaskError::Denied(permission));
+        }
+        if let Some(reason) =
+            self.agent.iter().find_map(|agent| runtime_obstacle(&app, &agent.vitals))
+        {
+            return Err(TaskError::Runtime(Box::new(reason)));
         }
         let mut mapped = app.port_mappings().iter().filter_map(|mapping| mapping.host_port);
         if let Some(port) = mapped.find(|port| !ports.contains(port)) {

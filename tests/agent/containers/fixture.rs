@@ -78,6 +78,7 @@ impl Fixture {
             is_pinned: false,
         });
         Launch {
+            builtin: None,
             external: <_>::default(),
             pod: PodContext::default(),
             assignment: assignment(id, command, task_image),

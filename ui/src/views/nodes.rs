@@ -115,8 +115,11 @@ pub(super) fn join_dialog(context: &Context<'_>) -> Markup {
 
 pub(super) fn status(context: &Context<'_>, agent: &Agent) -> Markup {
     let (t, state) = (context.t, context.state);
+    let mut alerts = context.vitals(&agent.id).into_iter().flat_map(|vitals| &vitals.alerts);
+    let has_failed_check = alerts.any(|alert| alert.kind.blocks().is_some());
     match () {
         () if !agent.reachable => badge(Tone::Bad, t.offline()),
+        () if has_failed_check => badge(Tone::Bad, t.node_not_ready()),
         () if !state.is_draining(&agent.id) => badge(Tone::Ok, t.online()),
         () if context.snapshot.unfiltered.tasks_on(&agent.id).next().is_some() => {
             badge(Tone::Busy, t.draining())

@@ -35,6 +35,7 @@ fn launch(image: bool) -> Launch {
         Resources { cpus_milli: 250, mem_bytes: 1 << 21, disk_bytes: 0, gpus: 0 };
     assignment.spec.mem_limit_bytes = Some(1 << 21);
     Launch {
+        builtin: None,
         external: <_>::default(),
         pod: PodContext::default(),
         assignment,

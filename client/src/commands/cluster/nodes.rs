@@ -2,9 +2,10 @@
 
 use crate::api::Client;
 use crate::commands::args::GlobalArgs;
-use crate::output::print_json;
+use crate::output::{note, print_json};
 use crate::table::Table;
 use anyhow::Result;
+use bramble_core::model::HostAlert;
 use bramble_protocol::native::{AgentView, MasterView};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -30,6 +31,16 @@ impl Node {
         }
     }
 
+    /// Returns the failures of the node's container check.
+    fn failures(&self) -> impl Iterator<Item = &HostAlert> {
+        let alerts = self
+            .agent
+            .iter()
+            .flat_map(|agent| &agent.hardware)
+            .flat_map(|hardware| &hardware.alerts);
+        alerts.filter(|alert| alert.kind.blocks().is_some())
+    }
+
     fn status(&self) -> &'static str {
         match (&self.agent, &self.master) {
             (Some(agent), _) if !agent.reachable => "unreachable",
@@ -37,6 +48,7 @@ impl Node {
             (Some(AgentView { drain: Some(state), .. }), _) if state == "draining" => "draining",
             (Some(AgentView { drain: Some(_), .. }), _) => "drained",
             (None, Some(master)) if !master.answers => "unreachable",
+            _ if self.failures().next().is_some() => "not-ready",
             _ => "ready",
         }
     }
@@ -85,5 +97,10 @@ pub async fn list(client: &Client, global: &GlobalArgs) -> Result<u8> {
         ]);
     }
     table.sorted().print()?;
+    for node in &nodes {
+        for failure in node.failures() {
+            note!("{}: {}\n  {}", node.name, failure.describe(), failure.remedy());
+        }
+    }
     Ok(0)
 }

@@ -62,9 +62,42 @@ pub enum HostAlertKind {
     NoFrequencyScaling,
     /// A firewall drops the packets that plain routing brings from tasks on other nodes.
     InboundBlocked,
+    /// The container check failed, and bramble is not the host's root.
+    NotRoot,
+    /// The container check failed, and root lacks a capability or cannot write to the cgroups. The
+    /// detail says which.
+    Unprivileged,
+    /// The container check failed for another reason. The detail is the error.
+    ContainersFailed,
+    /// The container check failed only with an overlay root. The detail is the error.
+    ImagesFailed,
+    /// The check of container networking failed, and root lacks `CAP_NET_ADMIN`.
+    NetworkUnprivileged,
+    /// The check of container networking failed for another reason. The detail is the error.
+    NetworkFailed,
     /// A kind introduced by a newer version.
     #[serde(other)]
     Unknown,
+}
+
+/// The tasks that a node cannot run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BlockedTasks {
+    All,
+    WithImage,
+    WithOwnNetwork,
+}
+
+impl HostAlertKind {
+    /// Returns the tasks that are not placed on a node with this problem.
+    pub fn blocks(self) -> Option<BlockedTasks> {
+        match self {
+            Self::NotRoot | Self::Unprivileged | Self::ContainersFailed => Some(BlockedTasks::All),
+            Self::ImagesFailed => Some(BlockedTasks::WithImage),
+            Self::NetworkUnprivileged | Self::NetworkFailed => Some(BlockedTasks::WithOwnNetwork),
+            _ => None,
+        }
+    }
 }
 
 impl HostAlert {
@@ -141,6 +174,13 @@ impl HostAlert {
             HostAlertKind::NoFrequencyScaling => {
                 "its kernel does not scale the CPU's frequency, so the CPU may stay at its idle clock".into()
             }
+            HostAlertKind::NotRoot | HostAlertKind::Unprivileged | HostAlertKind::ContainersFailed => {
+                format!("cannot run containers: {detail}")
+            }
+            HostAlertKind::ImagesFailed => format!("cannot run container images: {detail}"),
+            HostAlertKind::NetworkUnprivileged | HostAlertKind::NetworkFailed => {
+                format!("cannot run containers outside the host network: {detail}")
+            }
             HostAlertKind::VolumeFailed | HostAlertKind::Unknown => detail.clone(),
         }
     }
@@ -212,6 +252,27 @@ impl HostAlert {
             }
             HostAlertKind::NoFrequencyScaling => {
                 "update its OS, or load the modules raspberrypi-cpufreq and cpufreq-dt"
+            }
+            HostAlertKind::NotRoot => {
+                "run bramble with sudo, or try it without containers: `bramble up --isolation none`"
+            }
+            HostAlertKind::Unprivileged => {
+                "run bramble on the host or in a privileged container, or try it without containers: \
+                 `bramble up --isolation none`"
+            }
+            HostAlertKind::NetworkUnprivileged => {
+                "run bramble on the host or in a privileged container"
+            }
+            HostAlertKind::ContainersFailed => {
+                "a node needs Linux 5.12 or later with namespaces, cgroups and seccomp, and free space in \
+                 its data and run directories"
+            }
+            HostAlertKind::ImagesFailed => {
+                "load the kernel module overlay, and keep the data directory on ext4, XFS or btrfs with \
+                 free space; after a kernel upgrade, reboot"
+            }
+            HostAlertKind::NetworkFailed => {
+                "load the kernel modules bridge and veth; after a kernel upgrade, reboot"
             }
             HostAlertKind::Unknown => "upgrade the masters for details",
         };

@@ -33,6 +33,12 @@ pub struct Vitals {
     pub version: Option<String>,
 }
 
+impl Vitals {
+    pub fn blocks_all_tasks(&self) -> bool {
+        self.alerts.iter().any(|alert| alert.kind.blocks() == Some(crate::model::BlockedTasks::All))
+    }
+}
+
 /// Signs that a host is too slow or too small for its load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

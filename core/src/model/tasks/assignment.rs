@@ -117,6 +117,46 @@ impl Assignment {
 }
 
 impl TaskSpec {
+    /// Returns a task on the host network that has nothing but its command.
+    pub fn of_command(command: TaskCommand) -> Self {
+        Self {
+            named_volumes: <_>::default(),
+            docker_lifecycle: false,
+            only_reports_health: false,
+            secret_files: Vec::new(),
+            network_of: None,
+            command,
+            image: None,
+            user: None,
+            env: Vec::new(),
+            resources: Resources::default(),
+            cpu_limit_milli: None,
+            mem_limit_bytes: None,
+            network: TaskNetwork::Host,
+            volumes: Vec::new(),
+            kill_grace_ms: 0,
+            privileged: false,
+            health_checks: Vec::new(),
+            host_ports: Vec::new(),
+            tty: false,
+            fetch: Vec::new(),
+            readiness: Vec::new(),
+            check: None,
+            local_volumes: Vec::new(),
+            pod: Vec::new(),
+            secrets: Vec::new(),
+            disconnect: <_>::default(),
+            devices: Vec::new(),
+            check_ports: Vec::new(),
+            probe_early: false,
+            subnet: None,
+            drain_ms: None,
+            key_space: None,
+            omit_stop_signal: false,
+            overlay: None,
+        }
+    }
+
     /// Whether the task is the custom executor of a framework.
     pub fn is_mesos_executor(&self) -> bool {
         self.omit_stop_signal
