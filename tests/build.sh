@@ -9,5 +9,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH"
+# Incremental compilation slows down the first build, so it begins with the first edit and then stays on.
+if git diff --quiet HEAD -- '*.rs' 2>/dev/null && ! compgen -G "${CARGO_TARGET_DIR:-target}/debug/incremental/*" >/dev/null; then
+    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+fi
 [[ $# -gt 0 ]] || set -- --bins --test e2e
 exec cargo build --locked ${JOBS:+-j "$JOBS"} --workspace "$@"
