@@ -211,7 +211,11 @@ impl Agent {
         let gateway = Gateway::open(&config, &data, key);
         let watcher = HardwareWatcher::new(&config.sysfs, &config.data_dir, memory_limits);
         let (ledger, contents) = Ledger::open(&data, &config.run_dir)?;
-        let work_root = work_root::prepare(&config.data_dir, &config.run_dir);
+        let work_root = if config.isolation.has_containers() {
+            work_root::prepare(&config.data_dir, &config.run_dir)
+        } else {
+            &config.data_dir
+        };
         let sandboxes = Sandboxes::open(&config.data_dir, work_root)?;
         let runtime = Runtime::open(RuntimeConfig {
             run_dir: config.run_dir.clone(),
@@ -219,6 +223,7 @@ impl Agent {
             cgroup_parent: config.cgroup_parent,
             allow_host_volumes: allow_host_volumes != Some(false),
             allow_privileged: allow_privileged != Some(false),
+            isolation: config.isolation,
             log_bytes_max: config.log_bytes_max,
             memory_bytes: crate::runtime::tasks_limit(record.total.mem_bytes),
         })?;
@@ -510,6 +515,7 @@ fn withheld(config: &AgentConfig, access: HostAccess) -> Withheld {
         access: Some(access),
         api_port: config.api_port,
         kv,
+        isolation: config.isolation,
     }
 }
 
@@ -533,7 +539,7 @@ fn record(config: &AgentConfig, node_id: &NodeId) -> Result<(AgentRecord, bool),
         storage: None,
         level: bramble_core::level::LEVEL,
     };
-    Ok((record, detected.memory_cgroup))
+    Ok((record, detected.memory_cgroup && config.isolation.has_containers()))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use crate::inventory::ResourceOverrides;
 use crate::network::Subnet;
 use bramble_core::model::ServiceAccess;
 use bramble_core::model::SpaceId;
+use bramble_protocol::executor::Isolation;
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -97,4 +98,5 @@ pub struct AgentConfig {
     pub log_bytes_max: u64,
     /// The sysfs mount point, normally `/sys`.
     pub sysfs: PathBuf,
+    pub isolation: Isolation,
 }

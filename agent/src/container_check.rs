@@ -17,6 +17,7 @@ use bramble_core::model::{
     AppId, Assignment, HostAlert, HostAlertKind, InstanceId, TaskCommand, TaskId, TaskSpec, Time,
 };
 use bramble_host::Timer;
+use bramble_protocol::executor::Isolation;
 use bramble_protocol::message::Builtin;
 use std::error::Error;
 use std::fs;
@@ -74,6 +75,9 @@ impl ContainerCheck {
     }
 
     async fn run(&self) -> Vec<HostAlert> {
+        if self.runtime.isolation() == Isolation::None {
+            return Vec::new();
+        }
         let links = tokio::task::spawn_blocking(check_links);
         let mut failures = Vec::new();
         let image =
@@ -173,6 +177,7 @@ pub async fn check_host(data_dir: &Path, run_dir: &Path, cgroup_parent: &str) ->
             log_bytes_max: LOG_BYTES_MAX,
             // Leaves the limit of a running node unchanged.
             memory_bytes: 0,
+            isolation: Isolation::Containers,
         })?;
         let check = ContainerCheck {
             // The node's own check has a cgroup below the same parent.

@@ -224,6 +224,10 @@ impl Gateway {
 
     /// Keeps the gateway running from `executable`, and saves the service table to disk.
     pub async fn supervise(self, executable: PathBuf, host: HostState) {
+        // A node in trial mode must not change the host's network, even as root.
+        if !host.runtime.isolation().has_containers() {
+            return;
+        }
         if self.dns_access == DnsAccess::Off && self.services == ServiceAccess::Off {
             let has_work = |latest: &NumberedTable| {
                 let cluster = &latest.table.cluster;

@@ -8,6 +8,7 @@ use crate::host_access::HostAccess;
 use crate::reconciler::Allocated;
 use bramble_core::model::{Agent, Offer, PortRange, TunnelReport, without_ports};
 use bramble_net::ports_in_use;
+use bramble_protocol::executor::Isolation;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ pub struct Withheld {
     /// The one of `ports` at which the API listens on loopback.
     pub api_port: Option<u16>,
     pub kv: bramble_core::model::KvSupport,
+    pub isolation: Isolation,
 }
 
 /// Creates the offers of one session.
@@ -107,6 +109,7 @@ impl Offers {
             api_port: self.withheld.api_port,
             tunnels: self.tunnels.clone(),
         };
+        offer.vitals.trial = self.withheld.isolation == Isolation::None;
         offer.mark_devices(&allocated.devices, true);
         if self.last_sent.as_ref() == Some(&offer) {
             return None;

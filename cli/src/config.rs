@@ -3,6 +3,7 @@
 
 mod acme;
 mod args;
+mod trial;
 
 pub use args::NodeArgs;
 
@@ -14,6 +15,7 @@ use bramble_core::model::ServiceAccess;
 use bramble_core::text;
 use bramble_master::acme::AcmeServer;
 use bramble_net::JoinToken;
+use bramble_protocol::executor::Isolation;
 use bramble_protocol::secret::Secret;
 use clap::Arg;
 use std::collections::BTreeMap;
@@ -30,9 +32,10 @@ const CONFIG_FILE: &str = "/etc/bramble/bramble.toml";
 
 /// Default for `--data-dir`.
 pub const DATA_DIR: &str = "/var/lib/bramble";
-const KEYS: [(&str, &str); 41] = [
+const KEYS: [(&str, &str); 42] = [
     ("data-dir", DATA_DIR),
     ("run-dir", RUN_DIR),
+    ("isolation", "containers"),
     ("http", "[::]:8080"),
     ("chronos", ""),
     ("mesos", ""),
@@ -78,7 +81,7 @@ const KEYS: [(&str, &str); 41] = [
     ("sysfs", "/sys"),
 ];
 /// Settings that locate a node's files and cgroups.
-const LOCATION_KEYS: [&str; 3] = ["data-dir", "run-dir", "cgroup-parent"];
+const LOCATION_KEYS: [&str; 4] = ["data-dir", "run-dir", "cgroup-parent", "isolation"];
 /// Origin of a setting that was not set explicitly.
 const DEFAULT_ORIGIN: &str = "default";
 /// Settings whose values are never shown.
@@ -94,6 +97,7 @@ pub struct Settings {
 pub struct NodeConfig {
     pub data_dir: PathBuf,
     pub run_dir: PathBuf,
+    pub isolation: Isolation,
     pub http: SocketAddr,
     /// Whether the API listen address is the default, rather than set by the user.
     pub default_http: bool,
@@ -148,8 +152,17 @@ pub fn hide_runtime_flags(arg: Arg) -> Arg {
 impl Settings {
     /// Resolves every setting. `run_dir` comes from the global flags.
     pub fn resolve(args: &NodeArgs, run_dir: Option<&Path>) -> Result<Self> {
-        let (file, path) = read_file(args.config.as_deref())?;
-        Self::from_sources(args, run_dir, |key| std::env::var(key).ok(), &file, &path)
+        let variable = |key: &str| std::env::var(key).ok();
+        let mut settings = Self::from_sources(args, run_dir, variable, &toml::Table::new(), "")?;
+        // The default file belongs to the host's real node.
+        if !settings.is_trial() || args.config.is_some() {
+            let (file, path) = read_file(args.config.as_deref())?;
+            settings = Self::from_sources(args, run_dir, variable, &file, &path)?;
+        }
+        if settings.is_trial() {
+            settings.apply_trial_defaults(variable)?;
+        }
+        Ok(settings)
     }
 
     fn from_sources(
@@ -237,6 +250,7 @@ impl Settings {
         let quic: SocketAddr = self.parsed("quic", "ADDRESS:PORT, for example 0.0.0.0:7443")?;
         Ok(NodeConfig {
             run_dir: directory("run-dir")?,
+            isolation: self.isolation()?,
             http: self.parsed("http", "ADDRESS:PORT, for example 0.0.0.0:8080 or [::1]:8080")?,
             default_http: self.is_default("http"),
             additional_http: [
@@ -331,9 +345,6 @@ impl Settings {
         Ok(name)
     }
 
-    /// Parses the join token. Errors never include the token. An empty token is rejected because it
-    /// usually comes from an unset variable in a script: the user meant to join, so the node must
-    /// not bootstrap a new cluster.
     fn setup_code(&self) -> Result<Option<Secret>> {
         let code = self.get("setup-code");
         if (1..SETUP_CODE_CHARS_MIN).contains(&code.chars().count()) {
@@ -342,6 +353,9 @@ impl Settings {
         Ok((!code.is_empty()).then(|| Secret::new(code.into())))
     }
 
+    /// Parses the join token. Errors never include the token. An empty token is rejected because it
+    /// usually comes from an unset variable in a script: the user meant to join, so the node must
+    /// not bootstrap a new cluster.
     fn token(&self) -> Result<Option<JoinToken>> {
         match self.values.get("token") {
             Some((value, origin)) if value.trim().is_empty() && origin != DEFAULT_ORIGIN => bail!(

@@ -9,7 +9,7 @@ mod node;
 mod priority;
 mod traffic;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bramble_client::commands::{self, ClientCommand, GlobalArgs, restore};
 use bramble_client::help;
 use bramble_client::output::{print, print_json};
@@ -204,6 +204,10 @@ fn run(cli: Cli) -> Result<u8> {
         }
         Command::Restore(args) => {
             let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
+            ensure!(
+                config.isolation.has_containers(),
+                "a cluster cannot be restored onto a trial node. Omit --isolation none"
+            );
             block_on(node::restore(config, args.backup, global.json))
         }
         Command::Recover(args) => {
@@ -236,6 +240,10 @@ fn run(cli: Cli) -> Result<u8> {
 
 fn serve(args: &NodeArgs, global: &GlobalArgs, role: NodeRole) -> Result<u8> {
     let Some(config) = node_config(args, global)? else { return Ok(0) };
+    ensure!(
+        config.isolation.has_containers() || role == NodeRole::Full,
+        "--isolation none runs a single node. Start it with `bramble up`"
+    );
     node::serve(|levels| node::run(config, role, levels))
 }
 
@@ -251,7 +259,9 @@ fn node_config(args: &NodeArgs, global: &GlobalArgs) -> Result<Option<config::No
         // Validate after printing, because an invalid value is easiest to spot in the list.
         return settings.node().map(|_| None);
     }
-    Ok(Some(settings.node()?))
+    let config = settings.node()?;
+    node::check_isolation(&config)?;
+    Ok(Some(config))
 }
 
 #[cfg(test)]

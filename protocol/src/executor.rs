@@ -125,6 +125,23 @@ pub struct ExecutorSpec {
     /// Runs instead of the command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub builtin: Option<crate::message::Builtin>,
+    #[serde(default, skip_serializing_if = "Isolation::has_containers")]
+    pub isolation: Isolation,
+}
+
+/// How a node runs its tasks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Isolation {
+    #[default]
+    Containers,
+    /// As plain processes of the node's user, without namespaces or limits (trial mode).
+    None,
+}
+
+impl Isolation {
+    pub fn has_containers(&self) -> bool {
+        *self == Self::Containers
+    }
 }
 
 /// Settings of the endpoint that serves Mesos' executor API to the container.

@@ -67,7 +67,7 @@ fn alerts_are_delivered_to_the_webhook() {
         succeed(node.command(&["up", "--print-config", "--webhook", "http://x/hidden-part"]));
     assert!(settings.contains("webhook") && !settings.contains("hidden-part"), "{settings}");
     let status = succeed(node.command(&["status"]));
-    assert!(status.contains("/big: waiting for a node with enough capacity"), "{status}");
+    assert!(status.contains("/big: waiting for a node that can run it"), "{status}");
 }
 
 #[e2e]

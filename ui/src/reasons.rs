@@ -86,6 +86,7 @@ pub fn pending(t: Language, reason: &Reason) -> String {
         }
         Reason::Forbidden { permission, .. } => t.setting_missing(permission.setting()),
         Reason::NodeNotReady { alert } => format!("{}: {}", t.node_not_ready(), alert.describe()),
+        Reason::NeedsContainer { .. } => t.needs_container().into(),
         Reason::AgentMaintenance { .. } => t.node_draining().into(),
         Reason::TaskMigrating => t.task_migrating().into(),
         Reason::AddressesExhausted { .. } => t.no_free_address().into(),

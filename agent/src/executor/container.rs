@@ -31,9 +31,31 @@ pub const STATE_DIR: &str = "state";
 /// Directory with `config.json`.
 pub const BUNDLE_DIR: &str = "bundle";
 
+/// The means of starting a task's first process.
+pub enum Init {
+    Container(Box<Container>),
+    /// A process without isolation, which waits for a byte on this pipe.
+    Plain(OwnedFd),
+}
+
+impl Init {
+    /// # Errors
+    /// The process has exited.
+    pub fn start(&mut self) -> Result<(), ExecutorError> {
+        match self {
+            Self::Container(container) => {
+                container.start().map_err(|e| ExecutorError::Start(Box::new(e)))
+            }
+            Self::Plain(pipe) => nix::unistd::write(pipe, &[0])
+                .map(drop)
+                .map_err(process_step("failed to start the process")),
+        }
+    }
+}
+
 /// A created container whose init process is waiting to be started.
 pub struct Created {
-    pub container: Container,
+    pub container: Init,
     pub init: ProcessKey,
     /// The write end of standard input, if it is a pipe.
     pub stdin: Option<OwnedFd>,
@@ -125,7 +147,13 @@ fn create_with_pipes(
         .build();
     let container = built.map_err(|e| ExecutorError::Create(Box::new(e)))?;
     let init = init_key(&container)?;
-    Ok(Created { container, init, stdin, stdout: Some(stdout), stderr: Some(stderr) })
+    Ok(Created {
+        container: Init::Container(Box::new(container)),
+        init,
+        stdin,
+        stdout: Some(stdout),
+        stderr: Some(stderr),
+    })
 }
 
 fn create_with_terminal(
@@ -150,7 +178,13 @@ fn create_with_terminal(
     let master = receive_descriptor(sender.as_raw_fd())?.ok_or(ExecutorError::NoTerminal)?;
     set_nonblocking(&master)?;
     let _harmless = fs::remove_file(&console);
-    Ok(Created { container, init, stdin: None, stdout: Some(master), stderr: None })
+    Ok(Created {
+        container: Init::Container(Box::new(container)),
+        init,
+        stdin: None,
+        stdout: Some(master),
+        stderr: None,
+    })
 }
 
 /// Binds a socket through a descriptor of its directory, because the full path may be too long for a
@@ -195,7 +229,7 @@ pub fn receive_descriptor(socket: RawFd) -> Result<Option<OwnedFd>, ExecutorErro
     Ok(None)
 }
 
-fn process_step(step: &'static str) -> impl Fn(nix::Error) -> ExecutorError {
+pub fn process_step(step: &'static str) -> impl Fn(nix::Error) -> ExecutorError {
     move |source| ExecutorError::Process { step, source }
 }
 
@@ -221,7 +255,7 @@ fn pipe(identity: &Identity) -> Result<(OwnedFd, OwnedFd), ExecutorError> {
     Ok((read, write))
 }
 
-fn set_nonblocking(fd: &OwnedFd) -> Result<(), ExecutorError> {
+pub fn set_nonblocking(fd: &OwnedFd) -> Result<(), ExecutorError> {
     fcntl(fd.as_raw_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK))
         .map(|_| ())
         .map_err(process_step("failed to make a descriptor non-blocking"))

@@ -78,6 +78,10 @@ pub enum ExecutorError {
     NetworkGone { pid: i32 },
     #[error("the container sent no terminal")]
     NoTerminal,
+    #[error(transparent)]
+    Plain(io::Error),
+    #[error("a node in trial mode (--isolation none) cannot run a command as another user")]
+    UserWithoutIsolation,
 }
 
 /// Formats an error and all its causes on one line.

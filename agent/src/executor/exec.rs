@@ -5,11 +5,11 @@
 use super::container::{BUNDLE_DIR, CONTAINER_ID, STATE_DIR, read_filter};
 use super::error::{ExecutorError, chain};
 use super::secrets;
-use super::workload::{EXIT_NOT_FOUND, NO_SUCH_PROGRAM, Workload};
-use super::{rootfs, session, signals, users};
+use super::workload::{EXIT_CANNOT_RUN, EXIT_NOT_FOUND, NO_SUCH_PROGRAM, Workload};
+use super::{plain, rootfs, session, signals, users};
 use bramble_protocol::codec;
 use bramble_protocol::executor::{
-    CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, ExecutorSpec, SPEC_FILE,
+    CONSOLE_FILE, EXEC_FILE, EXECUTOR_PROTOCOL, ExecSpec, ExecutorSpec, Isolation, SPEC_FILE,
 };
 use bramble_protocol::message::ExecOptions;
 use libcontainer::container::builder::ContainerBuilder;
@@ -25,14 +25,11 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-/// Exit code when the command could not be run at all, the same as that of `docker exec`.
-const EXIT_CANNOT_RUN: i32 = 126;
-
 /// Runs the command described in `exec_dir` with this process's standard streams; returns the
 /// command's exit code.
 pub fn exec_main(exec_dir: &Path) -> i32 {
-    match join(exec_dir) {
-        Ok(pid) => wait(pid),
+    match run(exec_dir) {
+        Ok(code) => code,
         Err(e) => {
             session::reap_children();
             let message = chain(&e);
@@ -42,21 +39,28 @@ pub fn exec_main(exec_dir: &Path) -> i32 {
     }
 }
 
-fn join(exec_dir: &Path) -> Result<Pid, ExecutorError> {
-    session::drop_groups()?;
+fn run(exec_dir: &Path) -> Result<i32, ExecutorError> {
     let exec: ExecSpec = read(&exec_dir.join(EXEC_FILE))?;
     if exec.protocol != EXECUTOR_PROTOCOL {
         return Err(ExecutorError::Protocol(exec.protocol, EXECUTOR_PROTOCOL));
     }
+    let task: ExecutorSpec = read(&Path::new(&exec.task_dir).join(SPEC_FILE))?;
+    match task.isolation {
+        Isolation::Containers => join(&task, &exec, exec_dir).map(wait),
+        Isolation::None => plain::exec(&task, &exec, exec_dir),
+    }
+}
+
+fn join(task: &ExecutorSpec, exec: &ExecSpec, exec_dir: &Path) -> Result<Pid, ExecutorError> {
+    session::drop_groups()?;
     let task_dir = Path::new(&exec.task_dir);
-    let task: ExecutorSpec = read(&task_dir.join(SPEC_FILE))?;
     let container = Container::load(task_dir.join(STATE_DIR).join(CONTAINER_ID));
     let init = container.map_err(|e| ExecutorError::Exec(Box::new(e)))?.pid();
     let init = init.ok_or(ExecutorError::OciPart("running init process"))?;
     let cgroups = fs::read_to_string(format!("/proc/{init}/cgroup")).unwrap_or_default();
     let process = exec_dir.join("process.json");
-    let mut config = process_of(&task_dir.join(BUNDLE_DIR).join("config.json"), &exec)?;
-    apply_options(&mut config, &exec.options, &task, Path::new(&format!("/proc/{init}/root")))?;
+    let mut config = process_of(&task_dir.join(BUNDLE_DIR).join("config.json"), exec)?;
+    apply_options(&mut config, &exec.options, task, Path::new(&format!("/proc/{init}/root")))?;
     session::write_atomically(&process, config.to_string().as_bytes())?;
     if !exec.tty {
         // Programs reopen these pipes through `/dev/stdout`.

@@ -14,6 +14,7 @@ pub mod mesos;
 mod oom_score;
 mod output;
 mod peers;
+mod plain;
 mod pod_network;
 mod reaper;
 mod rootfs;
@@ -37,7 +38,7 @@ use bramble_core::model::TaskId;
 use bramble_protocol::codec;
 use bramble_protocol::executor::{
     EXECUTOR_PROTOCOL, EXIT_FILE, ExecutorSecrets, ExecutorSpec, ExitRecord, FromExecutor,
-    SPEC_FILE,
+    Isolation, SPEC_FILE,
 };
 use nix::mount::{MsFlags, mount};
 use nix::sys::signalfd::SignalFd;
@@ -93,11 +94,16 @@ fn prepare(task_dir: &Path) -> Result<(Session, ExecutorSpec), ExecutorError> {
     // Hundreds of jobs may start at once; lower their priority so that they do not delay apps.
     let name = task_dir.file_name().unwrap_or_default();
     let is_job = !TaskId::is_of_app(&name.to_string_lossy());
-    let original_nice = is_job.then(session::lower_priority).flatten();
+    // An ordinary user could not restore the priority.
+    let original_nice =
+        (is_job && spec.isolation.has_containers()).then(session::lower_priority).flatten();
     let secrets = secrets::receive(&spec)?;
     let peers = Peers::bind(task_dir)?;
     session::redirect_stdio(task_dir)?;
-    session::unshare_mounts()?;
+    if spec.isolation.has_containers() {
+        session::drop_groups()?;
+        session::unshare_mounts()?;
+    }
     Ok((Session { signals, peers, secrets, original_nice }, spec))
 }
 
@@ -108,8 +114,8 @@ fn run(task_dir: &Path, session: Session, mut spec: ExecutorSpec) -> i32 {
         Err(e) => return fail(task_dir, &mut peers, &e),
     };
     let spec = &spec;
-    let hierarchies = match Hierarchies::detect() {
-        Ok(found) => found,
+    let hierarchies = match spec.isolation.has_containers().then(Hierarchies::detect).transpose() {
+        Ok(found) => found.unwrap_or_default(),
         Err(e) => return fail(task_dir, &mut peers, &e.into()),
     };
     let cgroup = hierarchies.task(&spec.cgroup);
@@ -123,7 +129,11 @@ fn run(task_dir: &Path, session: Session, mut spec: ExecutorSpec) -> i32 {
             Ok(socket) => socket,
             Err(e) => return fail(task_dir, &mut peers, &e),
         };
-    let created = match container::create(spec, secrets, task_dir) {
+    let created = match spec.isolation {
+        Isolation::Containers => container::create(spec, secrets, task_dir),
+        Isolation::None => plain::create(spec, secrets),
+    };
+    let created = match created {
         Ok(created) => created,
         Err(e) => {
             clean(task_dir, &cgroup, spec);

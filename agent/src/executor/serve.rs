@@ -225,7 +225,7 @@ impl<'a> Service<'a> {
             return;
         }
         if let Err(e) = self.created.container.start() {
-            self.failure = Some(chain(&ExecutorError::Start(Box::new(e))));
+            self.failure = Some(chain(&e));
             self.cgroup.kill_once();
             return;
         }
@@ -306,6 +306,10 @@ impl<'a> Service<'a> {
         // Read the OOM count before the cgroup is removed. All other container processes died with
         // init's pid namespace, so the pipes already hold all remaining output.
         let oom = self.cgroup.oom_kills() > 0;
+        if !self.spec.isolation.has_containers() {
+            // Nothing else ends the remaining processes, which could keep writing.
+            let _retried = self.cgroup.kill_all();
+        }
         output.finish();
         let failure = match (self.failure, self.running, &self.stop) {
             (None, false, None) => {

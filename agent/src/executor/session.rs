@@ -59,10 +59,8 @@ pub fn begin() -> Result<SignalFd, ExecutorError> {
     mask.add(Signal::SIGCHLD);
     mask.add(Signal::SIGTERM);
     mask.thread_block().map_err(step("failed to block signals"))?;
-    let fd = SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
-        .map_err(step("failed to create a signalfd"))?;
-    drop_groups()?;
-    Ok(fd)
+    SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
+        .map_err(step("failed to create a signalfd"))
 }
 
 /// Lowers the priority of this process while it creates a container, and returns the previous nice

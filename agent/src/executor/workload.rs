@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// Exit codes that shells and Docker use for "cannot execute" and "command not found".
-const EXIT_CANNOT_RUN: i32 = 126;
+pub const EXIT_CANNOT_RUN: i32 = 126;
 pub const EXIT_NOT_FOUND: i32 = 127;
 /// Error text for a missing executable. libcontainer propagates errors only as strings.
 pub const NO_SUCH_PROGRAM: &str = "no such program";
@@ -59,7 +59,7 @@ impl Workload {
 impl Workload {
     /// Copies files with the container's own view and privileges, so that its symlinks cannot lead to
     /// the host.
-    fn run_builtin(&self, builtin: &Builtin) -> std::io::Result<()> {
+    pub fn run_builtin(&self, builtin: &Builtin) -> std::io::Result<()> {
         // Without an execve, the host's descriptors would stay reachable through `/proc/self/fd`.
         // SAFETY: the call takes integers, and this process exits without using a closed descriptor.
         #[allow(unsafe_code)]
@@ -188,13 +188,13 @@ fn is_program(path: &Path) -> bool {
     path.metadata().is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0)
 }
 
-fn die_with_parent() {
+pub fn die_with_parent() {
     // If a container clears this signal, the agent still finds its processes through the cgroup.
     let _unsupported = nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL);
 }
 
 /// Resets all signals to default and unblocks them: ignored signals survive execve.
-fn reset_signals() {
+pub fn reset_signals() {
     for signal in 1..=SIGNAL_MAX {
         // SAFETY: SIG_DFL installs no handler; signals that cannot be changed just return an error.
         #[allow(unsafe_code)]
@@ -229,7 +229,7 @@ fn install_seccomp_filter(filter: &[u8]) -> std::io::Result<()> {
 }
 
 /// Exits without running destructors or flushing buffers, which are copies of the executor's.
-fn fail(code: i32) -> ! {
+pub fn fail(code: i32) -> ! {
     // SAFETY: _exit only terminates this process.
     #[allow(unsafe_code)]
     unsafe {

@@ -51,6 +51,7 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
         disk_left_mib: disk_left(data),
         alerts: Vec::new(),
         pressure: None,
+        trial: false,
         version: Some(env!("CARGO_PKG_VERSION").into()),
     }
 }

@@ -70,7 +70,7 @@ pub struct V1Mount {
     pub mount: PathBuf,
 }
 
-/// The mounted cgroup file systems of this node.
+/// The mounted cgroup file systems of this node. The default has none, and is used without isolation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hierarchies {
     pub v1: Vec<V1Mount>,
@@ -195,6 +195,11 @@ impl TaskCgroup<'_> {
         v1.chain(unified).filter(|dir| dir.is_dir()).collect()
     }
 
+    /// Returns whether the node uses no cgroups, so that the task is only a tree of processes.
+    pub(super) fn is_emulated(&self) -> bool {
+        self.hierarchies.v1.is_empty() && self.hierarchies.unified.is_none()
+    }
+
     pub(super) fn is_unified(&self) -> bool {
         self.hierarchies.is_unified()
     }
@@ -240,6 +245,9 @@ impl TaskCgroup<'_> {
     /// Returns every process in the task's cgroups and their descendants. Checks all hierarchies,
     /// because an interrupted creation can leave a process in only some of them.
     pub fn processes(&self) -> Vec<i32> {
+        if self.is_emulated() {
+            return super::process_tree::members(&self.path);
+        }
         let mut pids = Vec::new();
         for dir in self.dirs() {
             collect_processes(&dir, &mut pids);

@@ -116,6 +116,8 @@ pub enum ConfigError {
     DeviceAbsent { path: String },
     #[error("this node does not allow privileged containers: {}", how_to_allow("allow-privileged"))]
     Privileged,
+    #[error("a node in trial mode (--isolation none) cannot run images")]
+    ImageWithoutIsolation,
     #[error("the app has no command. Set cmd or args, or use an image with a default command")]
     NoCommand,
     #[error("{path} is under {root}, which command tasks can read. Choose another data directory")]

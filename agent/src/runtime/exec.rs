@@ -171,6 +171,7 @@ impl ExecLauncher<'_> {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log_file);
         let mut child = self.spawn(command)?;
         let terminal = tokio::select! {
+            biased;
             received = receive_terminal(&listener) => received.map_err(RuntimeError::Terminal)?,
             _ended = child.wait() => return Err(RuntimeError::NotExecuted(read_error_output(&log))),
         };

@@ -17,6 +17,7 @@ mod limits;
 mod mounts;
 mod node_memory;
 pub mod process;
+pub mod process_tree;
 mod resolv_conf;
 mod run_dir;
 pub mod seccomp;
@@ -40,7 +41,7 @@ pub use usage::CgroupUsage;
 
 use bramble_core::model::TaskSpec;
 use bramble_protocol::executor::{
-    EXIT_FILE, ExecutorSpec, ExitRecord, PID_FILE, ProcessKey, RootFs, SPEC_FILE,
+    EXIT_FILE, ExecutorSpec, ExitRecord, Isolation, PID_FILE, ProcessKey, RootFs, SPEC_FILE,
 };
 use handle::{InitialState, read_file};
 use run_dir::{TASKS_DIR, dir_name, make_private};
@@ -75,6 +76,7 @@ pub struct RuntimeConfig {
     pub log_bytes_max: u64,
     /// The memory that all tasks together may use.
     pub memory_bytes: u64,
+    pub isolation: Isolation,
 }
 
 /// The state in which a restarted agent finds a task.
@@ -114,6 +116,12 @@ impl Runtime {
         for task in fs::read_dir(&tasks).into_iter().flatten().flatten() {
             exec::remove_stale_files(&task.path());
         }
+        let creations = Semaphore::new(CREATIONS_MAX);
+        if config.isolation == Isolation::None {
+            let shared =
+                Shared { config, host: Host::default(), old_kernel: None, tasks, creations };
+            return Ok(Self { shared: Arc::new(shared) });
+        }
         let host =
             Host::detect(&config.cgroup_parent, config.memory_bytes, mounts::visible_on_host())?;
         // Precompile the default profile, so that typical container starts do not have to.
@@ -133,8 +141,11 @@ impl Runtime {
                 "cannot run containers on this kernel: Linux 5.12 or newer is required"
             );
         }
-        let creations = Semaphore::new(CREATIONS_MAX);
         Ok(Self { shared: Arc::new(Shared { config, host, old_kernel, tasks, creations }) })
+    }
+
+    pub fn isolation(&self) -> Isolation {
+        self.shared.config.isolation
     }
 
     /// Returns whether memory limits are enforced on this node.
@@ -310,7 +321,13 @@ impl Runtime {
     /// Moves a process that outlives the agent out of the systemd service's cgroup, if there is
     /// one.
     pub fn detach_from_service(&self, pid: i32) {
-        systemd::detach_from_service(self.hierarchies(), &self.shared.config.cgroup_parent, pid);
+        if self.isolation().has_containers() {
+            systemd::detach_from_service(
+                self.hierarchies(),
+                &self.shared.config.cgroup_parent,
+                pid,
+            );
+        }
     }
 
     /// Removes a task's executor, processes, cgroups, overlay and run directory, but not its

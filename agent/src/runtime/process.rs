@@ -22,15 +22,22 @@ pub fn is_alive(key: ProcessKey) -> bool {
     key_of(key.pid) == Some(key)
 }
 
+/// Returns the fields of a running process's `stat` file, from its state on.
+pub(super) fn stat_fields(pid: i32) -> Option<Vec<String>> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    Some(fields_if_running(&stat)?.map(str::to_string).collect())
+}
+
 fn parse_stat(stat: &str) -> Option<u64> {
+    fields_if_running(stat)?.nth(START_TICKS_AFTER_NAME)?.parse().ok()
+}
+
+fn fields_if_running(stat: &str) -> Option<impl Iterator<Item = &str>> {
     // The name may contain spaces and parentheses, so split at the last parenthesis.
     let (_, rest) = stat.rsplit_once(')')?;
-    let mut fields = rest.split_ascii_whitespace();
+    let fields = rest.split_ascii_whitespace();
     let state = fields.clone().next()?;
-    if matches!(state, "Z" | "X" | "x") {
-        return None;
-    }
-    fields.nth(START_TICKS_AFTER_NAME)?.parse().ok()
+    (!matches!(state, "Z" | "X" | "x")).then_some(fields)
 }
 
 /// Opens a pidfd for this exact process. Returns `None` if it has exited.

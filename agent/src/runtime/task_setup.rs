@@ -36,6 +36,10 @@ impl Shared {
 
     pub(super) fn prepare(&self, launch: &Launch, dir: &Path) -> Result<(), RuntimeError> {
         let cgroup = self.cgroup_of(dir);
+        // An image's command must never run on the host's files.
+        if launch.image.is_some() && !self.config.isolation.has_containers() {
+            return Err(ConfigError::ImageWithoutIsolation.into());
+        }
         let mut launch = launch.clone();
         // A launch cannot enable anything that the node forbids.
         launch.allow_host_volumes &= self.config.allow_host_volumes;
@@ -103,6 +107,7 @@ impl Shared {
             shares: mounts::shares(&launch).cloned().collect(),
             mounted_layers: mounts::files_roots(&launch).map(|root| text(root)).collect(),
             builtin: launch.builtin.clone(),
+            isolation: self.config.isolation,
             leased: task.disconnect.needs_lease(),
             mesos: has_own_endpoint.then(|| MesosEndpoint {
                 api_socket: text(&self.config.run_dir.join(API_SOCKET_FILE)),

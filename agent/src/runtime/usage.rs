@@ -20,9 +20,21 @@ pub struct CgroupUsage {
 
 /// Returns a task's usage, or `None` if its cgroup does not exist.
 pub(super) fn read(cgroup: &TaskCgroup<'_>) -> Option<CgroupUsage> {
-    let (busy_ms, memory_bytes) =
-        if cgroup.is_unified() { read_v2(cgroup)? } else { read_v1(cgroup)? };
     let processes = cgroup.processes();
+    let (busy_ms, memory_bytes) = if cgroup.is_emulated() {
+        (
+            processes
+                .iter()
+                .copied()
+                .map(super::process_tree::busy_ms)
+                .reduce(u64::saturating_add)?,
+            None,
+        )
+    } else if cgroup.is_unified() {
+        read_v2(cgroup)?
+    } else {
+        read_v1(cgroup)?
+    };
     // Raspberry Pi OS boots without the memory controller.
     let process_total = || processes.iter().copied().filter_map(proportional_bytes).sum();
     let pids =

@@ -10,6 +10,9 @@ pub struct NodeArgs {
     /// Directory for the Raft log, keys, images and sandboxes [default: /var/lib/bramble]
     #[arg(long, value_name = "DIR")]
     pub(super) data_dir: Option<String>,
+    /// With `none`, run a single trial node without root, whose tasks are plain processes [default: containers]
+    #[arg(long, value_name = "MODE")]
+    pub(super) isolation: Option<String>,
     /// Listen address of the HTTP API [default: [::]:8080, all IPv4 and IPv6 addresses]
     #[arg(long, value_name = "ADDR")]
     pub(super) http: Option<String>,
@@ -145,6 +148,7 @@ impl NodeArgs {
         let switch = |on: bool| on.then(|| "true".to_string());
         match key {
             "data-dir" => self.data_dir.clone(),
+            "isolation" => self.isolation.clone(),
             "http" => self.http.clone(),
             "chronos" => self.chronos.clone(),
             "mesos" => self.mesos.clone(),

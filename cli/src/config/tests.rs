@@ -110,5 +110,5 @@ fn commands_that_do_not_run_a_node_show_only_location_flags() {
         .filter(|arg| !arg.is_hide_set())
         .map(|arg| arg.get_id().to_string())
         .collect();
-    assert_eq!(visible, ["data_dir", "cgroup_parent", "config", "print_config"]);
+    assert_eq!(visible, ["data_dir", "isolation", "cgroup_parent", "config", "print_config"]);
 }

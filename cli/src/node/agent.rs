@@ -70,7 +70,7 @@ impl RunningAgent {
             self.handle.stop_gateway().await;
         }
         if !down {
-            print_best_effort(&super::banner::shutdown_message(tasks));
+            print_best_effort(&super::banner::shutdown_message(config, tasks));
             if leases {
                 print_best_effort(&super::banner::lease_warning());
             }
@@ -113,6 +113,7 @@ fn agent_config(config: &NodeConfig) -> Result<AgentConfig> {
         dns_access: config.dns,
         service_ports: config.service_ports,
         log_bytes_max: LOG_BYTES_MAX,
+        isolation: config.isolation,
         sysfs: config.sysfs.clone(),
     })
 }

@@ -20,6 +20,10 @@ pub fn up(
         return agent(config, http);
     }
     let url = format!("http://{}", display_address(http));
+    let example = format!("curl -i -H 'Content-Type: application/json' -d '{HELLO}' {url}/v2/apps");
+    if !config.isolation.has_containers() {
+        return trial(config, &url, &example);
+    }
     let api_line = if config.open_api {
         "API    unauthenticated (--open-api): anyone who can reach it can run code as root"
     } else {
@@ -33,11 +37,31 @@ pub fn up(
     };
     format!(
         "bramble {version} is up: {url}\n{api_line}\nsocket {socket} (root only)\njoin   \
-         {join}\ntry    curl -i -H 'Content-Type: application/json' -d '{HELLO}' \
-         {url}/v2/apps\n",
+         {join}\ntry    {example}\n",
         version = env!("CARGO_PKG_VERSION"),
         socket = config.run_dir.join("bramble.sock").display(),
     )
+}
+
+/// Returns the startup banner in trial mode, in which the binary is usually not installed.
+fn trial(config: &NodeConfig, url: &str, example: &str) -> String {
+    format!(
+        "bramble {version} is up in TRIAL MODE: {url}\n\
+         tasks  plain processes of this user, without isolation or limits; apps with images wait\n\
+         API    open to this user on this host; no node can join\n\
+         data   {data}\n\
+         try    {example}\n\
+         logs   {program} --url {url} logs hello\n",
+        version = env!("CARGO_PKG_VERSION"),
+        data = config.data_dir.display(),
+        program = std::env::current_exe().unwrap_or_else(|_| "bramble".into()).display(),
+    )
+}
+
+/// Returns a command for this node in backticks, such as `bramble up`.
+pub fn command(config: &NodeConfig, subcommand: &str) -> String {
+    let flag = if config.isolation.has_containers() { "" } else { " --isolation none" };
+    format!("`bramble {subcommand}{flag}`")
 }
 
 /// Returns the lines that the banner gets for a failure of the container check.
@@ -62,17 +86,17 @@ fn display_address(http: SocketAddr) -> String {
 }
 
 /// Returns the shutdown message, with the number of tasks that keep running.
-pub fn shutdown_message(tasks: usize) -> String {
-    match tasks {
-        0 => "bramble has stopped; no apps were running here\n".into(),
-        1 => "bramble has stopped; 1 task keeps running. Run `bramble up` to manage it again \
-             or `bramble down` to stop it\n"
-            .into(),
-        more => format!(
-            "bramble has stopped; {more} tasks keep running. Run `bramble up` to manage \
-             them again or `bramble down` to stop them\n"
-        ),
-    }
+pub fn shutdown_message(config: &NodeConfig, tasks: usize) -> String {
+    let (running, pronoun) = match tasks {
+        0 => return "bramble has stopped; no apps were running here\n".into(),
+        1 => ("1 task keeps running".into(), "it"),
+        more => (format!("{more} tasks keep running"), "them"),
+    };
+    format!(
+        "bramble has stopped; {running}. Run {} to manage {pronoun} again or {} to stop {pronoun}\n",
+        command(config, "up"),
+        command(config, "down"),
+    )
 }
 
 /// Returns the additional warning for tasks that must not run without a master.

@@ -2,12 +2,17 @@
 
 use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail};
+use bramble_master::membership::bootstrap::identity_dir;
+use bramble_protocol::executor::Isolation;
 use nix::fcntl::{Flock, FlockArg};
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+
+/// This file marks the data directory of a node in trial mode.
+const TRIAL_MARKER: &str = "trial";
 
 /// Exclusive lock on the data directory.
 pub struct DataDirLock {
@@ -33,7 +38,8 @@ fn write_pid(file: &File, pid: u32) -> std::io::Result<()> {
 /// # Errors
 /// Another bramble process holds the lock, or a directory cannot be created.
 pub fn claim(config: &NodeConfig) -> Result<DataDirLock> {
-    claim_both(config).map_err(suggest_root)
+    let claimed = claim_both(config);
+    if config.isolation.has_containers() { claimed.map_err(suggest_root) } else { claimed }
 }
 
 /// Adds the remedy to an error that a user gets for one of root's files.
@@ -53,7 +59,31 @@ fn claim_both(config: &NodeConfig) -> Result<DataDirLock> {
     if is_empty(&config.run_dir)? {
         restrict_permissions(&config.run_dir)?;
     }
-    claim_data(&config.data_dir)
+    let lock = claim_data(&config.data_dir)?;
+    if config.isolation == Isolation::None {
+        bramble_host::write_private(&config.data_dir.join(TRIAL_MARKER), b"")?;
+    }
+    Ok(lock)
+}
+
+/// Keeps a real node's apps from running without isolation, and a trial's apps from running as root.
+///
+/// # Errors
+/// The data directory belongs to a node with the other kind of isolation.
+pub fn check_isolation(config: &NodeConfig) -> Result<()> {
+    let path = config.data_dir.display();
+    let is_of_trial = config.data_dir.join(TRIAL_MARKER).exists();
+    match config.isolation {
+        Isolation::Containers if is_of_trial => {
+            bail!("{path} belongs to a trial node. Add --isolation none, or use another --data-dir")
+        }
+        Isolation::None if !is_of_trial && identity_dir(&config.data_dir).exists() => {
+            bail!(
+                "{path} belongs to a node with containers. With --isolation none, use another --data-dir"
+            )
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Creates the data directory (mode 0700) and locks it.

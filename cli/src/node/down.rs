@@ -22,12 +22,13 @@ pub async fn run(config: NodeConfig) -> Result<u8> {
     let was_running = try_claim(&config.data_dir)?.is_err();
     let (lock, stopped) = stop(&config).await?;
     drop(lock);
+    let up = super::banner::command(&config, "up");
     print(&match stopped {
         _ if was_running => {
-            "down: stopped the node and its apps; run `bramble up` to restart them\n".to_string()
+            format!("down: stopped the node and its apps; run {up} to restart them\n")
         }
         0 => "down: no apps are running on this node\n".to_string(),
-        count => format!("down: stopped {count} tasks; run `bramble up` to restart them\n"),
+        count => format!("down: stopped {count} tasks; run {up} to restart them\n"),
     })?;
     Ok(0)
 }

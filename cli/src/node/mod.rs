@@ -21,6 +21,7 @@ mod waiting;
 mod watchdog;
 
 pub use check_kernel::run as check_kernel;
+pub use directories::check_isolation;
 pub use down::{run as down, stop_for_shutdown};
 pub use offline::{recover, restore};
 pub use reset_identity::{ResetArgs, run as reset_identity};
@@ -113,7 +114,12 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let bootstrapper = bootstrap::prepare(&config, role)?;
     let cluster = bootstrapper.as_ref().and_then(Bootstrapper::cluster_id);
     let seed = config.join.as_deref();
-    let finder = PeerFinder::start(seed, &peer_cache, directory.clone(), cluster, quic).await?;
+    let is_trial = !config.isolation.has_containers();
+    let finder = if is_trial {
+        PeerFinder::disabled(directory.clone())
+    } else {
+        PeerFinder::start(seed, &peer_cache, directory.clone(), cluster, quic).await?
+    };
     let admission = async {
         match bootstrapper {
             Some(bootstrapper) => {
@@ -179,7 +185,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     // Only a master-only node needs this client, because an agent serves OS requests itself.
     let system =
         (role == NodeRole::Master).then(|| Arc::new(streams::InitClient::new(&config.data_dir)));
-    let components = Components { master: master.clone(), agent: agents.clone(), system };
+    let components = Components { master: master.clone(), agent: agents.clone(), system, is_trial };
     let accept_task = tokio::spawn(accept_links(endpoint.clone(), directory.clone(), components));
     let agent = match role {
         NodeRole::Master => None,
@@ -318,13 +324,17 @@ struct Components {
     agent: Arc<OnceLock<AgentHandle>>,
     /// Set only on a node without an agent.
     system: Option<Arc<streams::InitClient>>,
+    is_trial: bool,
 }
 
 /// Accepts links from other nodes and dispatches each to its component.
 async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, components: Components) {
-    let Components { master, agent, system } = components;
+    let Components { master, agent, system, is_trial } = components;
     while let Some(link) = endpoint.accept().await {
         match (&master, link.alpn) {
+            (_, Alpn::Join) if is_trial => {
+                link.connection.close(1u32.into(), b"a trial node cannot be joined")
+            }
             (_, Alpn::Peer) if is_removed(&directory, &link) => {
                 link.connection.close(1u32.into(), CloseReason::Removed.reason().as_bytes());
             }
@@ -359,6 +369,7 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
         additional_http: config.additional_http.clone(),
         socket: config.run_dir.join(bramble_protocol::executor::API_SOCKET_FILE),
         open_api: config.open_api,
+        is_trial: !config.isolation.has_containers(),
         setup_code: config.setup_code.clone(),
         open_to_external: !config.default_http,
         local_access: LocalAccess {

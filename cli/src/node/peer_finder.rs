@@ -107,6 +107,17 @@ impl PeerFinder {
         Ok(Self { directory, cluster, discovery, tasks, probes })
     }
 
+    /// Returns a finder that neither looks for other nodes nor announces this one.
+    pub fn disabled(directory: Arc<Directory>) -> Self {
+        Self {
+            directory,
+            cluster: Arc::default(),
+            discovery: None,
+            tasks: Vec::new(),
+            probes: watch::Sender::default(),
+        }
+    }
+
     /// Returns whether mDNS is available to discover more nodes.
     pub fn has_mdns(&self) -> bool {
         self.discovery.is_some()

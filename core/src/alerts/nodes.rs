@@ -89,7 +89,7 @@ pub fn vitals_alerts(node: &AlertSubject, vitals: &Vitals, occupied_ports: &[u16
             find data of removed apps; files outside bramble may also use space";
         raise(Kind::DiskFull, &format!("disk is nearly full: {left} MiB free"), remedy);
     }
-    if !vitals.memory_limits {
+    if !vitals.memory_limits && !vitals.trial {
         let remedy = "add cgroup_enable=memory cgroup_memory=1 to the kernel command line \
             (cmdline.txt on a Raspberry Pi) and reboot";
         raise(Kind::Memory, "kernel does not enforce memory limits", remedy);

@@ -46,7 +46,7 @@ pub(super) fn alerts(state: &State, now: Time) -> Vec<Alert> {
     let instances = state.instances.values();
     let pending = instances.filter_map(|instance| job_pending_too_long(state, instance, now));
     alerts.extend(pending.collect::<BTreeSet<_>>().into_iter().map(|name| {
-        let what = "job run is waiting for a node with enough capacity";
+        let what = "job run is waiting for a node that can run it";
         AlertSubject::Job(name.clone()).alert(Kind::JobPending, what, format!("bramble why {name}"))
     }));
     alerts
@@ -77,7 +77,7 @@ fn app_alert(state: &State, record: &AppRecord, problem: Problem<'_>) -> Alert {
             (Kind::AppDegraded, format!("instances are missing, because {node} is unreachable"))
         }
         (Problem::Unschedulable, _) if state.missing_secrets(&record.app).is_empty() => {
-            (Kind::AppPending, "waiting for a node with enough capacity".into())
+            (Kind::AppPending, "waiting for a node that can run it".into())
         }
         (Problem::Unschedulable, _) => (Kind::AppPending, "waiting for a missing secret".into()),
         (Problem::AwaitingPromotion, _) => {

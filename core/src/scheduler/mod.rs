@@ -290,7 +290,7 @@ fn rejection_reasons(
         );
     }
     // An instance with a reservation can run nowhere else, so its node keeps trying.
-    if demand.reservation.is_none() {
+    if demand.reservation.is_none() || candidate.offer.vitals.trial {
         reasons.extend(runtime_obstacle(app, &candidate.offer.vitals));
     }
     if app.policy().has_kv_endpoint() {

@@ -5,6 +5,16 @@ use crate::model::{
     Permission, ROLE_ANY, VolumeConflict,
 };
 
+/// A part of a definition that only a container can provide.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ContainerFeature {
+    Image,
+    Network,
+    Volume,
+    User,
+    Terminal,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     /// The roles that the app accepts, and the agent's roles (empty means all).
@@ -77,6 +87,10 @@ pub enum Reason {
         id: String,
         in_use: bool,
     },
+    /// The node runs tasks as plain processes.
+    NeedsContainer {
+        feature: ContainerFeature,
+    },
     /// The node has failed its container check.
     NodeNotReady {
         alert: HostAlert,
@@ -129,6 +143,7 @@ impl Reason {
             }
             Reason::UnfulfilledConstraint { .. }
             | Reason::Forbidden { .. }
+            | Reason::NeedsContainer { .. }
             | Reason::NodeNotReady { .. }
             | Reason::Affinity { .. }
             | Reason::SecretMissing { .. }
@@ -182,6 +197,18 @@ impl Reason {
                 }
             },
             Reason::NodeNotReady { alert } => alert.describe(),
+            Reason::NeedsContainer { feature } => {
+                let feature = match feature {
+                    ContainerFeature::Image => "an image",
+                    ContainerFeature::Network => "container networking",
+                    ContainerFeature::Volume => "a volume",
+                    ContainerFeature::User => "the field user",
+                    ContainerFeature::Terminal => "the field tty",
+                };
+                format!(
+                    "{feature} needs a container, but this node is in trial mode (--isolation none)"
+                )
+            }
             Reason::AgentMaintenance { .. } => "node is draining".to_string(),
             Reason::TaskMigrating => "a task of the app is migrating off this node".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
@@ -273,6 +300,9 @@ impl Reason {
                 AffinityConflict::Unsupported => format!("update bramble on {host}"),
             },
             Reason::NodeNotReady { alert } => alert.remedy(),
+            Reason::NeedsContainer { .. } => {
+                "deploy it to a node that runs containers: `sudo bramble up`".to_string()
+            }
             Reason::AgentMaintenance { host } => format!("bramble undrain {host}"),
             Reason::TaskMigrating => "wait for the migration to finish".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {

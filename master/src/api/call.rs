@@ -2,6 +2,7 @@
 
 use super::access::Peer;
 use super::edit_locks::EditLocks;
+use super::error::ApiError;
 use super::limits::REQUESTS_MAX;
 use super::login::revocation::Access;
 use super::login::{Logins, Principal};
@@ -28,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Shared {
     pub(crate) api: Api,
     pub(crate) open_api: bool,
+    pub(crate) is_trial: bool,
     pub(crate) setup_code: Option<bramble_protocol::secret::Secret>,
     pub(crate) local_access: super::LocalAccess,
     /// Origins allowed to read responses (CORS).
@@ -130,6 +132,17 @@ pub(crate) struct RequestContext {
 }
 
 impl RequestContext {
+    /// # Errors
+    /// This node has no token, or no node can join it.
+    pub(crate) fn join_token(&self) -> Result<String, ApiError> {
+        if self.shared.is_trial {
+            return Err(ApiError::Forbidden(
+                "no node can join a node in trial mode (--isolation none). Start a cluster with `sudo bramble up`",
+            ));
+        }
+        (self.api().token)().ok_or(ApiError::NoToken)
+    }
+
     /// Applies the defaults from this node's settings to a body that defines apps, pods or groups.
     pub(crate) fn definition(&self, mut body: Value) -> Value {
         if let Some(name) = &self.shared.default_network_name {

@@ -45,6 +45,7 @@ pub(crate) fn router(
     let shared = Shared {
         api,
         open_api: config.open_api,
+        is_trial: config.is_trial,
         setup_code: config.setup_code.clone(),
         local_access: config.local_access.clone(),
         allow_origins: config.allow_origins.clone(),

@@ -85,6 +85,8 @@ pub struct ApiConfig {
     pub socket: PathBuf,
     /// Accept requests from other hosts (`--open-api`).
     pub open_api: bool,
+    /// Whether the node is in trial mode, in which no other node can join.
+    pub is_trial: bool,
     /// A setup code that the user has chosen, or its yescrypt hash (`--setup-code`).
     pub setup_code: Option<bramble_protocol::secret::Secret>,
     /// Also accept IPv6 clients from other networks. Behind a NAT router, such clients are on the

@@ -157,6 +157,7 @@ pub fn wait_dead(key: bramble_protocol::executor::ProcessKey) -> Outcome {
 
 fn open(dir: &Path, parent: &str) -> Outcome<Runtime> {
     Runtime::open(RuntimeConfig {
+        isolation: <_>::default(),
         run_dir: dir.join("run"),
         executable: bramble_tests::bramble(),
         cgroup_parent: parent.to_string(),

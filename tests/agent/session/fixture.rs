@@ -57,6 +57,7 @@ impl Fixture {
 
     pub fn config(&self) -> AgentConfig {
         AgentConfig {
+            isolation: <_>::default(),
             data_dir: self.dir.join("data"),
             run_dir: self.workspace.run_dir(),
             executable: bramble_tests::bramble(),

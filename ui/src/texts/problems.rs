@@ -62,6 +62,7 @@ texts! {
     no_free_port: "No free port", "사용 가능한 포트 없음", "没有空闲端口", "空いているポートがありません";
     no_suitable_node: "No node can run it at the moment.", "현재 실행할 수 있는 노드가 없습니다.", "目前没有节点可以运行它。", "現在、実行できるノードがありません。";
     node_draining: "The node is draining", "노드 드레인 중", "节点正在排空", "ノードはドレイン中です";
+    needs_container: "The app needs a container, but the node is in trial mode", "앱에 컨테이너가 필요하지만 노드가 체험 모드임", "应用需要容器，但节点处于试用模式", "アプリにはコンテナが必要ですが、ノードは試用モードです";
     node_not_ready: "Not ready", "준비되지 않음", "未就绪", "準備未完了";
     node_outdated: "The node needs a newer version of bramble", "노드에 더 새로운 bramble 버전이 필요함", "节点需要更新版本的 bramble", "ノードに新しいバージョンの bramble が必要です";
     node_unreachable_remedy: "Check the node's power and network connection.", "전원과 네트워크를 확인하세요.", "请检查电源和网络。", "電源とネットワークを確認してください。";

@@ -31,6 +31,9 @@ pub struct Vitals {
     /// The version of bramble, from 0.4.0 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// Whether the node runs tasks as plain processes (`--isolation none`).
+    #[serde(default, skip_serializing_if = "::core::ops::Not::not")]
+    pub trial: bool,
 }
 
 impl Vitals {

@@ -51,6 +51,6 @@ fn name_of(state: &State, id: &NodeId) -> String {
 /// Returns the join token. It admits nodes to the cluster, so `--open-api` does not expose it to
 /// other hosts.
 pub(in crate::api) fn token(call: &RequestContext) -> Result<Reply, ApiError> {
-    let token = (call.api().token)().ok_or(ApiError::NoToken)?;
+    let token = call.join_token()?;
     Ok(reply::json(StatusCode::OK, &Token { token }))
 }

@@ -180,6 +180,7 @@ impl Node {
             http: "127.0.0.1:0".parse().unwrap(),
             socket: directory.path().join("bramble.sock"),
             open_api: setup.open_api,
+            is_trial: false,
             setup_code: setup
                 .setup_code
                 .map(|code| bramble_protocol::secret::Secret::new(code.into())),

@@ -485,6 +485,7 @@ mod tests {
             http,
             socket: directory.join("bramble.sock"),
             open_api: false,
+            is_trial: false,
             setup_code: None,
             open_to_external: false,
             local_access: LocalAccess { owner: None, tasks: "/none".into(), own_pid: None },

@@ -37,7 +37,7 @@ pub(crate) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
 
 /// Renders the instructions for joining another node.
 pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
-    let token = (call.api().token)().ok_or(ApiError::NoToken)?;
+    let token = call.join_token()?;
     let qr_modules = QrCode::encode_text(&token, QrCodeEcc::Low).map(|code| {
         let side = code.size();
         (0..side).map(|y| (0..side).map(|x| code.get_module(x, y)).collect()).collect()
@@ -49,7 +49,7 @@ pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
 /// `GET /ui/vendor-data?from=`: downloads the script with which cloud-init installs a node and joins it.
 pub(crate) fn vendor_data(call: &RequestContext) -> Result<Reply, ApiError> {
     const TEMPLATE: &str = include_str!("../../../../cross/vendor-data.sh");
-    let token = (call.api().token)().ok_or(ApiError::NoToken)?;
+    let token = call.join_token()?;
     let from = call.query.get("from").unwrap_or_default().trim();
     // It becomes a part of a shell script.
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._~:/%@+-".contains(c);
