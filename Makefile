@@ -38,7 +38,7 @@ MINUTES ?= 60
 .PHONY: soak-simulation soak-properties soak-corruption soak-system screenshots
 
 run: build ## Build an unoptimised binary and start a node (default)
-	@$(ROOT) $$(cat target/bramble-path) up $(ARGS)
+	@cross/run.sh $$(cat target/bramble-path) $(ARGS)
 
 install: release-fast ## Build an optimised binary and install it in /usr/local/bin
 	$(ROOT) install -m 755 $$(cat target/bramble-path) /usr/local/bin/bramble

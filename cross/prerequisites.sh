@@ -32,7 +32,7 @@ if [[ $(printf '%s\n' "$rust_least" "${rust_here:-0}" | sort -V | head -n 1) != 
     exit 1
 fi
 case $purpose in
-run | bench | screenshots)
+bench | screenshots)
     if [[ $(id -u) -ne 0 ]] && ! command -v sudo >/dev/null; then
         echo "Containers need root: run this as root, or install sudo." >&2
         exit 1
@@ -251,19 +251,22 @@ say() {
     echo "Missing packages:" >&2
     printf '%s\n' "${missing_for_others[@]}" >&2
 }
+# shellcheck source=cross/root.sh
+source "$(dirname "$0")/root.sh"
+if ! find_root; then
+    say
+    # Trial mode and the unit tests need only a linker. Tests that need more are skipped.
+    if [[ $purpose =~ ^(run|test|check)$ && ! " ${packages[*]} " =~ \ (gcc|libc6-dev)\  ]]; then
+        echo "Continuing without them, because installing them needs root." >&2
+        exit 0
+    fi
+    echo "Run as root: apt-get install -y --no-install-recommends ${packages[*]}" >&2
+    exit 1
+fi
 if ! command -v apt-get >/dev/null; then
     say
     echo "apt-get not found. Install these with your package manager." >&2
     exit 1
-fi
-as_root=()
-if [[ $(id -u) -ne 0 ]]; then
-    if ! command -v sudo >/dev/null; then
-        say
-        echo "Run as root: apt-get install -y --no-install-recommends ${packages[*]}" >&2
-        exit 1
-    fi
-    as_root=(sudo)
 fi
 say
 echo "Installing them with apt-get." >&2

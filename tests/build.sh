@@ -13,5 +13,12 @@ export PATH="$HOME/.cargo/bin:$PATH"
 if git diff --quiet HEAD -- '*.rs' 2>/dev/null && ! compgen -G "${CARGO_TARGET_DIR:-target}/debug/incremental/*" >/dev/null; then
     export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 fi
+# Without root, libseccomp-dev may be missing. The library itself is part of every Debian system.
+if ! pkg-config --exists libseccomp 2>/dev/null; then
+    LIBSECCOMP_LIB_PATH=$(realpath -m "${CARGO_TARGET_DIR:-target}")/libseccomp
+    export LIBSECCOMP_LIB_PATH
+    mkdir -p "$LIBSECCOMP_LIB_PATH"
+    ln -sf "$(cc -print-file-name=libseccomp.so.2)" "$LIBSECCOMP_LIB_PATH/libseccomp.so"
+fi
 [[ $# -gt 0 ]] || set -- --bins --test e2e
 exec cargo build --locked ${JOBS:+-j "$JOBS"} --workspace "$@"

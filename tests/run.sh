@@ -57,18 +57,18 @@ free_mib=$(df --output=avail -m "${TMPDIR:-/tmp}" | tail -1)
 ((free_mib >= 3072)) || { echo "The tests need 3 GiB in ${TMPDIR:-/tmp}, but $((free_mib)) MiB are free." >&2 && exit 1; }
 
 # A version manager's shim takes longer than the interpreter that it starts, and tests start thousands.
-python=$(python3 -c 'import sys; print(sys.executable)')
-[[ $python == "$(command -v python3)" ]] || PATH=$(dirname "$python"):$PATH
+if python=$(python3 -c 'import sys; print(sys.executable)' 2>/dev/null); then
+    [[ $python == "$(command -v python3)" ]] || PATH=$(dirname "$python"):$PATH
+fi
 
-as_root=()
-if [[ $(id -u) -ne 0 ]]; then
-    if command -v sudo >/dev/null; then
-        # sudo would replace PATH and remove the other variables.
-        mapfile -t variables < <(env | grep -E '^(BRAMBLE_|PROPTEST_|RUST_|CI=|PATH=|TMPDIR=)')
-        as_root=(sudo env "${variables[@]}")
-    else
-        echo "sudo is not installed, so the tests that need root will be skipped." >&2
-    fi
+# shellcheck source=cross/root.sh
+source cross/root.sh
+if find_root; then
+    # sudo would replace PATH and remove the other variables.
+    mapfile -t variables < <(env | grep -E '^(BRAMBLE_|PROPTEST_|RUST_|CI=|PATH=|TMPDIR=)')
+    as_root+=(env "${variables[@]}")
+else
+    echo "This user cannot use sudo, so the tests that need root will be skipped." >&2
 fi
 runner=$(sed -n 's|.*"executable":"\([^"]*/e2e-[^"]*\)".*|\1|p' "$logs/cargo.json")
 exec "${as_root[@]}" "$runner" --tier "${tier/any/full}" --cargo-messages "$logs/cargo.json" \

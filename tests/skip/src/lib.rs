@@ -6,7 +6,6 @@
 //! plain `cargo test` passes on any host.
 
 use std::fmt::Display;
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 /// The start of the output line that gives the reason for a skip.
@@ -18,16 +17,26 @@ pub fn skip(reason: impl Display) -> ! {
     panic!("{MARKER}{reason}")
 }
 
-/// Whether the effective user is root.
+/// Whether this process is root with the privileges that containers need. Root in an ordinary
+/// container lacks them.
 pub fn is_root() -> bool {
-    std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
+    const NET_ADMIN_AND_SYS_ADMIN: u64 = 1 << 12 | 1 << 21;
+    let read =
+        |name: &str| std::fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
+    let status = read("status");
+    let capabilities = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
+    let capabilities = capabilities.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    let mounts = read("mounts");
+    capabilities.is_some_and(|mask| mask & NET_ADMIN_AND_SYS_ADMIN == NET_ADMIN_AND_SYS_ADMIN)
+        && read("uid_map").contains(&u32::MAX.to_string())
+        && (mounts.contains(" cgroup rw") || mounts.contains(" cgroup2 rw"))
 }
 
-/// Skips the test unless it runs as root.
+/// Skips the test unless it runs as [root](is_root).
 #[track_caller]
 pub fn require_root() {
     if !is_root() {
-        skip("needs root");
+        skip("needs root on a host or in a privileged container");
     }
 }
 
