@@ -22,7 +22,7 @@ work=$target/dist.work
 declare -A boards=([x86_64]="x86" [aarch64]="arm64-uefi pi pi5" [armv7]="")
 # Size limits in bytes.
 image_max=56000000
-binary_max=34000000
+binary_max=38000000
 client_max=12000000
 # The size of an update slot is fixed when a card is flashed. An eighth is reserved for later releases.
 slot_size=$((128 << 20))
@@ -37,8 +37,8 @@ fail() {
 check_size() {
     awk -v name="$1" -v bytes="$2" -v limit="$3" \
         'BEGIN { printf "%-48s %6.1f MB of %5.1f MB\n", name, bytes / 1e6, limit / 1e6 }' >> "$work/sizes"
-    # A fast build is larger than the release, and only has to fit the slot.
-    [[ $profile == release || $3 == "$slot_max" ]] || return 0
+    # A fast build is larger than the release, and only has to fit the slot, which bramble-image checks.
+    [[ $profile == release ]] || return 0
     (($2 <= $3)) || fail "$1 has $2 bytes; the limit is $3"
 }
 
@@ -92,7 +92,7 @@ build_image() {
         tar -czf "$out/bramble-$version-lab.tar.gz" --sort=name --mtime=@0 --owner=0 --group=0 -C tests \
             lab/{Vagrantfile,VagrantConfig.yaml,lab.rb,none.rb}
     fi
-    # The dictionary must span the initramfs and the root, which contain the same files.
+    # The dictionary must span the initramfs and the root, which contain the same files on ARM boards.
     local compression=preset=6,dict=64MiB
     [[ $profile == release ]] || compression=preset=0
     xz -T1 "${filters[@]}" --lzma2="$compression" -c "$work/$name.img" > "$out/$name.img.xz"

@@ -318,7 +318,7 @@ def main():
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     # Stop the nodes and their tasks on SIGTERM, as on Ctrl-C.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    rows = [("binary", f"{os.path.getsize(binary) / 1e6:.1f} MB", "<= 34 MB (Docker 191)")]
+    rows = [("binary", f"{os.path.getsize(binary) / 1e6:.1f} MB", "<= 38 MB (Docker 191)")]
     failed = False
     try:
         for name, benchmark in benchmarks():

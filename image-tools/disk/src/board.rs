@@ -21,7 +21,7 @@ pub enum Board {
 const PI_5_SUITE: &str = "trixie-backports";
 
 /// File system modules, loaded before the root is mounted.
-const FILE_SYSTEMS: &[&str] =
+pub const FILE_SYSTEMS: &[&str] =
     &["nls_cp437", "nls_ascii", "nls_utf8", "vfat", "ext4", "loop", "squashfs"];
 /// The Pi's reset driver, without which a crashed kernel never reboots, and what its disk controllers
 /// depend on: interrupts, clocks, pins and regulators.

@@ -12,8 +12,9 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 
-/// Builds the initramfs. It is left uncompressed: all its files are also in the root file system,
-/// so the duplicates cost nothing once the whole image is compressed.
+/// Builds the initramfs. On x86, its many disk drivers are compressed to save space in the slot.
+/// Elsewhere it is not, because most of its files are also in the root file system, and uncompressed
+/// duplicates add nothing to a download.
 ///
 /// # Errors
 /// An input file cannot be read.
@@ -39,7 +40,8 @@ pub fn make(board: Board, init: &Path, parts: &Parts) -> Result<Vec<u8>, DiskErr
     }
     let list: String = board.first_modules().map(|name| format!("{name}\n")).collect();
     archive.file(layout::MODULES_FILE.trim_start_matches('/'), 0o644, list.as_bytes());
-    Ok(archive.finish())
+    let archive = archive.finish();
+    Ok(if board == Board::X86 { gzip(&archive) } else { archive })
 }
 
 /// Compresses data with gzip, omitting the timestamp and file name.

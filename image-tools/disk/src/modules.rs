@@ -36,7 +36,8 @@ fn normalize_name(name: &str) -> String {
     name.replace('-', "_")
 }
 
-fn name_of(path: &str) -> Option<String> {
+/// Returns the name of the module in a file, or `None` for another file.
+pub fn name_of(path: &str) -> Option<String> {
     let file = path.rsplit('/').next()?;
     let (name, _) = file.split_once(".ko")?;
     Some(normalize_name(name))

@@ -1,6 +1,6 @@
 //! Assembles a node's read-only root file system and builds its squashfs.
 
-use super::board::{Board, NFTABLES_PREFIX};
+use super::board::{Board, FILE_SYSTEMS, NFTABLES_PREFIX};
 use super::elf::Elf;
 use super::error::{DiskError, ErrorContext, failed_to};
 use super::fat::Content;
@@ -306,7 +306,11 @@ fn modules(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     names.extend(parts.modules.with_prefix(NFTABLES_PREFIX));
     names.extend(parts.hardware.drivers.iter().map(String::as_str));
     for (path, bytes) in modules::files(parts.modules, parts.modules_directory, names)? {
-        tree.file(&format!("usr/{path}"), 0o644, Content::Bytes(bytes));
+        // The initramfs has already loaded these, so their entries in the index are enough.
+        let is_loaded = modules::name_of(&path).is_some_and(|name| FILE_SYSTEMS.contains(&&*name));
+        if !is_loaded {
+            tree.file(&format!("usr/{path}"), 0o644, Content::Bytes(bytes));
+        }
     }
     for (name, source) in &parts.hardware.firmware {
         tree.file(&format!("usr/lib/firmware/{name}"), 0o644, Content::File(source.clone()));
