@@ -9,6 +9,8 @@ BUILD_JOBS := $(or $(JOBS),$(shell cross/jobs.sh))
 export JOBS ?= 2
 # `make test`, `make test-full` and `make stress`: run only the tests whose names contain one of these words.
 TEST ?=
+# `make test` and `make test-full`: run only the tests of these areas, such as `compose,volumes`.
+AREA ?=
 # `make stress`: the number of runs.
 RUNS ?= 20
 # Arguments of `make run`, `make bench` and `make screenshots`.
@@ -34,7 +36,7 @@ CASES ?= 250
 MINUTES ?= 60
 
 .PHONY: run help install dist dist-fast check test test-full stress test-boot acceptance bench soak lint fix
-.PHONY: build release release-fast cross deb test-vm test-arm fuzz fuzz-check verify deny advisories
+.PHONY: build release release-fast cross deb test-ci test-links test-vm test-arm fuzz fuzz-check verify deny advisories
 .PHONY: soak-simulation soak-properties soak-corruption soak-system screenshots
 
 run: build ## Build an unoptimised binary and start a node (default)
@@ -55,11 +57,20 @@ check: ## Check formatting and lints, and run the unit tests; needs no root
 	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/lint/clippy.sh" cargo test --locked -j $(JOBS)
 
 test: ## Run the unit tests, real containers, clusters with faults and a short simulation
-	@tests/run.sh $(if $(TEST),any $(TEST),quick --label-flaky)
+	@tests/run.sh $(if $(TEST),any $(TEST),quick --label-flaky) $(AREA:%=--area %)
 
 # `make test test-full` runs no test twice.
-test-full: ## Also test with third-party clients and servers, a browser, databases and earlier releases
-	@tests/run.sh $(if $(filter test,$(MAKECMDGOALS)),extra,full) $(or $(TEST),--label-flaky)
+test-full: ## Also test with third-party clients and servers, a browser, earlier releases and the node image
+	@tests/run.sh $(if $(filter test,$(MAKECMDGOALS)),extra,full) $(or $(TEST),--label-flaky) $(AREA:%=--area %)
+	@[[ -n "$(TEST)$(AREA)" ]] || $(MAKE) --no-print-directory fuzz-check test-links test-boot
+
+# The part of `make test-full` that `.ci/run` adds to `make test`.
+test-ci:
+	@tests/run.sh ci --label-flaky
+	@tests/vm/suite.sh ci
+
+test-links:
+	@for purpose in run cross-aarch64; do $(ROOT) env HOME="$$HOME" tests/fresh.sh tests/links.sh $$purpose; done
 
 stress: ## Run the tests that match TEST=name 20 times under CPU load
 	@[[ -n "$(TEST)" ]] || { echo "usage: make stress TEST=name [RUNS=20]" >&2; exit 2; }
@@ -171,7 +182,8 @@ soak-system:
 	@BRAMBLE_SOAK_MINUTES=$(MINUTES) BRAMBLE_SOAK_SEED=$(SEED) tests/run.sh soak --show-output --timeout 86400
 
 verify: FUZZ_SECONDS = 30
-verify: lint deny advisories test-full fuzz
+verify: lint deny test-full fuzz
+	@tests/lint/deny.sh --if-online advisories
 
 deny:
 	@tests/lint/deny.sh bans licenses sources

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install the missing prerequisites for a purpose:
-# run | test | test-full | lint | fresh | fuzz | vm | lab | image | deb | acceptance | file-servers |
+# run | test | test-ci | test-full | lint | fresh | fuzz | vm | lab | image | deb | acceptance | file-servers |
 # bench | screenshots | windows | wine | cross-TARGET | emulate-TARGET.
 # Supports Debian, Ubuntu and Raspberry Pi OS. On other systems, it lists the missing packages.
 set -euo pipefail
@@ -103,6 +103,12 @@ test)
     need btrfs btrfs-progs "stores replicated volumes"
     need setfattr attr "extended attributes in volumes"
     ;;
+test-ci | test-full)
+    need node nodejs "runs a third-party client"
+    need npm npm "installs a third-party client for the tests"
+    need_pip "installs a third-party client for the tests"
+    need chromium chromium "a browser for the web UI tests"
+    ;;&
 test-full)
     need docker-registry docker-registry "a third-party registry to pull from"
     need skopeo skopeo "creates test images in every format"
@@ -116,10 +122,6 @@ test-full)
     need knotd knot "a DNS server that accepts updates"
     need knsupdate knot-dnsutils "updates it from a job"
     need prometheus prometheus "tests service discovery through the API"
-    need node nodejs "runs a third-party client"
-    need npm npm "installs a third-party client for the tests"
-    need_pip "installs a third-party client for the tests"
-    need chromium chromium "a browser for the web UI tests"
     need qemu-storage-daemon qemu-system-common "emulates a slow SD card"
     need buildah buildah "builds the image of a Compose service"
     need sqlite3 sqlite3 "a database that writes to a replicated volume"

@@ -3,12 +3,12 @@
 #
 #   tests/run.sh TIER [RUNNER-OPTION...] [FILTER...]
 #
-# TIER is `quick` (make test), `full` (make test-full), `extra` (only the tests that `full` adds) or `soak`. With
-# `any`, the filters select from all tests, but only the prerequisites of `quick` are installed.
+# TIER is `quick` (make test), `full` (make test-full), `extra` (only the tests that `full` adds), `ci` (a few of
+# those) or `soak`. With `any`, the filters select from all tests, but only the prerequisites of `quick` are installed.
 # `tests/run.sh any --help` lists the runner's options.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-tier=${1:?usage: tests/run.sh quick|full|extra|soak|any [OPTION...] [FILTER...]}
+tier=${1:?usage: tests/run.sh quick|full|extra|ci|soak|any [OPTION...] [FILTER...]}
 shift
 export PATH="$HOME/.cargo/bin:$PATH:/usr/sbin:/sbin"
 # Property tests use the same cases in every run, unless the seed is `random`.
@@ -28,18 +28,23 @@ stage() {
     awk -v name="$name" '{ printf "%7.1f s %7.1f s  %s\n", $1, $2 + $3, name }' "$logs/time" >> "$logs/stages"
 }
 
-prepare_full_tier() {
+# prepare PURPOSE RELEASE CLIENT...: an empty RELEASE means all.
+prepare() {
     local client releases
-    cross/previous.sh &
+    cross/previous.sh ${2:+"$2"} &
     releases=$!
-    cross/prerequisites.sh test-full
+    cross/prerequisites.sh "$1"
     # Install the clients before anything runs as root, so that the current user owns them. A client that
     # cannot be installed makes its tests skip.
-    for client in python dcos shpkpr chronos etcd openapi page npm compose mesos docker-py docker-cli traefik seaweedfs; do
+    for client in "${@:3}"; do
         tests/conformance/install.sh "$client" "$target/conformance" || true
     done
-    tests/bench/install-docker.sh target/conformance/docker || true
     wait "$releases"
+}
+
+prepare_full_tier() {
+    prepare test-full "" python dcos shpkpr chronos etcd openapi page npm compose mesos docker-py docker-cli traefik seaweedfs
+    tests/bench/install-docker.sh target/conformance/docker || true
 }
 
 build() {
@@ -50,6 +55,7 @@ stage packages cross/prerequisites.sh test
 stage "build of the binaries" build --bins --test e2e
 stage "build of the unit tests" build --tests
 [[ $tier != soak ]] || stage "packages of the soak test" cross/prerequisites.sh test-full
+[[ $tier != ci ]] || stage "clients and the previous release" prepare test-ci previous python chronos openapi page
 [[ $tier != full && $tier != extra ]] || stage "third-party software and earlier releases" prepare_full_tier
 
 # On a full disk, tests would only time out.

@@ -10,7 +10,7 @@ fn run_client(client: fn() -> Client, script: &str) {
     node.wait_clean();
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(ci, slots = 2)]
 fn the_pypi_client_manages_apps() {
     run_client(Client::python, "apps.py");
 }
@@ -20,12 +20,12 @@ fn the_pypi_client_manages_tasks_deployments_and_the_queue() {
     run_client(Client::python, "tasks.py");
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(ci, slots = 2)]
 fn a_client_generated_from_the_openapi_description_works() {
     run_client(Client::openapi, "generated.py");
 }
 
-#[e2e(full, slots = 2)]
+#[e2e(ci, slots = 2)]
 fn the_chronos_client_manages_jobs() {
     let client = Client::chronos();
     let node = Node::builder().arg("--chronos").arg("127.0.0.1:4400").start();
@@ -59,7 +59,7 @@ fn the_dcos_cli_lists_nodes_tasks_and_apps() {
     run_client(Client::dcos, "verbs.py");
 }
 
-#[e2e(full, slots = 8, seconds = 120)]
+#[e2e(ci, slots = 8, seconds = 120)]
 fn the_web_ui_works_in_a_browser() {
     let client = Client::browser();
     let node = Node::start();
@@ -80,7 +80,7 @@ fn a_remote_client_uses_basic_auth() {
     client.run_at(&node, "apps.py", "http://joe:joe-password@10.97.0.1:8080");
 }
 
-#[e2e(full, slots = 3, seconds = 30)]
+#[e2e(ci, slots = 3, seconds = 30)]
 fn a_remote_browser_creates_the_first_user_and_logs_in() {
     let client = Client::browser();
     let mut node = Node::builder().prepare();

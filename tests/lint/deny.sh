@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Run checks of cargo-deny on the dependencies: tests/lint/deny.sh CHECK...
+# Run checks of cargo-deny on the dependencies: tests/lint/deny.sh [--if-online] CHECK...
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}")/conformance
@@ -8,4 +8,11 @@ export PATH="$HOME/.cargo/bin:$PATH:$tools/cargo-deny"
 # build, and the tool runs for only seconds.
 command -v cargo-deny >/dev/null || tests/conformance/install.sh cargo-deny "$tools" ||
     cargo install --locked --debug ${JOBS:+-j "$JOBS"} cargo-deny
+if [[ ${1:-} == --if-online ]]; then
+    shift
+    if ! cargo deny fetch db; then
+        echo "UNCHECKED: security advisories, because their database cannot be fetched. Run 'make advisories' when online." >&2
+        exit 0
+    fi
+fi
 cargo deny check "$@"

@@ -15,7 +15,7 @@ const MORE_REQUESTS: usize = 50;
 const INSTANCES: usize = 10;
 const MARK: &str = "77051";
 
-#[e2e(full, slots = 6, seconds = 30)]
+#[e2e(ci, slots = 6, seconds = 30)]
 fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
     let previous = Release::Previous.binary();
     let mut cluster = Cluster::of(hosts(MASTERS, AGENTS), MASTERS);

@@ -143,7 +143,7 @@ fn volumes_of_the_previous_release_become_named_volumes_in_place() {
     assert!(node.succeeds(&["volume", "ls"]).contains(&a), "the other volume is kept");
 }
 
-#[e2e(full)]
+#[e2e(ci)]
 fn a_project_keeps_its_task_and_data_through_the_upgrade_and_its_next_deployment() {
     upgrade_and_redeploy_project(Release::Previous);
 }

@@ -2,7 +2,8 @@
 # Run the tests that need virtual machines, JOBS at a time, with a log for each in target/vm/logs.
 #
 #   tests/vm/suite.sh prepare    build the x86 image for `boot`
-#   tests/vm/suite.sh boot       CI's boot tests (make test-boot)
+#   tests/vm/suite.sh ci         boot it once (make test-ci)
+#   tests/vm/suite.sh boot       all boot tests (make test-boot)
 #   tests/vm/suite.sh full       checks that the acceptance journeys do not cover (make test-vm)
 #   tests/vm/suite.sh job NAME   one job; the image that it needs must have been built
 set -euo pipefail
@@ -67,6 +68,10 @@ prepare() {
 
 case ${1:-} in
 prepare) prepare ;;
+ci)
+    prepare
+    run_jobs boot
+    ;;
 boot)
     prepare
     run_jobs plain boot pair boards
@@ -77,5 +82,5 @@ full)
     run_jobs settings powercuts lab
     ;;
 job) logged_job "${2:?name a job}" ;;
-*) sed -n '2,7s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
+*) sed -n '2,8s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
 esac

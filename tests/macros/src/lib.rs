@@ -7,6 +7,7 @@ use proc_macro::{TokenStream, TokenTree};
 /// | Argument | Meaning |
 /// |---|---|
 /// | `full` | The test runs in `make test-full`, but not in `make test`. |
+/// | `ci` | Like `full`, and the test also runs in `make test-ci`. |
 /// | `soak` | The test runs only in `make soak`. |
 /// | `slots = 3` | Its share of the host. The default is 1, which suits one node. |
 /// | `alone` | It takes all slots, because its result depends on the speed of the host. |

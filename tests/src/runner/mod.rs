@@ -5,6 +5,7 @@
 //! many run at once, limited by their declared cost. Rust's own harness has no costs and no skips
 //! at run time. cargo-nextest has costs, but it cannot skip at run time either.
 
+mod area;
 mod job;
 mod options;
 mod report;
@@ -45,6 +46,10 @@ impl Test {
 
     pub const fn full(self) -> Self {
         Self { tier: Tier::Extra, ..self }
+    }
+
+    pub const fn ci(self) -> Self {
+        Self { tier: Tier::Ci, ..self }
     }
 
     pub const fn soak(self) -> Self {

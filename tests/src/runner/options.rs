@@ -1,5 +1,6 @@
 //! The runner's command line. It accepts the common options of Rust's own test harness.
 
+use super::area::Area;
 use super::job::Job;
 use clap::{Parser, ValueEnum};
 use std::path::PathBuf;
@@ -11,9 +12,11 @@ const SLOTS_PER_CPU: usize = 8;
 pub enum Tier {
     /// The tests of `make test`
     Quick,
+    /// The tests of `make test-full` that CI runs too
+    Ci,
     /// The tests that `make test-full` adds
     Extra,
-    /// Both
+    /// All of these
     Full,
     /// The tests that only `make soak` runs
     Soak,
@@ -30,6 +33,9 @@ pub struct Options {
     /// Leave out the tests whose names contain this string
     #[arg(long)]
     skip: Vec<String>,
+    /// Run only the tests of these areas
+    #[arg(long, value_delimiter = ',')]
+    area: Vec<Area>,
     /// The tests to select from
     #[arg(long, default_value = "full")]
     tier: Tier,
@@ -77,9 +83,13 @@ impl Options {
         let matches = |filter: &String| {
             if self.exact { job.name == *filter } else { job.name.contains(filter) }
         };
-        let is_in_tier =
-            self.tier == job.tier || (self.tier == Tier::Full && job.tier != Tier::Soak);
+        let is_in_tier = match self.tier {
+            Tier::Full => job.tier != Tier::Soak,
+            Tier::Extra => matches!(job.tier, Tier::Extra | Tier::Ci),
+            tier => tier == job.tier,
+        };
         is_in_tier
+            && (self.area.is_empty() || self.area.iter().any(|area| area.contains(&job.name)))
             && (self.filters.is_empty() || self.filters.iter().any(matches))
             && !self.skip.iter().any(matches)
     }
