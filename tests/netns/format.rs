@@ -2,10 +2,11 @@
 //! working.
 //!
 //! `format/N.tar.xz` holds the data directories of two masters as that release left them: format 1
-//! is commit 00f5759, format 2 is commit 73be8eb, and format 3 is commit ad64ad1e. Format 2 adds
-//! users, jobs and a backup. To write an archive with the previous release, run the test of the
-//! newest format with `BRAMBLE_FORMAT=FILE`.
+//! is commit 00f5759, format 2 is commit 73be8eb, format 3 is commit ad64ad1e, and format 4 is commit
+//! 51f6c2ed. Format 2 adds users, jobs and a backup. To write an archive with the previous release, run
+//! the test of the newest format's data directories with `BRAMBLE_FORMAT=FILE`.
 
+mod fourth;
 mod third;
 
 use crate::netns::cluster::{Cluster, hosts};
@@ -65,7 +66,7 @@ fn populate(cluster: &Cluster) {
     let node = cluster.lab.node(0);
     let output = node.bramble_with_input(&["secret", "put", "prod/password"], PASSWORD.as_bytes());
     assert!(output.status.success(), "{output:?}");
-    node.load(&BusyboxImage::new(IMAGE, &["sleep", "100000"]));
+    node.load(&fourth::with_restic(BusyboxImage::new(IMAGE, &["sleep", "100000"])));
     let menu = json!({
         "id": "menu", "cpus": 0.1, "mem": 16, "labels": {"HAPROXY_GROUP": "external"},
         "container": {"type": "DOCKER", "docker": {"image": IMAGE}},
@@ -174,15 +175,18 @@ fn check_tasks(cluster: &Cluster, volume_count: usize) {
 
 fn write_release_fixture(to: &str) {
     let binary = Release::Previous.binary();
+    let all = tempfile::tempdir().expect("a directory can be made");
+    let _host_files = fourth::HostFiles::mount(all.path());
     let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
     for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).set_program(&binary);
     }
     cluster.start_all();
     populate(&cluster);
-    let all = tempfile::tempdir().expect("a directory can be made");
     third::populate(&cluster, all.path());
+    fourth::populate(&cluster);
     populate_users_and_jobs(&cluster, all.path());
+    fourth::back_up(&cluster, &all.path().join(PASSPHRASE_FILE), IMAGE);
     for host in cluster.lab.all_hosts() {
         cluster.lab.node_mut(host).down();
     }
@@ -228,9 +232,6 @@ fn data_directories_of_format_2_open() {
 #[e2e(slots = 2)]
 fn data_directories_of_format_3_open() {
     require_btrfs();
-    if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
-        write_release_fixture(&to);
-    }
     let files = unpack(3);
     let cluster = start_on(files.path());
     check_definitions(&cluster);
@@ -238,6 +239,55 @@ fn data_directories_of_format_3_open() {
     check_users_and_jobs(&cluster, files.path());
     check_tasks(&cluster, 3);
     third::check_tasks(&cluster, files.path());
+}
+
+#[e2e(slots = 2, seconds = 30)]
+fn data_directories_of_format_4_open() {
+    require_btrfs();
+    if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
+        write_release_fixture(&to);
+    }
+    let files = unpack(4);
+    let _host_files = fourth::HostFiles::mount(files.path());
+    let cluster = start_on(files.path());
+    check_definitions(&cluster);
+    third::check_definitions(&cluster);
+    check_users_and_jobs(&cluster, files.path());
+    check_tasks(&cluster, 6);
+    third::check_tasks(&cluster, files.path());
+    fourth::check(&cluster);
+}
+
+#[e2e(slots = 2)]
+fn a_backup_of_format_4_is_restored() {
+    third::check_definitions(&restore_and_check(4));
+}
+
+#[e2e(slots = 2, seconds = 30)]
+fn a_full_backup_of_format_4_is_restored_from_a_directory() {
+    restore_all_and_check(fourth::FullBackup::Directory);
+}
+
+#[e2e(full, slots = 2, seconds = 90)]
+fn a_full_backup_of_format_4_is_restored_from_a_repository() {
+    restore_all_and_check(fourth::FullBackup::Repository);
+}
+
+fn restore_all_and_check(backup: fourth::FullBackup) {
+    require_btrfs();
+    if !cfg!(target_arch = "x86_64") {
+        bramble_tests::skip("the image in the backup is for x86_64");
+    }
+    let files = unpack(4);
+    let _host_files = fourth::HostFiles::mount(files.path());
+    let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
+    cluster.start_all();
+    fourth::restore(&cluster, backup, &files.path().join(PASSPHRASE_FILE));
+    check_definitions(&cluster);
+    check_users_and_jobs(&cluster, files.path());
+    check_tasks(&cluster, 6);
+    assert_eq!(cluster.lab.node(0).shell("ledger", "cat data/entries"), "before\n");
+    fourth::check(&cluster);
 }
 
 #[e2e(slots = 2)]

@@ -21,7 +21,7 @@ const LISTING: &str = "find . -mindepth 1 -printf '%p %y %m %U:%G %l\\n' | LC_AL
     stat -c '%Y %h' d/file; getfattr -d d/file; tail -c 4 sparse; stat -c %s sparse; \
     [ $(du -k sparse | cut -f1) -lt 1000 ]";
 
-pub(super) fn sh(directory: &Path, line: &str) -> String {
+pub fn sh(directory: &Path, line: &str) -> String {
     let mut command = Command::new("sh");
     command.args(["-c", line]).current_dir(directory);
     succeed(command)
