@@ -234,7 +234,7 @@ impl Agent {
             insecure_registries: config.insecure_registries,
             docker_config: config.docker_config,
         };
-        let images = Arc::new(Images::open(&config.data_dir.join("images"), images)?);
+        let images = Arc::new(Images::open(&work_root::prepare_images(&config.data_dir), images)?);
         let volumes = Volumes::open(
             &config.data_dir,
             &config.run_dir,

@@ -115,12 +115,13 @@ fn images_run_with_all_directories_on_overlayfs() {
                  mount -t overlay -o lowerdir=$d.l,upperdir=$d.u,workdir=$d.w overlay $d || exit; done";
     sh(node.root(), mount);
     node.up();
-    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let image = BusyboxImage::new("app", &["sleep", "1000"]);
+    node.load(&image.file("etc/.wh.deleted", b"").file("www/.wh..wh..opq", b""));
     node.succeeds(&["run", "-d", "--init", "--name", "web", "app"]);
     node.shell("web", "echo written > /file");
     node.stop(nix::sys::signal::Signal::SIGTERM);
     node.up();
     assert_eq!(node.shell("web", "cat /file"), "written\n");
     assert!(node.down().status.success());
-    sh(node.root(), "umount data run");
+    sh(node.root(), "umount data/images data run");
 }

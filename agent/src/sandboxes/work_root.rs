@@ -1,31 +1,38 @@
-//! Chooses the file system for the containers' writable layers, which the kernel does not accept on
-//! overlayfs. A node's directories are on overlayfs in a container, and on a read-only SD card as set
-//! up by `raspi-config`.
+//! Finds a file system for the containers' layers if the node's directories are on overlayfs, as in a
+//! container or on a read-only SD card set up by `raspi-config`. The kernel accepts neither writable
+//! layers nor the whiteouts of image layers there. The mounts outlive the agent, like its tasks.
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use std::path::Path;
+use nix::sys::statfs::{FsType, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, statfs};
+use std::path::{Path, PathBuf};
 
+/// The image store, in the data directory.
+pub const IMAGES_DIR: &str = "images";
 /// The parent of the tasks' work directories, in the data directory or the run directory.
 pub const WORK_DIR: &str = "work";
 
+fn file_system(directory: &Path) -> Option<FsType> {
+    let existing = directory.ancestors().find(|path| path.exists())?;
+    Some(statfs(existing).ok()?.filesystem_type())
+}
+
 fn is_overlay(directory: &Path) -> bool {
-    let existing = directory.ancestors().find(|path| path.exists());
-    let stats = existing.and_then(|path| nix::sys::statfs::statfs(path).ok());
-    stats.is_some_and(|stats| stats.filesystem_type() == nix::sys::statfs::OVERLAYFS_SUPER_MAGIC)
+    file_system(directory) == Some(OVERLAYFS_SUPER_MAGIC)
+}
+
+fn mount_tmpfs(directory: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    Ok(mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::empty(), Some("mode=700"))?)
 }
 
 /// Returns the directory whose [`WORK_DIR`] can hold writable layers, and mounts a tmpfs there if
-/// neither can. That mount outlives the agent, like the tasks that use it.
+/// neither can.
 pub fn prepare<'a>(data_dir: &'a Path, run_dir: &'a Path) -> &'a Path {
     if !is_overlay(data_dir) {
         return data_dir;
     }
     let work = run_dir.join(WORK_DIR);
-    let mount_tmpfs = || -> std::io::Result<()> {
-        std::fs::create_dir_all(&work)?;
-        Ok(mount(Some("tmpfs"), &work, Some("tmpfs"), MsFlags::empty(), Some("mode=700"))?)
-    };
-    if is_overlay(&work) && mount_tmpfs().is_err() {
+    if is_overlay(&work) && mount_tmpfs(&work).is_err() {
         // The container check reports the missing privilege.
         return data_dir;
     }
@@ -37,7 +44,36 @@ pub fn prepare<'a>(data_dir: &'a Path, run_dir: &'a Path) -> &'a Path {
     run_dir
 }
 
-/// Unmounts the tmpfs, if there is one. No task may be running.
+/// Unmounts the tmpfs of the work directories, if there is one. No task may be running.
 pub fn release(run_dir: &Path) {
     let _not_mounted = umount2(&run_dir.join(WORK_DIR), MntFlags::MNT_DETACH);
+}
+
+/// Returns the directory of the image store. On overlayfs, it becomes a tmpfs unless that would hide images.
+pub fn prepare_images(data_dir: &Path) -> PathBuf {
+    let images = data_dir.join(IMAGES_DIR);
+    if is_overlay(&images)
+        && !bramble_oci::Store::has_index(&images)
+        && mount_tmpfs(&images).is_ok()
+    {
+        tracing::warn!(
+            "the data directory is on overlayfs, so images are kept in memory until this host restarts"
+        );
+    }
+    images
+}
+
+pub fn has_images_in_memory(data_dir: &Path) -> bool {
+    is_overlay(data_dir) && file_system(&data_dir.join(IMAGES_DIR)) == Some(TMPFS_MAGIC)
+}
+
+/// Unmounts the tmpfs of the image store, if there is one, which deletes its images.
+///
+/// # Errors
+/// The process may not unmount it.
+pub fn discard_images(data_dir: &Path) -> std::io::Result<()> {
+    if has_images_in_memory(data_dir) {
+        umount2(&data_dir.join(IMAGES_DIR), MntFlags::MNT_DETACH)?;
+    }
+    Ok(())
 }

@@ -8,7 +8,7 @@ use super::down;
 use crate::config::{DATA_DIR, NodeConfig};
 use anyhow::{Context, Result, bail};
 use bramble_agent::runtime::executors_cgroup;
-use bramble_agent::sandboxes::work_root::WORK_DIR;
+use bramble_agent::sandboxes::work_root::{self, IMAGES_DIR, WORK_DIR};
 use bramble_client::output::{print, print_json};
 use bramble_net::restore_forwarding;
 use serde_json::json;
@@ -56,11 +56,15 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
     }
     for (directory, markers) in &directories {
         check(directory, markers)?;
-        // Stopping the node unmounts its replicated volumes, and the tmpfs of its work directories.
-        check_mounts(
-            directory,
-            if *directory == config.run_dir { &["volumes", WORK_DIR] } else { &[] },
-        )?;
+        let own_mounts: &[&str] = if *directory == config.run_dir {
+            // Stopping the node unmounts its replicated volumes and its work directories.
+            &["volumes", WORK_DIR]
+        } else if work_root::has_images_in_memory(directory) {
+            &[IMAGES_DIR]
+        } else {
+            &[]
+        };
+        check_mounts(directory, own_mounts)?;
     }
     if !options.yes && !confirm(&config, options).await? {
         bail!("nothing was removed");
@@ -88,6 +92,9 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
     }
     cgroup.remove(&mut report)?;
     CgroupParent::of(&executors_cgroup(&config.cgroup_parent)).remove(&mut report)?;
+    if !options.keep_data {
+        work_root::discard_images(&config.data_dir).context("failed to unmount the image store")?;
+    }
     for (directory, _) in directories {
         check_mounts(&directory, &[])?;
         remove(&directory, &mut report)?;

@@ -159,6 +159,11 @@ impl Store {
         Store::open_limited(root, None)
     }
 
+    /// Whether an image has ever been added to the store at `root`.
+    pub fn has_index(root: &Path) -> bool {
+        root.join(INDEX_FILE).exists()
+    }
+
     /// Opens the store with a fixed byte limit per load, instead of a limit based on free disk
     /// space.
     pub(crate) fn open_limited(
