@@ -110,6 +110,8 @@ pub struct AgentHandle {
     volumes: Volumes,
     access: HostAccess,
     checked: CancellationToken,
+    /// False in trial mode, where the host's interfaces and rules may belong to another node.
+    owns_network: bool,
 }
 
 impl AgentHandle {
@@ -139,7 +141,10 @@ impl AgentHandle {
     pub async fn stop_all(&self) -> Result<(), AgentError> {
         self.reconciling.stop_all().await?;
         self.volumes.close().await;
-        self.network.close().await.map(drop).map_err(AgentError::CloseNetwork)
+        if self.owns_network {
+            self.network.close().await.map_err(AgentError::CloseNetwork)?;
+        }
+        Ok(())
     }
 
     /// Returns the certificates of this node's API, by host.
@@ -149,7 +154,9 @@ impl AgentHandle {
 
     /// Stops the gateway. Call this after the agent has exited, when nothing needs the gateway.
     pub async fn stop_gateway(&self) {
-        self.gateway.stop().await;
+        if self.owns_network {
+            self.gateway.stop().await;
+        }
     }
 
     /// Returns whether other nodes may depend on this node's gateway to reach each other.
@@ -211,10 +218,13 @@ impl Agent {
         let gateway = Gateway::open(&config, &data, key);
         let watcher = HardwareWatcher::new(&config.sysfs, &config.data_dir, memory_limits);
         let (ledger, contents) = Ledger::open(&data, &config.run_dir)?;
-        let work_root = if config.isolation.has_containers() {
-            work_root::prepare(&config.data_dir, &config.run_dir)
+        let (work_root, images_dir) = if config.isolation.has_containers() {
+            (
+                work_root::prepare(&config.data_dir, &config.run_dir),
+                work_root::prepare_images(&config.data_dir),
+            )
         } else {
-            &config.data_dir
+            (&*config.data_dir, config.data_dir.join(work_root::IMAGES_DIR))
         };
         let sandboxes = Sandboxes::open(&config.data_dir, work_root)?;
         let runtime = Runtime::open(RuntimeConfig {
@@ -234,7 +244,7 @@ impl Agent {
             insecure_registries: config.insecure_registries,
             docker_config: config.docker_config,
         };
-        let images = Arc::new(Images::open(&work_root::prepare_images(&config.data_dir), images)?);
+        let images = Arc::new(Images::open(&images_dir, images)?);
         let volumes = Volumes::open(
             &config.data_dir,
             &config.run_dir,
@@ -327,6 +337,7 @@ impl Agent {
             volumes: self.streams.volumes.clone(),
             access: self.streams.access.clone(),
             checked: self.checked.clone(),
+            owns_network: self.streams.runtime.isolation().has_containers(),
         }
     }
 

@@ -51,6 +51,9 @@ impl HostMonitor {
     }
 
     async fn repair_network(&self) {
+        if !self.runtime.isolation().has_containers() {
+            return;
+        }
         let mut has_failed = false;
         loop {
             sleep(REPAIR_INTERVAL).await;

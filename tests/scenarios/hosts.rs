@@ -3,8 +3,10 @@
 use crate::scenarios::volumes::sh;
 use bramble_tests::{BusyboxImage, Node, e2e, eventually, succeed};
 use serde_json::json;
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::Stdio;
 
 /// Covers a file of the host with an empty one in the node's mount namespace, and returns it.
 fn mask_host_file(node: &Node, path: &str) -> PathBuf {
@@ -124,4 +126,38 @@ fn images_run_with_all_directories_on_overlayfs() {
     assert_eq!(node.shell("web", "cat /file"), "written\n");
     assert!(node.down().status.success());
     sh(node.root(), "umount data/images data run");
+}
+
+#[e2e(slots = 2)]
+fn a_trial_as_root_leaves_the_hosts_node_alone() {
+    let node = Node::start();
+    let app = json!({ "id": "web", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16, "ports": [0] });
+    node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+    node.running("web", 1);
+    let tables = || {
+        let mut nft = node.inside("nft");
+        nft.args(["list", "tables"]);
+        succeed(nft)
+    };
+    let before = eventually("the node's rules", || Some(tables()).filter(|text| !text.is_empty()));
+    // By default, both have the same cgroup parent, which also names the bridge and the tables.
+    let trial = |arguments: &[&str]| {
+        let mut command = node.inside(&bramble_tests::bramble().display().to_string());
+        command.args(arguments).args([
+            "--isolation",
+            "none",
+            "--cgroup-parent",
+            &node.cgroup_parent,
+        ]);
+        command.env("XDG_DATA_HOME", node.root());
+        command
+    };
+    let mut up = trial(&["up", "--http", "127.0.0.1:0"]).stdout(Stdio::piped()).spawn().unwrap();
+    let banner = BufReader::new(up.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    assert!(banner.contains("TRIAL MODE"), "{banner}");
+    succeed(trial(&["uninstall", "--yes"]));
+    assert!(up.wait().unwrap().success());
+    let after = tables();
+    assert!(before.lines().all(|table| after.lines().any(|kept| kept == table)), "{before}{after}");
+    assert_eq!(node.shell("web", "echo running"), "running\n");
 }

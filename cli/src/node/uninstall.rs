@@ -75,23 +75,32 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
     if managed_by_systemd {
         disable_unit(&mut report)?;
     }
+    let has_containers = config.isolation.has_containers();
     let cgroup = CgroupParent::of(&config.cgroup_parent);
     if config.data_dir.exists() {
         let (claim, stopped) = down::stop(&config).await.context("failed to stop the node")?;
-        report.removed.push(match stopped {
-            0 => "apps and their containers (none were running)".into(),
-            count => format!("apps and their containers ({count} stopped)"),
-        });
-        report.removed.push("the containers' bridge and its nftables table".into());
-        report.removed.push("the overlay network's interfaces, routes and nftables table".into());
+        if has_containers {
+            report.removed.push(match stopped {
+                0 => "apps and their containers (none were running)".into(),
+                count => format!("apps and their containers ({count} stopped)"),
+            });
+            report.removed.push("the containers' bridge and its nftables table".into());
+            report
+                .removed
+                .push("the overlay network's interfaces, routes and nftables table".into());
+        } else {
+            report.removed.push("apps and their processes".into());
+        }
         drop(claim);
     }
     // IP forwarding stays enabled if other software may depend on it.
     if restore_forwarding(&config.run_dir).await.unwrap_or(false) {
         report.removed.push("the ip_forward kernel setting (reset to 0)".into());
     }
-    cgroup.remove(&mut report)?;
-    CgroupParent::of(&executors_cgroup(&config.cgroup_parent)).remove(&mut report)?;
+    if has_containers {
+        cgroup.remove(&mut report)?;
+        CgroupParent::of(&executors_cgroup(&config.cgroup_parent)).remove(&mut report)?;
+    }
     if !options.keep_data {
         work_root::discard_images(&config.data_dir).context("failed to unmount the image store")?;
     }
