@@ -2,7 +2,8 @@
 
 use super::{Alert, AlertKind as Kind, AlertSubject};
 use crate::model::{
-    Agent, HostAlert, HostAlertKind, Ineligibility, Occurrence, Offer, State, Vitals,
+    Agent, AgentId, AppId, HostAlert, HostAlertKind, Ineligibility, Occurrence, Offer, State,
+    Vitals,
 };
 use crate::scheduler::Reason;
 use std::collections::BTreeMap;
@@ -33,7 +34,10 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
                 alerts.push(node.alert(Kind::NodeDisconnected, what, remedy));
             }
             Some(offer) => {
-                alerts.extend(vitals_alerts(&node, &offer.vitals, &offer.occupied_ports))
+                alerts.extend(vitals_alerts(&node, &offer.vitals, &[]));
+                for port in &offer.occupied_ports {
+                    alerts.push(port_conflict(&node, *port, rivals(state, id, *port)));
+                }
             }
         }
         let reason = match without_addresses.get(id) {
@@ -94,13 +98,28 @@ pub fn vitals_alerts(node: &AlertSubject, vitals: &Vitals, occupied_ports: &[u16
             (cmdline.txt on a Raspberry Pi) and reboot";
         raise(Kind::Memory, "kernel does not enforce memory limits", remedy);
     }
-    for port in occupied_ports {
-        let what = format!("service port {port} is in use by another process or task");
-        let remedy = "choose another service port for the app, or connect through other nodes";
-        raise(Kind::PortConflict, &what, remedy);
-    }
+    alerts.extend(occupied_ports.iter().map(|port| port_conflict(node, *port, None)));
     alerts.extend(vitals.alerts.iter().map(|problem| host_alert(node, problem)));
     alerts
+}
+
+/// Returns the app whose task has this host port on a node, and another that has it as a service port.
+fn rivals<'a>(state: &'a State, node: &'a AgentId, port: u16) -> Option<(&'a AppId, &'a AppId)> {
+    let (holder, _) = state.tasks_on(node).find(|(_, task)| task.ports.contains(&port))?;
+    let mut others = state.apps.iter().filter(|(id, _)| **id != holder.app_id);
+    let (owner, _) = others.find(|(_, record)| record.app.service_ports().contains(&port))?;
+    Some((&holder.app_id, owner))
+}
+
+fn port_conflict(node: &AlertSubject, port: u16, rivals: Option<(&AppId, &AppId)>) -> Alert {
+    let what = format!("service port {port} is in use by another process or task");
+    let remedy = match rivals {
+        Some((holder, owner)) => format!(
+            "{holder} gets the connections for {owner} on this node; give one of them another port"
+        ),
+        None => "choose another service port for the app, or connect through other nodes".into(),
+    };
+    node.alert(Kind::PortConflict, what, remedy)
 }
 
 /// Converts a problem that an agent has found on its host.
