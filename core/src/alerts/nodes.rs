@@ -25,8 +25,14 @@ pub(super) fn alerts(state: &State, offers: &[Offer]) -> Vec<Alert> {
         let remedy = "check its power and network";
         match offers.get(id) {
             _ if !agent.reachable => {
+                // A reinstalled node has the name of its predecessor.
+                let is_ambiguous = state
+                    .agents
+                    .iter()
+                    .any(|(other_id, other)| other_id != id && other.name == agent.name);
+                let argument = if is_ambiguous { id.as_str() } else { &agent.name };
                 let remedy =
-                    format!("{remedy}; to remove it permanently: bramble rm-node {}", agent.name);
+                    format!("{remedy}; to remove it permanently: bramble rm-node {argument}");
                 alerts.push(node.alert(Kind::NodeUnreachable, "node is unreachable", remedy));
             }
             None => {
