@@ -21,6 +21,7 @@ has_node() {
 reason=
 find_root || reason="containers need root, and this user cannot use sudo"
 if [[ -n $isolation ]] || has_node; then
+    [[ -n $isolation ]] || echo "Starting this host's existing node. For trial mode, add ARGS='--isolation none'." >&2
     exec "${as_root[@]}" "$binary" up "$@"
 fi
 [[ -n $reason ]] || reason=$("${as_root[@]}" "$binary" check-kernel "$@" 2>/dev/null | sed -n 's/^FAILED  containers: //p') || true

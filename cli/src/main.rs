@@ -193,6 +193,7 @@ fn run(cli: Cli) -> Result<u8> {
         Command::Cluster(subcommand) => cluster::run(subcommand, global.json),
         Command::Down(args) => {
             let Some(config) = node_config(&args, &global)? else { return Ok(0) };
+            config.mention_trial_node("down")?;
             block_on(node::down(config))
         }
         Command::ResetIdentity(args) => {
@@ -216,6 +217,7 @@ fn run(cli: Cli) -> Result<u8> {
         }
         Command::Uninstall(args) => {
             let Some(config) = node_config(&args.node, &global)? else { return Ok(0) };
+            config.mention_trial_node("uninstall")?;
             let options = node::UninstallOptions { yes: args.yes, keep_data: args.keep_data };
             block_on(node::uninstall(config, options, global.json))
         }

@@ -1,6 +1,6 @@
 //! Trial mode, as an ordinary user. These tests need no privileges.
 
-use bramble_tests::{alive, bramble, e2e, eventually, require_programs, succeed};
+use bramble_tests::{BusyboxImage, alive, bramble, e2e, eventually, require_programs, succeed};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -106,6 +106,8 @@ fn commands_and_jobs_run_and_images_wait() {
     trial
         .deploy(&json!({"id": "web", "cpus": 0.1, "container": {"docker": {"image": "app"}}}), &[]);
     trial.until(&["why", "web"], "an image needs a container");
+    let archive = BusyboxImage::new("app", &["true"]).save(trial.home.path());
+    trial.until(&["load", archive.to_str().unwrap()], "cannot run images");
     trial.until(&["token"], "no node can join");
 }
 
@@ -141,6 +143,8 @@ fn a_trial_node_stays_local_and_apart_from_real_nodes() {
         ("up --isolation none --http 0.0.0.0:0", "http must be a loopback address"),
         ("up --isolation none --mesos 127.0.0.1:0,[::]:0", "mesos must be a loopback address"),
         ("up --isolation none --token x", "cannot join"),
+        // Without --yes, this cannot remove a real node of this host.
+        ("uninstall --config /dev/null", "run `bramble uninstall --isolation none`"),
         ("agent --isolation none", "single node"),
         ("up --isolation none --data-dir real", "belongs to a node with containers"),
         ("up --config /dev/null --data-dir .local/share/bramble-trial", "belongs to a trial node"),

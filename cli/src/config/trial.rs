@@ -1,7 +1,7 @@
 //! The settings of trial mode (`--isolation none`). Its tasks have all rights of the node's user, so
 //! the node must not be reachable from other hosts.
 
-use super::{DATA_DIR, Settings};
+use super::{DATA_DIR, NodeConfig, Settings};
 use anyhow::{Context, Result, ensure};
 use bramble_protocol::executor::Isolation;
 use std::net::SocketAddr;
@@ -27,6 +27,32 @@ const FIXED: [(&str, &str, &str); 6] = [
 ];
 const LISTEN_ADDRESSES: [&str; 4] = ["http", "chronos", "mesos", "quic"];
 
+fn default_data_dir(variable: impl Fn(&str) -> Option<String>) -> Option<String> {
+    let path = |name| variable(name).filter(|path| path.starts_with('/'));
+    let parent = path("XDG_DATA_HOME").or_else(|| Some(path("HOME")? + "/.local/share"))?;
+    Some(format!("{parent}/bramble-trial"))
+}
+
+impl NodeConfig {
+    /// Points out this user's trial node to a command that acts on the default node. After `make run`, the
+    /// user has never typed the flag.
+    ///
+    /// # Errors
+    /// The trial node is the only one.
+    pub fn mention_trial_node(&self, subcommand: &str) -> Result<()> {
+        let trial = default_data_dir(|key| std::env::var(key).ok());
+        if self.data_dir == Path::new(DATA_DIR)
+            && trial.is_some_and(|path| Path::new(&path).exists())
+        {
+            let advice =
+                format!("For your trial node, run `bramble {subcommand} --isolation none`");
+            ensure!(self.data_dir.exists(), "there is no node in {DATA_DIR}. {advice}");
+            bramble_client::note!("note: this applies to the node in {DATA_DIR}. {advice}");
+        }
+        Ok(())
+    }
+}
+
 impl Settings {
     pub(super) fn is_trial(&self) -> bool {
         self.get("isolation") == "none"
@@ -37,10 +63,9 @@ impl Settings {
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<()> {
         if self.is_default("data-dir") {
-            let path = |name| variable(name).filter(|path| path.starts_with('/'));
-            let parent = path("XDG_DATA_HOME").or_else(|| Some(path("HOME")? + "/.local/share"));
-            let parent = parent.context("HOME is not set. Choose a directory with --data-dir")?;
-            self.replace_default("data-dir", format!("{parent}/bramble-trial"));
+            let directory = default_data_dir(variable)
+                .context("HOME is not set. Choose a directory with --data-dir")?;
+            self.replace_default("data-dir", directory);
         }
         self.replace_default("run-dir", format!("{}/run", self.get("data-dir")));
         for (key, value) in DEFAULTS {

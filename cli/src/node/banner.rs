@@ -51,7 +51,8 @@ fn trial(config: &NodeConfig, url: &str, example: &str) -> String {
          API    open to this user on this host; no node can join\n\
          data   {data}\n\
          try    {example}\n\
-         logs   {program} --url {url} logs hello\n",
+         logs   {program} --url {url} logs hello\n\
+         stop   {program} down --isolation none --data-dir {data}\n",
         version = env!("CARGO_PKG_VERSION"),
         data = config.data_dir.display(),
         program = std::env::current_exe().unwrap_or_else(|_| "bramble".into()).display(),

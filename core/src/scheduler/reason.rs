@@ -301,7 +301,7 @@ impl Reason {
             },
             Reason::NodeNotReady { alert } => alert.remedy(),
             Reason::NeedsContainer { .. } => {
-                "deploy it to a node that runs containers: `sudo bramble up`".to_string()
+                "deploy it to a node that runs containers: `sudo bramble up` on a host or in a privileged container".to_string()
             }
             Reason::AgentMaintenance { host } => format!("bramble undrain {host}"),
             Reason::TaskMigrating => "wait for the migration to finish".to_string(),

@@ -76,6 +76,11 @@ fn merge(agent_images: Vec<(AgentId, ImageSummary)>) -> Vec<ImageView> {
 /// uploading. `name` names an image that has no name in its archive; `file` is the archive's file
 /// name.
 pub(in crate::api) async fn load(call: &RequestContext, archive: Body) -> Result<Reply, ApiError> {
+    if call.shared.is_trial {
+        return Err(ApiError::Forbidden(
+            "a node in trial mode (--isolation none) cannot run images",
+        ));
+    }
     let text = |key| call.query.get(key).filter(|text| !text.is_empty()).map(str::to_string);
     let (name, file) = (text("name"), text("file"));
     let named_request = StreamRequest::LoadNamed { name: name.clone(), file: file.clone() };
