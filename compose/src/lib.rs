@@ -157,7 +157,7 @@ pub fn mounted_paths(
     Ok(drafts.iter().flat_map(storage::paths).collect())
 }
 
-/// Returns the project's own named volumes that the apps with these IDs mount.
+/// Returns the project's own named volumes that only the apps with these IDs mount.
 ///
 /// # Errors
 /// As [`services`].
@@ -167,8 +167,14 @@ pub fn named_volumes(
     app_ids: &[String],
 ) -> Result<Vec<String>, TranslateError> {
     let (drafts, _) = compose::translate(project, name, Addressing::ServicePorts)?;
-    let selected = drafts.iter().filter(|draft| app_ids.contains(&draft.id()));
-    Ok(selected.flat_map(storage::own_volumes).collect())
+    let (selected, others): (Vec<_>, Vec<_>) =
+        drafts.iter().partition(|draft| app_ids.contains(&draft.id()));
+    let shared: Vec<String> = others.into_iter().flat_map(storage::own_volumes).collect();
+    Ok(selected
+        .into_iter()
+        .flat_map(storage::own_volumes)
+        .filter(|name| !shared.contains(name))
+        .collect())
 }
 
 /// Returns whether a text starts with `docker run`, optionally preceded by `sudo`, a shell prompt,

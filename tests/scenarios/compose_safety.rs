@@ -32,6 +32,7 @@ fn down_deletes_only_the_volumes_of_the_selected_services() {
 services:
   db: {image: app, init: true, volumes: ['pg15:/d', /anonymous]}
   cache: {image: app, init: true, volumes: ['cache:/d']}
+  dump: {image: app, init: true, volumes: ['pg15:/d:ro']}
   web: {image: app, init: true}
 volumes: {pg15: {}, cache: {}}";
     let directory = project(&node, &[("compose.yaml", file)]);
@@ -40,7 +41,7 @@ volumes: {pg15: {}, cache: {}}";
     run(&["up", "-d"]);
     node.shell("shop/db", "echo kept | tee /d/f /anonymous/f");
     run(&["down"]);
-    run(&["down", "-v", "web"]);
+    run(&["down", "-v", "web", "dump"]);
     assert!(volumes().contains("shop_cache"));
     run(&["down", "-v", "cache"]);
     eventually("the removal of the cache", || (!volumes().contains("shop_cache")).then_some(()));
@@ -55,6 +56,9 @@ volumes: {pg15: {}, cache: {}}";
     project(&node, &[("compose.yaml", file)]);
     run(&["up", "-d", "db"]);
     assert_eq!(node.shell("shop/db", "cat /d/f && ls /anonymous"), "kept\n");
+    let notes = compose(&node, &directory, &["down", "-v"]).output().unwrap().stderr;
+    let notes = String::from_utf8_lossy(&notes);
+    assert!(notes.contains("shop_pg15") && notes.contains("anonymous"), "{notes}");
 }
 
 #[e2e(seconds = 20)]

@@ -313,8 +313,14 @@ async fn down(
     }
     // Wiping the group would also delete the retained volumes of services that are not selected.
     let mut removals = Vec::new();
+    let records = if volumes { client.volume_records().await?.parse()? } else { Vec::new() };
     for id in ids.iter().filter(|_| volumes || !is_whole) {
         removals.push(client.remove_app(id, volumes).await?.parse()?);
+        for volume in
+            records.iter().filter(|volume| !volume.named && volume.app.as_ref() == Some(id))
+        {
+            note!("deleting the volume {}", volume.display_name());
+        }
     }
     for removal in removals {
         wait::wait_for_deployment(client, &removal.deployment_id, &removal.version, &[], &wait)
