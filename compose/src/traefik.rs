@@ -118,6 +118,10 @@ impl Labels {
             if self.requires_tls(name) {
                 exposure = exposure.min(Exposure::HttpsOnly);
             }
+            // Traefik answers such requests itself.
+            if self.router_setting(name, "service") == Some("noop@internal") {
+                exposure = Exposure::Unpublished;
+            }
             Ok(Router { name, hosts, paths: arguments(rule, "PathPrefix("), rule, exposure })
         };
         self.router_labels(".rule").map(router).collect()

@@ -67,6 +67,7 @@ fn an_unknown_entry_point_is_refused_until_it_is_mapped() {
     let up = |mappings: &str| {
         let file = format!(
             "services: {{web: {{image: app, init: true, labels: ['traefik.http.routers.a.rule=Host(`a.test`)', \
+             'traefik.http.routers.b.rule=Host(`a.test`)', traefik.http.routers.b.service=noop@internal, \
              traefik.http.routers.a.entrypoints=lan, BRAMBLE_ENTRYPOINTS={mappings}]}}}}"
         );
         compose(&node, &project(&node, &[("compose.yaml", &file)]), &["up", "-d"])
