@@ -61,6 +61,7 @@ pub fn plan_restore(
     requested.retain(|old, _| saved.agents.values().any(|agent| agent.name == *old));
     requested.extend(request.nodes.clone());
     let successors = placement::successors(state, &saved, &requested)?;
+    let saved_proxies = saved.settings.trusted_proxies.clone();
     saved.settings = restored_settings(&state.settings, &saved.settings, &successors);
     let mut records = cluster_records(&saved, &successors);
     for record in &records {
@@ -69,6 +70,12 @@ pub fn plan_restore(
         }
     }
     let mut warnings = adapt_definitions(&mut saved, &successors);
+    if saved_proxies.iter().any(|proxy| !saved.settings.trusted_proxies.contains(proxy)) {
+        warnings.push(format!(
+            "this cluster keeps its own trusted-proxies; the backup has {}",
+            saved_proxies.join(",")
+        ));
+    }
     let owners = placement::owners(&target, &saved, &successors, request)?;
     let workloads = Workloads { saved: &saved, owners, now: state.now.max(saved.now) };
     let first_workload = records.len();

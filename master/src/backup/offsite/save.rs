@@ -117,7 +117,7 @@ pub async fn take_backup(
         let error = expired
             .await
             .err()
-            .map(|error| format!("it is complete, but old backups were not removed: {error}"));
+            .map(|error| format!("it is complete, but old backups were not removed, which the next scheduled backup tries again: {error}"));
         let volumes = plan.volumes.iter().flat_map(|set| &set.volumes);
         Ok((volumes.map(|volume| volume.id.clone()).collect(), error))
     };
