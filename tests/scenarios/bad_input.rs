@@ -210,6 +210,7 @@ fn an_invalid_flag_leaves_nothing_behind() {
 
 #[e2e]
 fn a_full_disk_refuses_writes_and_recovers() {
+    bramble_tests::require_root();
     let small_disk = tempfile::tempdir().expect("a directory");
     let mounted = Command::new("mount")
         .args(["-t", "tmpfs", "-o", "size=48m", "tmpfs"])
@@ -253,6 +254,7 @@ impl Drop for Unmount {
 
 #[e2e]
 fn a_read_only_disk_is_named_at_start() {
+    bramble_tests::require_root();
     let dir = tempfile::tempdir().expect("a directory");
     let mounted =
         Command::new("mount").args(["-t", "tmpfs", "-o", "ro", "tmpfs"]).arg(dir.path()).status();

@@ -12,6 +12,7 @@ pub struct Disk(pub tempfile::TempDir);
 
 impl Disk {
     pub fn of_megabytes(size: usize) -> Self {
+        bramble_tests::require_root();
         let dir = tempfile::tempdir().expect("a directory");
         let options = format!("size={size}m,mode=755");
         let (kind, flags) = (Some("tmpfs"), MsFlags::empty());
