@@ -157,24 +157,33 @@ pub fn mounted_paths(
     Ok(drafts.iter().flat_map(storage::paths).collect())
 }
 
-/// Returns the project's own named volumes that only the apps with these IDs mount.
+/// Returns the project's own named volumes: those that only the apps with these IDs mount, or else those of
+/// all active services.
 ///
 /// # Errors
 /// As [`services`].
 pub fn named_volumes(
     project: &Project,
     name: &str,
-    app_ids: &[String],
+    app_ids: Option<&[String]>,
 ) -> Result<Vec<String>, TranslateError> {
     let (drafts, _) = compose::translate(project, name, Addressing::ServicePorts)?;
-    let (selected, others): (Vec<_>, Vec<_>) =
-        drafts.iter().partition(|draft| app_ids.contains(&draft.id()));
-    let shared: Vec<String> = others.into_iter().flat_map(storage::own_volumes).collect();
-    Ok(selected
-        .into_iter()
-        .flat_map(storage::own_volumes)
-        .filter(|name| !shared.contains(name))
-        .collect())
+    let (mut names, mut shared) = (Vec::new(), Vec::new());
+    for draft in &drafts {
+        for volume in storage::own_volumes(draft) {
+            let is_of_other = app_ids.is_some_and(|ids| {
+                !ids.contains(&draft.id())
+                    || project.inactive_volumes.contains(&volume.mount.source)
+            });
+            if is_of_other {
+                shared.push(volume.volume_name());
+            } else {
+                names.push(volume.volume_name());
+            }
+        }
+    }
+    names.retain(|name| !shared.contains(name));
+    Ok(names)
 }
 
 /// Returns whether a text starts with `docker run`, optionally preceded by `sudo`, a shell prompt,

@@ -67,15 +67,15 @@ pub(crate) fn paths(draft: &AppDraft) -> impl Iterator<Item = (String, PathUse)>
     files.chain(mounts.map(|entry| (entry.mount.source.clone(), PathUse::Mount)))
 }
 
-/// Returns the names of the volumes that a draft mounts, except for external ones and local paths.
-pub(crate) fn own_volumes(draft: &AppDraft) -> impl Iterator<Item = String> {
+/// Returns a draft's mounts of named volumes, except for external ones and local paths.
+pub(crate) fn own_volumes(draft: &AppDraft) -> impl Iterator<Item = &PendingMount> {
     let is_own = |entry: &&PendingMount| {
         entry.mount.source_kind() == SourceKind::Named
             && !entry.mount.source.is_empty()
             && !entry.declaration.external
             && entry.declaration.config.is_none()
     };
-    pending(draft).filter(is_own).map(PendingMount::volume_name)
+    pending(draft).filter(is_own)
 }
 
 /// Translates all pending mounts.

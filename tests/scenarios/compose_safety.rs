@@ -62,6 +62,27 @@ volumes: {pg15: {}, cache: {}}";
 }
 
 #[e2e(seconds = 20)]
+fn resetting_a_service_respects_inactive_profiles() {
+    let node = started("n1");
+    let file = "
+services:
+  db: {image: app, init: true, volumes: ['db:/d']}
+  cache: {image: app, init: true, volumes: ['shared:/d']}
+  tool: {image: app, init: true, volumes: ['shared:/d'], profiles: [tools]}
+volumes: {db: {}, shared: {}}";
+    let directory = project(&node, &[("compose.yaml", file)]);
+    let run = |arguments: &[&str]| succeed(compose(&node, &directory, arguments));
+    run(&["--profile", "tools", "up", "-d"]);
+    node.shell("shop/tool", "echo kept > /d/f");
+    run(&["down", "-v", "cache"]);
+    run(&["up", "-d"]);
+    run(&["down", "tool"]);
+    run(&["down", "-v", "cache"]);
+    run(&["up", "-d"]);
+    assert_eq!(node.shell("shop/cache", "cat /d/f"), "kept\n");
+}
+
+#[e2e(seconds = 20)]
 fn an_unknown_entry_point_is_refused_until_it_is_mapped() {
     let node = started("n1");
     let up = |mappings: &str| {

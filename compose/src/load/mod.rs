@@ -10,6 +10,7 @@ mod paths;
 mod variables;
 
 use crate::error::TranslateError;
+use crate::mount::Mount;
 use crate::notes::{Notes, Topic};
 use crate::support;
 use crate::yaml::{Node, Value};
@@ -73,6 +74,8 @@ pub struct Project {
     name: Option<String>,
     /// The services whose profiles are not active.
     pub(crate) inactive: BTreeSet<String>,
+    /// The sources of the volumes that those services mount.
+    pub(crate) inactive_volumes: BTreeSet<String>,
     /// The variables that have neither a value nor a default.
     pub(crate) unset: BTreeSet<String>,
     pub(crate) notes: Notes,
@@ -109,7 +112,9 @@ impl Project {
             .filter_map(|name| root.get("services")?.get(name)?.get("profiles"));
         let profiles =
             named.flat_map(Node::texts).fold(profiles, |all, profile| format!("{all},{profile}"));
-        let inactive = remove_inactive(&mut root, &profiles)?;
+        let removed = remove_inactive(&mut root, &profiles)?;
+        let inactive_volumes = removed.values().flat_map(volume_sources).collect();
+        let inactive = removed.into_keys().collect();
         for (name, service) in root.children_mut("services") {
             loader.read_env_files(name, service, &environment)?;
         }
@@ -127,7 +132,15 @@ impl Project {
                 }
             }
         }
-        Ok(Project { root, name, inactive, unset, notes, has_files: sources.read.is_some() })
+        Ok(Project {
+            root,
+            name,
+            inactive,
+            inactive_volumes,
+            unset,
+            notes,
+            has_files: sources.read.is_some(),
+        })
     }
 
     /// Returns the name from `COMPOSE_PROJECT_NAME` or from the files.
@@ -181,8 +194,19 @@ fn declared_name(
     Ok(name.text().filter(|name| !name.is_empty()).map(str::to_string))
 }
 
-/// Removes the services that Compose would not start, and returns their names.
-fn remove_inactive(root: &mut Node, profiles: &str) -> Result<BTreeSet<String>, TranslateError> {
+fn volume_sources(service: &Node) -> impl Iterator<Item = String> {
+    let mounts = service.get("volumes").into_iter().flat_map(Node::items);
+    mounts.filter_map(|mount| match mount.text() {
+        Some(text) => Some(Mount::short(text).source),
+        None => Some(mount.get("source")?.text()?.to_string()),
+    })
+}
+
+/// Removes the services that Compose would not start, and returns them by name.
+fn remove_inactive(
+    root: &mut Node,
+    profiles: &str,
+) -> Result<BTreeMap<String, Node>, TranslateError> {
     let count = root.get("services").and_then(Node::mapping).map_or(0, <[_]>::len);
     let (1..=SERVICES_MAX, Some(Value::Mapping(services))) =
         (count, root.get_mut("services").map(|services| &mut services.value))
@@ -196,13 +220,13 @@ fn remove_inactive(root: &mut Node, profiles: &str) -> Result<BTreeSet<String>, 
     }
     let enabled: Vec<&str> = profiles.split(',').map(str::trim).collect();
     let is_enabled = |profile: &&str| enabled.contains(profile) || enabled.contains(&"*");
-    let mut inactive = BTreeSet::new();
+    let mut inactive = BTreeMap::new();
     services.retain(|(name, service)| {
         let profiles = service.get("profiles").map(Node::texts).unwrap_or_default();
         if profiles.is_empty() || profiles.iter().any(is_enabled) {
             return true;
         }
-        inactive.insert(name.clone());
+        inactive.insert(name.clone(), service.clone());
         false
     });
     if services.is_empty() {

@@ -75,8 +75,9 @@ async fn deployed(client: &Client, source: &SourceArgs, services: &[String]) -> 
         |name: &str| services.is_empty() && loaded.is_some_and(|loaded| !loaded.is_inactive(name));
     let others = others.into_iter().map(|(name, app)| (app, is_orphan(&name))).collect();
     let selected_ids: Vec<String> = wanted.iter().map(|name| format!("/{group}/{name}")).collect();
+    let named_ids = (!services.is_empty()).then_some(&selected_ids[..]);
     let volume_names = file
-        .map(|(loaded, name)| bramble_compose::named_volumes(&loaded, &name, &selected_ids))
+        .map(|(loaded, name)| bramble_compose::named_volumes(&loaded, &name, named_ids))
         .transpose()?;
     let apps = selected.into_iter().map(|(_, app)| app).collect();
     Ok(Deployed { group, apps, others, selected_ids, volume_names })

@@ -124,7 +124,9 @@ pub(super) async fn identify(
     let cluster = Cluster::read(client, response.parse()?.apps).await;
     let group = match &explicit_name {
         Some(group) => group.clone(),
-        None => cluster.group_for(&file, project_name.as_deref(), &directory)?,
+        None => cluster.group_for(&file, project_name.as_deref(), &directory, |service| {
+            loaded.is_inactive(service)
+        })?,
     };
     // A project without a name is identified by its directory, because names such as `deploy`
     // repeat.
@@ -491,8 +493,10 @@ impl Cluster {
         file: &[Value],
         project_name: Option<&str>,
         directory: &str,
+        is_inactive: impl Fn(&str) -> bool,
     ) -> Result<String> {
-        let (desired, deployed) = (services(file), self.services_in(directory));
+        let (desired, mut deployed) = (services(file), self.services_in(directory));
+        deployed.retain(|service, _| !is_inactive(service));
         let unchanged =
             desired.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
         let has_same_services = !deployed.is_empty() && desired == deployed;
@@ -582,7 +586,8 @@ mod tests {
             let with_data = ["/docker/db".to_string()].into();
             let cluster =
                 Cluster { apps: fixture(apps("docker", owner, deployed).into()), with_data };
-            let found = cluster.group_for(&apps("docker", None, file), project_name, "docker");
+            let found =
+                cluster.group_for(&apps("docker", None, file), project_name, "docker", |_| false);
             assert_eq!(
                 found.ok().as_deref(),
                 group,
