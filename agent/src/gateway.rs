@@ -263,7 +263,7 @@ impl Gateway {
     async fn connect(&self, executable: &Path) -> io::Result<UnixStream> {
         let socket = self.run_dir.join(GATEWAY_SOCKET);
         if let Ok(stream) = UnixStream::connect(&socket).await
-            && peer_runs_binary(&stream, executable)
+            && is_current_gateway(&stream, executable)
         {
             return Ok(stream);
         }
@@ -281,7 +281,7 @@ impl Gateway {
         let started = Instant::now();
         loop {
             if let Ok(stream) = UnixStream::connect(&socket).await
-                && peer_runs_binary(&stream, executable)
+                && is_current_gateway(&stream, executable)
             {
                 // Reap the child. Its exit is detected when the connection closes.
                 tokio::spawn(async move { child.wait().await });
@@ -503,12 +503,18 @@ fn nft_identifier(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }
 
-/// Returns whether the peer process runs `executable`.
-fn peer_runs_binary(stream: &UnixStream, executable: &Path) -> bool {
+/// Returns whether the peer process runs `executable`, with the same limits on its capabilities as this one.
+fn is_current_gateway(stream: &UnixStream, executable: &Path) -> bool {
     let file = |path: &Path| fs::metadata(path).ok().map(|file: Metadata| (file.dev(), file.ino()));
     let Some(pid) = stream.peer_cred().ok().and_then(|peer| peer.pid()) else { return false };
     let peer_binary = file(&PathBuf::from(format!("/proc/{pid}/exe")));
-    peer_binary.is_some() && peer_binary == file(executable)
+    let capabilities = |process: &str| {
+        let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+        status.lines().find(|line| line.starts_with("CapBnd:")).map(str::to_string)
+    };
+    peer_binary.is_some()
+        && peer_binary == file(executable)
+        && capabilities(&pid.to_string()) == capabilities("self")
 }
 
 #[cfg(test)]

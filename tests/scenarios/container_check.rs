@@ -11,7 +11,10 @@ fn all_output(output: Output) -> String {
 
 /// Starts a node through a program that drops privileges.
 fn start_with(wrapper: &str) -> Node {
-    let mut node = Node::builder().prepare();
+    start_restricted(Node::builder().prepare(), wrapper)
+}
+
+fn start_restricted(mut node: Node, wrapper: &str) -> Node {
     let script = node.root().join("restricted");
     std::fs::write(&script, format!("#!/bin/sh\nexec {wrapper} {:?} \"$@\"\n", bramble())).unwrap();
     sh(node.root(), "chmod +x restricted");
@@ -106,4 +109,24 @@ fn a_node_that_cannot_mount_images_still_runs_commands() {
     deploy(&node, "command", None);
     node.running("command", 1);
     assert_waits(&node, "image", "cannot run container images");
+}
+
+#[e2e(seconds = 20)]
+fn a_start_without_privileges_does_no_lasting_harm() {
+    let node = Node::builder().prepare();
+    sh(
+        node.root(),
+        "mkdir data l u w && mount -t overlay -o lowerdir=l,upperdir=u,workdir=w overlay data",
+    );
+    let mut node =
+        start_restricted(node, "setpriv --bounding-set=-sys_admin,-net_admin --inh-caps=-all");
+    node.load(&BusyboxImage::new("early", &["sh"]));
+    node.stop(nix::sys::signal::Signal::SIGKILL);
+    node.set_program(&bramble());
+    node.up();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]).file("etc/.wh.deleted", b""));
+    node.succeeds(&["run", "-d", "--init", "--network", "backend", "--name", "web", "app"]);
+    node.running("web", 1);
+    assert!(node.down().status.success());
+    sh(node.root(), "umount data/images data");
 }

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 /// The image store, in the data directory.
 pub const IMAGES_DIR: &str = "images";
+/// Marks an image store that stands in for the tmpfs while the node may not mount one.
+const VOLATILE_MARKER: &str = "volatile";
 /// The parent of the tasks' work directories, in the data directory or the run directory.
 pub const WORK_DIR: &str = "work";
 
@@ -49,16 +51,19 @@ pub fn release(run_dir: &Path) {
     let _not_mounted = umount2(&run_dir.join(WORK_DIR), MntFlags::MNT_DETACH);
 }
 
-/// Returns the directory of the image store. On overlayfs, it becomes a tmpfs unless that would hide images.
+/// Returns the directory of the image store. On overlayfs, it becomes a tmpfs unless that would hide
+/// images that were meant to persist.
 pub fn prepare_images(data_dir: &Path) -> PathBuf {
     let images = data_dir.join(IMAGES_DIR);
-    if is_overlay(&images)
-        && !bramble_oci::Store::has_index(&images)
-        && mount_tmpfs(&images).is_ok()
-    {
+    let marker = images.join(VOLATILE_MARKER);
+    if is_overlay(&images) && (marker.exists() || !bramble_oci::Store::has_index(&images)) {
         tracing::warn!(
-            "the data directory is on overlayfs, so images are kept in memory until this host restarts"
+            "the data directory is on overlayfs, so images are kept only until this host restarts"
         );
+        if mount_tmpfs(&images).is_err() {
+            // Opening the store reports a directory that cannot be written.
+            let _ = std::fs::write(marker, "");
+        }
     }
     images
 }
