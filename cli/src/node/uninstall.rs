@@ -81,7 +81,8 @@ pub async fn run(config: NodeConfig, options: UninstallOptions, as_json: bool) -
         let (claim, stopped) = down::stop(&config).await.context("failed to stop the node")?;
         if has_containers {
             report.removed.push(match stopped {
-                0 => "apps and their containers (none were running)".into(),
+                // A running node stops its tasks itself.
+                0 => "apps and their containers".into(),
                 count => format!("apps and their containers ({count} stopped)"),
             });
             report.removed.push("the containers' bridge and its nftables table".into());
