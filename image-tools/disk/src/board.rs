@@ -155,6 +155,12 @@ const PROGRAMS_PI: &[Program] = &[
 ];
 
 impl Board {
+    /// Whether the initramfs is compressed, and its file system modules are left out of the root. The many
+    /// drivers for x86 need the space. Otherwise, the download is smaller with uncompressed duplicates.
+    pub fn saves_slot_space(self) -> bool {
+        self == Self::X86
+    }
+
     /// Returns the MBR disk signature for this board. Some systems require a signature.
     pub fn disk_signature(self) -> u32 {
         0x6272_0000 + self as u32

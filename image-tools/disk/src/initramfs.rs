@@ -12,9 +12,7 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 
-/// Builds the initramfs. On x86, its many disk drivers are compressed to save space in the slot.
-/// Elsewhere it is not, because most of its files are also in the root file system, and uncompressed
-/// duplicates add nothing to a download.
+/// Builds the initramfs.
 ///
 /// # Errors
 /// An input file cannot be read.
@@ -41,7 +39,7 @@ pub fn make(board: Board, init: &Path, parts: &Parts) -> Result<Vec<u8>, DiskErr
     let list: String = board.first_modules().map(|name| format!("{name}\n")).collect();
     archive.file(layout::MODULES_FILE.trim_start_matches('/'), 0o644, list.as_bytes());
     let archive = archive.finish();
-    Ok(if board == Board::X86 { gzip(&archive) } else { archive })
+    Ok(if board.saves_slot_space() { gzip(&archive) } else { archive })
 }
 
 /// Compresses data with gzip, omitting the timestamp and file name.

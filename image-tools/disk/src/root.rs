@@ -308,7 +308,7 @@ fn modules(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     for (path, bytes) in modules::files(parts.modules, parts.modules_directory, names)? {
         // The initramfs has already loaded these, so their entries in the index are enough.
         let is_loaded = modules::name_of(&path).is_some_and(|name| FILE_SYSTEMS.contains(&&*name));
-        if !is_loaded {
+        if !(is_loaded && parts.board.saves_slot_space()) {
             tree.file(&format!("usr/{path}"), 0o644, Content::Bytes(bytes));
         }
     }
