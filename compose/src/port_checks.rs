@@ -13,8 +13,8 @@ type Owners<'a> = BTreeMap<(u16, &'static str), Vec<DeployedApp<'a>>>;
 ///
 /// # Errors
 /// An app cannot start, would take the port of a running app, or would send its data to another
-/// project. A port that the app is already
-/// deployed with gets a note instead, so that the rest of its file can still be updated.
+/// project. A port that the app is already deployed with gets a note instead, so that the rest of its
+/// file can still be updated.
 pub(crate) fn check(
     drafts: &[AppDraft],
     cluster: &Cluster,

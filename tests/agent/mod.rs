@@ -4,7 +4,7 @@ mod containers;
 mod session;
 
 use bramble_core::model::{
-    AppId, Assignment, InstanceId, Resources, TaskCommand, TaskId, TaskNetwork, TaskSpec, Time,
+    AppId, Assignment, InstanceId, Resources, TaskCommand, TaskId, TaskSpec, Time,
 };
 use bramble_tests::runner::test_id;
 use bramble_tests::{Leftovers, require_programs, require_root};
@@ -62,40 +62,10 @@ fn command_task(id: &str, line: &str) -> Assignment {
         app_id: AppId::new("/test"),
         app_version: Time(1),
         spec: TaskSpec {
-            named_volumes: <_>::default(),
-            docker_lifecycle: false,
-            only_reports_health: false,
-            secret_files: Vec::new(),
-            network_of: None,
-            command: TaskCommand::Shell(line.into()),
-            image: None,
-            user: None,
-            env: Vec::new(),
             resources: Resources { cpus_milli: 100, mem_bytes: 0, disk_bytes: 0, gpus: 0 },
-            cpu_limit_milli: None,
             mem_limit_bytes: Some(16 << 20),
-            network: TaskNetwork::Host,
-            volumes: Vec::new(),
             kill_grace_ms: 3000,
-            privileged: false,
-            health_checks: Vec::new(),
-            host_ports: Vec::new(),
-            tty: false,
-            fetch: vec![],
-            readiness: vec![],
-            check: None,
-            local_volumes: Vec::new(),
-            pod: Vec::new(),
-            secrets: Vec::new(),
-            disconnect: <_>::default(),
-            devices: vec![],
-            check_ports: vec![],
-            probe_early: false,
-            subnet: None,
-            drain_ms: None,
-            key_space: None,
-            omit_stop_signal: false,
-            overlay: None,
+            ..TaskSpec::of_command(TaskCommand::Shell(line.into()))
         },
         run: true,
     }

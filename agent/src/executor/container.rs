@@ -31,14 +31,14 @@ pub const STATE_DIR: &str = "state";
 /// Directory with `config.json`.
 pub const BUNDLE_DIR: &str = "bundle";
 
-/// The means of starting a task's first process.
-pub enum Init {
+/// Starts a task's first process.
+pub enum Starter {
     Container(Box<Container>),
     /// A process without isolation, which waits for a byte on this pipe.
     Plain(OwnedFd),
 }
 
-impl Init {
+impl Starter {
     /// # Errors
     /// The process has exited.
     pub fn start(&mut self) -> Result<(), ExecutorError> {
@@ -55,7 +55,7 @@ impl Init {
 
 /// A created container whose init process is waiting to be started.
 pub struct Created {
-    pub container: Init,
+    pub starter: Starter,
     pub init: ProcessKey,
     /// The write end of standard input, if it is a pipe.
     pub stdin: Option<OwnedFd>,
@@ -148,7 +148,7 @@ fn create_with_pipes(
     let container = built.map_err(|e| ExecutorError::Create(Box::new(e)))?;
     let init = init_key(&container)?;
     Ok(Created {
-        container: Init::Container(Box::new(container)),
+        starter: Starter::Container(Box::new(container)),
         init,
         stdin,
         stdout: Some(stdout),
@@ -179,7 +179,7 @@ fn create_with_terminal(
     set_nonblocking(&master)?;
     let _harmless = fs::remove_file(&console);
     Ok(Created {
-        container: Init::Container(Box::new(container)),
+        starter: Starter::Container(Box::new(container)),
         init,
         stdin: None,
         stdout: Some(master),

@@ -1,7 +1,7 @@
 //! Runs a task's commands as plain processes of the node's user (`--isolation none`), like the
 //! default containerizer of Mesos.
 
-use super::container::{Created, Init, process_step, send_descriptors, set_nonblocking};
+use super::container::{Created, Starter, process_step, send_descriptors, set_nonblocking};
 use super::error::ExecutorError;
 use super::workload::{self, EXIT_CANNOT_RUN, EXIT_NOT_FOUND, Workload};
 use crate::runtime::cgroup::Hierarchies;
@@ -49,7 +49,7 @@ pub fn create(spec: &ExecutorSpec, secrets: ExecutorSecrets) -> Result<Created, 
         workload::fail(if is_started { replace_process(command) } else { EXIT_CANNOT_RUN });
     };
     Ok(Created {
-        container: Init::Plain(start_write),
+        starter: Starter::Plain(start_write),
         init: process::key_of(child.as_raw())
             .ok_or(ExecutorError::OciPart("running init process"))?,
         stdin: None,

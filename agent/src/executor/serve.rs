@@ -224,7 +224,7 @@ impl<'a> Service<'a> {
             self.cgroup.kill_once();
             return;
         }
-        if let Err(e) = self.created.container.start() {
+        if let Err(e) = self.created.starter.start() {
             self.failure = Some(chain(&e));
             self.cgroup.kill_once();
             return;

@@ -22,14 +22,8 @@ pub struct CgroupUsage {
 pub(super) fn read(cgroup: &TaskCgroup<'_>) -> Option<CgroupUsage> {
     let processes = cgroup.processes();
     let (busy_ms, memory_bytes) = if cgroup.is_emulated() {
-        (
-            processes
-                .iter()
-                .copied()
-                .map(super::process_tree::busy_ms)
-                .reduce(u64::saturating_add)?,
-            None,
-        )
+        let times = processes.iter().copied().map(super::process_tree::busy_ms);
+        (times.reduce(u64::saturating_add)?, None)
     } else if cgroup.is_unified() {
         read_v2(cgroup)?
     } else {

@@ -40,40 +40,8 @@ fn sum(mut limits: impl Iterator<Item = Option<u64>>) -> Option<u64> {
 /// An empty specification.
 fn blank() -> TaskSpec {
     TaskSpec {
-        command: TaskCommand::ImageDefault,
-        image: None,
-        user: None,
-        env: Vec::new(),
-        resources: <_>::default(),
-        cpu_limit_milli: None,
-        mem_limit_bytes: None,
-        network: TaskNetwork::Host,
-        volumes: Vec::new(),
         kill_grace_ms: KILL_GRACE_DEFAULT_MS,
-        privileged: false,
-        health_checks: Vec::new(),
-        host_ports: Vec::new(),
-        tty: false,
-        fetch: Vec::new(),
-        readiness: Vec::new(),
-        check: None,
-        local_volumes: Vec::new(),
-        pod: Vec::new(),
-        secrets: Vec::new(),
-        disconnect: <_>::default(),
-        named_volumes: <_>::default(),
-        docker_lifecycle: false,
-        only_reports_health: false,
-        secret_files: Vec::new(),
-        network_of: None,
-        devices: Vec::new(),
-        check_ports: Vec::new(),
-        probe_early: false,
-        subnet: None,
-        overlay: None,
-        drain_ms: None,
-        key_space: None,
-        omit_stop_signal: false,
+        ..TaskSpec::of_command(TaskCommand::ImageDefault)
     }
 }
 
