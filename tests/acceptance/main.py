@@ -14,6 +14,7 @@ import cloud_init
 import compose
 import hardware
 import image
+import in_docker
 import lab
 import network
 import package
@@ -37,6 +38,7 @@ JOURNEYS = {
     "backup": backup.run,
     "package": functools.partial(package.run, docker=False),
     "package-docker": functools.partial(package.run, docker=True),
+    "in-docker": in_docker.run,
     "lab": lab.run,
     "arm": arm.run,
     "arm-hosts": arm_hosts.run,

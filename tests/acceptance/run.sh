@@ -17,7 +17,7 @@ PYTHONPATH+=:$PWD/tests/conformance/page:$results/page
 journey_seconds_max=3600
 journeys=("$@")
 usual=(compose image hardware system browser network volumes backup package package-docker cloud-init
-    lab slow windows arm arm-hosts)
+    in-docker lab slow windows arm arm-hosts)
 [[ $# -gt 0 ]] || journeys=("${usual[@]}")
 
 fail() {
@@ -34,6 +34,7 @@ prepare() {
         PREVIOUS=$(tests/acceptance/previous.sh)
         tests/acceptance/debian.sh "$results/debian" 12
         ;;
+    in-docker) tests/acceptance/debian.sh "$results/debian" 12 ;;
     cloud-init) tests/acceptance/debian.sh "$results/debian-13-amd64" 13 ;;
     compose)
         cross/prerequisites.sh test-full
