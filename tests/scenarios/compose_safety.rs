@@ -58,7 +58,7 @@ volumes: {pg15: {}, cache: {}}";
     assert_eq!(node.shell("shop/db", "cat /d/f && ls /anonymous"), "kept\n");
     let notes = compose(&node, &directory, &["down", "-v"]).output().unwrap().stderr;
     let notes = String::from_utf8_lossy(&notes);
-    assert!(notes.contains("shop_pg15") && notes.contains("anonymous"), "{notes}");
+    assert!(notes.contains("shop_pg15") && notes.contains("shop_db_anonymous_"), "{notes}");
 }
 
 #[e2e(seconds = 20)]

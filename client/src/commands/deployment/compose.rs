@@ -320,7 +320,7 @@ async fn down(
         for volume in
             records.iter().filter(|volume| !volume.named && volume.app.as_ref() == Some(id))
         {
-            note!("deleting the volume {}", volume.display_name());
+            note!("deleting the volume {}", volumes::name_in_backups(volume));
         }
     }
     for removal in removals {

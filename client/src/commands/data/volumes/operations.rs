@@ -163,6 +163,11 @@ pub(crate) fn is_of_project(volume: &VolumeView, group: &str) -> bool {
         && volume.labels.contains_key(LABEL_PROJECT)
 }
 
+/// Returns the name by which a volume can be restored once it is deleted.
+pub(crate) fn name_in_backups(volume: &VolumeView) -> &str {
+    volume.name.as_deref().unwrap_or(&volume.id)
+}
+
 /// Removes the selected volumes, unless they are in use or have the files of a local path.
 pub(crate) async fn remove_unused(
     client: &Client,
@@ -182,7 +187,7 @@ pub(crate) async fn remove_unused(
             }
             None => {
                 let removed = client.remove_volume(&volume.id, false).await?.parse()?;
-                note!("deleting the volume {} ({})", volume.display_name(), used(&removed));
+                note!("deleting the volume {} ({})", name_in_backups(volume), used(&removed));
             }
         }
     }
