@@ -206,3 +206,18 @@ fn a_rollback_skips_a_withdrawn_canary() {
     node.succeeds(&["rollback", "web", "--wait"]);
     assert_eq!(node.get("/v2/apps/web")["app"]["cmd"], ONE);
 }
+
+#[e2e(seconds = 25)]
+fn a_rollback_never_selects_a_stopped_version() {
+    let (node, _) = node_running_version_one();
+    node.succeeds(&["stop", "web", "--wait"]);
+    node.succeeds(&["start", "web", "--wait"]);
+    let refused = node.bramble(&["rollback", "web"]);
+    assert!(stderr_of(&refused).contains("no earlier working version"), "{refused:?}");
+
+    node.succeeds(&["stop", "web", "--wait"]);
+    assert!(deploy(&node, &version(TWO, json!({}))).status.success());
+    node.succeeds(&["rollback", "web", "--wait"]);
+    let app = &node.get("/v2/apps/web")["app"];
+    assert_eq!((&app["cmd"], &app["instances"]), (&json!(ONE), &json!(2)));
+}

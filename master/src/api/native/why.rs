@@ -284,7 +284,15 @@ fn rollback_target(record: &AppRecord) -> Option<&App> {
     let config = record.app.last_config_change;
     let scaled =
         || record.versions.last().map(Arc::as_ref).filter(|app| app.last_config_change == config);
-    record.rollback_target().or_else(scaled)
+    let target = record.rollback_target().or_else(scaled)?;
+    if target.instances > 0 || record.app.instances == 0 {
+        return Some(target);
+    }
+    // A rollback must not stop the app, so use the version from before that configuration was stopped.
+    let earlier = record.versions.iter().map(Arc::as_ref).rev();
+    earlier
+        .filter(|app| app.last_config_change == target.last_config_change)
+        .find(|app| app.instances > 0 && app.last_config_change != config)
 }
 
 fn rollback_target_view(app: &App) -> RollbackTargetView {
