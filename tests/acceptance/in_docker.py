@@ -28,7 +28,8 @@ class Container:
         self.host = host
         host.ssh(f"docker rm -f node; docker run -d --name node -v /opt/bramble:/bin/bramble {docker_options}"
                  f" host bramble up {node_options}")
-        self.banner = until("the banner", lambda: host.ssh("docker logs node 2>&1"), lambda text: " is up" in text)
+        self.banner = until("the banner", lambda: host.ssh("docker logs node 2>&1"),
+                            lambda text: " is up" in text)
 
     def output(self, command: str) -> str:
         """Both streams of a command, whatever its exit code."""
@@ -46,7 +47,9 @@ class Container:
 
 
 def run(work: pathlib.Path) -> None:
-    host = package.boot_debian(Lan(work), docker=True)
+    lan = Lan(work)
+    lan.start_registry()
+    host = package.boot_debian(lan, docker=True)
     host.upload(release.bramble(), "/opt/bramble")
     host.upload(containers.save(work / "web.tar", "web:latest"), "web.tar")
     host.ssh(BUILD_IMAGE)
