@@ -209,14 +209,16 @@ fn a_rollback_skips_a_withdrawn_canary() {
 
 #[e2e(seconds = 25)]
 fn a_rollback_never_selects_a_stopped_version() {
-    let (node, _) = node_running_version_one();
+    let node = Node::start();
+    let works_at_once = |cmd| version(cmd, json!({ "BRAMBLE_READY_AFTER": "0s" }));
+    assert!(deploy(&node, &works_at_once(ONE)).status.success());
     node.succeeds(&["stop", "web", "--wait"]);
     node.succeeds(&["start", "web", "--wait"]);
     let refused = node.bramble(&["rollback", "web"]);
     assert!(stderr_of(&refused).contains("no earlier working version"), "{refused:?}");
 
     node.succeeds(&["stop", "web", "--wait"]);
-    assert!(deploy(&node, &version(TWO, json!({}))).status.success());
+    assert!(deploy(&node, &works_at_once(TWO)).status.success());
     node.succeeds(&["rollback", "web", "--wait"]);
     let app = &node.get("/v2/apps/web")["app"];
     assert_eq!((&app["cmd"], &app["instances"]), (&json!(ONE), &json!(2)));
