@@ -67,7 +67,7 @@ test-full: ## Also test with third-party clients and servers, a browser, earlier
 # The part of `make test-full` that `.ci/run` adds to `make test`.
 test-ci:
 	@tests/run.sh ci --label-flaky
-	@tests/vm/suite.sh ci
+	@tests/acceptance/vm/suite.sh ci
 
 test-links:
 	@for purpose in run cross-aarch64; do $(ROOT) env HOME="$$HOME" tests/fresh.sh tests/links.sh $$purpose; done
@@ -77,7 +77,7 @@ stress: ## Run the tests that match TEST=name 20 times under CPU load
 	@PROPTEST_RNG_SEED=random tests/run.sh any --repeat $(RUNS) --cpu-load $(TEST)
 
 test-boot: ## Boot the x86 node image under QEMU and test it
-	@tests/vm/suite.sh boot
+	@tests/acceptance/vm/suite.sh boot
 
 acceptance: ## Run the user journeys on the output of `make dist` or `make dist-fast`
 	@tests/acceptance/run.sh $(JOURNEY)
@@ -85,14 +85,14 @@ acceptance: ## Run the user journeys on the output of `make dist` or `make dist-
 bench: release ## Measure speed and memory
 	@cross/prerequisites.sh bench
 	@# The benchmarks have no network access, so they cannot install the browser's driver themselves.
-	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *services* ]] || tests/conformance/install.sh page target/conformance
+	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *services* ]] || tests/e2e/conformance/install.sh page target/conformance
 	@# Nomad is optional, and conda-forge does not have it for every CPU.
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *nomad* ]] || ! command -v micromamba >/dev/null || \
-		tests/conformance/install.sh nomad target/conformance || echo "Nomad could not be installed."
+		tests/e2e/conformance/install.sh nomad target/conformance || echo "Nomad could not be installed."
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *coexistence* ]] || ! command -v micromamba >/dev/null || \
-		tests/conformance/install.sh docker-cli target/conformance || echo "Docker's CLI could not be installed."
+		tests/e2e/conformance/install.sh docker-cli target/conformance || echo "Docker's CLI could not be installed."
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *docker* ]] || ! command -v apt-get >/dev/null || \
-		{ $(ROOT) tests/oracle/install.sh servers && \
+		{ $(ROOT) tests/acceptance/oracle/install.sh servers && \
 		$(ROOT) tests/bench/debian-root.sh target/conformance/docker/debian.tar python3,perl; } || echo "Docker could not be installed."
 	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) \
 		--generator "$$(cross/build.sh "" bramble-load)" $(ARGS)
@@ -105,7 +105,7 @@ bench: release ## Measure speed and memory
 
 screenshots: release
 	@cross/prerequisites.sh screenshots
-	tests/conformance/install.sh page target/conformance
+	tests/e2e/conformance/install.sh page target/conformance
 	$(ROOT) python3 tests/bench/screenshots.py $$(cat target/bramble-path) $(ARGS)
 
 soak: soak-simulation $(if $(SEED),,soak-properties soak-corruption soak-system) ## Run many seeds, corruption cases and an hour of faults
@@ -150,14 +150,14 @@ deb:
 	@cross/deb.sh $(TARGET)
 
 test-vm:
-	@CUTS=$(CUTS) tests/vm/suite.sh full
+	@CUTS=$(CUTS) tests/acceptance/vm/suite.sh full
 
 # Unit tests and a node under qemu-user. `make acceptance` boots the ARM images.
 test-arm:
 	@for cpu in aarch64 armv7; do \
 		cross/prerequisites.sh cross-$$cpu && cross/prerequisites.sh emulate-$$cpu || exit; done
-	tests/vm/cross.sh aarch64
-	tests/vm/cross.sh armv7
+	tests/acceptance/vm/cross.sh aarch64
+	tests/acceptance/vm/cross.sh armv7
 
 fuzz:
 	@cross/prerequisites.sh fuzz

@@ -23,7 +23,7 @@ rm -rf "$manual" && mkdir -p "$manual"
 here=${BRAMBLE_HOST:-$binary}
 "$here" --version >/dev/null 2>&1 || { tests/build.sh --bin bramble --test tidy >&2 && here=target/debug/bramble; }
 "$here" manual "$manual"
-# The main page is not generated; see cross/deb/bramble.1.
+# The main page is not generated; see cross/packaging/deb/bramble.1.
 rm "$manual/bramble.1"
 for shell in bash zsh fish; do
     "$here" completion "$shell" >"$manual/$shell"

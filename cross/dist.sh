@@ -128,10 +128,10 @@ if [[ -e $out/bramble-$version-pi.img.xz ]]; then
     "$tool" manifest "$out"/bramble-"$version"-pi{,5}.img.xz --url "${BASE_URL:-file://$target/dist}" \
         > "$out/rpi-imager.json"
 fi
-cp cross/bramble{.service,-shutdown.service,.toml,.network,-networkmanager.conf} "$out/"
-sed -e "s|@VERSION@|$version|" -e "s|@BASE_URL@|${BASE_URL:-}|" cross/install.sh > "$out/install.sh"
+cp cross/packaging/bramble{.service,-shutdown.service,.toml,.network,-networkmanager.conf} "$out/"
+sed -e "s|@VERSION@|$version|" -e "s|@BASE_URL@|${BASE_URL:-}|" cross/packaging/install.sh > "$out/install.sh"
 chmod +x "$out/install.sh"
-sed "s|@BASE_URL@|${BASE_URL:-}|" cross/vendor-data.sh > "$out/vendor-data"
+sed "s|@BASE_URL@|${BASE_URL:-}|" cross/packaging/vendor-data.sh > "$out/vendor-data"
 cp target/NOTICES LICENSE "$out/"
 (cd "$out" && sha256sum -- * > "$work/SHA256SUMS" && mv "$work/SHA256SUMS" .)
 

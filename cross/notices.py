@@ -36,7 +36,7 @@ def main() -> None:
 
     print("bramble's programs contain the Rust standard library (MIT OR Apache-2.0), and these crates")
     print("from crates.io and libraries from Debian, where their source code is available.\n")
-    add("bramble", TOP / "cross/deb/copyright")
+    add("bramble", TOP / "cross/packaging/deb/copyright")
     for crate in crates():
         name = f"{crate['name']} {crate['version']}"
         print(f"{name}: {crate['license']}")

@@ -37,7 +37,7 @@ prepare() {
     # Install the clients before anything runs as root, so that the current user owns them. A client that
     # cannot be installed makes its tests skip.
     for client in "${@:3}"; do
-        tests/conformance/install.sh "$client" "$target/conformance" || true
+        tests/e2e/conformance/install.sh "$client" "$target/conformance" || true
     done
     wait "$releases"
 }

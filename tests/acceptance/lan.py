@@ -42,7 +42,7 @@ class WebHandler(http.server.SimpleHTTPRequestHandler):
 
 
 class Port:
-    """A port of the switch. It has the interface that tests/vm/machine.py expects of a network."""
+    """A port of the switch. It has the interface that tests/acceptance/vm/machine.py expects of a network."""
 
     def __init__(self, number, leases):
         self.name, self.mac, self.leases = f"tap{number}", f"52:54:00:73:00:{number:02x}", leases

@@ -8,11 +8,11 @@
 # Each journey has its own network, mount and PID namespaces, so nothing outlives it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-export PATH="$PATH:/usr/sbin:/sbin" PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$PWD/tests/vm
+export PATH="$PATH:/usr/sbin:/sbin" PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$PWD/tests/acceptance/vm
 TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export TARGET_DIR
 results=$TARGET_DIR/acceptance
-PYTHONPATH+=:$PWD/tests/conformance/page:$results/page
+PYTHONPATH+=:$PWD/tests/e2e/conformance/page:$results/page
 # Detects a hang: the longest journeys take about 30 minutes without KVM. Preparation does not count.
 journey_seconds_max=3600
 journeys=("$@")
@@ -38,19 +38,19 @@ prepare() {
     cloud-init) tests/acceptance/debian.sh "$results/debian-13-amd64" 13 ;;
     compose)
         cross/prerequisites.sh test-full
-        "${as_root[@]}" tests/oracle/install.sh servers
+        "${as_root[@]}" tests/acceptance/oracle/install.sh servers
         tests/acceptance/debian.sh "$results/debian" 12
         ;;
     hardware) cross/prerequisites.sh vm ;;
     browser)
         cross/prerequisites.sh test-full
-        tests/conformance/install.sh page "$results"
+        tests/e2e/conformance/install.sh page "$results"
         ;;
     volumes) cross/prerequisites.sh file-servers ;;
     backup)
         cross/prerequisites.sh test-full
         # Debian 12's rclone has no S3 server.
-        tests/conformance/install.sh rclone "$results"
+        tests/e2e/conformance/install.sh rclone "$results"
         ;;
     lab) cross/prerequisites.sh lab ;;
     windows) cross/prerequisites.sh wine ;;

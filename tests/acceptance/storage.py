@@ -9,7 +9,7 @@ from steps import step, until
 
 DATA = "/var/lib/bramble"
 RAFT, LEDGER = f"{DATA}/master/raft", f"{DATA}/agent/ledger"
-SLED_PANIC = release.TOP / "tests/netns/format/sled-panic.tar.xz"
+SLED_PANIC = release.TOP / "tests/e2e/netns/format/sled-panic.tar.xz"
 
 
 def truncate_stores(node):

@@ -62,7 +62,7 @@ def repeat(change):
 
 @contextlib.contextmanager
 def browser():
-    subprocess.run([f"{HERE}/../conformance/install.sh", "page", PLACE], check=True)
+    subprocess.run([f"{HERE}/../e2e/conformance/install.sh", "page", PLACE], check=True)
     sys.path.insert(0, f"{PLACE}/page")
     from playwright.sync_api import sync_playwright
     with sync_playwright() as browsers:

@@ -6,7 +6,7 @@ tools=$(realpath -m "${CARGO_TARGET_DIR:-target}")/conformance
 export PATH="$HOME/.cargo/bin:$PATH:$tools/cargo-deny"
 # Compiling it takes minutes, so prefer conda-forge's build. A debug build takes half as long as a release
 # build, and the tool runs for only seconds.
-command -v cargo-deny >/dev/null || tests/conformance/install.sh cargo-deny "$tools" ||
+command -v cargo-deny >/dev/null || tests/e2e/conformance/install.sh cargo-deny "$tools" ||
     cargo install --locked --debug ${JOBS:+-j "$JOBS"} cargo-deny
 if [[ ${1:-} == --if-online ]]; then
     shift

@@ -18,6 +18,6 @@ mapfile -t shell < <(find . \( -name target -o -name .git \) -prune -o -type f -
 shellcheck -x "${shell[@]}"
 "$place/bin/ruff" check --quiet --config tests/lint/ruff.toml tests examples cross
 tsc --noEmit --allowJs --checkJs --strict --noUnusedLocals --noImplicitReturns --target es2022 \
-    --module es2022 --moduleResolution node --lib es2022,dom,dom.iterable ui/assets/*.js
+    --module es2022 --moduleResolution node --lib es2022,dom,dom.iterable master/ui/assets/*.js
 python3 tests/lint/rust_version.py
 echo "lint: ${#shell[@]} shell scripts, all of Python and the page's script are in order"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Check that the simulation catches every planted bug: apply each patch in planted/ to a copy of the tree,
-# build the simulation there, and expect it to fail for the right reason. tests/tidy only checks that the
+# build the simulation there, and expect it to fail for the right reason. tests/lint/tidy only checks that the
 # patches still apply, because each build takes minutes.
 set -euo pipefail
 cd "$(dirname "$0")/../.."

@@ -4,7 +4,7 @@ use super::volume_api::successful;
 use super::{ApiResponse, ApiResult, Body, Client, ClientError, encode, full_body};
 use anyhow::{Context, Result, bail};
 use bramble_core::model::BackupOptions;
-use bramble_portable::read_frame;
+use bramble_io::read_frame;
 use bramble_protocol::backup::{BackupContents, BackupFrame, RepositoryRequest};
 use bramble_protocol::native::{
     BackupPassphrase, BackupSchedulePatch, BackupScheduleView, RestoreView,

@@ -2,7 +2,7 @@
 //! results are only addresses to try.
 
 use anyhow::{Context, Result};
-use bramble_portable::SERVICE_TYPE;
+use bramble_io::SERVICE_TYPE;
 use mdns_sd::{ResolvedService, ServiceDaemon, ServiceEvent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

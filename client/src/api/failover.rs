@@ -6,7 +6,7 @@
 use super::error::ClientError;
 use super::https;
 use super::login::{Login, Logins};
-use bramble_portable::keep_alive;
+use bramble_io::keep_alive;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::io::{self, ErrorKind};
@@ -99,7 +99,7 @@ pub(super) async fn connect(login: &Login, address: &str) -> Result<NodeConnecti
     let unreachable =
         |source| ClientError::Unreachable { target: format!("https://{address}"), source };
     let handshake = async {
-        let stream = bramble_portable::connect(address).await.map_err(unreachable)?;
+        let stream = bramble_io::connect(address).await.map_err(unreachable)?;
         keep_alive(&stream);
         https::handshake(stream, &login.authority).await.map_err(|source| match source.kind() {
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => unreachable(source),

@@ -1,7 +1,7 @@
 //! HTTPS connections to the API, verified against the CA saved at login.
 
 use super::login::fingerprint;
-use bramble_portable::{AnyCertificate, certificate_pem};
+use bramble_io::{AnyCertificate, certificate_pem};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::ring::default_provider;

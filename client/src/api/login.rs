@@ -3,7 +3,7 @@
 use crate::platform::{config_directory, create_private_directory};
 use crate::private_file;
 use anyhow::{Context, Result, anyhow};
-use bramble_portable::split_address;
+use bramble_io::split_address;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fs;

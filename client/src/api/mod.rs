@@ -33,7 +33,7 @@ use crate::platform::connect_locally;
 use anyhow::Result;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bramble_portable::keep_alive;
+use bramble_io::keep_alive;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, combinators::BoxBody};
@@ -242,7 +242,7 @@ impl Client {
                 Ok(Connection { io: Box::new(stream), host: "localhost".into(), token: None })
             }
             Target::Tcp(address) => {
-                let stream = bramble_portable::connect(address).await.map_err(unreachable)?;
+                let stream = bramble_io::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
                 Ok(Connection { io: Box::new(stream), host: address.clone(), token: None })
             }
@@ -261,9 +261,9 @@ impl Client {
                     variable: FINGERPRINT_VARIABLE,
                     source,
                 };
-                let stream = bramble_portable::connect(address).await.map_err(unreachable)?;
+                let stream = bramble_io::connect(address).await.map_err(unreachable)?;
                 let ca = https::fetch_pinned_ca(stream, fingerprint).await.map_err(mismatch)?;
-                let stream = bramble_portable::connect(address).await.map_err(unreachable)?;
+                let stream = bramble_io::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
                 let stream = https::handshake(stream, &ca).await.map_err(mismatch)?;
                 Ok(Connection { io: Box::new(stream), host: address.clone(), token: None })

@@ -3,7 +3,7 @@
 use super::failover;
 use super::login::{KnownNodes, Login};
 use super::{full_body, send};
-use bramble_portable::split_address;
+use bramble_io::split_address;
 use http::{HeaderMap, Method, Request};
 use http_body_util::BodyExt;
 use serde_json::Value;

@@ -21,5 +21,5 @@ pub use release::Release;
 
 /// Decodes text in the encodings that editors use. The source file is included by path, so that
 /// `bramble-init` does not depend on the whole core crate.
-#[path = "../../../core/src/text.rs"]
+#[path = "../../../common/core/src/text.rs"]
 pub mod text;

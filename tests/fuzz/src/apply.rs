@@ -21,8 +21,8 @@ const SECRETS: [&str; 3] = ["x", "y", "none"];
 const KEYS: [&str; 2] = ["k1", "k2"];
 const DEFINITIONS: [&str; 6] = [
     include_str!("../seeds/resident.json"),
-    include_str!("../../../master/src/normalize/fixtures/samples/mlb-nginx-old.json"),
-    include_str!("../../../master/src/normalize/fixtures/samples/mlb-nginx-15.json"),
+    include_str!("../../../master/control/src/normalize/fixtures/samples/mlb-nginx-old.json"),
+    include_str!("../../../master/control/src/normalize/fixtures/samples/mlb-nginx-15.json"),
     r#"{"id":"/x","cmd":"sleep 5","ports":[0,80]}"#,
     r#"{"id":"/x","cmd":"sleep 5","labels":{"MARATHON_SINGLE_INSTANCE_APP":"true"},
         "upgradeStrategy":{"minimumHealthCapacity":0,"maximumOverCapacity":0}}"#,

@@ -2,11 +2,11 @@
 
 // Includes only this pure module. Depending on the master crate would rebuild its Raft log, HTTP
 // and QUIC with coverage instrumentation.
-#[path = "../../../master/src/normalize/mod.rs"]
+#[path = "../../../master/control/src/normalize/mod.rs"]
 #[allow(dead_code)]
 mod normalize;
 
-#[path = "../../../core/tests/cluster/harness.rs"]
+#[path = "../../../common/core/tests/cluster/harness.rs"]
 #[allow(dead_code)]
 mod harness;
 

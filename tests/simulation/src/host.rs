@@ -11,7 +11,7 @@ use bramble_agent::volumes::Volumes;
 use bramble_core::model::{
     Assignment, ExecutorUpdate, Resources, TaskCommand, TaskId, TaskSpec, VolumeId,
 };
-use bramble_portable::SealError;
+use bramble_io::SealError;
 use bramble_protocol::executor::ExitRecord;
 use bramble_protocol::message::AssignmentSet;
 use parking_lot::{Mutex, MutexGuard};

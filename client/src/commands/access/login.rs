@@ -8,7 +8,7 @@ use crate::commands::terminal::{prompt_hidden, prompt_line};
 use crate::output::print;
 use crate::platform::hostname;
 use anyhow::{Context, Result, bail};
-use bramble_portable::certificate_pem;
+use bramble_io::certificate_pem;
 use clap::Args;
 use serde_json::json;
 use std::hash::{BuildHasher, Hasher, RandomState};

@@ -27,7 +27,7 @@ pub struct Server {
 
 impl Server {
     pub async fn contact(address: String) -> Result<Server> {
-        let stream = bramble_portable::connect(&address)
+        let stream = bramble_io::connect(&address)
             .await
             .with_context(|| format!("cannot connect to bramble at {address}"))?;
         let ca = fetch_unverified_ca(stream).await.with_context(|| {

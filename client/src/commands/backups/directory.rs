@@ -3,7 +3,7 @@
 
 use crate::output::note;
 use anyhow::{Context, Result, bail};
-use bramble_portable::backup::is_sealed;
+use bramble_io::backup::is_sealed;
 use bramble_protocol::backup::STATE_FILE;
 use std::fs;
 use std::num::NonZeroUsize;

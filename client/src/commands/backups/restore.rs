@@ -10,7 +10,7 @@ use crate::commands::terminal::{Interrupted, prompt_line, unless_interrupted};
 use crate::output::{note, print, print_json};
 use crate::table::size;
 use anyhow::{Context, Result, bail, ensure};
-use bramble_portable::backup::{self, Backup};
+use bramble_io::backup::{self, Backup};
 use bramble_protocol::backup::{BackupItem, ItemKind, RepositoryRequest};
 use bramble_protocol::native::{BackupSchedulePatch, RestoreView};
 use bramble_protocol::timestamp;

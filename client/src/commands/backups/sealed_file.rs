@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use bramble_core::model::Sealed;
-use bramble_portable::SealingKey;
+use bramble_io::SealingKey;
 use bramble_protocol::backup::BackupItem;
 use bytes::Bytes;
 use std::fs::File;

@@ -4,8 +4,8 @@ use super::sealed_file::SealedReader;
 use super::{directory, passphrase};
 use crate::api::{Body, Client, ResticOverrides};
 use anyhow::{Context, Result};
-use bramble_portable::SealingKey;
-use bramble_portable::backup::{Backup, is_sealed, open};
+use bramble_io::SealingKey;
+use bramble_io::backup::{Backup, is_sealed, open};
 use bramble_protocol::backup::{
     BackupContents, BackupItem, RepositoryRequest, STATE_FILE, StoredBackup,
 };

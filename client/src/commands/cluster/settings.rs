@@ -71,7 +71,7 @@ async fn wait_until_applied(
     let lacking = async || {
         // A remote client already uses the new port. `/v2/info` would have the leader's.
         if let Some(port) = port.filter(|_| client.is_local()) {
-            bramble_portable::connect(&format!("127.0.0.1:{port}")).await.ok()?;
+            bramble_io::connect(&format!("127.0.0.1:{port}")).await.ok()?;
         }
         let mut agents = client.agents().await.ok()?.parse().ok()?;
         agents.retain(|agent| agent.reachable && node.is_none_or(|name| name == agent.name));

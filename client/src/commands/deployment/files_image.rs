@@ -7,7 +7,7 @@ use crate::commands::data::project_files::REPOSITORY;
 use crate::platform::{Ownership, ownership};
 use anyhow::{Context, Result, bail};
 use bramble_core::model::{FILE_VOLUME_ENTRY, FILES_IMAGE_ENTRY};
-use bramble_portable::file_list::{DIRECTORY, file_id, link_id};
+use bramble_io::file_list::{DIRECTORY, file_id, link_id};
 use bramble_protocol::native::{FileList, ListedFile, SENT_FILES_NAME};
 use serde_json::json;
 use sha2::{Digest, Sha256};

@@ -5,7 +5,7 @@ use crate::api::Client;
 use crate::output::write;
 use crate::private_file::temporary_file;
 use anyhow::{Context, Result, bail};
-use bramble_portable::copy::{SOURCE_NAME, link_target, pack, unpack};
+use bramble_io::copy::{SOURCE_NAME, link_target, pack, unpack};
 use clap::Args;
 use std::io::{BufReader, BufWriter, Seek, Write};
 use std::path::Path;

@@ -6,7 +6,7 @@ use crate::output::{Stream, note, write, write_to};
 use crate::platform::Resizes;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_core::level;
-use bramble_portable as frame;
+use bramble_io as frame;
 use bramble_protocol::message::{ExecInput, ExecOutput};
 use bramble_protocol::native::EXEC_UPGRADE;
 use clap::Args;

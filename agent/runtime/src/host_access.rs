@@ -1,0 +1,204 @@
+//! What tasks may use of this host: the permissions from the node's configuration or else from the cluster,
+//! and the project paths that root has bound on this node.
+
+use bramble_core::model::{AppId, NodeSettings, Permission};
+use bramble_protocol::native::{BindRequest, BoundPath};
+use bramble_storage::write_private;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Stored, so that tasks also start after a boot without masters.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Grants {
+    cluster: NodeSettings,
+    /// By group, then by path as the apps name it.
+    binds: BTreeMap<String, BTreeMap<String, Bind>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Bind {
+    /// The path without symlinks when root bound it. A task that can write to a parent must not redirect it.
+    target: PathBuf,
+    writable: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct HostAccess {
+    own: NodeSettings,
+    file: PathBuf,
+    grants: Arc<Mutex<Grants>>,
+    /// `None` until a leader has sent the settings to this process.
+    received: watch::Sender<Option<NodeSettings>>,
+}
+
+impl HostAccess {
+    /// Reads the grants in `directory`. A damaged file grants nothing.
+    pub(crate) fn open(directory: &Path, own: NodeSettings) -> Self {
+        let file = directory.join("access.json");
+        let grants =
+            std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        Self {
+            own,
+            file,
+            grants: Arc::new(Mutex::new(grants.unwrap_or_default())),
+            received: <_>::default(),
+        }
+    }
+
+    pub fn cluster_settings(&self) -> watch::Receiver<Option<NodeSettings>> {
+        self.received.subscribe()
+    }
+
+    pub(crate) fn allows(&self, permission: Permission) -> bool {
+        let settings = self.own.or(self.grants.lock().cluster);
+        Some(true)
+            == match permission {
+                Permission::Privileged => settings.allow_privileged,
+                Permission::HostVolumes => settings.allow_host_volumes,
+                Permission::HostKv => None,
+            }
+    }
+
+    pub(crate) fn forwards_all(&self) -> bool {
+        self.grants.lock().cluster.forward_all == Some(true)
+    }
+
+    pub(crate) fn denied(&self) -> BTreeSet<Permission> {
+        [Permission::Privileged, Permission::HostVolumes]
+            .into_iter()
+            .filter(|kind| !self.allows(*kind))
+            .collect()
+    }
+
+    pub(crate) async fn set_cluster_settings(&self, settings: NodeSettings) {
+        if let Err(error) = self.change(|grants| grants.cluster = settings).await {
+            tracing::error!(%error, "failed to store the cluster's settings for this node");
+        }
+        self.received.send_replace(Some(settings));
+    }
+
+    /// Replaces the paths that a group's apps may mount.
+    ///
+    /// # Errors
+    /// A path does not exist, or the grants cannot be stored.
+    pub async fn bind(&self, group: String, request: BindRequest) -> io::Result<()> {
+        let mut binds = BTreeMap::new();
+        for BoundPath { path, writable } in request.paths {
+            let target = Path::new(&path).canonicalize();
+            let target = target.map_err(|error| io::Error::other(format!("{path}: {error}")))?;
+            binds.entry(path).or_insert(Bind { target, writable }).writable |= writable;
+        }
+        self.change(|grants| {
+            let earlier = grants.binds.remove(&group).unwrap_or_default();
+            for (path, bind) in earlier.into_iter().filter(|(path, _)| request.keep.contains(path))
+            {
+                binds.entry(path).or_insert(bind);
+            }
+            grants.binds.extend((!binds.is_empty()).then_some((group, binds)));
+        })
+        .await
+    }
+
+    /// Returns the path to mount for a bind of `app`, if the app may mount it. Jobs may use every bind,
+    /// because a user who can start one can also change every app.
+    pub(crate) fn bound_path(&self, app: &AppId, path: &str, writable: bool) -> Option<PathBuf> {
+        let group = app.as_str().rsplit_once('/').map(|(group, _)| group);
+        self.permitted(path, |owner, bind| {
+            (app.owner().is_job() || Some(owner) == group) && (bind.writable || !writable)
+        })
+    }
+
+    /// Returns whether backups and restores may use a path.
+    pub(crate) fn may_copy(&self, path: &str) -> bool {
+        self.permitted(path, |_, _| true).is_some()
+    }
+
+    fn permitted(&self, path: &str, applies: impl Fn(&str, &Bind) -> bool) -> Option<PathBuf> {
+        if self.allows(Permission::HostVolumes) {
+            return Some(path.into());
+        }
+        let target = resolve(Path::new(path));
+        let matches = |(group, binds): (&String, &BTreeMap<String, Bind>)| {
+            binds.get(path).is_some_and(|bind| bind.target == target && applies(group, bind))
+        };
+        let is_bound = self.grants.lock().binds.iter().any(matches);
+        is_bound.then_some(target)
+    }
+
+    async fn change(&self, change: impl FnOnce(&mut Grants)) -> io::Result<()> {
+        /// Keeps an older state from being written last.
+        static WRITING: Mutex<()> = Mutex::new(());
+        let has_changed = {
+            let mut grants = self.grants.lock();
+            let before = grants.clone();
+            change(&mut grants);
+            *grants != before
+        };
+        if !has_changed {
+            return Ok(());
+        }
+        let Self { file, grants, .. } = self.clone();
+        tokio::task::spawn_blocking(move || {
+            let _writing = WRITING.lock();
+            let bytes = serde_json::to_vec(&*grants.lock())?;
+            write_private(&file, &bytes).map_err(io::Error::other)
+        })
+        .await?
+    }
+}
+
+/// Resolves the symlinks in the part of a path that exists.
+fn resolve(path: &Path) -> PathBuf {
+    let resolved =
+        |parent: &Path| Some(parent.canonicalize().ok()?.join(path.strip_prefix(parent).ok()?));
+    path.ancestors()
+        .find_map(resolved)
+        .map_or_else(|| path.into(), |path| path.components().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_nodes_own_value_wins_and_the_clusters_survives_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let own = NodeSettings { allow_privileged: Some(false), ..<_>::default() };
+        let all = NodeSettings {
+            allow_privileged: Some(true),
+            allow_host_volumes: Some(true),
+            ..<_>::default()
+        };
+        HostAccess::open(directory.path(), own).set_cluster_settings(all).await;
+        assert_eq!(
+            HostAccess::open(directory.path(), own).denied(),
+            [Permission::Privileged].into()
+        );
+    }
+
+    #[tokio::test]
+    async fn a_bind_permits_exactly_its_path_for_its_group() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("data").to_str().unwrap().to_string();
+        std::fs::create_dir_all(format!("{path}/inner")).unwrap();
+        let access = HostAccess::open(directory.path(), <_>::default());
+        let paths = vec![BoundPath { path: path.clone(), writable: false }];
+        access.bind("/shop".into(), BindRequest { paths, keep: vec![] }).await.unwrap();
+        let permits = |app: &str, path: &str, writable| {
+            access.bound_path(&AppId::new(app), path, writable).is_some()
+        };
+        assert!(permits("/shop/db", &path, false));
+        assert!(!permits("/shop/db", &path, true));
+        assert!(!permits("/blog/db", &path, false));
+        assert!(!permits("/shop/db", &format!("{path}/inner"), false));
+        std::fs::remove_dir_all(&path).unwrap();
+        std::os::unix::fs::symlink("/etc", &path).unwrap();
+        assert!(!permits("/shop/db", &path, false));
+    }
+}

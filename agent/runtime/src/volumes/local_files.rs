@@ -1,0 +1,210 @@
+//! Compares and updates the files of a volume that copies a local path of a project.
+//!
+//! Tasks control the volume's content, and users that of an update, so no symlink is ever followed.
+
+use super::VolumeError;
+use bramble_core::model::FILES_IMAGE_ENTRY;
+use bramble_io::file_list::{DIRECTORY, file_id, link_id};
+use bramble_protocol::native::{EXPECTED_FILES_NAME, FileList, SENT_FILES_NAME, VolumeFiles};
+use nix::libc::{O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader, ErrorKind, Read};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown, lchown, symlink};
+use std::path::{Path, PathBuf};
+
+/// Maximum size of a list of files, which is about 200,000 entries.
+const LIST_BYTES_MAX: u64 = 32 << 20;
+const INCOMING: &str = ".bramble-incoming";
+
+/// A name in a directory that is held open, so that renaming its ancestors cannot redirect it.
+struct Entry {
+    parent: File,
+    name: String,
+}
+
+impl Entry {
+    /// With `create`, missing ancestors are created.
+    fn find(root: &Path, path: &str, create: bool) -> io::Result<Self> {
+        let mut entry = Self { parent: File::open(root)?, name: String::new() };
+        for name in path.split('/') {
+            if matches!(name, "" | "." | "..") {
+                return Err(io::Error::other("invalid path"));
+            }
+            if !entry.name.is_empty() {
+                if create && entry.path().symlink_metadata().is_err() {
+                    fs::create_dir(entry.path())?;
+                }
+                entry.parent = entry.open(O_DIRECTORY)?;
+            }
+            entry.name = name.into();
+        }
+        Ok(entry)
+    }
+
+    fn sibling(&self, name: &str) -> PathBuf {
+        format!("/proc/self/fd/{}/{name}", self.parent.as_raw_fd()).into()
+    }
+
+    fn path(&self) -> PathBuf {
+        self.sibling(&self.name)
+    }
+
+    fn open(&self, flags: i32) -> io::Result<File> {
+        File::options().read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK | flags).open(self.path())
+    }
+
+    fn open_file(&self) -> io::Result<File> {
+        let is_file = self.path().symlink_metadata()?.is_file();
+        if is_file { self.open(0) } else { Err(io::Error::other("not a regular file")) }
+    }
+}
+
+fn content(root: &Path, path: &str) -> Option<String> {
+    let entry = Entry::find(root, path, false).ok()?;
+    let kind = entry.path().symlink_metadata().ok()?.file_type();
+    let id = match kind {
+        _ if kind.is_dir() => Ok(DIRECTORY.into()),
+        _ if kind.is_symlink() => fs::read_link(entry.path()).map(|target| link_id(&target)),
+        _ => entry.open_file().and_then(file_id),
+    };
+    Some(id.unwrap_or_else(|_| "unreadable".into()))
+}
+
+fn read_list<T: DeserializeOwned>(root: &Path, path: &str) -> io::Result<T> {
+    let file = Entry::find(root, path, false)?.open_file()?;
+    Ok(serde_json::from_reader(BufReader::new(file.take(LIST_BYTES_MAX)))?)
+}
+
+pub(super) fn inspect(live: &Path, paths: Vec<String>) -> Result<VolumeFiles, VolumeError> {
+    let is_empty = fs::read_dir(live).map_err(VolumeError::io("read", live))?.next().is_none();
+    let current = paths.into_iter().filter_map(|path| content(live, &path).map(|id| (path, id)));
+    let sent = read_list(live, SENT_FILES_NAME).ok().or(is_empty.then(FileList::new));
+    Ok(VolumeFiles { sent, current: current.collect() })
+}
+
+/// Applies the update in `staging`, unless a task has changed one of its paths since the client looked.
+/// The list is replaced last, so that an interrupted update is repeated.
+pub(super) fn update(staging: &Path, live: &Path) -> Result<(), VolumeError> {
+    let failed = |path: &str| VolumeError::io::<io::Error>("update", Path::new(path));
+    let expected: BTreeMap<String, Option<String>> =
+        read_list(staging, EXPECTED_FILES_NAME).map_err(failed(EXPECTED_FILES_NAME))?;
+    if let Some((path, _)) = expected.iter().find(|(path, id)| content(live, path) != **id) {
+        return Err(VolumeError::FileChanged(path.clone()));
+    }
+    let source = |path: &str| {
+        Entry::find(staging, &format!("{FILES_IMAGE_ENTRY}/{path}"), false)
+            .ok()
+            .filter(|entry| entry.path().symlink_metadata().is_ok())
+    };
+    for (path, current) in expected.iter().rev().filter(|(_, current)| current.is_some()) {
+        let is_directory = current.as_deref() == Some(DIRECTORY);
+        let stays = source(path).is_some_and(|new| {
+            new.path().symlink_metadata().is_ok_and(|new| new.is_dir() == is_directory)
+        });
+        if !stays {
+            remove(live, path, is_directory).map_err(failed(path))?;
+        }
+    }
+    for path in expected.keys().map(String::as_str).chain([SENT_FILES_NAME]) {
+        source(path).map_or(Ok(()), |source| install(&source, live, path)).map_err(failed(path))?;
+    }
+    Ok(())
+}
+
+/// A directory in which a task has put files of its own stays.
+fn remove(live: &Path, path: &str, is_directory: bool) -> io::Result<()> {
+    let entry = Entry::find(live, path, false)?;
+    match if is_directory { fs::remove_dir(entry.path()) } else { fs::remove_file(entry.path()) } {
+        Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(()),
+        result => result,
+    }
+}
+
+/// A replaced file keeps its owner, which the task may have set.
+fn install(source: &Entry, live: &Path, path: &str) -> io::Result<()> {
+    let (target, new) = (Entry::find(live, path, true)?, source.path().symlink_metadata()?);
+    let existing = target.path().symlink_metadata().ok();
+    let owner = existing.as_ref().filter(|_| path != SENT_FILES_NAME).unwrap_or(&new);
+    let (uid, gid, incoming) = (Some(owner.uid()), Some(owner.gid()), target.sibling(INCOMING));
+    let _left_by_a_crash = fs::remove_file(&incoming);
+    if new.is_symlink() {
+        symlink(fs::read_link(source.path())?, &incoming)?;
+        lchown(&incoming, uid, gid)?;
+        return fs::rename(&incoming, target.path());
+    }
+    if new.is_dir() {
+        existing.map_or_else(|| fs::create_dir(target.path()), |_| Ok(()))?;
+        let directory = target.open(O_DIRECTORY)?;
+        return fchown(&directory, uid, gid)
+            .and_then(|()| directory.set_permissions(new.permissions()));
+    }
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&incoming)?;
+    io::copy(&mut source.open_file()?, &mut file)?;
+    fchown(&file, uid, gid)?;
+    file.set_permissions(new.permissions())?;
+    file.set_modified(new.modified()?)?;
+    file.sync_all()?;
+    fs::rename(&incoming, target.path())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tree(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text) in files {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        root
+    }
+
+    fn expecting(live: &Path, paths: &[&str]) -> String {
+        let expected: BTreeMap<_, _> =
+            paths.iter().map(|path| (path, content(live, path))).collect();
+        serde_json::to_string(&expected).unwrap()
+    }
+
+    #[test]
+    fn an_update_changes_only_its_paths_and_only_if_no_task_has() {
+        let live = tree(&[("a", "old"), ("gone/b", "old"), ("gone/own", "task")]);
+        let read = |path: &str| fs::read_to_string(live.path().join(path)).ok();
+        let expected = expecting(live.path(), &["a", "gone", "gone/b", "new/c"]);
+        let staging = tree(&[
+            ("expected", &expected),
+            ("content/a", "new"),
+            ("content/new/c", "new"),
+            ("content/.bramble-sent", "{}"),
+        ]);
+        fs::write(live.path().join("gone/b"), "task").unwrap();
+        assert!(matches!(update(staging.path(), live.path()), Err(VolumeError::FileChanged(_))));
+        assert_eq!(
+            (read("a").as_deref(), inspect(live.path(), vec![]).unwrap().sent),
+            (Some("old"), None)
+        );
+        fs::write(live.path().join("gone/b"), "old").unwrap();
+        update(staging.path(), live.path()).unwrap();
+        let found = ["a", "new/c", "gone/b", "gone/own"].map(read);
+        assert_eq!(
+            found.each_ref().map(Option::as_deref),
+            [Some("new"), Some("new"), None, Some("task")]
+        );
+        assert_eq!(inspect(live.path(), vec![]).unwrap().sent, Some(FileList::new()));
+    }
+
+    #[test]
+    fn symlinks_never_lead_out_of_the_volume() {
+        let (live, outside) = (tree(&[]), tree(&[("secret", "host")]));
+        symlink(outside.path(), live.path().join("link")).unwrap();
+        assert!(inspect(live.path(), vec!["link/secret".into()]).unwrap().current.is_empty());
+        let staging =
+            tree(&[("expected", r#"{"link/secret": null}"#), ("content/link/secret", "x")]);
+        assert!(update(staging.path(), live.path()).is_err());
+        assert_eq!(fs::read(outside.path().join("secret")).unwrap(), b"host");
+    }
+}

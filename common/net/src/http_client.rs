@@ -1,0 +1,227 @@
+//! Builds every outgoing HTTP client, with bramble's resolver and the host's trust store.
+//!
+//! The trust store is read at the first TLS handshake, so plain HTTP works on a host without one.
+
+use bramble_io::AnyCertificate;
+use bramble_io::resolve;
+use parking_lot::Mutex;
+use reqwest::ClientBuilder;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
+use std::error::Error;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+const USER_AGENT: &str = concat!("bramble/", env!("CARGO_PKG_VERSION"));
+const NO_ROOTS: &str =
+    "this host has no CA certificates: install the ca-certificates package, or set SSL_CERT_FILE";
+
+/// The server certificates that a client accepts.
+#[derive(Clone, Debug)]
+pub enum Trust {
+    /// Certificates issued by a CA in the host's trust store.
+    System,
+    /// Certificates issued by a CA in the host's trust store or in this list.
+    SystemAnd(Vec<CertificateDer<'static>>),
+    /// Any certificate, for servers that the user has marked as insecure.
+    Any,
+}
+
+/// Returns a client builder to which callers add their timeouts and redirect policy.
+pub fn http_client(trust: Trust) -> ClientBuilder {
+    let provider = Arc::new(ring::default_provider());
+    let verifier: Arc<dyn ServerCertVerifier> = match trust {
+        Trust::System => Arc::new(TrustStore::new(&provider, system_roots, Vec::new())),
+        Trust::SystemAnd(extra) => Arc::new(TrustStore::new(&provider, system_roots, extra)),
+        Trust::Any => Arc::new(AnyCertificate(provider.clone())),
+    };
+    with_verifier(provider, verifier)
+}
+
+fn with_verifier(
+    provider: Arc<CryptoProvider>,
+    verifier: Arc<dyn ServerCertVerifier>,
+) -> ClientBuilder {
+    let tls = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("ring is compiled in and supports the default versions")
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_no_client_auth();
+    ClientBuilder::new()
+        .tls_backend_preconfigured(tls)
+        .dns_resolver(Resolver)
+        .user_agent(USER_AGENT)
+}
+
+/// If a request failed because the server's certificate is not valid yet, returns the start of its
+/// validity period in Unix seconds. This failure is normal on a host without a hardware clock until
+/// NTP has synchronized.
+pub fn certificate_valid_from(error: &(dyn Error + 'static)) -> Option<u64> {
+    if let Some(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext {
+        not_before,
+        ..
+    })) = error.downcast_ref()
+    {
+        return Some(not_before.as_secs());
+    }
+    // `io::Error::source` skips the error that it wraps.
+    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        Some(inner) => certificate_valid_from(inner),
+        None => certificate_valid_from(error.source()?),
+    }
+}
+
+struct Resolver;
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            let addresses = resolve(name.as_str()).await?;
+            Ok(Box::new(addresses.into_iter().map(|ip| SocketAddr::new(ip, 0))) as Addrs)
+        })
+    }
+}
+
+fn system_roots() -> Vec<CertificateDer<'static>> {
+    rustls_native_certs::load_native_certs().certs
+}
+
+/// Verifies certificates against roots that are loaded on first use. The roots are reloaded after a
+/// failure, so that the user can add a missing CA without a restart.
+#[derive(Debug)]
+struct TrustStore {
+    provider: Arc<CryptoProvider>,
+    load: fn() -> Vec<CertificateDer<'static>>,
+    extra: Vec<CertificateDer<'static>>,
+    cached: Mutex<Option<Arc<WebPkiServerVerifier>>>,
+}
+
+impl TrustStore {
+    fn new(
+        provider: &Arc<CryptoProvider>,
+        load: fn() -> Vec<CertificateDer<'static>>,
+        extra: Vec<CertificateDer<'static>>,
+    ) -> Self {
+        Self { provider: provider.clone(), load, extra, cached: Mutex::default() }
+    }
+
+    fn load(&self) -> Result<Arc<WebPkiServerVerifier>, rustls::Error> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates((self.load)().into_iter().chain(self.extra.clone()));
+        WebPkiServerVerifier::builder_with_provider(roots.into(), self.provider.clone())
+            .build()
+            .map_err(|_| rustls::Error::General(NO_ROOTS.into()))
+    }
+}
+
+impl ServerCertVerifier for TrustStore {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let mut cached = self.cached.lock();
+        let verifier = cached.take().map_or_else(|| self.load(), Ok)?;
+        let verified = verifier.verify_server_cert(certificate, intermediates, name, ocsp, now)?;
+        *cached = Some(verifier);
+        Ok(verified)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls12_signature(message, certificate, signed, algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signed, algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::web_server_with;
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+    use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
+    async fn respond(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+        let _request = stream.read(&mut [0; 1024]).await?;
+        stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await?;
+        stream.flush().await
+    }
+
+    /// Serves HTTPS with a self-signed certificate that is valid from the start of `year`.
+    async fn https_server(year: i32) -> (String, CertificateDer<'static>) {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(["localhost".to_string()]).unwrap();
+        params.not_before = date_time_ymd(year, 1, 1);
+        let certificate = params.self_signed(&key).unwrap();
+        let pem = certificate.pem() + &key.serialize_pem();
+        let acceptor = TlsAcceptor::from(web_server_with(pem.as_bytes()).unwrap());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://localhost:{}/", listener.local_addr().unwrap().port());
+        tokio::spawn(
+            async move { respond(acceptor.accept(listener.accept().await?.0).await?).await },
+        );
+        (url, certificate.der().clone())
+    }
+
+    /// Sends a request from a host without a trust store.
+    async fn get(url: &str, extra: Vec<CertificateDer<'static>>) -> reqwest::Result<u16> {
+        let provider = Arc::new(ring::default_provider());
+        let verifier = Arc::new(TrustStore::new(&provider, Vec::new, extra));
+        let client = with_verifier(provider, verifier).no_proxy().build()?;
+        Ok(client.get(url).send().await?.status().as_u16())
+    }
+
+    #[tokio::test]
+    async fn a_missing_trust_store_breaks_only_https_and_is_named() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        tokio::spawn(async move { respond(listener.accept().await?.0).await });
+        assert_eq!(get(&url, Vec::new()).await.unwrap(), 204);
+
+        let (url, _) = https_server(2020).await;
+        let error = get(&url, Vec::new()).await.unwrap_err();
+        assert!(format!("{error:?}").contains("ca-certificates"), "{error:?}");
+        assert_eq!(certificate_valid_from(&error), None);
+
+        let (url, certificate) = https_server(2020).await;
+        assert_eq!(get(&url, vec![certificate]).await.unwrap(), 204);
+    }
+
+    #[tokio::test]
+    async fn a_clock_that_is_behind_is_recognized() {
+        let (url, certificate) = https_server(2100).await;
+        let error = get(&url, vec![certificate]).await.unwrap_err();
+        assert_eq!(certificate_valid_from(&error), Some(4_102_444_800), "{error:?}");
+    }
+}
