@@ -25,7 +25,7 @@ for target in "${targets[@]}"; do
     mkdir -p "$corpus"
     extra=()
     [ "$target" != app_json ] \
-        || extra=(seeds ../../master/control/src/normalize/fixtures/samples -dict=app_json.dict)
+        || extra=(seeds ../../common/protocol/src/normalize/fixtures/samples -dict=app_json.dict)
     echo "fuzzing $target for $seconds s"
     if ! "$CARGO_TARGET_DIR/$host/fuzz/$target" "$corpus" "${extra[@]}" \
         -max_total_time="$seconds" -max_len=16384 -timeout=20 -rss_limit_mb=2048 \

@@ -3,9 +3,9 @@
 //! The port is stored, and the process restarts, because many components know it. Tasks keep running.
 
 use crate::config::NodeConfig;
+use crate::node::master::Master;
 use bramble_agent::{API_PORT_FILE, AgentHandle};
 use bramble_core::model::DEFAULT_API_PORT;
-use bramble_master::server::Master;
 use bramble_storage::write_private;
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;

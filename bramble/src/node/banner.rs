@@ -1,8 +1,8 @@
 //! Messages printed when a node starts and stops.
 
 use crate::config::NodeConfig;
+use crate::node::master::Master;
 use bramble_core::model::{HostAlert, NodeRole};
-use bramble_master::server::Master;
 use std::io::{IsTerminal, stdout};
 use std::net::SocketAddr;
 

@@ -14,12 +14,12 @@ pub use file::consume;
 use super::joining;
 use super::peer_finder::PeerFinder;
 use crate::config::NodeConfig;
+use crate::node::master::Master;
 use anyhow::{Result, bail};
 use bramble_client::signals::ShutdownSignals;
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_master::membership::bootstrap::{self, Keys};
 use bramble_master::membership::provisional::Provisional;
-use bramble_master::server::Master;
 use bramble_net::{
     AnnouncementGuard, BootstrapCandidate, BootstrapFile, Identity, JoinToken, NodeKey,
     cluster_id_of,

@@ -7,7 +7,7 @@ use bramble_core::model::{
     AdvertisedAddress, AgentId, App, AppRecord, Instance, Pod, State, Task, TaskContainer,
     TaskState, Time,
 };
-use bramble_master::api::{BindSink, LocalStateSource, TlsSource, UsageSource};
+use bramble_master_api::{BindSink, LocalStateSource, TlsSource, UsageSource};
 use bramble_net::web_server_by_host;
 use bramble_protocol::usage::UsageReport;
 use parking_lot::Mutex;

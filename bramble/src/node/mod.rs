@@ -13,8 +13,10 @@ mod kv;
 mod local_state;
 mod log_levels;
 mod log_writer;
+mod master;
 mod offline;
 mod peer_finder;
+mod relay;
 mod reset_identity;
 mod uninstall;
 mod waiting;
@@ -28,19 +30,19 @@ pub use reset_identity::{ResetArgs, run as reset_identity};
 pub use uninstall::{UninstallOptions, run as uninstall};
 
 use crate::config::NodeConfig;
+use crate::node::master::{Master, MasterConfig};
+use crate::node::relay::{Relay, RelayConfig};
 use agent::RunningAgent;
 use anyhow::{Context, Result};
 use bootstrap::Bootstrapper;
 use bramble_agent::{AgentHandle, streams};
 use bramble_client::signals::ShutdownSignals;
 use bramble_core::model::NodeRole;
-use bramble_master::api::{self, ApiConfig, LocalAccess};
-use bramble_master::artifacts::Artifacts;
 use bramble_master::kv::{Endpoints, Router};
 use bramble_master::masters::{Masters, RemoteMasters};
 use bramble_master::membership::bootstrap::identity_dir;
-use bramble_master::relay::{Relay, RelayConfig};
-use bramble_master::server::{Master, MasterConfig};
+use bramble_master_api::artifact_store::Artifacts;
+use bramble_master_api::{self as api, ApiConfig, LocalAccess};
 use bramble_net::{
     Alpn, Announcement, CloseReason, Directory, Endpoint, EndpointOptions, Identity, Link, Links,
     NodeKey, Port,

@@ -14,6 +14,7 @@ pub mod lines;
 pub mod mesos;
 pub mod message;
 pub mod native;
+pub mod normalize;
 mod observation;
 pub mod peer;
 pub mod rest;

@@ -9,16 +9,16 @@ mod automatic;
 mod exec;
 mod full;
 mod leader;
-pub(crate) mod offsite;
+pub mod offsite;
 mod pause;
 mod restore;
 mod saved;
 
 pub use automatic::AutomaticBackups;
-pub(crate) use full::{Destination, FullBackup, loaded_images};
-pub(crate) use leader::{Directory, DirectorySource, Leader, Outcome};
+pub use full::{Destination, FullBackup, loaded_images};
+pub use leader::{Directory, DirectorySource, Leader, Outcome};
 pub use restore::{Restored, restore};
-pub(crate) use saved::SavedCluster;
+pub use saved::SavedCluster;
 
 use crate::consensus::{Consensus, ConsensusError, StateSnapshot};
 use crate::membership::authority::{Authority, ClusterKeysError};

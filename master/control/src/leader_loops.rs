@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) struct LeaderLoops {
+pub struct LeaderLoops {
     pub consensus: Arc<Consensus>,
     pub control: Control,
     pub dispatcher: Arc<Dispatcher>,
@@ -28,7 +28,7 @@ pub(crate) struct LeaderLoops {
 
 impl LeaderLoops {
     /// Runs the loops whenever this master is the leader.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    pub async fn run(self, stop: CancellationToken) {
         let mut leadership = self.consensus.leadership();
         loop {
             let leader_term = tokio::select! {

@@ -39,7 +39,7 @@ pub struct OfferBook {
     unread: Mutex<BTreeSet<AgentId>>,
     /// The agents' volume reports, which also last for one session.
     pub volumes: VolumeReportBook,
-    pub(crate) backup: BackupActivity,
+    pub backup: BackupActivity,
     pub(crate) pauses: Pauses,
     #[cfg(feature = "simulation")]
     trusting: bool,

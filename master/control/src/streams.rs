@@ -29,7 +29,7 @@ pub enum StreamError {
 impl AgentStream {
     /// Sends a request on a new stream. `framed` is the request in the format that the peer
     /// expects.
-    pub(crate) async fn request(
+    pub async fn request(
         (mut send, mut receive): (quinn::SendStream, quinn::RecvStream),
         framed: &impl serde::Serialize,
         agent: &AgentId,
@@ -45,7 +45,7 @@ impl AgentStream {
     }
 
     /// Reads the agent's single-frame response.
-    pub(crate) async fn read_response<T: DeserializeOwned>(mut self) -> Result<T, StreamError> {
+    pub async fn read_response<T: DeserializeOwned>(mut self) -> Result<T, StreamError> {
         let failed = |reason: String| StreamError::Failed(reason);
         let response =
             read_frame(&mut self.receive).await.map_err(|error| failed(error.to_string()));
@@ -53,13 +53,13 @@ impl AgentStream {
     }
 
     /// Reads the result that ends a request about a volume.
-    pub(crate) async fn outcome(&mut self) -> VolumeOutcome {
+    pub async fn outcome(&mut self) -> VolumeOutcome {
         let outcome = read_frame(&mut self.receive).await.ok().flatten();
         outcome.unwrap_or_else(|| Err("the connection to the node was lost".into()))
     }
 
     /// Returns the next chunk of an archive, or `None` after a complete one.
-    pub(crate) async fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, String> {
+    pub async fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, String> {
         let mut chunk = Vec::new();
         match read_data(&mut self.receive, &mut chunk).await {
             Ok(true) => Ok(Some(chunk)),
@@ -69,7 +69,7 @@ impl AgentStream {
 
     /// Sends a request to a node that has no agent session with this node: a master without an
     /// agent, or this node itself.
-    pub(crate) async fn open_to_node(
+    pub async fn open_to_node(
         links: &Links,
         node: &NodeId,
         request: StreamRequest,

@@ -292,20 +292,21 @@ fn secret_context<'a>(key_id: &'a str, name: &'a str) -> [&'a str; 3] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::testing::Node;
+    use crate::testing::MemoryLog;
 
     #[tokio::test]
     async fn only_the_same_node_decrypts_after_a_restart() {
-        let node = Node::start().await;
+        let store = Arc::new(Store::new(State::default()));
+        let log = Arc::new(MemoryLog::new(store.clone()));
         let key = NodeKey::generate().expect("a key");
-        let vault = || Vault::new(&key, node.store.clone(), node.memory.clone());
+        let vault = || Vault::new(&key, store.clone(), log.clone());
         vault().put("a", &Secret::new(b"x".to_vec())).await.expect("puts");
-        let open = |vault: &Vault, name: &str| node.store.read(|state| vault.open(state, name));
+        let open = |vault: &Vault, name: &str| store.read(|state| vault.open(state, name));
         let opened = open(&vault(), "a").expect("opens").expect("exists");
         assert_eq!(opened.expose(), b"x");
         assert!(open(&vault(), "b").expect("opens").is_none());
         let other_node = NodeKey::generate().expect("a key");
-        let other_node = Vault::new(&other_node, node.store.clone(), node.memory.clone());
+        let other_node = Vault::new(&other_node, store.clone(), log.clone());
         assert!(matches!(open(&other_node, "a"), Err(VaultError::NoCopy)));
         let result = other_node.put("b", &Secret::new(b"y".to_vec())).await;
         assert!(matches!(result, Err(VaultError::NoCopy)));
@@ -313,15 +314,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_sealed_value_opens_under_its_own_name_only() {
-        let node = Node::start().await;
+        let store = Arc::new(Store::new(State::default()));
+        let log = Arc::new(MemoryLog::new(store.clone()));
         let key = NodeKey::generate().expect("a key");
-        let vault = Vault::new(&key, node.store.clone(), node.memory.clone());
+        let vault = Vault::new(&key, store.clone(), log.clone());
         vault.put("a", &Secret::new(b"x".to_vec())).await.expect("puts");
-        node.edit(|state| {
+        store.write(|state| {
             let record = state.secrets["a"].clone();
             state.secrets.insert("b".into(), record);
+            ((), Vec::new())
         });
-        let opened = node.store.read(|state| vault.open(state, "b"));
+        let opened = store.read(|state| vault.open(state, "b"));
         assert!(matches!(opened, Err(VaultError::Secret(_))));
     }
 }

@@ -44,7 +44,7 @@ struct WebhookPayload<'a> {
 /// When each alert was first seen, and whether it has been delivered. The text is not part of the
 /// key, because it may contain a reading.
 #[derive(Default)]
-pub(crate) struct Deliveries(BTreeMap<(AlertKind, AlertSubject), (Instant, bool)>);
+pub struct Deliveries(BTreeMap<(AlertKind, AlertSubject), (Instant, bool)>);
 
 impl Deliveries {
     /// Returns the active alerts that have persisted long enough and are not delivered yet.
@@ -111,7 +111,7 @@ impl Webhook {
     }
 }
 
-pub(crate) fn delay(kind: AlertKind) -> Duration {
+pub fn delay(kind: AlertKind) -> Duration {
     match kind.webhook_delay() {
         WebhookDelay::Immediate => Duration::ZERO,
         WebhookDelay::Short => ALERT_DELAY.duration(),

@@ -72,7 +72,7 @@ fn dashboard_and_alerts_use_exported_metrics() {
     let mut check_names = Command::new("python3");
     check_names.arg(tests.join("conformance/monitoring/check.py")).arg(&all);
     println!("{}", succeed(check_names));
-    let examples = tests.join("../examples/monitoring");
+    let examples = repository_path("examples/monitoring");
     for args in [
         &["test", "rules", "alerts_test.yml"][..],
         &["check", "config", "--syntax-only", "prometheus.yml"],

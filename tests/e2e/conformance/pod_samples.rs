@@ -6,7 +6,7 @@ use serde_json::Value;
 const SAMPLES: [&str; 3] = ["sys-pod-bridge", "sys-pod-ephemeral", "sys-pod-simple"];
 
 fn sample(name: &str) -> String {
-    let directory = repository_path("master/control/src/normalize/fixtures/pods");
+    let directory = repository_path("common/protocol/src/normalize/fixtures/pods");
     std::fs::read_to_string(directory.join(format!("{name}.json"))).expect("a sample can be read")
 }
 

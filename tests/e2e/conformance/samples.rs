@@ -25,7 +25,7 @@ const SERVER_FIELDS: [&str; 9] = [
 ];
 
 fn samples() -> BTreeMap<String, String> {
-    let directory = repository_path("master/control/src/normalize/fixtures/samples");
+    let directory = repository_path("common/protocol/src/normalize/fixtures/samples");
     let entries = std::fs::read_dir(directory).expect("the samples directory exists");
     let paths = entries.map(|entry| entry.expect("the samples can be read").path());
     let json = paths.filter(|path| path.extension().is_some_and(|kind| kind == "json"));

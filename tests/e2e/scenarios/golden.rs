@@ -34,7 +34,7 @@ fn the_2015_requests_get_the_2015_responses() {
 #[e2e]
 fn every_classic_request_gets_its_classic_response() {
     let node = Node::start();
-    let fixtures = repository_path("master/control/src/normalize/fixtures/classic");
+    let fixtures = repository_path("common/protocol/src/normalize/fixtures/classic");
     let mut count = 0;
     for entry in std::fs::read_dir(fixtures).expect("the fixtures directory exists") {
         let path = entry.expect("the fixtures can be read").path();

@@ -1,9 +1,9 @@
 //! Parses arbitrary bytes as definitions. Nothing may panic, and an accepted definition must
 //! survive a round trip through JSON.
 
-use crate::normalize::{group, normalize, normalize_pod, pod_violations, resolve_id};
 use bramble_core::model::{App, AppId, Group, GroupId, Time};
 use bramble_core::validate::validate;
+use bramble_protocol::normalize::{group, normalize, normalize_pod, pod_violations, resolve_id};
 use bramble_protocol::rest::app::canonical;
 use bramble_protocol::rest::classic::{classic, is_classic};
 use bramble_protocol::rest::parse;

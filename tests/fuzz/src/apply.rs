@@ -4,11 +4,11 @@
 use crate::any_command::any_command;
 use crate::choices::Choices;
 use crate::harness::{TestCluster, agent, health_check};
-use crate::normalize::{normalize, resolve_id};
 use bramble_core::command::{AppChange, Command, GroupChange, InstancePlacement};
 use bramble_core::model::*;
 use bramble_core::state_machine;
 use bramble_protocol::codec;
+use bramble_protocol::normalize::{normalize, resolve_id};
 use bramble_protocol::rest::parse;
 use serde_json::json;
 use std::sync::OnceLock;
@@ -21,8 +21,8 @@ const SECRETS: [&str; 3] = ["x", "y", "none"];
 const KEYS: [&str; 2] = ["k1", "k2"];
 const DEFINITIONS: [&str; 6] = [
     include_str!("../seeds/resident.json"),
-    include_str!("../../../master/control/src/normalize/fixtures/samples/mlb-nginx-old.json"),
-    include_str!("../../../master/control/src/normalize/fixtures/samples/mlb-nginx-15.json"),
+    include_str!("../../../common/protocol/src/normalize/fixtures/samples/mlb-nginx-old.json"),
+    include_str!("../../../common/protocol/src/normalize/fixtures/samples/mlb-nginx-15.json"),
     r#"{"id":"/x","cmd":"sleep 5","ports":[0,80]}"#,
     r#"{"id":"/x","cmd":"sleep 5","labels":{"MARATHON_SINGLE_INSTANCE_APP":"true"},
         "upgradeStrategy":{"minimumHealthCapacity":0,"maximumOverCapacity":0}}"#,

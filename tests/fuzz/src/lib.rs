@@ -1,11 +1,5 @@
 //! The fuzz targets as plain functions of bytes. They panic when an invariant is violated.
 
-// Includes only this pure module. Depending on the master crate would rebuild its Raft log, HTTP
-// and QUIC with coverage instrumentation.
-#[path = "../../../master/control/src/normalize/mod.rs"]
-#[allow(dead_code)]
-mod normalize;
-
 #[path = "../../../common/core/tests/cluster/harness.rs"]
 #[allow(dead_code)]
 mod harness;

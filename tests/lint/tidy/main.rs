@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const FILE_LINES_MAX: usize = 600;
 
 /// Which of our crates each crate may depend on.
-const IMPORTS: [(&str, &[&str]); 20] = [
+const IMPORTS: [(&str, &[&str]); 21] = [
     ("common/compose", &["bramble-core"]),
     ("common/storage", &["bramble-core", "bramble-protocol"]),
     ("common/core", &[]),
@@ -37,6 +37,10 @@ const IMPORTS: [(&str, &[&str]); 20] = [
     ("master/ui", &["bramble-core", "bramble-protocol"]),
     (
         "master/control",
+        &["bramble-core", "bramble-io", "bramble-protocol", "bramble-storage", "bramble-net"],
+    ),
+    (
+        "master/api",
         &[
             "bramble-core",
             "bramble-io",
@@ -45,6 +49,7 @@ const IMPORTS: [(&str, &[&str]); 20] = [
             "bramble-net",
             "bramble-ui",
             "bramble-compose",
+            "bramble-master",
         ],
     ),
     ("agent/gateway", &["bramble-core", "bramble-protocol", "bramble-storage", "bramble-net"]),
@@ -59,6 +64,7 @@ const IMPORTS: [(&str, &[&str]); 20] = [
             "bramble-agent",
             "bramble-gateway",
             "bramble-master",
+            "bramble-master-api",
             "bramble-client",
         ],
     ),
@@ -169,9 +175,8 @@ fn core_is_pure() {
 
 #[test]
 fn the_wall_clock_has_one_reader_in_the_master() {
-    let in_scope = |path: &str| {
-        path.starts_with("master/control/src/") && path != "master/control/src/clock.rs"
-    };
+    let in_scope =
+        |path: &str| path.starts_with("master/") && path != "master/control/src/clock.rs";
     offending("use the store's clock instead of SystemTime", uses(&["SystemTime::"], in_scope));
 }
 
@@ -205,23 +210,24 @@ fn master_modules_respect_their_layers() {
     let module = |name: &'static str| {
         move |path: &str| path.starts_with(&format!("master/control/src/{name}"))
     };
-    let mut violations =
-        uses(&["crate::control", "crate::dispatcher", "crate::consensus"], module("api"));
-    violations
-        .extend(uses(&["crate::api", "crate::dispatcher", "crate::consensus"], module("control")));
-    violations.extend(uses(&["crate::api", "crate::control"], module("dispatcher")));
-    let forbidden = ["crate::api", "crate::control", "crate::dispatcher"];
+    let internals =
+        ["bramble_master::control", "bramble_master::dispatcher", "bramble_master::consensus"];
+    let mut violations = uses(&internals, |path| path.starts_with("master/api/"));
+    violations.extend(uses(&["crate::dispatcher", "crate::consensus"], module("control")));
+    violations.extend(uses(&["crate::control"], module("dispatcher")));
+    let forbidden = ["crate::control", "crate::dispatcher"];
     violations.extend(uses(&forbidden, module("consensus")));
     violations.extend(uses(&forbidden, module("membership")));
-    violations.extend(uses(&["crate::api"], module("webhook")));
     offending("imports that ARCHITECTURE.md forbids in the master", violations);
 }
 
 #[test]
 fn only_consensus_applies() {
     let in_scope = |path: &str| {
-        path.starts_with("master/control/src/")
+        path.starts_with("master/")
+            && path.contains("/src/")
             && !path.starts_with("master/control/src/consensus/")
+            && !path.ends_with("/testing.rs")
             || path.starts_with("bramble/")
             || path.starts_with("agent/")
     };

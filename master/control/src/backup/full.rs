@@ -15,6 +15,8 @@ use std::time::Duration;
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// Where a backup is stored.
+// Callers know the implementation, so they can see that its futures are `Send`.
+#[allow(async_fn_in_trait)]
 pub trait Destination {
     /// Reports the current step.
     async fn progress(&mut self, step: &str) -> Outcome<()>;

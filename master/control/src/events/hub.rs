@@ -117,8 +117,8 @@ impl Hub {
     }
 
     /// Returns the number of listeners.
-    #[cfg(test)]
-    pub(crate) fn listeners(&self) -> usize {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn listeners(&self) -> usize {
         self.lock().listeners.len()
     }
 

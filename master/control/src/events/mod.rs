@@ -12,7 +12,7 @@ mod translate;
 pub use callback::{CallbackUrl, CallbackUrlError, deliver};
 pub use hub::{EVENTS_BUFFERED_MAX, EventFilter, Hub, STREAMS_MAX, Stream};
 pub use notice::{Notice, PlanFormat};
-pub(crate) use translate::group_of;
+pub use translate::group_of;
 
 use crate::store::{Published, Store};
 use bramble_protocol::rest::event::EventBody;

@@ -404,7 +404,7 @@ fn step_at(deployment: &Deployment, index: u32) -> StepJson {
 }
 
 /// Returns the deepest group that contains all of these apps.
-pub(crate) fn group_of(apps: &[AppId]) -> String {
+pub fn group_of(apps: &[AppId]) -> String {
     let Some((first, others)) = apps.split_first() else { return "/".into() };
     let mut path: Vec<&str> = first.segments().collect();
     path.pop();

@@ -247,7 +247,7 @@ impl ExecutorSession {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::testing::state;
+    use crate::testing::state;
     use bramble_core::model::{FrameworkId, MesosState, MesosStatus, Resources};
     use std::time::Duration;
 

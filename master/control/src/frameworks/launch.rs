@@ -1,6 +1,5 @@
 //! Checks the tasks of an ACCEPT call against its offers, and builds their definitions.
 
-use crate::normalize::job::checked;
 use bramble_core::command::{ExecutorLaunch, TaskLaunch};
 use bramble_core::level;
 use bramble_core::model::{
@@ -12,6 +11,7 @@ use bramble_core::scheduler::{Reason, runtime_obstacle};
 use bramble_core::sharing::OpenOffer;
 use bramble_core::taskenv::SANDBOX;
 use bramble_protocol::mesos::{Field, Invalid, OWN_ENDPOINT_VARIABLE, task};
+use bramble_protocol::normalize::job::checked;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use thiserror::Error;

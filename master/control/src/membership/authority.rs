@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The labels under which the CA key and the join token are encrypted.
 pub(crate) const AUTHORITY: &str = "authority";
-pub(crate) const JOIN_TOKEN: &str = "join token";
+pub const JOIN_TOKEN: &str = "join token";
 /// Delay before retrying to store or rotate the keys.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 

@@ -17,19 +17,19 @@ use std::time::{Duration, Instant};
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Authorizes incoming links.
-pub(crate) struct MemberLinks {
+pub struct MemberLinks {
     store: Arc<Store>,
     consensus: Arc<Consensus>,
     log_limiter: LogLimiter,
 }
 
 impl MemberLinks {
-    pub(crate) fn new(store: Arc<Store>, consensus: Arc<Consensus>) -> Self {
+    pub fn new(store: Arc<Store>, consensus: Arc<Consensus>) -> Self {
         Self { store, consensus, log_limiter: LogLimiter::default() }
     }
 
     /// Returns whether the link is authorized. An unauthorized link is closed with the reason.
-    pub(crate) fn authorize(&self, link: &Link, node: &NodeId) -> bool {
+    pub fn authorize(&self, link: &Link, node: &NodeId) -> bool {
         if self.store.read(|state| state.removed.contains_key(node)) {
             self.reject_removed(link, node);
             return false;
@@ -70,7 +70,7 @@ impl MemberLinks {
 
 /// When each node was last logged.
 #[derive(Default)]
-pub(crate) struct LogLimiter(Mutex<BTreeMap<NodeId, Instant>>);
+pub struct LogLimiter(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl LogLimiter {
     /// Returns whether `node` may be logged at `now`, and if so records that it was.

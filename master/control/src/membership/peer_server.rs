@@ -31,7 +31,7 @@ pub struct PeerServer {
     /// The incarnation number of this process. See [`Callers`].
     pub incarnation: u64,
     /// Rate-limits the log line about masters whose messages cannot be decoded.
-    pub(crate) decode_errors: LogLimiter,
+    pub decode_errors: LogLimiter,
 }
 
 impl PeerServer {

@@ -3,7 +3,6 @@
 use super::BackupSecret;
 use crate::backup::exec::{Input, Output, exec};
 use crate::backup::leader::{Directory, Leader, Outcome};
-use crate::normalize::job::checked;
 use bramble_core::command::Command;
 use bramble_core::event::Event;
 use bramble_core::model::{
@@ -11,6 +10,7 @@ use bramble_core::model::{
     Snapshot, State, TaskId, TaskState, Trigger, Volume, VolumeMode,
 };
 use bramble_net::{end_data, read_frame};
+use bramble_protocol::normalize::job::checked;
 use bramble_protocol::volume::VolumeRequest;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;

@@ -33,7 +33,7 @@ impl Area {
                 "access login users authoriz permissions revocation secret vault redaction"
             }
             Self::Api => {
-                "::api bramble_protocol normalize validate surface clients samples events _input golden"
+                "::api _api:: bramble_protocol normalize validate surface clients samples events _input golden"
             }
             Self::Backups => "backup restore",
             Self::Cli => {

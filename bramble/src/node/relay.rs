@@ -1,0 +1,147 @@
+//! The API on a node without a master. It forwards all cluster requests to masters on other nodes.
+//!
+//! Its only state is the node's own tasks, which it serves only while no master is reachable.
+
+use bramble_core::command::{Command, Requester};
+use bramble_core::model::{AgentId, AppId, NodeId, State};
+use bramble_master::backup::BackupError;
+use bramble_master::events::Hub;
+use bramble_master::findings::{AppDiagnostics, QueueEntry};
+use bramble_master::masters::Masters;
+use bramble_master::offers::OfferBook;
+use bramble_master::proof::{ReadError, ReadFuture, ReadGate};
+use bramble_master::propose::{Propose, ProposeError, ProposeFuture};
+use bramble_master::store::Store;
+use bramble_master::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
+use bramble_master::vault::Vault;
+use bramble_master_api::log_levels::LogLevels;
+use bramble_master_api::{
+    self as api, Api, ApiConfig, Listeners, LocalStateSource, RELAYED_WAITING_MAX, ServeError,
+    StepDown, TlsSource,
+};
+use bramble_net::{CloseReason, Links, NodeKey};
+use bramble_protocol::message::StreamRequest;
+use std::sync::Arc;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// Configuration of a relay. The listeners are already bound, so that a port conflict is reported
+/// before anything else starts.
+pub struct RelayConfig<'a> {
+    pub api: ApiConfig,
+    pub listeners: Listeners,
+    pub key: &'a NodeKey,
+    pub masters: Arc<dyn Masters>,
+    /// The links through which this node reaches its local agent.
+    pub links: Arc<Links>,
+    /// The node's local view of its own tasks.
+    pub local_state: LocalStateSource,
+    pub levels: Arc<dyn LogLevels>,
+    /// Set if the cluster has rejected this node.
+    pub dismissal: watch::Receiver<Option<CloseReason>>,
+    pub tls: TlsSource,
+}
+
+/// A running relay.
+pub struct Relay {
+    stop: CancellationToken,
+    api: JoinHandle<Result<(), ServeError>>,
+}
+
+impl Relay {
+    /// Starts serving the API. Must be called inside a tokio runtime.
+    pub fn start(config: RelayConfig<'_>) -> Relay {
+        let store = Arc::new(Store::new(State::default()));
+        let no_master = Arc::new(NoMaster);
+        let step_down: StepDown = Arc::new(|| {});
+        let api = Api {
+            node_id: config.key.node_id(),
+            name: config.api.hostname.clone(),
+            alert_board: Arc::default(),
+            store: store.clone(),
+            propose: no_master.clone(),
+            streams: Arc::new(LocalAgent { node: config.key.node_id(), links: config.links }),
+            queue: no_master.clone(),
+            frameworks: Arc::default(),
+            offers: Arc::new(OfferBook::default()),
+            events: Arc::new(Hub::new(store.clock().clone())),
+            vault: Arc::new(Vault::new(config.key, store, no_master.clone())),
+            certificates: None,
+            tls: config.tls,
+            token: Arc::new(|| None),
+            masters: config.masters,
+            gate: no_master,
+            local_state: Some(config.local_state),
+            has_state: false,
+            step_down,
+            backup: Arc::new(|| Err(BackupError::NoMaster)),
+            levels: config.levels,
+            administration: None,
+            roster: None,
+            callers: Arc::default(),
+            dismissal: config.dismissal,
+        };
+        // Other nodes never forward requests to a node that is not a master.
+        let (_, relayed) = mpsc::channel(RELAYED_WAITING_MAX);
+        let stop = CancellationToken::new();
+        let serving = api::serve(api, config.api, config.listeners, relayed, stop.clone());
+        Relay { stop, api: tokio::spawn(serving) }
+    }
+
+    /// Stops the API server.
+    pub async fn stop(self) {
+        self.stop.cancel();
+        match self.api.await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "API server did not shut down cleanly"),
+            Err(error) => tracing::error!(%error, "API server panicked"),
+        }
+    }
+}
+
+/// A stub for the master's modules on a node that is not a master.
+struct NoMaster;
+
+impl Propose for NoMaster {
+    fn propose_for(&self, _: Command, _: Option<Requester>) -> ProposeFuture<'_> {
+        Box::pin(std::future::ready(Err(ProposeError::NotLeader)))
+    }
+}
+
+impl ReadGate for NoMaster {
+    fn read_barrier(&self) -> ReadFuture<'_> {
+        Box::pin(std::future::ready(Err(ReadError::NotLeader)))
+    }
+}
+
+/// The local agent, which is the only agent reachable without a master.
+struct LocalAgent {
+    node: NodeId,
+    links: Arc<Links>,
+}
+
+impl OpenStream for LocalAgent {
+    fn open(&self, agent: &AgentId, request: StreamRequest) -> StreamFuture<'_> {
+        if *agent != self.node.agent() {
+            return Box::pin(std::future::ready(Err(StreamError::AgentNotConnected(
+                agent.clone(),
+            ))));
+        }
+        Box::pin(AgentStream::open_to_node(&self.links, &self.node, request))
+    }
+
+    fn connected(&self) -> Vec<AgentId> {
+        vec![self.node.agent()]
+    }
+}
+
+impl AppDiagnostics for NoMaster {
+    fn refusals(&self, _app: &AppId) -> Option<QueueEntry> {
+        None
+    }
+
+    fn metric_error(&self, _app: &AppId) -> Option<String> {
+        None
+    }
+}

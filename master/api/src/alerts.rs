@@ -1,0 +1,95 @@
+//! The one list of alerts, which the API, the web UI, the metrics and the webhook all report.
+
+use super::Api;
+use super::call::RequestContext;
+use bramble_core::alerts::{Alert, AlertKind, AlertSubject, VolumeFacts, derived_alerts};
+use bramble_core::model::{NodeId, State};
+use bramble_master::masters::LeaderRoute;
+
+impl Api {
+    /// Returns all active alerts. A node that is not the leader only knows that it cannot reach one.
+    async fn alerts(&self) -> Vec<Alert> {
+        if !matches!(*self.masters.leader_route().borrow(), LeaderRoute::Local { .. }) {
+            return vec![self.outage().await];
+        }
+        let offers = self.offers.current();
+        let lost_logs = self.roster.iter().flat_map(|roster| roster.membership.lost_logs());
+        let lost_logs: Vec<NodeId> = lost_logs.collect();
+        let mut alerts = self.store.read(|state| {
+            let mut alerts = derived_alerts(state, &offers, self.store.now());
+            let members = lost_logs.iter().filter(|id| state.nodes.contains_key(*id));
+            alerts.extend(members.map(|id| {
+                AlertSubject::node(state, &id.agent()).alert(
+                    AlertKind::LogDamaged,
+                    "its Raft log is damaged, and it is rejoining as a learner",
+                    "wait a few seconds, and check its disk",
+                )
+            }));
+            alerts.extend(self.clone_alerts(state));
+            let (book, now) = (&self.offers.volumes, self.store.now());
+            alerts.extend(book.read(|reports| {
+                VolumeFacts { state, reports, voters: book.voters(), now }.alerts()
+            }));
+            alerts
+        });
+        alerts.extend(self.alert_board.current());
+        alerts.sort_by_key(|alert| alert.kind.scope());
+        alerts
+    }
+
+    /// Returns the alerts that this node must report without being asked: all of them on the leader,
+    /// and the outage on a master without one.
+    pub async fn alerts_to_report(&self) -> Option<Vec<Alert>> {
+        let route = self.masters.leader_route().borrow().clone();
+        match route {
+            LeaderRoute::Local { .. } | LeaderRoute::NoLeader => Some(self.alerts().await),
+            LeaderRoute::Remote(_) | LeaderRoute::Masters(_) => None,
+        }
+    }
+
+    async fn outage(&self) -> Alert {
+        let node = AlertSubject::Node { id: self.node_id.agent(), name: self.name.clone() };
+        let Some(rejection) = self.dismissal() else {
+            let reason = self.no_leader_reason().await;
+            let is_alive =
+                self.roster.as_ref().is_some_and(|roster| roster.membership.hears_from_leader());
+            let route = self.masters.leader_route().borrow().clone();
+            return match route {
+                LeaderRoute::Remote(leader) if is_alive => {
+                    let name = |state: &State| Some(state.nodes.get(&leader)?.name.clone());
+                    Alert::leader_unreachable(
+                        node,
+                        &self.store.read(name).unwrap_or(leader.to_string()),
+                    )
+                }
+                _ => Alert::no_quorum(&reason),
+            };
+        };
+        node.alert(AlertKind::NodeRefused, rejection.reason(), rejection.message())
+    }
+
+    fn clone_alerts(&self, state: &State) -> impl Iterator<Item = Alert> {
+        self.callers.cloned(|_| String::new()).into_iter().map(|clone| {
+            let (first, second) = (clone.address, clone.refused);
+            AlertSubject::node(state, &NodeId::new(clone.id).agent()).alert(
+                AlertKind::NodeCloned,
+                format!(
+                    "another host is using the key of this node ({first}); connections from \
+                     {second} are rejected"
+                ),
+                "run `bramble reset-identity` on that host",
+            )
+        })
+    }
+}
+
+impl RequestContext {
+    /// Returns the alerts that the request's user may see.
+    pub(crate) async fn alerts(&self) -> Vec<Alert> {
+        let mut alerts = self.shared.api.alerts().await;
+        if let Some(filtered) = &self.api_override {
+            filtered.store.read(|state| alerts.retain(|alert| alert.subject.is_visible_in(state)));
+        }
+        alerts
+    }
+}

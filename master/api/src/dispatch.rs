@@ -1,0 +1,271 @@
+//! The request pipeline: access check, limits, routing, handler and common headers, in that order.
+
+use super::access::{self, Peer};
+use super::edit_locks::EditLocks;
+use super::endpoint::{self, PathBehavior, ResponseFormat, RouteMatch};
+use super::error::ApiError;
+use super::limits::{REQUESTS_MAX, STREAMS_MAX};
+use super::local_access::{ConnectionTask, LocalClient};
+use super::login::revocation::{self, Access};
+use super::login::{self, Principal};
+use super::relay::{self, Forwarded, LeaderlessSince, Origin};
+use super::transport::query::Query;
+use super::transport::reply::{self, Reply};
+use super::transport::{accept, compress, cors};
+use super::{Api, ApiConfig, authorization, dry_run, native, web_ui};
+use crate::call::Content;
+use crate::call::Counts;
+use crate::call::Hangup;
+use crate::call::RequestContext;
+use crate::call::Shared;
+use axum::Router;
+use axum::body::Body;
+use axum::extract;
+use bramble_core::model::TaskId;
+use bramble_net::CloseReason;
+use bramble_protocol::mesos::TASK_HEADER;
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+const METRONOME_PATHS: [&str; 2] = ["/v1/jobs", "/service/metronome"];
+
+/// Builds the router for the whole API.
+pub(crate) fn router(
+    api: Api,
+    config: &ApiConfig,
+    http: SocketAddr,
+    shutdown: CancellationToken,
+) -> Router {
+    let web_ui = web_ui::WebUi::start(&api.store, shutdown.clone());
+    let shared = Shared {
+        api,
+        open_api: config.open_api,
+        is_trial: config.is_trial,
+        setup_code: config.setup_code.clone(),
+        local_access: config.local_access.clone(),
+        allow_origins: config.allow_origins.clone(),
+        artifacts: config.artifacts.clone(),
+        settings: config.settings.clone(),
+        usage_source: config.measured.clone(),
+        bind_paths: config.bind_paths.clone(),
+        web_ui,
+        hostname: config.hostname.clone(),
+        default_network_name: config.default_network_name.clone(),
+        port: http.port(),
+        started: Instant::now(),
+        shutdown,
+        streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+        docker_streams: <_>::default(),
+        edit_locks: EditLocks::default(),
+        leaderless_since: LeaderlessSince::default(),
+        logins: <_>::default(),
+        requests: Semaphore::new(REQUESTS_MAX),
+        counts: Counts::default(),
+    };
+    Router::new().fallback(handle_request).with_state(Arc::new(shared))
+}
+
+async fn handle_request(
+    extract::State(shared): extract::State<Arc<Shared>>,
+    request: Request<Body>,
+) -> Reply {
+    shared.counts.requests.fetch_add(1, Ordering::Relaxed);
+    let method = request.method().clone();
+    let path = request.uri().path().to_string();
+    let headers = request.headers().clone();
+    let is_forwarded =
+        request.extensions().get::<Origin>().is_some_and(|o| o.forward_target.is_some());
+    let outcome = admit(shared.clone(), request).await;
+    let mut response = outcome.unwrap_or_else(|error| error.reply());
+    let status = response.status();
+    if status.is_client_error() {
+        shared.counts.refused.fetch_add(1, Ordering::Relaxed);
+    } else if status.is_server_error() {
+        shared.counts.failed.fetch_add(1, Ordering::Relaxed);
+    }
+    tracing::debug!(%method, path, status = status.as_u16(), "request handled");
+    let leader = shared.is_leader().then(|| format!("http://{}", shared.advertised_address()));
+    reply::add_common_headers(response.headers_mut(), leader.as_deref());
+    // CORS is decided by the node that the browser contacted.
+    if !is_forwarded {
+        cors::allow(&shared.allow_origins, &headers, response.headers_mut());
+    }
+    // A HEAD response has no body, but reports the uncompressed length.
+    let skip_compression =
+        method == Method::HEAD || response.extensions().get::<Forwarded>().is_some();
+    if skip_compression { response } else { compress::gzip(&headers, response).await }
+}
+
+async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply, ApiError> {
+    // A request without an origin did not come through `listen`, so it gets no permissions.
+    let origin = request.extensions().get::<Origin>().cloned().ok_or(ApiError::NoRoute)?;
+    if let Some(uri) = endpoint::strip_service_prefix(request.uri()) {
+        *request.uri_mut() = uri;
+    }
+    if let Some(response) = web_ui::redirect_to_https(&shared, &origin, &request) {
+        return Ok(response);
+    }
+    let Origin { peer, user, forward_target, .. } = origin;
+    let stripped_uri = web_ui::strip_api_prefix(request.uri());
+    let from_web_ui = stripped_uri.is_some();
+    if let Some(stripped_uri) = stripped_uri {
+        *request.uri_mut() = stripped_uri;
+    }
+    let (method, headers) = (request.method(), request.headers());
+    let target = endpoint::find(method, request.uri().path());
+    let behavior = target.as_ref().map(|matched| matched.resource.behavior);
+    let admits_guests = matches!(behavior, Some(PathBehavior::Guests | PathBehavior::TasksOnly));
+    let connection = request.extensions().get::<ConnectionTask>().cloned().unwrap_or_default();
+    let is_own_download = behavior == Some(PathBehavior::Fetchable)
+        && is_read(method)
+        && matches!(peer, Peer::UntrustedLocal(_, LocalClient::Node));
+    let principal = match forward_target {
+        None if is_own_download => Principal::Trusted,
+        // Handlers of public paths do not depend on the client's identity.
+        _ if behavior == Some(PathBehavior::Public) => {
+            access::check(peer, method, headers, shared.open_api, true)?;
+            Principal::Trusted
+        }
+        None if behavior == Some(PathBehavior::TasksOnly) => {
+            guest(&shared, peer, (method, headers), &connection).await?
+        }
+        None => match login::authenticate(&shared, peer, method, headers).await {
+            Err(
+                ApiError::AccessDenied { .. }
+                | ApiError::UntrustedLocal { .. }
+                | ApiError::Proxied { .. },
+            ) if admits_guests => guest(&shared, peer, (method, headers), &connection).await?,
+            Err(error) if error.status() == StatusCode::UNAUTHORIZED && from_web_ui => {
+                let mut response = error.reply();
+                // The browser would show its own login dialog and cache those credentials
+                // indefinitely.
+                response.headers_mut().remove(header::WWW_AUTHENTICATE);
+                return Ok(response);
+            }
+            Err(error) if error.status() == StatusCode::UNAUTHORIZED => {
+                // Redirect browsers to the login form; other clients get the error.
+                return web_ui::redirect_to_login(&request).ok_or(error);
+            }
+            principal => principal?,
+        },
+        Some(_) => login::authenticate_forwarded(&shared, peer, user.as_deref(), headers).await?,
+    };
+    if matches!(principal, Principal::Guest(_)) && !admits_guests {
+        return Err(ApiError::InvalidCredentials);
+    }
+    let target = target.ok_or_else(|| {
+        let is_metronome =
+            METRONOME_PATHS.iter().any(|path| request.uri().path().starts_with(path));
+        if is_metronome { ApiError::NoMetronome } else { ApiError::NoRoute }
+    })?;
+    let _permit = shared.requests.try_acquire().map_err(|_| ApiError::TooManyRequests)?;
+    let upgrade = request.extensions_mut().remove::<hyper::upgrade::OnUpgrade>();
+    let hangup = request.extensions_mut().remove::<Hangup>().unwrap_or_default();
+    let (parts, body) = request.into_parts();
+    let call = RequestContext {
+        shared: shared.clone(),
+        api_override: None,
+        peer,
+        principal,
+        forward_target,
+        query: Query::of(&parts.uri),
+        path: parts.uri.path().to_string(),
+        uri: origin_form(parts.uri),
+        hangup: hangup.0,
+        access: Access::new(&shared.shutdown),
+        warnings: Arc::default(),
+        method: parts.method,
+        headers: parts.headers,
+    };
+    if let Some(endpoint) = target.endpoint(&call.method).filter(|_| !is_read(&call.method)) {
+        dry_run::check(endpoint, &call.query)?;
+    }
+    revocation::watch(&call);
+    let own_removal = native::own_removal(&call, &target);
+    let reply = relay::route_request(target, &call, Content { body, upgrade }).await;
+    let mut reply = match own_removal {
+        Some(node) if reply.is_err() && call.api().dismissal() == Some(CloseReason::Removed) => {
+            reply::json(StatusCode::OK, &node)
+        }
+        _ => reply?,
+    };
+    for warning in call.warnings.get().into_iter().flatten() {
+        reply.headers_mut().append(header::WARNING, warning.clone());
+    }
+    Ok(call.access.attach(reply))
+}
+
+async fn guest(
+    shared: &Shared,
+    peer: Peer,
+    (method, headers): (&Method, &HeaderMap),
+    connection: &ConnectionTask,
+) -> Result<Principal, ApiError> {
+    access::check(peer, method, headers, shared.open_api, true)?;
+    Ok(Principal::Guest(match peer {
+        Peer::UntrustedLocal(address, _) => shared.local_access.task_of(address, connection).await,
+        Peer::Unix => headers.get(TASK_HEADER).and_then(|task| task.to_str().ok()).map(TaskId::new),
+        _ => None,
+    }))
+}
+
+/// Strips the scheme and host from a URI. Proxy-style requests include this node's scheme and host.
+fn origin_form(uri: Uri) -> Uri {
+    uri.path_and_query().cloned().map_or(Uri::from_static("/"), Uri::from)
+}
+
+/// Serves a request with this node's own handlers.
+pub(crate) async fn serve_locally(
+    target: &RouteMatch,
+    call: &RequestContext,
+    content: Content,
+) -> Result<Reply, ApiError> {
+    let response = match target.endpoint(&call.method) {
+        Some(endpoint) => {
+            let context;
+            let call = match call.principal {
+                // Only a node without the cluster state serves an unverified request locally, so a
+                // master must verify the credentials.
+                Principal::Unverified => {
+                    context = RequestContext {
+                        principal: login::verify_on_master(call).await?,
+                        ..call.clone()
+                    };
+                    revocation::watch(&context);
+                    &context
+                }
+                _ => call,
+            };
+            let filtered = authorization::check(endpoint.requirement, target, call)?;
+            let call = filtered.as_ref().unwrap_or(call);
+            if endpoint.format == ResponseFormat::Json {
+                accept::require_json_accepted(&call.headers)?;
+            }
+            (endpoint.handler)(call, &target.params, content).await
+        }
+        None => Err(ApiError::MethodNotAllowed),
+    };
+    match response {
+        Err(ApiError::MethodNotAllowed) => {
+            let mut response = match call.method {
+                Method::OPTIONS => reply::empty(StatusCode::OK),
+                _ => ApiError::MethodNotAllowed.reply(),
+            };
+            if let Ok(allow) = HeaderValue::from_str(&target.allow()) {
+                response.headers_mut().insert(header::ALLOW, allow);
+            }
+            Ok(response)
+        }
+        other => other,
+    }
+}
+
+/// Returns whether the method is read-only. HEAD is handled as a GET whose body hyper omits.
+pub(crate) fn is_read(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
+}

@@ -1,0 +1,99 @@
+//! `GET containers/{name}/stats`. All streams of one node share each measurement.
+
+use super::container::{Container, Status};
+use super::describe::NEVER;
+use super::parameters::flag;
+use super::streams::{self, NodeStreams};
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::native::measure;
+use crate::transport::reply::{self, Reply};
+use bramble_core::model::State;
+use futures_util::{StreamExt, stream};
+use http::StatusCode;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) async fn stats(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let id = call.api().store.read(|state| Container::find(state, name).map(|found| found.id()))?;
+    let mut sampler =
+        Sampler { call: call.clone(), id, node: None, previous: Value::Null, due: Instant::now() };
+    let first = sampler.next().await?;
+    if call.query.get("stream").is_some() && !flag(call, "stream") {
+        // CPU usage is the difference between two samples.
+        let sample = if flag(call, "one-shot") { first } else { sampler.next().await? };
+        return Ok(reply::json(StatusCode::OK, &sample));
+    }
+    // As in Docker, the stream ends when the container is removed.
+    let more =
+        stream::unfold(sampler, async |mut sampler| Some((sampler.next().await.ok()?, sampler)));
+    let lines =
+        stream::iter([first]).chain(more).map(|sample| Ok(format!("{sample}\n").into_bytes()));
+    streams::respond(call, "application/json", lines)
+}
+
+struct Sampler {
+    call: RequestContext,
+    id: String,
+    /// Keeps the shared measurement alive.
+    node: Option<Arc<NodeStreams>>,
+    previous: Value,
+    due: Instant,
+}
+
+impl Sampler {
+    /// Waits for the next sample. It has no values while the container is not running.
+    async fn next(&mut self) -> Result<Value, ApiError> {
+        sleep_until(self.due).await;
+        self.due = Instant::now() + INTERVAL;
+        let find = |state: &State| {
+            let container = Container::find(state, &self.id)?;
+            let run = container.last_run().filter(|_| container.status() == Status::Running);
+            Ok::<_, ApiError>((container.name(), run, container.limits().1))
+        };
+        let (name, run, limit) = self.call.api().store.read(find)?;
+        let no_usage = json!({"cpu_usage": {"total_usage": 0}});
+        let mut sample = json!({
+            "id": self.id, "name": format!("/{name}"), "read": NEVER, "preread": NEVER, "cpu_stats": no_usage,
+            "precpu_stats": no_usage, "memory_stats": {}, "pids_stats": {},
+            "blkio_stats": {"io_service_bytes_recursive": null},
+        });
+        let previous = std::mem::take(&mut self.previous);
+        let Some((task_id, agent)) = run else { return Ok(sample) };
+        let node = self.node.insert(self.call.shared.docker_streams.node(&agent));
+        let mut shared = node.usage.lock().await;
+        if shared.as_ref().is_none_or(|(at, _)| at.elapsed() >= INTERVAL) {
+            *shared = Some((Instant::now(), Arc::new(measure(&self.call, &agent).await?)));
+        }
+        let Some((at, report)) = shared.as_ref() else { return Ok(sample) };
+        let Some(task) = report.tasks.iter().find(|task| task.id == task_id) else {
+            return Ok(sample);
+        };
+        self.due = *at + INTERVAL;
+        let uptime = at.into_std().saturating_duration_since(self.call.shared.started);
+        let uptime_ns = u64::try_from(uptime.as_nanos()).unwrap_or(u64::MAX);
+        sample["read"] = self.call.api().store.date().to_timestamp().into();
+        sample["cpu_stats"] = json!({
+            "cpu_usage": {"total_usage": task.busy_ms.saturating_mul(1_000_000)},
+            "system_cpu_usage": uptime_ns.saturating_mul(report.host.cpus), "online_cpus": report.host.cpus,
+        });
+        // The usage already excludes the inactive cache, which clients subtract.
+        sample["memory_stats"] = json!({
+            "usage": task.memory_bytes, "limit": limit.unwrap_or(report.host.memory_bytes), "stats": {"inactive_file": 0},
+        });
+        sample["pids_stats"]["current"] = task.pids.unwrap_or(0).into();
+        if let Some(network) = task.network {
+            sample["networks"] = json!({"eth0": {"rx_bytes": network.received_bytes, "tx_bytes": network.sent_bytes}});
+        }
+        if !previous.is_null() {
+            (sample["preread"], sample["precpu_stats"]) =
+                (previous["read"].clone(), previous["cpu_stats"].clone());
+        }
+        self.previous = sample.clone();
+        Ok(sample)
+    }
+}

@@ -1,0 +1,351 @@
+//! Authenticates requests: the client is either local, or a user with a password or token.
+//!
+//! The node that receives a request authenticates it. A node without the cluster state leaves that
+//! to the master to which it forwards the request.
+
+mod credentials;
+mod passwords;
+pub(crate) mod revocation;
+pub(crate) mod setup_code;
+mod throttle;
+
+pub(crate) use credentials::{SESSION_COOKIE, cookie, token_hash};
+pub(crate) use passwords::{hash, new_token};
+
+use super::access::{self, Peer};
+use super::call::{Content, Shared};
+use super::endpoint::RouteMatch;
+use super::error::ApiError;
+use super::transport::query::Query;
+use super::transport::reply::Reply;
+use super::{endpoint, relay};
+use crate::call::RequestContext;
+use bramble_core::model::{Permissions, State, TaskId, Time};
+use bramble_master::store::Store;
+use bramble_protocol::native::WhoAmI;
+use bramble_protocol::secret::Secret;
+use credentials::Credentials;
+use futures_util::future::BoxFuture;
+use http::header::ORIGIN;
+use http::{HeaderMap, Method, Uri};
+use http_body_util::BodyExt;
+use passwords::Passwords;
+use std::net::IpAddr;
+use std::sync::Arc;
+use throttle::LoginThrottle;
+
+/// The endpoint at which masters identify a client.
+const WHOAMI_PATH: &str = "/v1/bramble/whoami";
+
+/// The identity of a client for authorization.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Principal {
+    /// A trusted local client, or any client with `open-api`. Has full access.
+    Trusted,
+    User(Arc<Login>),
+    /// A client with credentials that only a master can verify.
+    Unverified,
+    /// A client without access, on a path whose handler decides for itself. It has the client's task,
+    /// if it is one on the node that it contacted.
+    Guest(Option<TaskId>),
+}
+
+/// An authenticated user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Login {
+    pub(crate) name: String,
+    pub(crate) permissions: Permissions,
+}
+
+/// Authentication state shared by all requests.
+#[derive(Default)]
+pub(crate) struct Logins {
+    passwords: Passwords,
+    throttle: LoginThrottle,
+    /// Held while changing users or generating the setup code for the first user.
+    pub(crate) editing: tokio::sync::Mutex<()>,
+}
+
+impl Principal {
+    pub(crate) fn user(&self) -> Option<&Login> {
+        match self {
+            Principal::User(login) => Some(login),
+            Principal::Trusted | Principal::Unverified | Principal::Guest(_) => None,
+        }
+    }
+}
+
+/// Authenticates a request that this node received directly from the client.
+///
+/// # Errors
+/// The client may not use the API, or its credentials are invalid.
+pub(crate) async fn authenticate(
+    shared: &Arc<Shared>,
+    peer: Peer,
+    method: &Method,
+    headers: &HeaderMap,
+) -> Result<Principal, ApiError> {
+    let credentials = Credentials::of(headers);
+    access::check(peer, method, headers, shared.open_api, credentials.is_some())?;
+    let Some(credentials) = credentials else { return Ok(Principal::Trusted) };
+    // Browsers attach the cookie automatically, so require the Origin header to prevent CSRF.
+    if access::is_mutating(method, headers)
+        && credentials::cookie(headers).is_some()
+        && !headers.contains_key(ORIGIN)
+    {
+        return Err(ApiError::ForeignOrigin { origin: "an unknown site".into() });
+    }
+    // Trusted clients had full access before users existed, and keep it whatever credentials they
+    // send.
+    let trusted = shared.open_api || access::check(peer, method, headers, false, false).is_ok();
+    match (shared.api.has_state, trusted) {
+        (false, true) => Ok(Principal::Trusted),
+        (false, false) => Ok(Principal::Unverified),
+        (true, false) => match verify(shared, peer, &credentials).await {
+            // A follower may not have applied a new token or password yet.
+            Err(ApiError::InvalidCredentials) => {
+                let request = whoami_request(shared, peer, headers);
+                let response = relay::query_leader(&whoami()?, &request).await;
+                identity(response.ok_or(ApiError::InvalidCredentials)?)
+                    .await
+                    .map_err(|_| ApiError::InvalidCredentials)
+            }
+            verified => verified.map(Principal::User),
+        },
+        // Invalid credentials of a trusted client cost no hashing if the user does not exist, and
+        // never rate-limit others at its address.
+        (true, true) if !shared.api.store.read(|state| credentials.could_match_user(state)) => {
+            Ok(Principal::Trusted)
+        }
+        (true, true) => Ok(verify(shared, Peer::Unix, &credentials)
+            .await
+            .map_or(Principal::Trusted, Principal::User)),
+    }
+}
+
+/// Authenticates a forwarded request by the user name that the forwarding node sent. Without a
+/// name, that node has verified that the client has full access.
+///
+/// # Errors
+/// The credentials are invalid, or the user no longer exists.
+pub(crate) async fn authenticate_forwarded(
+    shared: &Shared,
+    peer: Peer,
+    user: Option<&str>,
+    headers: &HeaderMap,
+) -> Result<Principal, ApiError> {
+    match user {
+        None => Ok(Principal::Trusted),
+        Some(relay::UNCHECKED) => {
+            let credentials = Credentials::of(headers).ok_or(ApiError::InvalidCredentials)?;
+            verify(shared, peer, &credentials).await.map(Principal::User)
+        }
+        Some(name) if name.starts_with(relay::GUEST) => Ok(Principal::Guest(
+            name.strip_prefix(relay::GUEST).filter(|task| !task.is_empty()).map(TaskId::new),
+        )),
+        Some(name) => {
+            let login = shared.api.store.read(|state| login(state, name));
+            login.map(Principal::User).ok_or(ApiError::InvalidCredentials)
+        }
+    }
+}
+
+/// Returns whether the request carries a valid token of this user. The forwarding node's claim
+/// alone is not enough.
+pub(crate) fn has_token_of(call: &RequestContext, name: &str) -> bool {
+    let store = &call.shared.api.store;
+    match Credentials::of(&call.headers) {
+        Some(Credentials::Token(token)) => passwords::token_belongs_to(store, &token, name),
+        _ => false,
+    }
+}
+
+/// How a user's request was authenticated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Authentication {
+    Password,
+    Token { expires_at: Option<Time> },
+}
+
+impl Authentication {
+    /// Caps the expiry of a new token so that it cannot outlive the token that was used to create
+    /// it.
+    pub(crate) fn limit(self, requested: Option<Time>) -> Option<Time> {
+        match self {
+            Authentication::Password => requested,
+            Authentication::Token { expires_at } => requested.into_iter().chain(expires_at).min(),
+        }
+    }
+}
+
+/// Returns how a user's request was authenticated.
+///
+/// # Errors
+/// The request's token has since been revoked.
+pub(crate) fn authentication(
+    call: &RequestContext,
+    login: &Login,
+) -> Result<Authentication, ApiError> {
+    kind_of(&call.shared, login, Credentials::of(&call.headers))
+}
+
+fn kind_of(
+    shared: &Shared,
+    login: &Login,
+    credentials: Option<Credentials>,
+) -> Result<Authentication, ApiError> {
+    let hash = credentials.and_then(|credentials| credentials.token_hash());
+    let Some(hash) = hash else { return Ok(Authentication::Password) };
+    shared.api.store.read(|state| {
+        let mut tokens = state.users.get(&login.name).into_iter().flat_map(|u| u.tokens.values());
+        let token =
+            tokens.find(|token| token.sha256 == hash).ok_or(ApiError::InvalidCredentials)?;
+        Ok(Authentication::Token { expires_at: token.expires_at })
+    })
+}
+
+impl Logins {
+    /// Verifies credentials that are not cached and returns their user. Password checks are queued
+    /// and rate-limited.
+    async fn check(
+        &self,
+        store: &Store,
+        address: Option<IpAddr>,
+        credentials: &Credentials,
+    ) -> Result<Option<String>, ApiError> {
+        let Logins { passwords, throttle, .. } = self;
+        // Tokens cannot be guessed, so only passwords are rate-limited.
+        let throttle_address =
+            address.filter(|_| matches!(credentials, Credentials::Password { .. }));
+        let check_throttle =
+            || match throttle_address.and_then(|address| throttle.retry_after(address)) {
+                Some(seconds) => Err(ApiError::TooManyLogins { seconds }),
+                None => Ok(()),
+            };
+        check_throttle()?;
+        let _permit = match credentials {
+            Credentials::Token(_) => None,
+            Credentials::Password { .. } => {
+                let permit =
+                    passwords.acquire().await.ok_or(ApiError::TooManyLogins { seconds: 1 })?;
+                // While this check was queued, the same credentials may have been verified, or
+                // other attempts from the address may have failed.
+                if let Some(cached) = passwords.cached_user(store, credentials) {
+                    return Ok(Some(cached));
+                }
+                check_throttle()?;
+                Some(permit)
+            }
+        };
+        let name = passwords.check(store, credentials).await;
+        if let Some(address) = throttle_address {
+            throttle.record(address, name.is_some());
+        }
+        Ok(name)
+    }
+}
+
+async fn verify(
+    shared: &Shared,
+    peer: Peer,
+    credentials: &Credentials,
+) -> Result<Arc<Login>, ApiError> {
+    let (logins, store) = (shared.logins.clone(), shared.api.store.clone());
+    let mut name = logins.passwords.cached_user(&store, credentials);
+    if name.is_none() {
+        let (address, owned_credentials) = (peer.address(), credentials.clone());
+        // The check continues if the client disconnects. If it takes longer than the client's
+        // timeout, the retry finds the cached result.
+        let check =
+            tokio::spawn(async move { logins.check(&store, address, &owned_credentials).await });
+        name = check.await.map_err(|_| ApiError::TooManyRequests)??;
+    }
+    let login = name.and_then(|name| shared.api.store.read(|state| login(state, &name)));
+    login.ok_or(ApiError::InvalidCredentials)
+}
+
+/// Verifies a user name with a password or token from a form or request body.
+///
+/// # Errors
+/// The credentials are invalid, or the client is rate-limited.
+pub(crate) async fn verify_submitted(
+    shared: &Shared,
+    peer: Peer,
+    name: &str,
+    password: &str,
+) -> Result<(Arc<Login>, Authentication), ApiError> {
+    let password = Secret::new(password.as_bytes().to_vec());
+    let credentials = Credentials::Password { name: name.to_string(), password };
+    let login = verify(shared, peer, &credentials).await?;
+    let authentication = kind_of(shared, &login, Some(credentials))?;
+    Ok((login, authentication))
+}
+
+fn login(state: &State, name: &str) -> Option<Arc<Login>> {
+    let permissions = state.users.get(name)?.permissions.clone();
+    Some(Arc::new(Login { name: name.to_string(), permissions }))
+}
+
+/// Asks a master to authenticate a request that this node cannot verify.
+///
+/// # Errors
+/// No master is reachable, or the credentials are invalid.
+pub(crate) async fn verify_on_master(call: &RequestContext) -> Result<Principal, ApiError> {
+    let request = RequestContext {
+        forward_target: call.forward_target,
+        ..whoami_request(&call.shared, call.peer, &call.headers)
+    };
+    let content = Content { body: axum::body::Body::empty(), upgrade: None };
+    identity(route_boxed(whoami()?, &request, content).await?).await
+}
+
+/// Routes a request. The future is boxed because a handler may call [`verify_on_master`]
+/// recursively.
+fn route_boxed(
+    target: RouteMatch,
+    call: &RequestContext,
+    content: Content,
+) -> BoxFuture<'_, Result<Reply, ApiError>> {
+    Box::pin(relay::route_request(target, call, content))
+}
+
+fn whoami() -> Result<RouteMatch, ApiError> {
+    endpoint::find(&Method::GET, WHOAMI_PATH).ok_or(ApiError::NoRoute)
+}
+
+/// Builds a `whoami` request with a client's credentials for a master to verify.
+fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> RequestContext {
+    let uri = Uri::from_static(WHOAMI_PATH);
+    RequestContext {
+        warnings: Arc::default(),
+        shared: shared.clone(),
+        api_override: None,
+        peer,
+        principal: Principal::Unverified,
+        forward_target: None,
+        method: Method::GET,
+        headers: credentials::credential_headers(headers),
+        query: Query::of(&uri),
+        uri,
+        path: WHOAMI_PATH.into(),
+        hangup: <_>::default(),
+        access: <_>::default(),
+    }
+}
+
+/// Parses the response to a [`whoami_request`].
+async fn identity(response: Reply) -> Result<Principal, ApiError> {
+    let unavailable =
+        || ApiError::NoMaster("no master is available to verify the credentials".into());
+    if response.status().is_server_error() {
+        return Err(unavailable());
+    }
+    let success = response.status().is_success();
+    let body = response.into_body().collect().await.map_err(|_| unavailable())?.to_bytes();
+    let parsed = serde_json::from_slice(&body).ok().filter(|_| success);
+    let WhoAmI { user, rights: permissions } = parsed.ok_or(ApiError::InvalidCredentials)?;
+    Ok(match user {
+        Some(name) => Principal::User(Arc::new(Login { name, permissions })),
+        None => Principal::Trusted,
+    })
+}

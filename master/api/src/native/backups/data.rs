@@ -1,0 +1,75 @@
+//! Sends the data of a full backup to the client, and receives host directories from it.
+
+use super::{FrameSender, check_host_path, leader, resolve_options, respond_with_frames};
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::native::{agents, open, parse, stream_permit, volumes::upload};
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::backup::plan_backup;
+use bramble_core::model::BackupOptions;
+use bramble_master::backup::{Destination, Directory, FullBackup, Leader, Outcome};
+use bramble_master::streams::AgentStream;
+use bramble_protocol::backup::{BackupContents, BackupFrame, BackupItem};
+use bramble_protocol::message::StreamRequest;
+use bramble_protocol::volume::VolumeRequest;
+use futures_util::TryStreamExt;
+use http::StatusCode;
+
+const BUSY: &str = "another backup is running. Try again when it has finished";
+
+struct ClientDestination<'a> {
+    leader: &'a Leader,
+    frames: FrameSender,
+}
+
+impl Destination for ClientDestination<'_> {
+    async fn progress(&mut self, step: &str) -> Outcome<()> {
+        self.frames.send(BackupFrame::Progress(step.into())).await
+    }
+
+    async fn save_archive(&mut self, item: BackupItem, mut archive: AgentStream) -> Outcome<()> {
+        self.frames.send(BackupFrame::Item(item)).await?;
+        while let Some(chunk) = archive.next_chunk().await? {
+            self.frames.send(BackupFrame::Data(chunk)).await?;
+        }
+        Ok(())
+    }
+
+    async fn save_directory(&mut self, item: BackupItem, directory: &Directory) -> Outcome<()> {
+        let archive =
+            self.leader.open_directory(directory, VolumeRequest::Export { snapshot: None }).await?;
+        self.save_archive(item, archive).await
+    }
+}
+
+/// `POST backups/data`.
+pub(crate) async fn send_data(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let (leader, options): (_, BackupOptions) = (leader(call)?, parse(call, body).await?);
+    let plan = leader.store.read(|state| {
+        let options = resolve_options(state, options)?;
+        plan_backup(state, &options).map_err(ApiError::Volume)
+    })?;
+    respond_with_frames(call, |frames| async move {
+        let (activity, started_at) =
+            (leader.offers.backup.begin().ok_or(BUSY)?, leader.store.date());
+        let destination = &mut ClientDestination { leader: &leader, frames };
+        let omitted =
+            FullBackup { leader: &leader, activity: &activity, destination }.run(&plan).await?;
+        Ok(BackupContents { started_at, omitted, ..BackupContents::default() })
+    })
+}
+
+/// `PUT restore/directory?agent=&path=`.
+pub(crate) async fn import_directory(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let [agent, path] = ["agent", "path"].map(|key| call.query.get(key).unwrap_or_default());
+    check_host_path(path)?;
+    let agent_id =
+        call.api().store.read(|state| agents::find(state, agent).map(|agent| agent.id.clone()))?;
+    let _permit = stream_permit(&call.shared)?;
+    let request =
+        StreamRequest::HostDirectory { path: path.into(), request: Some(VolumeRequest::Import) };
+    let stream = open(call.api(), &agent_id, request).await?;
+    upload(stream, body.into_data_stream().map_err(|_| ApiError::BodyTruncated)).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}

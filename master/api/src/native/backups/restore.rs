@@ -1,0 +1,197 @@
+//! Adds the state of a full backup to an empty cluster. The client sends the data separately.
+
+use super::leader;
+use crate::call::RequestContext;
+use crate::change;
+use crate::error::ApiError;
+use crate::native::{query_agent, volumes::wait_for_first_agent};
+use crate::transport::body;
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::backup::{RestorePlan, RestoreRequest, plan_restore};
+use bramble_core::command::{BackupChange, Command, RestoredRecord};
+use bramble_core::model::{HostDirectory, NodeRole, RestoreRecord, State};
+use bramble_io::backup::BACKUP_BYTES_MAX;
+use bramble_master::backup::{Leader, SavedCluster, loaded_images};
+use bramble_protocol::backup::{BackupContents, ItemKind, backup_id};
+use bramble_protocol::message::StreamRequest;
+use bramble_protocol::native::RestoreView;
+use bramble_protocol::secret::Secret;
+use bramble_protocol::{FIRST_USER_CODE, codec};
+use futures_util::future::join_all;
+use http::StatusCode;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+/// The size of the records in one command. A larger app loses its oldest versions.
+const BATCH_BYTES: usize = 1024 * 1024;
+/// The state does not record the ports of nodes. The client also looks for masters by mDNS.
+const DEFAULT_QUIC_PORT: u16 = 7443;
+
+/// `POST restore?dryRun=&node=OLD=NEW`. The body is the unencrypted state file of a full backup.
+pub(crate) async fn restore(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let leader = leader(call)?;
+    let limit = usize::try_from(BACKUP_BYTES_MAX).unwrap_or(usize::MAX);
+    let file = body::read_within(&call.headers, body, limit).await?;
+    let saved = tokio::task::spawn_blocking(move || SavedCluster::decode(&file))
+        .await
+        .map_err(|error| error.to_string());
+    let saved = saved.and_then(|decoded| decoded).map_err(ApiError::Argument)?;
+    let request = request(call, &saved)?;
+    wait_for_first_agent(call).await;
+    let current = leader.store.read(State::clone);
+    if current.cluster.as_ref().is_some_and(|cluster| cluster.id == saved.cluster_id) {
+        let message = "the backup is from this cluster. Restore it onto new nodes, or restore single volumes with --volume NAME";
+        return Err(ApiError::Volume(message.into()));
+    }
+    let mut plan =
+        plan_restore(&current, saved.state.clone(), &request).map_err(ApiError::Volume)?;
+    check_old_masters(&saved).await?;
+    let (pending_directories, missing) = vacant_directories(call, &saved.contents, &mut plan).await;
+    let view = RestoreView {
+        resumed: current.restore.is_some(),
+        has_apps: current.restore.as_ref().is_some_and(|restore| restore.has_all_records),
+        apps: saved.state.apps.len(),
+        jobs: saved.state.lasting_jobs().count(),
+        nodes: plan.nodes.iter().map(|(old, new)| (old.clone(), current.agent_name(new))).collect(),
+        pending_volumes: plan.pending_volumes.clone(),
+        pending_directories,
+        missing,
+        has_schedule: saved.state.backups.is_some(),
+        warnings: plan.warnings.clone(),
+    };
+    if !call.query.flag("dryRun", false) && !view.has_apps {
+        commit(call, &leader, request.backup, plan, saved.secrets).await?;
+    }
+    Ok(reply::json(StatusCode::OK, &view))
+}
+
+fn request(call: &RequestContext, saved: &SavedCluster) -> Result<RestoreRequest, ApiError> {
+    let nodes = call.query.all("node").map(|pair| {
+        let (old, new) = pair
+            .split_once('=')
+            .ok_or_else(|| ApiError::Argument(format!("node '{pair}' must be OLD=NEW")))?;
+        Ok((old.into(), new.into()))
+    });
+    let volumes = saved.contents.items.iter().filter(|item| item.kind == ItemKind::Volume);
+    Ok(RestoreRequest {
+        backup: format!("{} {}", saved.cluster_id, backup_id(saved.contents.started_at)),
+        nodes: nodes.collect::<Result<_, ApiError>>()?,
+        unpacked: volumes
+            .clone()
+            .filter(|item| !item.is_archive)
+            .map(|item| item.name.clone())
+            .collect(),
+        sizes: volumes.map(|item| (item.name.clone(), item.bytes)).collect(),
+    })
+}
+
+/// Fails if a master of the old cluster responds at its last address.
+async fn check_old_masters(saved: &SavedCluster) -> Result<(), ApiError> {
+    let masters = saved.state.nodes.values().filter(|node| node.role != NodeRole::Agent);
+    let addresses = masters.filter_map(|node| {
+        let ip = saved.state.agents.get(&node.id.agent())?.reach.ip.parse().ok()?;
+        Some((&node.name, SocketAddr::new(ip, DEFAULT_QUIC_PORT)))
+    });
+    let probes = addresses.map(|(name, address)| async move {
+        bramble_net::is_master_at(address, &saved.ca_certificate)
+            .await
+            .then_some((name, address.ip()))
+    });
+    join_all(probes).await.into_iter().flatten().next().map_or(Ok(()), |(name, ip)| {
+        Err(ApiError::Volume(format!("{name}, a master of the old cluster, is running at {ip}. Switch all old nodes off first")))
+    })
+}
+
+/// Returns the host directories that a restore can fill, and describes those that their nodes refuse.
+/// One that already has files gets a warning.
+async fn vacant_directories(
+    call: &RequestContext,
+    contents: &BackupContents,
+    plan: &mut RestorePlan,
+) -> (Vec<HostDirectory>, Vec<String>) {
+    let (mut vacant, mut refused, mut taken) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for item in contents.items.iter().filter(|item| item.kind == ItemKind::HostDirectory) {
+        let Some(agent_id) = plan.nodes.get(&item.node) else { continue };
+        let node = call.api().store.read(|state| state.agent_name(agent_id));
+        let request = StreamRequest::HostDirectory { path: item.name.clone(), request: None };
+        match query_agent(call.api(), agent_id, request).await {
+            Ok(_) if !taken.insert((agent_id, &item.name)) => {
+                refused.push(format!(
+                    "{item} is not restored, because another one goes to the same path on {node}"
+                ));
+            }
+            Ok(true) => {
+                vacant.push(HostDirectory { node: item.node.clone(), path: item.name.clone() })
+            }
+            Ok(false) => plan
+                .warnings
+                .push(format!("{} on {node} already has files, which stay as they are", item.name)),
+            Err(error) => {
+                refused.push(format!("{item} is not restored to {node}: {}", error.message()))
+            }
+        }
+    }
+    (vacant, refused)
+}
+
+async fn commit(
+    call: &RequestContext,
+    leader: &Leader,
+    backup: String,
+    plan: RestorePlan,
+    secrets: BTreeMap<String, Secret>,
+) -> Result<(), ApiError> {
+    let RestorePlan { nodes, mut records, .. } = plan;
+    let images = loaded_images(leader).await.map_err(ApiError::Volume)?;
+    for record in &mut records {
+        // An image whose manifest was not saved has another digest now.
+        if let RestoredRecord::Image(name, image) = record {
+            let loaded =
+                images.keys().filter(|(other, _)| other == name).map(|(_, digest)| digest.clone());
+            let loaded: BTreeSet<String> = loaded.collect();
+            if !loaded.is_empty() {
+                image.digests = loaded;
+            }
+        }
+    }
+    let command = |records, has_all_records| {
+        let restore =
+            RestoreRecord { backup: backup.clone(), nodes: nodes.clone(), has_all_records };
+        Command::ChangeBackups(BackupChange::Restore { restore, records })
+    };
+    change::commit(call, command(Vec::new(), false)).await?;
+    for (name, value) in secrets.iter().filter(|(name, _)| *name != FIRST_USER_CODE) {
+        if !leader.store.read(|state| state.secrets.contains_key(name)) {
+            change::with_propose_timeout(call.api().vault.put(name, value)).await??;
+        }
+    }
+    for batch in batches(records) {
+        change::commit(call, command(batch, false)).await?;
+    }
+    change::commit(call, command(Vec::new(), true)).await.map(drop)
+}
+
+fn batches(records: Vec<RestoredRecord>) -> Vec<Vec<RestoredRecord>> {
+    let size = |record: &RestoredRecord| codec::to_bytes(record).map_or(0, |bytes| bytes.len());
+    let (mut batches, mut free): (Vec<Vec<RestoredRecord>>, usize) = (Vec::new(), 0);
+    for mut record in records {
+        let mut bytes = size(&record);
+        while let RestoredRecord::App(app, _) = &mut record
+            && bytes > BATCH_BYTES
+            && !app.versions.is_empty()
+        {
+            app.versions.remove(0);
+            bytes = size(&record);
+        }
+        match batches.last_mut().filter(|_| bytes <= free) {
+            Some(batch) => batch.push(record),
+            None => {
+                batches.push(vec![record]);
+                free = BATCH_BYTES;
+            }
+        }
+        free = free.saturating_sub(bytes);
+    }
+    batches
+}

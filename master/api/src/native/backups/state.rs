@@ -1,0 +1,65 @@
+//! Exports the cluster's data and keys for `bramble backup`.
+
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::native::parse;
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_io::backup;
+use bramble_master::backup::BackupError;
+use bramble_protocol::native::BackupPassphrase;
+use bramble_protocol::secret::Secret;
+use http::StatusCode;
+
+/// Minimum passphrase length in characters.
+const PASSPHRASE_MIN: usize = 8;
+
+/// `GET backup`. The response contains every key unencrypted; the client encrypts it.
+pub(crate) async fn backup(call: &RequestContext) -> Result<Reply, ApiError> {
+    Ok(reply::typed(StatusCode::OK, "application/octet-stream", create(call, None).await?))
+}
+
+/// `POST backups/state`.
+pub(crate) async fn sealed_backup(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let BackupPassphrase { passphrase } = parse(call, body).await?;
+    Ok(reply::typed(
+        StatusCode::OK,
+        "application/octet-stream",
+        encrypted_backup(call, &passphrase).await?,
+    ))
+}
+
+pub(super) fn check_passphrase(passphrase: &str) -> Result<(), ApiError> {
+    let text = || format!("the passphrase must have at least {PASSPHRASE_MIN} characters");
+    (passphrase.chars().count() >= PASSPHRASE_MIN)
+        .then_some(())
+        .ok_or_else(|| ApiError::Argument(text()))
+}
+
+/// Creates a backup that is encrypted with `passphrase`.
+///
+/// # Errors
+/// The passphrase is too short, or the backup failed.
+pub(crate) async fn encrypted_backup(
+    call: &RequestContext,
+    passphrase: &str,
+) -> Result<Vec<u8>, ApiError> {
+    check_passphrase(passphrase)?;
+    create(call, Some(Secret::new(passphrase.as_bytes().to_vec()))).await
+}
+
+async fn create(call: &RequestContext, passphrase: Option<Secret>) -> Result<Vec<u8>, ApiError> {
+    let source = call.api().backup.clone();
+    // Encoding a large state takes a while.
+    let export = move || {
+        let plaintext = source()?;
+        let Some(passphrase) = passphrase else { return Ok(plaintext) };
+        backup::seal(&plaintext, &passphrase).map_err(BackupError::File)
+    };
+    let export = tokio::task::spawn_blocking(export).await;
+    let failed = |error: &dyn std::error::Error| {
+        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+        ApiError::Backup(format!("{error}{cause}"))
+    };
+    export.map_err(|e| failed(&e))?.map_err(|e| failed(&e))
+}

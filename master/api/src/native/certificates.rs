@@ -1,0 +1,14 @@
+//! The HTTPS certificates that gateways serve.
+
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::transport::reply::{self, Reply};
+use bramble_protocol::native::HostCertificates;
+use http::StatusCode;
+
+/// `GET certificates`.
+pub(crate) fn certificates(call: &RequestContext) -> Result<Reply, ApiError> {
+    let certificates = call.api().certificates.as_ref().map(|source| source());
+    let response = HostCertificates { certificates: certificates.unwrap_or_default() };
+    Ok(reply::json(StatusCode::OK, &response))
+}

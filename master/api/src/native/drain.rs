@@ -1,0 +1,146 @@
+//! Starts and stops draining an agent, and lists its remaining tasks.
+
+use super::agents::{drain_state, find, leaving_volumes};
+use crate::call::RequestContext;
+use crate::change;
+use crate::error::ApiError;
+use crate::transport::reply::{self, Reply};
+use bramble_core::command::{Command, FrameworkChange, VolumeChange};
+use bramble_core::deploy::{self, DrainStatus, RemainingTask};
+use bramble_core::model::{AgentId, Goal, Instance, State};
+use bramble_core::scheduler::Reason;
+use bramble_protocol::native::{DrainTask, DrainView};
+use bramble_protocol::timestamp;
+use http::StatusCode;
+
+/// `GET agents/{agent}/drain`.
+pub(crate) fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let response = call.api().store.read(|state| view(state, name))?;
+    Ok(reply::json(StatusCode::OK, &response))
+}
+
+/// `POST` and `DELETE agents/{agent}/drain`. Both are idempotent.
+pub(crate) async fn change(
+    call: &RequestContext,
+    name: &str,
+    draining: bool,
+) -> Result<Reply, ApiError> {
+    let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
+    tracing::info!(%agent_id, draining = draining, "changing agent drain state");
+    let moves_volumes = draining && call.query.flag("moveVolumes", false);
+    if moves_volumes {
+        super::volumes::require_level(call)?;
+    }
+    let evacuate = Command::ChangeVolume(VolumeChange::Evacuate { agent_id: agent_id.clone() });
+    let kills_tasks = draining && call.query.flag("killFrameworkTasks", false);
+    let drained = agent_id.clone();
+    let command =
+        if draining { Command::Drain { agent_id } } else { Command::Undrain { agent_id } };
+    change::commit(call, command).await?;
+    if moves_volumes {
+        change::commit(call, evacuate).await?;
+    }
+    for kill in call
+        .api()
+        .store
+        .read(|state| if kills_tasks { framework_kills(state, &drained) } else { Vec::new() })
+    {
+        change::commit(call, kill).await?;
+    }
+    one(call, name)
+}
+
+/// Returns the commands that stop the containers of frameworks on an agent. A custom executor may ignore a KILL event.
+fn framework_kills(state: &State, agent_id: &AgentId) -> Vec<Command> {
+    let kill = |instance: &Instance| {
+        let run = instance.owner.framework().filter(|_| instance.goal == Goal::Running)?;
+        let change = match run.task.clone() {
+            Some(task_id) => FrameworkChange::Kill { task_id },
+            None => FrameworkChange::Shutdown { executor: instance.id.clone() },
+        };
+        Some(Command::ChangeFramework { id: run.framework.clone(), change })
+    };
+    state.tasks_on(agent_id).filter_map(|(instance, _)| kill(instance)).collect()
+}
+
+fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
+    let agent = find(state, name)?;
+    let tasks = deploy::remaining_tasks(state, &agent.id);
+    Ok(DrainView {
+        agent_id: agent.id.to_string(),
+        host: agent.name.clone(),
+        state: drain_state(state, &agent.id).into(),
+        since: state.draining.get(&agent.id).map(|drain| timestamp::format(drain.since)),
+        tasks: tasks.iter().flat_map(|remaining| rows(state, &agent.id, remaining)).collect(),
+        volumes: leaving_volumes(state, &agent.id).map(|volume| volume.name.clone()).collect(),
+    })
+}
+
+/// Lists the container of a framework as the tasks that it runs, under the framework's IDs.
+fn rows(state: &State, agent_id: &AgentId, remaining: &RemainingTask<'_>) -> Vec<DrainTask> {
+    let mut row = DrainTask {
+        id: remaining.task.id.to_string(),
+        app: remaining.instance.app_id.to_string(),
+        goes: remaining.status.leaves_automatically(),
+        message: describe_drain_status(state, agent_id, &remaining.status),
+    };
+    let Some(framework) =
+        remaining.instance.owner.framework().and_then(|run| state.framework(&run.framework))
+    else {
+        return vec![row];
+    };
+    let tasks =
+        framework.tasks.iter().filter(|(_, task)| task.instance_id == remaining.instance.id);
+    let mut ids: Vec<String> = tasks.map(|(id, _)| id.clone()).collect();
+    if remaining.status == DrainStatus::Run {
+        let name = &framework.info.name;
+        row.message = match ids.len() {
+            0 => format!("an idle executor of framework {name}, which is being shut down"),
+            _ => format!(
+                "waiting for this task of framework {name} to end. Drain with --kill-framework-tasks, or run `bramble frameworks kill TASK`"
+            ),
+        };
+    }
+    ids.extend(ids.is_empty().then(|| row.id.clone()));
+    ids.into_iter().map(|id| DrainTask { id, ..row.clone() }).collect()
+}
+
+/// Explains why a task is still on an agent.
+fn describe_drain_status(state: &State, agent_id: &AgentId, status: &DrainStatus) -> String {
+    match status {
+        DrainStatus::Run => "waiting for the job run to finish".into(),
+        DrainStatus::NotDraining => "its agent is not draining".into(),
+        DrainStatus::Stopping => "stopping".into(),
+        DrainStatus::Migrating => "will migrate as soon as its app can spare it".into(),
+        DrainStatus::Unreachable => {
+            "its agent is unreachable; the app's unreachableStrategy applies".into()
+        }
+        DrainStatus::Data => "cannot migrate: its app has a volume on this node. Drain with \
+             --move-volumes, or run `bramble volume move`"
+            .into(),
+        DrainStatus::Device => {
+            "cannot migrate: it uses a device on this node. Unplug the device to move the \
+             task"
+                .into()
+        }
+        DrainStatus::Deployments(ids) => {
+            let ids: Vec<&str> = ids.iter().map(|id| id.as_str()).collect();
+            format!("will migrate after deployment {} finishes", ids.join(", "))
+        }
+        DrainStatus::NoCapacity(agents) => {
+            let others = agents.iter().filter(|(id, _)| id != agent_id);
+            let others: Vec<String> = others.map(|(id, why)| refusal(state, id, why)).collect();
+            if others.is_empty() {
+                "cannot migrate: there is no other agent".into()
+            } else {
+                format!("cannot migrate: no other agent can run it: {}", others.join("; "))
+            }
+        }
+    }
+}
+
+fn refusal(state: &State, agent_id: &AgentId, reasons: &[Reason]) -> String {
+    let host = state.agents.get(agent_id).map_or(agent_id.as_str(), |agent| agent.name.as_str());
+    let reasons: Vec<String> = reasons.iter().map(Reason::describe).collect();
+    format!("{host}: {}", reasons.join(", "))
+}

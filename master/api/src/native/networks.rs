@@ -1,0 +1,209 @@
+//! Lists, creates and removes networks.
+
+use crate::call::RequestContext;
+use crate::change;
+use crate::error::ApiError;
+use crate::transport::body;
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::command::{Command, Rejection};
+use bramble_core::docker::NETWORK_MODES;
+use bramble_core::level;
+use bramble_core::model::{
+    App, AppId, NetworkOrigin, NetworkRecord, OwnerId, State, Time, check_network_name,
+};
+use bramble_core::services::{self, Readiness};
+use bramble_master::propose::ProposeError;
+use bramble_protocol::native::{
+    MemberInstance, NetworkMember, NetworkTask, NetworkView, Networks, NewNetwork,
+};
+use bramble_protocol::rest::error::FieldError;
+use bramble_protocol::timestamp;
+use http::StatusCode;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of labels of a network.
+const LABELS_MAX: usize = 32;
+/// Maximum size of a network's label keys and values together.
+const LABEL_BYTES_MAX: usize = 2048;
+
+/// `GET networks`.
+pub(crate) fn list(call: &RequestContext) -> Reply {
+    let networks = views(call, |_| true);
+    let members = if call.query.flag("members", false) {
+        call.api().store.read(members)
+    } else {
+        BTreeMap::new()
+    };
+    reply::json(StatusCode::OK, &Networks { networks, members })
+}
+
+/// `GET networks/{network}`.
+pub(crate) fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let (network, now) = (find(call, name)?, call.shared.api.store.now());
+    let tasks = Some(call.api().store.read(|state| tasks(state, name, now)));
+    Ok(reply::json(StatusCode::OK, &NetworkView { tasks, ..network }))
+}
+
+/// `POST networks`.
+pub(crate) async fn create(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let body = body::any_json(&call.headers, body).await?;
+    let network: NewNetwork = serde_json::from_value(body).map_err(|error| {
+        ApiError::WrongType { details: vec![FieldError::new("/", error.to_string())] }
+    })?;
+    validate(&network)?;
+    require_level(call)?;
+    let NewNetwork { name, internal, labels } = network;
+    change::commit(call, Command::CreateNetwork { name: name.clone(), internal, labels }).await?;
+    tracing::info!(name, "network created");
+    Ok(reply::json(StatusCode::CREATED, &find(call, &name)?))
+}
+
+/// `DELETE networks/{network}`.
+pub(crate) async fn remove(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    require_level(call)?;
+    let network = find(call, name)?;
+    change::commit(call, Command::RemoveNetwork { name: name.into() }).await?;
+    tracing::info!(name, "network removed");
+    Ok(reply::json(StatusCode::OK, &network))
+}
+
+fn require_level(call: &RequestContext) -> Result<(), ApiError> {
+    call.require_level(level::NETWORKS, "networks")
+}
+
+fn validate(NewNetwork { name, labels, .. }: &NewNetwork) -> Result<(), ApiError> {
+    let mut details = Vec::new();
+    if let Err(rule) = check_network_name(name) {
+        details.push(FieldError::new("/name", rule));
+    } else if NETWORK_MODES.contains(&name.as_str()) {
+        let message = format!("'{name}' is reserved for a network mode. Choose another name");
+        details.push(FieldError::new("/name", message));
+    }
+    let bytes: usize = labels.iter().map(|(key, value)| key.len() + value.len()).sum();
+    if labels.len() > LABELS_MAX || bytes > LABEL_BYTES_MAX {
+        let message =
+            format!("must have at most {LABELS_MAX} labels, with {LABEL_BYTES_MAX} bytes in total");
+        details.push(FieldError::new("/labels", message));
+    } else if labels.contains_key("") {
+        details.push(FieldError::new("/labels", "a key must not be empty"));
+    }
+    if details.is_empty() { Ok(()) } else { Err(ApiError::NotValid { details }) }
+}
+
+fn find(call: &RequestContext, name: &str) -> Result<NetworkView, ApiError> {
+    let unknown = || ProposeError::Rejected(Rejection::NetworkUnknown(name.into())).into();
+    views(call, |other| other == name).pop().ok_or_else(unknown)
+}
+
+/// Returns the selected networks that the client may see. A network that only other groups use is
+/// hidden, because its name reveals their projects.
+pub(crate) fn views(call: &RequestContext, is_selected: impl Fn(&str) -> bool) -> Vec<NetworkView> {
+    let is_filtered = call.api_override.is_some();
+    let in_use = is_filtered.then(|| call.shared.api.store.read(State::network_users));
+    call.api().store.read(|state| {
+        let users = state.network_users();
+        let is_hidden = |name: &str| {
+            !users.contains_key(name) && in_use.as_ref().is_some_and(|all| all.contains_key(name))
+        };
+        let networks = state.overlay.networks.iter();
+        let networks = networks.filter(|(name, _)| is_selected(name) && !is_hidden(name));
+        networks
+            .map(|(name, record)| view(state, (name, record), users.get(name), is_filtered))
+            .collect()
+    })
+}
+
+fn view(
+    state: &State,
+    (name, record): (&str, &NetworkRecord),
+    users: Option<&BTreeSet<AppId>>,
+    is_filtered: bool,
+) -> NetworkView {
+    let (origin, project) = match &record.origin {
+        NetworkOrigin::User => ("user", None),
+        NetworkOrigin::FirstUse => ("first-use", None),
+        NetworkOrigin::Project(project) => ("project", Some(project)),
+    };
+    let mut view = NetworkView {
+        name: name.into(),
+        internal: record.internal,
+        labels: record.labels.clone(),
+        created_at: timestamp::format(record.created_at),
+        origin: origin.into(),
+        project: project.filter(|_| !is_filtered).cloned(),
+        ..NetworkView::default()
+    };
+    for id in users.into_iter().flatten() {
+        let app = state.apps.get(id).map(|record| &*record.app);
+        if app.is_some_and(|app| app.policy().project() == project.map(String::as_str)) {
+            view.project = project.cloned();
+        }
+        match id.owner() {
+            OwnerId::Job(job) => view.jobs.push(job.into()),
+            _ if app.is_some_and(App::is_pod) => view.pods.push(id.to_string()),
+            _ => view.apps.push(id.to_string()),
+        }
+    }
+    view
+}
+
+/// Returns the tasks on a network, with the names and readiness that gateways use for DNS.
+fn tasks(state: &State, network: &str, now: Time) -> Vec<NetworkTask> {
+    let holders = state.instances.values();
+    let holders =
+        holders.filter_map(|instance| Some((instance.address?.address, instance.task.as_ref()?)));
+    let holders: BTreeMap<_, _> = holders.collect();
+    let mut tasks = Vec::new();
+    for (app, groups) in services::TableBuilder::of(state, now).members {
+        for group in groups.iter() {
+            let Some(attachment) =
+                group.attachments.iter().find(|attachment| attachment.network == network)
+            else {
+                continue;
+            };
+            tasks.extend(group.tasks.iter().filter_map(|member| {
+                let task = holders.get(&member.address)?;
+                Some(NetworkTask {
+                    id: task.id.to_string(),
+                    app: app.to_string(),
+                    address: member.address.to_string(),
+                    node: state
+                        .agents
+                        .get(&task.agent_id)
+                        .map_or(&task.host, |agent| &agent.name)
+                        .clone(),
+                    ready: member.readiness == Some(Readiness::Ready),
+                    names: attachment.names.iter().chain([&member.hostname]).cloned().collect(),
+                })
+            }));
+        }
+    }
+    tasks
+}
+
+fn members(state: &State) -> BTreeMap<String, NetworkMember> {
+    let networks = |app: &App| -> Vec<String> {
+        state.attachments_of(app).into_iter().map(|attachment| attachment.network).collect()
+    };
+    let mut members: BTreeMap<String, NetworkMember> = BTreeMap::new();
+    for (id, record) in &state.apps {
+        let networks = networks(&record.app);
+        if !networks.is_empty() {
+            let member = members.entry(id.to_string()).or_default();
+            member.service_ports = services::published_service_ports(state, &record.app);
+            member.networks = networks;
+        }
+    }
+    for instance in state.instances.values() {
+        let Some(held) = instance.task_address() else { continue };
+        let view = MemberInstance {
+            address: held.address.to_string(),
+            networks: state.app_of(instance).map(networks).unwrap_or_default(),
+            closed_host_ports: services::closed_host_ports(state, instance),
+        };
+        let member = members.entry(instance.app_id.to_string()).or_default();
+        member.instances.insert(instance.id.to_string(), view);
+    }
+    members
+}

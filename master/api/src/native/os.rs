@@ -1,0 +1,255 @@
+//! Nodes that run from an OS image: their slots and updates, logs, disks and power. Masters without an
+//! agent are included and addressed by node id.
+//!
+//! The client orders the updates: it waits for each node to come back before it updates the next.
+
+use super::agents::find;
+use super::{images, open, parse, query_agent};
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::model::{AgentId, NodeRole, State};
+use bramble_master::streams::StreamError;
+use bramble_protocol::message::{
+    DiskChange, DiskUse, OsDisks, OsReply, OsRequest, OsSlots, StreamRequest,
+};
+use bramble_protocol::native::{MasterView, OsLog, OsView};
+use futures_util::future::join_all;
+use http::StatusCode;
+use std::time::Duration;
+
+/// A disk may have to spin up before it can be read.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const FORMAT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// `GET os`: the OS slots of every node, or the error for a node that does not respond.
+pub(crate) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
+    Ok(reply::json(StatusCode::OK, &all_views(call).await))
+}
+
+async fn all_views(call: &RequestContext) -> Vec<OsView> {
+    let nodes: Vec<OsView> = call.api().store.read(|state| {
+        let agents = state.agents.values().map(|agent| view(&agent.id, &agent.name, false));
+        agents.chain(masters_only(state)).collect()
+    });
+    let views = join_all(nodes.into_iter().map(|view| async move {
+        match slots(call, &AgentId::new(view.agent_id.as_str())).await {
+            Ok(slots) => OsView { slots: Some(slots), ..view },
+            Err(error) => OsView { message: Some(error.to_string()), ..view },
+        }
+    }));
+    views.await
+}
+
+fn view(id: &AgentId, host: &str, master_only: bool) -> OsView {
+    OsView { agent_id: id.to_string(), host: host.into(), master_only, ..OsView::default() }
+}
+
+fn masters_only(state: &State) -> impl Iterator<Item = OsView> {
+    let masters = state.nodes.values().filter(|node| node.role == NodeRole::Master);
+    masters.map(|node| view(&node.id.agent(), &node.name, true))
+}
+
+/// `GET agents/{agent}/os`.
+pub(crate) async fn one(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let (id, view) = find_node(call, name)?;
+    let slots = Some(slots(call, &id).await?);
+    Ok(reply::json(StatusCode::OK, &OsView { slots, ..view }))
+}
+
+/// `POST agents/{agent}/os`: installs an update file in the spare slot. Progress is reported in the
+/// same format as for image uploads.
+pub(crate) async fn stage(
+    call: &RequestContext,
+    name: &str,
+    file: Body,
+) -> Result<Reply, ApiError> {
+    let (id, _) = find_node(call, name)?;
+    // Query first, so that a node without slots fails before a hundred megabytes are uploaded.
+    slots(call, &id).await?;
+    tracing::info!(agent_id = %id, "sending OS update to agent");
+    images::upload(call, vec![id], StreamRequest::StageOs, file).await
+}
+
+/// `POST agents/{agent}/os/try?alone=&drained=&check=`.
+pub(crate) async fn try_spare(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    if call.query.flag("check", false) {
+        check_restart(call, &find_node(call, name)?.0)?;
+    }
+    let standalone = call.query.flag("alone", false);
+    let drained = call.query.flag("drained", false);
+    send_os_request(call, name, OsRequest::Try { self_confirm: standalone, drained }).await
+}
+
+/// `POST agents/{agent}/os/confirm`.
+pub(crate) async fn confirm(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    send_os_request(call, name, OsRequest::Confirm).await
+}
+
+async fn send_os_request(
+    call: &RequestContext,
+    name: &str,
+    request: OsRequest,
+) -> Result<Reply, ApiError> {
+    let (id, view) = find_node(call, name)?;
+    tracing::info!(agent_id = %id, ?request, "sending OS request to agent");
+    match query_agent(call.api(), &id, StreamRequest::Os(request)).await? {
+        OsReply::Refused(reason) => Err(refused(reason)),
+        OsReply::Slots(slots) => {
+            Ok(reply::json(StatusCode::OK, &OsView { slots: Some(slots), ..view }))
+        }
+        _ => Ok(reply::json(StatusCode::OK, &view)),
+    }
+}
+
+/// `POST agents/{agent}/os/reboot?force=`.
+pub(crate) async fn reboot(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let (id, view) = find_node(call, name)?;
+    check_restart(call, &id)?;
+    change(call, &id, OsRequest::Reboot).await?;
+    Ok(reply::json(StatusCode::OK, &view))
+}
+
+/// `POST agents/{agent}/os/shutdown?force=`.
+pub(crate) async fn shut_down(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let (id, view) = find_node(call, name)?;
+    let has_others = call.api().store.read(|state| state.nodes.len() > 1);
+    if has_others
+        && !call.query.flag("force", false)
+        && MasterView::needed_for_quorum(&masters(call), id.as_str())
+    {
+        return Err(ApiError::Node(format!(
+            "without {}, the cluster loses quorum, and its other nodes can no longer be managed. Shut \
+             down all nodes at once, or run `bramble os shutdown --force`",
+            view.host
+        )));
+    }
+    change(call, &id, OsRequest::ShutDown).await?;
+    Ok(reply::json(StatusCode::OK, &view))
+}
+
+/// `POST os/shutdown`: a node that stays on has the reason in its `message`.
+pub(crate) async fn shut_down_all(call: &RequestContext) -> Result<Reply, ApiError> {
+    // The requests leave together, because the leader is gone seconds after the first.
+    let views = join_all(all_views(call).await.into_iter().map(|view| async move {
+        if view.slots.is_none() {
+            return view;
+        }
+        let sent = ask(call, &AgentId::new(view.agent_id.as_str()), OsRequest::ShutDown).await;
+        OsView { message: sent.err().map(|error| error.to_string()), ..view }
+    }));
+    tracing::info!("shutting down all nodes");
+    Ok(reply::json(StatusCode::OK, &views.await))
+}
+
+/// `GET agents/{agent}/os/log?saved=`.
+pub(crate) async fn get_log(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    Ok(reply::json(StatusCode::OK, &OsLog { text: log(call, name).await? }))
+}
+
+pub(crate) async fn log(call: &RequestContext, name: &str) -> Result<String, ApiError> {
+    let request = OsRequest::Log { saved: call.query.flag("saved", false) };
+    match ask(call, &find_node(call, name)?.0, request).await? {
+        OsReply::Log(text) => Ok(text),
+        _ => Err(unexpected()),
+    }
+}
+
+/// `GET agents/{agent}/os/disks`.
+pub(crate) async fn get_disks(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    Ok(reply::json(StatusCode::OK, &disks(call, &find_node(call, name)?.0).await?))
+}
+
+pub(crate) async fn disks(call: &RequestContext, id: &AgentId) -> Result<OsDisks, ApiError> {
+    match ask(call, id, OsRequest::Disks).await? {
+        OsReply::Disks(disks) => Ok(disks),
+        _ => Err(unexpected()),
+    }
+}
+
+/// `PUT agents/{agent}/os/disks/{disk}?force=`.
+pub(crate) async fn use_disk(
+    call: &RequestContext,
+    (name, disk): (&str, &str),
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let ((id, view), wanted) = (find_node(call, name)?, parse::<DiskChange>(call, body).await?);
+    if wanted.purpose != DiskUse::Mount {
+        check_restart(call, &id)?;
+    }
+    change(call, &id, OsRequest::UseDisk { disk: disk.into(), change: wanted }).await?;
+    Ok(reply::json(StatusCode::OK, &view))
+}
+
+/// `DELETE agents/{agent}/os/mounts/{name}`.
+pub(crate) async fn unmount(
+    call: &RequestContext,
+    (name, mount): (&str, &str),
+) -> Result<Reply, ApiError> {
+    let (id, view) = find_node(call, name)?;
+    change(call, &id, OsRequest::Unmount { name: mount.into() }).await?;
+    Ok(reply::json(StatusCode::OK, &view))
+}
+
+fn masters(call: &RequestContext) -> Vec<MasterView> {
+    super::master_views(call).unwrap_or_default()
+}
+
+fn check_restart(call: &RequestContext, id: &AgentId) -> Result<(), ApiError> {
+    let blocker = MasterView::restart_blocker(&masters(call), id.as_str());
+    blocker
+        .filter(|_| !call.query.flag("force", false))
+        .map_or(Ok(()), |why| Err(ApiError::Node(why)))
+}
+
+async fn change(call: &RequestContext, id: &AgentId, request: OsRequest) -> Result<(), ApiError> {
+    tracing::info!(agent_id = %id, ?request, "sending OS request to agent");
+    ask(call, id, request).await.map(drop)
+}
+
+/// Sends a request that nodes before version 0.3.0 do not know.
+async fn ask(call: &RequestContext, id: &AgentId, request: OsRequest) -> Result<OsReply, ApiError> {
+    let limit =
+        if matches!(request, OsRequest::UseDisk { .. }) { FORMAT_TIMEOUT } else { READ_TIMEOUT };
+    let stream = match open(call.api(), id, StreamRequest::Os(request)).await {
+        Err(ApiError::Stream(_)) if slots(call, id).await.is_ok() => {
+            return Err(ApiError::Node(
+                "this node's image is too old for that. Update it first".into(),
+            ));
+        }
+        stream => stream?,
+    };
+    let response = tokio::time::timeout(limit, stream.read_response()).await;
+    match response.map_err(|_| ApiError::AgentTimeout)?.map_err(ApiError::Stream)? {
+        OsReply::Refused(reason) => Err(ApiError::Node(reason)),
+        reply => Ok(reply),
+    }
+}
+
+fn unexpected() -> ApiError {
+    refused("unexpected response from the agent".into())
+}
+
+pub(crate) async fn slots(call: &RequestContext, agent: &AgentId) -> Result<OsSlots, ApiError> {
+    match query_agent(call.api(), agent, StreamRequest::Os(OsRequest::Slots)).await? {
+        OsReply::Slots(slots) => Ok(slots),
+        OsReply::Refused(reason) => Err(refused(reason)),
+        _ => Err(unexpected()),
+    }
+}
+
+fn refused(reason: String) -> ApiError {
+    ApiError::Stream(StreamError::Failed(reason))
+}
+
+fn find_node(call: &RequestContext, name: &str) -> Result<(AgentId, OsView), ApiError> {
+    call.api().store.read(|state| {
+        let master = masters_only(state).find(|view| view.agent_id == name || view.host == name);
+        match (find(state, name), master) {
+            (Ok(agent), _) => Ok((agent.id.clone(), view(&agent.id, &agent.name, false))),
+            (Err(_), Some(view)) => Ok((AgentId::new(view.agent_id.as_str()), view)),
+            (Err(error), None) => Err(error),
+        }
+    })
+}

@@ -1,0 +1,56 @@
+//! The status of the cluster, and the join token.
+
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::marathon::tasks::active;
+use crate::transport::reply::{self, Reply};
+use bramble_core::model::{NodeId, State};
+use bramble_protocol::native::{AlertView, LocalNode, Status, Token};
+use http::StatusCode;
+
+pub(crate) async fn status(call: &RequestContext) -> Result<Reply, ApiError> {
+    let attention = call.alerts().await.into_iter().map(AlertView::from).collect();
+    let shared = &call.shared;
+    let elected = shared.is_leader();
+    let dismissal = call.api().dismissal();
+    let live = super::agents::LiveAgents::of(call);
+    let response = call.api().store.read(|state| Status {
+        cluster: state.cluster.as_ref().map(|cluster| cluster.id.clone()),
+        node: shared.hostname.clone(),
+        version: env!("CARGO_PKG_VERSION").to_string(),
+        feature_level: state.level,
+        leader: elected.then(|| shared.address()),
+        elected,
+        cluster_address: state.settings.cluster_address.map(|ip| ip.to_string()),
+        uptime_seconds: shared.started.elapsed().as_secs(),
+        agents: super::agents::views(state, &live),
+        apps: state.only_apps().count() as u64,
+        pods: state.pods().count() as u64,
+        tasks: active(state).count() as u64,
+        deployments: state.deployments.len() as u64,
+        verdict: dismissal.map(|rejection| rejection.message()),
+        clones: call.api().callers.cloned(|id| name_of(state, id)),
+        attention,
+    });
+    Ok(reply::json(StatusCode::OK, &response))
+}
+
+/// `GET node`.
+pub(crate) fn own_node(call: &RequestContext) -> Result<Reply, ApiError> {
+    let (id, name) = (call.api().node_id.to_string(), call.shared.hostname.clone());
+    let version = Some(env!("CARGO_PKG_VERSION").to_string());
+    let uptime_seconds = Some(call.shared.started.elapsed().as_secs());
+    Ok(reply::json(StatusCode::OK, &LocalNode { id, name, version, uptime_seconds }))
+}
+
+fn name_of(state: &State, id: &NodeId) -> String {
+    let agent = state.agents.get(&id.agent()).map(|agent| agent.name.clone());
+    agent.or_else(|| state.nodes.get(id).map(|node| node.name.clone())).unwrap_or_default()
+}
+
+/// Returns the join token. It admits nodes to the cluster, so `--open-api` does not expose it to
+/// other hosts.
+pub(crate) fn token(call: &RequestContext) -> Result<Reply, ApiError> {
+    let token = call.join_token()?;
+    Ok(reply::json(StatusCode::OK, &Token { token }))
+}

@@ -1,0 +1,348 @@
+//! Manages API users and their tokens.
+
+use crate::call::RequestContext;
+use crate::change;
+use crate::error::ApiError;
+use crate::login::{self, Authentication, Principal};
+use crate::transport::body;
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::command::{Command, UserChange};
+use bramble_core::level;
+use bramble_core::model::{
+    GroupId, Permissions, Role, State, Time, User, UserToken, is_login, is_user_name,
+};
+use bramble_master::node_tls::https_ca;
+use bramble_protocol::native::{
+    FirstUser, NewToken, PasswordChange, TokenChange, TokenView, UserUpdate, UserView, Users,
+    WhoAmI,
+};
+use bramble_protocol::secret::Secret;
+use bramble_protocol::timestamp;
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+
+/// Minimum password length in characters.
+const PASSWORD_MIN: usize = 8;
+/// Maximum password length in bytes, which bounds the hashing time.
+const PASSWORD_BYTES_MAX: usize = 1024;
+const USER_BODY_HINT: &str =
+    r#"{"password": "...", "rights": {"/shop": "operate"}}, with view, operate or admin"#;
+/// Maximum lifetime of a token.
+const DAYS_MAX: u32 = 3650;
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
+/// `GET whoami`.
+pub(crate) fn whoami(call: &RequestContext) -> Result<Reply, ApiError> {
+    let response = match &call.principal {
+        Principal::User(login) => {
+            WhoAmI { user: Some(login.name.clone()), rights: login.permissions.clone() }
+        }
+        Principal::Trusted | Principal::Unverified | Principal::Guest(_) => WhoAmI::default(),
+    };
+    Ok(reply::json(StatusCode::OK, &response))
+}
+
+/// `GET users`.
+pub(crate) fn users(call: &RequestContext) -> Result<Reply, ApiError> {
+    let users = call.api().store.read(|state| state.users.iter().map(view).collect());
+    Ok(reply::json(StatusCode::OK, &Users { users }))
+}
+
+/// `PUT users/{user}`.
+pub(crate) async fn put_user(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let name = validate_name(name)?;
+    let bytes = body::read(&call.headers, body).await?;
+    let UserUpdate { password, current_password, create, rights: permissions, grant } =
+        read(&bytes, USER_BODY_HINT)?;
+    let current_permissions =
+        call.api().store.read(|state| Some(state.users.get(name)?.permissions.clone()));
+    let exists = current_permissions.is_some();
+    if exists && create {
+        return Err(ApiError::Argument(format!("user '{name}' already exists")));
+    }
+    if password.is_some() && call.principal.user().is_some_and(|login| login.name == name) {
+        require_password(call, current_password).await?;
+    }
+    if !exists && !grant.is_empty() && password.is_none() {
+        return Err(ApiError::Argument("a new user needs a password".into()));
+    }
+    let password = match password {
+        // An empty password removes it, leaving the user with tokens only.
+        Some(password) if password.is_empty() => Some(password),
+        Some(password) => Some(hash_password(password).await?),
+        None => None,
+    };
+    if !exists && grant.is_empty() && permissions.as_ref().is_none_or(BTreeMap::is_empty) {
+        let text = "a new user needs a role, for example {\"rights\": {\"/\": \"view\"}}";
+        return Err(ApiError::Argument(text.into()));
+    }
+    let mut permissions = permissions.map(groups).transpose()?;
+    if !grant.is_empty() {
+        permissions.get_or_insert(current_permissions.unwrap_or_default()).extend(groups(grant)?);
+    }
+    commit(call, name, UserChange::Put { password, permissions }).await?;
+    enable_https(call).await;
+    let status = if exists { StatusCode::OK } else { StatusCode::CREATED };
+    user_response(call, name, status)
+}
+
+/// Creates the first user, an administrator of the whole cluster.
+pub(crate) async fn put_administrator(
+    call: &RequestContext,
+    name: &str,
+    password: &str,
+) -> Result<(), ApiError> {
+    let name = validate_name(name.trim())?;
+    let (password, permissions) =
+        (hash_password(password.to_string()).await?, (GroupId::root(), Role::Admin));
+    let permissions = Some([permissions].into());
+    commit(call, name, UserChange::Put { password: Some(password), permissions }).await?;
+    enable_https(call).await;
+    Ok(())
+}
+
+/// `POST first-user`: returns the setup code for creating the first user in the web UI.
+pub(crate) async fn first_user_code(call: &RequestContext) -> Result<Reply, ApiError> {
+    let code = login::setup_code::code(call).await?;
+    Ok(reply::json(StatusCode::OK, &FirstUser { code }))
+}
+
+/// Creates the HTTPS CA if needed. The API serves HTTPS once the first user exists.
+async fn enable_https(call: &RequestContext) {
+    if let Err(error) = https_ca(&call.api().store, &call.api().vault).await {
+        tracing::warn!(%error, "failed to create the HTTPS CA");
+    }
+}
+
+/// `DELETE users/{user}`.
+pub(crate) async fn remove_user(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    commit(call, validate_name(name)?, UserChange::Remove).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `PUT users/{user}/tokens/{token}`: creates a token. Only this response contains its value.
+pub(crate) async fn put_token(
+    call: &RequestContext,
+    (user, name): (&str, &str),
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let (user, name) = (validate_name(user)?, validate_name(name)?);
+    let bytes = body::read(&call.headers, body).await?;
+    let TokenChange { days, current_password } =
+        if bytes.is_empty() { TokenChange::default() } else { read(&bytes, r#"{"days": 30}"#)? };
+    if days.is_some_and(|days| !(1..=DAYS_MAX).contains(&days)) {
+        let text = format!(
+            "days must be between 1 and {DAYS_MAX}. Omit it for a token that never expires"
+        );
+        return Err(ApiError::Argument(text));
+    }
+    let created_at = call.api().store.now();
+    let expires_at = days.map(|days| Time(created_at.0 + u64::from(days) * DAY_MS));
+    let expires_at = authentication_of(call, current_password).await?.limit(expires_at);
+    let token = login::new_token();
+    let stored = UserToken { sha256: login::token_hash(&token), created_at, expires_at };
+    commit(call, user, UserChange::PutToken { name: name.into(), token: stored }).await?;
+    let response = NewToken {
+        user: user.into(),
+        name: name.into(),
+        token: String::from_utf8_lossy(token.expose()).into_owned(),
+        expires_at: expires_at.map(timestamp::format),
+    };
+    Ok(reply::json(StatusCode::CREATED, &response))
+}
+
+/// `DELETE users/{user}/tokens/{token}`.
+pub(crate) async fn remove_token(
+    call: &RequestContext,
+    (user, name): (&str, &str),
+) -> Result<Reply, ApiError> {
+    let change = UserChange::RemoveToken { name: validate_name(name)?.into() };
+    commit(call, validate_name(user)?, change).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `PUT whoami`: changes the requesting user's password.
+pub(crate) async fn put_own_password(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let bytes = body::read(&call.headers, body).await?;
+    let hint = r#"{"password": "...", "currentPassword": "..."}"#;
+    let PasswordChange { password, current_password } = read(&bytes, hint)?;
+    require_password(call, current_password).await?;
+    let change =
+        UserChange::Put { password: Some(hash_password(password).await?), permissions: None };
+    commit(call, current_user(call)?, change).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `GET whoami/tokens`: the requesting user, with their tokens.
+pub(crate) fn own_tokens(call: &RequestContext) -> Result<Reply, ApiError> {
+    user_response(call, current_user(call)?, StatusCode::OK)
+}
+
+/// `PUT whoami/tokens/{token}`: creates a token for the requesting user.
+pub(crate) async fn put_own_token(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    put_token(call, (current_user(call)?, name), body).await
+}
+
+/// `DELETE whoami/tokens/{token}`.
+pub(crate) async fn remove_own_token(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    remove_token(call, (current_user(call)?, name)).await
+}
+
+/// Returns how the client authenticated, taking into account a password in the request body.
+async fn authentication_of(
+    call: &RequestContext,
+    password: Option<String>,
+) -> Result<Authentication, ApiError> {
+    match (call.principal.user(), password) {
+        (None, _) => Ok(Authentication::Password),
+        (Some(user), None) => login::authentication(call, user),
+        (Some(user), Some(password)) => {
+            match login::verify_submitted(&call.shared, call.peer, &user.name, &password).await {
+                Ok((_, authentication)) => Ok(authentication),
+                Err(ApiError::InvalidCredentials) => {
+                    Err(ApiError::Forbidden("the current password is wrong"))
+                }
+                Err(error) => Err(error),
+            }
+        }
+    }
+}
+
+/// Requires password authentication, so that a stolen token is not enough to take over an account.
+async fn require_password(call: &RequestContext, password: Option<String>) -> Result<(), ApiError> {
+    match authentication_of(call, password).await? {
+        Authentication::Password => Ok(()),
+        Authentication::Token { .. } => Err(ApiError::Forbidden(
+            "changing your own password requires the current one in \"currentPassword\"",
+        )),
+    }
+}
+
+/// Returns whether a change would leave no administrator who can log in.
+fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time) -> bool {
+    let is_admin = |user: &User| {
+        user.permissions.get(&GroupId::root()) == Some(&Role::Admin)
+            && (user.password.is_some()
+                || user.tokens.iter().any(|(name, t)| t.is_valid_at(now) && !is_login(name, t)))
+    };
+    let Some(mut user) = state.users.get(name).filter(|user| is_admin(user)).cloned() else {
+        return false;
+    };
+    match change.clone() {
+        UserChange::Remove => user.permissions.clear(),
+        UserChange::RemoveToken { name } => _ = user.tokens.remove(&name),
+        UserChange::PutToken { .. } => {}
+        UserChange::Put { password, permissions } => {
+            user.permissions = permissions.unwrap_or(user.permissions);
+            user.password = password.or(user.password).filter(|password| !password.is_empty());
+        }
+    }
+    !is_admin(&user) && !state.users.iter().any(|(other, user)| other != name && is_admin(user))
+}
+
+fn current_user(call: &RequestContext) -> Result<&str, ApiError> {
+    let message = "you are not logged in as a user. Send a user name and password";
+    call.principal
+        .user()
+        .map(|login| login.name.as_str())
+        .ok_or_else(|| ApiError::Argument(message.into()))
+}
+
+async fn commit(call: &RequestContext, name: &str, change: UserChange) -> Result<(), ApiError> {
+    if call.api().store.read(|state| state.level) < level::USERS {
+        return Err(ApiError::UsersUnsupported);
+    }
+    // Two administrators must not remove each other at the same time.
+    let _editing = call.shared.logins.editing.lock().await;
+    let (store, now) = (&call.api().store, call.api().store.now());
+    if call.principal.user().is_some()
+        && store.read(|state| removes_last_admin(state, name, &change, now))
+    {
+        return Err(ApiError::Forbidden(
+            "this would lock out the last administrator. Add another one first, or run the command \
+             as root on a node",
+        ));
+    }
+    change::commit(call, Command::ChangeUser { name: name.into(), change }).await.map(drop)
+}
+
+/// Parses a request body that should look like `hint`. Errors never quote the body, which may
+/// contain a password.
+fn read<T: DeserializeOwned>(bytes: &[u8], hint: &str) -> Result<T, ApiError> {
+    serde_json::from_slice(bytes).map_err(|error| {
+        ApiError::Argument(format!(
+            "invalid request body: expected {hint} (line {}, column {})",
+            error.line(),
+            error.column()
+        ))
+    })
+}
+
+fn validate_name(name: &str) -> Result<&str, ApiError> {
+    is_user_name(name).then_some(name).ok_or_else(|| {
+        ApiError::Argument(format!(
+            "invalid name '{name}': use letters, digits and '._-@', at most 64 bytes"
+        ))
+    })
+}
+
+async fn hash_password(password: String) -> Result<String, ApiError> {
+    if password.chars().count() < PASSWORD_MIN || password.len() > PASSWORD_BYTES_MAX {
+        return Err(ApiError::Argument(format!(
+            "the password must have at least {PASSWORD_MIN} characters and at most \
+             {PASSWORD_BYTES_MAX} bytes"
+        )));
+    }
+    let hash = login::hash(Secret::new(password.into_bytes())).await;
+    hash.ok_or(ApiError::TooManyRequests)
+}
+
+fn groups(permissions: BTreeMap<String, Role>) -> Result<Permissions, ApiError> {
+    let group = |(path, role): (String, Role)| {
+        let inner = path.trim_matches('/');
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '/');
+        if !inner.chars().all(is_allowed) || inner.contains("//") {
+            let text = format!(
+                "invalid group '{path}': use a path such as /shop, or / for the whole \
+                     cluster"
+            );
+            return Err(ApiError::Argument(text));
+        }
+        Ok((GroupId::new(format!("/{inner}")), role))
+    };
+    permissions.into_iter().map(group).collect()
+}
+
+fn user_response(call: &RequestContext, name: &str, status: StatusCode) -> Result<Reply, ApiError> {
+    let view = call.api().store.read(|state| state.users.get_key_value(name).map(view));
+    // Another request may have removed it already.
+    view.map_or_else(
+        || Ok(reply::empty(StatusCode::NO_CONTENT)),
+        |view| Ok(reply::json(status, &view)),
+    )
+}
+
+fn view((name, user): (&String, &User)) -> UserView {
+    let token = |(name, token): (&String, &UserToken)| TokenView {
+        name: name.clone(),
+        created_at: timestamp::format(token.created_at),
+        expires_at: token.expires_at.map(timestamp::format),
+    };
+    UserView {
+        name: name.clone(),
+        rights: user.permissions.clone(),
+        has_password: user.password.is_some(),
+        tokens: user.tokens.iter().map(token).collect(),
+        created_at: timestamp::format(user.created_at),
+    }
+}

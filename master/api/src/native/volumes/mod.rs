@@ -1,0 +1,104 @@
+//! The volume endpoints.
+
+mod data;
+mod growth;
+mod ownership;
+mod settings;
+mod views;
+
+pub(crate) use data::{
+    begin_rollback, export, import, inspect_files, prepare_import, remove_snapshot, roll_back,
+    take_snapshot, update_files, upload,
+};
+pub(crate) use ownership::{cancel, fail_over, move_to, take_from};
+pub(crate) use settings::{create, remove, update};
+pub(crate) use views::{recorded, views};
+
+use super::{invalid, parse};
+use crate::call::RequestContext;
+use crate::change;
+use crate::error::ApiError;
+use crate::limits::AGENT_CONNECT_TIMEOUT;
+use crate::transport::reply::{self, Reply};
+use bramble_core::command::{Command, VolumeChange};
+use bramble_core::level;
+use bramble_core::model::{VolumeId, VolumeRecord};
+use bramble_protocol::native::{VolumeState, VolumeView};
+use http::StatusCode;
+
+/// Gives the first agent of a new cluster time to register, because a node serves its API before
+/// its own agent has a session.
+pub(super) async fn wait_for_first_agent(call: &RequestContext) {
+    let store = &call.shared.api.store;
+    let mut changes = store.watch();
+    let registered = async {
+        while store.read(|state| state.agents.is_empty()) && changes.changed().await.is_ok() {}
+    };
+    // A cluster without agents gets the error of the request itself.
+    let _ = tokio::time::timeout(AGENT_CONNECT_TIMEOUT, registered).await;
+}
+
+/// `GET volumes`: the volumes in the cluster state, merged with those that connected agents find on
+/// disk.
+pub(crate) async fn list(call: &RequestContext) -> Result<Reply, ApiError> {
+    let views = if call.query.flag("usage", true) {
+        views(call).await
+    } else {
+        views::recorded(call, None).into_values().collect()
+    };
+    Ok(reply::json(StatusCode::OK, &views))
+}
+
+/// `GET volumes/{volume}?usage=`. Measuring the usage walks all files of the volume.
+pub(crate) async fn get(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    if call.query.flag("usage", true) {
+        Ok(reply::json(StatusCode::OK, &measured(call, name).await?))
+    } else {
+        respond(call, StatusCode::OK, &find(call, name)?.0)
+    }
+}
+
+/// Looks up any volume, even one without a record.
+async fn measured(call: &RequestContext, name: &str) -> Result<VolumeView, ApiError> {
+    let mut all = views(call).await;
+    all.retain(|view| view.id == name || view.name.as_deref() == Some(name));
+    let best = all.into_iter().min_by_key(|candidate| {
+        (candidate.name.is_none(), candidate.state == VolumeState::GivenUp)
+    });
+    best.ok_or_else(|| ApiError::VolumeUnknown(name.into()))
+}
+
+pub(super) fn require_level(call: &RequestContext) -> Result<(), ApiError> {
+    call.require_level(level::VOLUMES, "these volume commands")
+}
+
+fn find(call: &RequestContext, name: &str) -> Result<(VolumeId, VolumeRecord), ApiError> {
+    require_level(call)?;
+    let found = call
+        .api()
+        .store
+        .read(|state| state.find_volume(name).map(|(id, volume)| (id.clone(), volume.clone())));
+    found.ok_or_else(|| ApiError::VolumeUnknown(name.into()))
+}
+
+/// Like [`find`], but checks the permission first, because later errors describe the volume.
+fn find_to_change(call: &RequestContext, name: &str) -> Result<(VolumeId, VolumeRecord), ApiError> {
+    let (id, volume) = find(call, name)?;
+    crate::authorization::permit_name(call, &volume.scope)?;
+    Ok((id, volume))
+}
+
+async fn commit(call: &RequestContext, change: VolumeChange) -> Result<(), ApiError> {
+    tracing::info!(?change, "changing a volume");
+    change::commit(call, Command::ChangeVolume(change)).await.map(drop)
+}
+
+fn respond(call: &RequestContext, status: StatusCode, id: &VolumeId) -> Result<Reply, ApiError> {
+    Ok(reply::json(status, &view_of(call, id)?))
+}
+
+fn view_of(call: &RequestContext, id: &VolumeId) -> Result<VolumeView, ApiError> {
+    let mut all = views::recorded(call, Some(id)).into_values();
+    let view = all.find(|view| view.id == id.as_str() && view.name.is_some());
+    view.ok_or_else(|| ApiError::VolumeUnknown(id.to_string()))
+}

@@ -1,0 +1,102 @@
+//! Moves volumes and fails them over.
+
+use super::{commit, find_to_change, parse, respond};
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::native::agents;
+use crate::transport::reply::Reply;
+use axum::body::Body;
+use bramble_core::command::VolumeChange;
+use bramble_core::model::{AgentId, OperationKind, State, VolumeId, VolumeOperation};
+use bramble_core::volumes::{
+    best_destination, manual_failover, movable_before_removal, promotion_before_removal,
+};
+use bramble_protocol::native::VolumeAction;
+use http::StatusCode;
+
+/// Returns the named node, or the best one for a volume.
+pub(super) fn destination(
+    state: &State,
+    id: &VolumeId,
+    node: Option<&str>,
+) -> Result<AgentId, ApiError> {
+    match node {
+        Some(node) => Ok(agents::find(state, node)?.id.clone()),
+        None => best_destination(state, id).cloned().ok_or_else(|| {
+            ApiError::Volume("no node can take the volume. Name a node to see the reason".into())
+        }),
+    }
+}
+
+/// `POST volumes/{volume}/move`.
+pub(crate) async fn move_to(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let (action, (id, _)): (VolumeAction, _) =
+        (parse(call, body).await?, find_to_change(call, name)?);
+    let to = call.api().store.read(|state| destination(state, &id, action.node.as_deref()))?;
+    commit(call, VolumeChange::Begin { id: id.clone(), kind: OperationKind::Move { to } }).await?;
+    respond(call, StatusCode::ACCEPTED, &id)
+}
+
+/// `DELETE volumes/{volume}/operation`.
+pub(crate) async fn cancel(call: &RequestContext, name: &str) -> Result<Reply, ApiError> {
+    let (id, volume) = find_to_change(call, name)?;
+    let operation = volume.operation.filter(VolumeOperation::can_be_cancelled);
+    let operation = operation.ok_or_else(|| {
+        ApiError::Volume(format!("volume '{}' has no operation that can be cancelled", volume.name))
+    })?;
+    let error = Some("a user cancelled it".into());
+    commit(call, VolumeChange::End { operation: operation.id, error }).await?;
+    respond(call, StatusCode::OK, &id)
+}
+
+/// `POST volumes/{volume}/failover`.
+pub(crate) async fn fail_over(
+    call: &RequestContext,
+    name: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let (action, (id, volume)): (VolumeAction, _) =
+        (parse(call, body).await?, find_to_change(call, name)?);
+    let change = call.api().store.read(|state| {
+        let node = action.node.as_deref().map(|node| agents::find(state, node)).transpose()?;
+        let (book, node) = (&call.api().offers.volumes, node.map(|node| &node.id));
+        book.read(|reports| manual_failover(state, reports, (&id, &volume), node, action.force))
+            .map_err(ApiError::Volume)
+    })?;
+    commit(call, change).await?;
+    respond(call, StatusCode::OK, &id)
+}
+
+/// Prepares the removal of a node: each of its volumes goes to the best copy on another node.
+///
+/// # Errors
+/// Without `force`, the node can still move a volume that would otherwise lose its latest writes.
+pub(crate) async fn take_from(call: &RequestContext, node: &str) -> Result<(), ApiError> {
+    let (store, book) = (&call.api().store, &call.api().offers.volumes);
+    let Ok(owner) = store.read(|state| agents::find(state, node).map(|agent| agent.id.clone()))
+    else {
+        return Ok(());
+    };
+    let movable = store.read(|state| {
+        book.read(|reports| movable_before_removal(state, reports, &owner).join(", "))
+    });
+    if !movable.is_empty() && !call.query.flag("force", false) {
+        return Err(ApiError::Volume(format!(
+            "{node} has writes that the other copies of {movable} may lack. Move them first with `bramble drain \
+             {node} --wait`, or give those writes up with `bramble rm-node {node} --force`"
+        )));
+    }
+    for id in store.read(|state| Vec::from_iter(state.volumes.keys().cloned())) {
+        // A failover includes the volumes that are mounted together.
+        if let Some(change) = store.read(|state| {
+            book.read(|reports| promotion_before_removal(state, reports, &owner, &id))
+        }) {
+            commit(call, change).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,214 @@
+//! Web UI login: the form, the first user of a new cluster, and the session cookie.
+
+use super::{language, page};
+use crate::access::{Peer, ProxyEvidence};
+use crate::call::{RequestContext, Shared};
+use crate::change;
+use crate::error::ApiError;
+use crate::login::{self, SESSION_COOKIE, setup_code};
+use crate::native;
+use crate::relay::Origin;
+use crate::transport::accept::{self, HTML, JSON};
+use crate::transport::body;
+use crate::transport::query::Query;
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::command::{Command, UserChange};
+use bramble_core::model::{Time, UserToken};
+use bramble_protocol::secret::Secret;
+use bramble_ui::{LoginError, LoginForm, LoginStage};
+use http::header::{HOST, LOCATION, ORIGIN, REFERER, SET_COOKIE};
+use http::{HeaderValue, Method, Request, StatusCode};
+
+/// Lifetime of a web UI session in days.
+const LOGIN_DAYS: u64 = 30;
+const DAY_MS: u64 = 24 * 3600 * 1000;
+/// The query parameter that makes the login page confirm that the first user was created.
+const CREATED: &str = "created";
+
+fn redirect(path: &str) -> Option<Reply> {
+    let mut response = reply::empty(StatusCode::SEE_OTHER);
+    response.headers_mut().insert(LOCATION, HeaderValue::from_str(path).ok()?);
+    Some(response)
+}
+
+/// Returns whether a browser is requesting an HTML page of the web UI.
+fn is_page_request(request: &Request<Body>) -> bool {
+    let path = request.uri().path();
+    let is_page = path == "/" || path == "/ui" || path.starts_with("/ui/");
+    let prefers_html = || accept::negotiate(request.headers(), &[JSON, HTML]) == Some(HTML);
+    is_page && request.method() == Method::GET && prefers_html()
+}
+
+/// Redirects an unauthenticated browser to the login form.
+pub(crate) fn redirect_to_login(request: &Request<Body>) -> Option<Reply> {
+    let path = request.uri().path();
+    let next = if path.starts_with("/ui/") { path } else { "/ui/" };
+    is_page_request(request).then(|| redirect(&format!("/ui/login?next={next}")))?
+}
+
+/// Redirects a remote browser to HTTPS, so that it does not send passwords in clear text.
+///
+/// A browser that comes from one of this node's HTTP pages gets a link instead. It may be following
+/// the redirect of a form, and `form-action 'self'` would silently block a change of the scheme.
+pub(crate) fn redirect_to_https(
+    shared: &Shared,
+    origin: &Origin,
+    request: &Request<Body>,
+) -> Option<Reply> {
+    let is_remote_plaintext =
+        !origin.secure && origin.forward_target.is_none() && !origin.peer.is_local();
+    if !is_remote_plaintext || shared.open_api || !is_page_request(request) {
+        return None;
+    }
+    // An HTTP proxy terminates TLS itself, so a redirect would loop or name a port without TLS.
+    if matches!(origin.peer, Peer::Proxied(_, ProxyEvidence::Header(_)))
+        || request.headers().get("x-forwarded-proto").is_some_and(|scheme| scheme == "https")
+    {
+        return None;
+    }
+    // A node without the cluster state cannot check for users, but it only has a certificate if
+    // users exist.
+    if shared.api.has_state && !has_users(shared) {
+        return None;
+    }
+    (shared.api.tls)()?;
+    let host = request.headers().get(HOST)?.to_str().ok()?;
+    let url = format!("https://{host}{}", request.uri().path_and_query()?);
+    let is_user_created = Query::of(request.uri()).flag(CREATED, false);
+    let referer = request.headers().get(REFERER).and_then(|referer| referer.to_str().ok());
+    if is_user_created
+        || referer.is_some_and(|referer| referer.starts_with(&format!("http://{host}/")))
+    {
+        let html =
+            bramble_ui::continue_to_https(language(request.headers()), &url, is_user_created);
+        return Some(page(StatusCode::OK, html));
+    }
+    redirect(&url)
+}
+
+fn has_users(shared: &Shared) -> bool {
+    shared.api.store.read(|state| !state.users.is_empty())
+}
+
+fn render_form(
+    call: &RequestContext,
+    next: &str,
+    error: Option<(LoginError<'_>, &str)>,
+) -> Result<String, ApiError> {
+    let stage = match has_users(&call.shared) {
+        true if call.query.flag(CREATED, false) => LoginStage::UserCreated,
+        true => LoginStage::HasUsers,
+        false if call.shared.setup_code.is_some() => LoginStage::FirstUser,
+        false if setup_code::stored_code(&call.shared)?.is_some() => LoginStage::FirstUser,
+        false => LoginStage::NoUsers,
+    };
+    Ok(bramble_ui::login(language(&call.headers), LoginForm { next, error, stage }))
+}
+
+/// Shows the form again with an error that the user can correct. Other errors are returned.
+fn reject(
+    call: &RequestContext,
+    next: &str,
+    username: &str,
+    error: ApiError,
+) -> Result<Reply, ApiError> {
+    let (status, shown) = match &error {
+        ApiError::InvalidCredentials => (StatusCode::FORBIDDEN, LoginError::Credentials),
+        ApiError::HasUsers => (StatusCode::FORBIDDEN, LoginError::HasUsers),
+        ApiError::Argument(message) => (StatusCode::FORBIDDEN, LoginError::Invalid(message)),
+        ApiError::TooManyLogins { seconds } => {
+            (error.status(), LoginError::RateLimited { seconds: *seconds })
+        }
+        _ => return Err(error),
+    };
+    Ok(page(status, render_form(call, next, Some((shown, username)))?))
+}
+
+/// `GET /ui/login`.
+pub(crate) fn login_form(call: &RequestContext) -> Result<Reply, ApiError> {
+    let next = call.query.get("next").unwrap_or("/ui/");
+    Ok(page(StatusCode::OK, render_form(call, next, None)?))
+}
+
+async fn fields(call: &RequestContext, body: Body) -> Result<Query, ApiError> {
+    let bytes = body::read(&call.headers, body).await?;
+    Ok(Query::from_form(&String::from_utf8_lossy(&bytes)))
+}
+
+/// `POST /ui/login`: verifies the login form and starts a session.
+pub(crate) async fn log_in(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let form = fields(call, body).await?;
+    let field = |name| form.get(name).unwrap_or_default();
+    let next = field("next");
+    let (login, authentication) =
+        match login::verify_submitted(&call.shared, call.peer, field("user"), field("password"))
+            .await
+        {
+            Ok(login) => login,
+            Err(error) => return reject(call, next, field("user"), error),
+        };
+    let (token, created_at) = (login::new_token(), call.api().store.now());
+    let sha256 = login::token_hash(&token);
+    let expires_at = authentication.limit(Some(Time(created_at.0 + LOGIN_DAYS * DAY_MS)));
+    let change = UserChange::PutToken {
+        name: format!("page-{}", &sha256[..8]),
+        token: UserToken { sha256, created_at, expires_at },
+    };
+    change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
+    // Never redirect to another site.
+    let next = if next.starts_with("/ui/") { next } else { "/ui/" };
+    let mut response = redirect(next).ok_or(ApiError::NoRoute)?;
+    let token = String::from_utf8_lossy(token.expose()).into_owned();
+    set_session_cookie(call, &mut response, &token, LOGIN_DAYS * DAY_MS / 1000);
+    Ok(response)
+}
+
+/// `POST /ui/first-user`: creates an administrator from the setup code, then redirects to the login
+/// page, which confirms it.
+pub(crate) async fn first_user(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let form = fields(call, body).await?;
+    let field = |name| form.get(name).unwrap_or_default();
+    if has_users(&call.shared) {
+        return reject(call, "/ui/", field("user"), ApiError::HasUsers);
+    }
+    let created = match setup_code::check(&call.shared, call.peer, field("code")).await {
+        Ok(()) => native::put_administrator(call, field("user"), field("password")).await,
+        Err(error) => Err(error),
+    };
+    match created {
+        Ok(()) => {
+            setup_code::delete_code(call).await?;
+            redirect(&format!("/ui/login?{CREATED}=true")).ok_or(ApiError::NoRoute)
+        }
+        Err(error) => reject(call, "/ui/", field("user"), error),
+    }
+}
+
+/// `POST /ui/logout`.
+pub(crate) async fn log_out(call: &RequestContext) -> Result<Reply, ApiError> {
+    let hash = login::cookie(&call.headers)
+        .map(|token| login::token_hash(&Secret::new(token.as_bytes().to_vec())));
+    if let (Some(login), Some(hash)) = (call.principal.user(), hash) {
+        let name = format!("page-{}", &hash[..8]);
+        let change = UserChange::RemoveToken { name };
+        change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
+    }
+    let mut response = redirect("/ui/login").ok_or(ApiError::NoRoute)?;
+    set_session_cookie(call, &mut response, "", 0);
+    Ok(response)
+}
+
+/// Sets the session cookie, which scripts and other sites cannot access.
+fn set_session_cookie(call: &RequestContext, response: &mut Reply, token: &str, seconds: u64) {
+    // The request may have been forwarded, so only the Origin header shows whether the browser used
+    // HTTPS.
+    let origin = call.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok());
+    let secure = if origin.is_some_and(|o| o.starts_with("https://")) { "; Secure" } else { "" };
+    let cookie = format!(
+        "{SESSION_COOKIE}={token}; Path=/ui; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"
+    );
+    if let Ok(cookie) = HeaderValue::from_str(&cookie) {
+        response.headers_mut().insert(SET_COOKIE, cookie);
+    }
+}

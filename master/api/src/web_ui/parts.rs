@@ -1,0 +1,125 @@
+//! Web UI fragments that need data from agents or masters.
+
+use super::views::key;
+use super::{language, page};
+use crate::call::RequestContext;
+use crate::error::ApiError;
+use crate::native;
+use crate::transport::body;
+use crate::transport::query::Query;
+use crate::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::model::{AgentId, AppId};
+use bramble_protocol::usage::{Span, UsageStep};
+use bramble_ui::parts::{self, NodeSystem, UsageOf};
+use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION};
+use http::{HeaderValue, StatusCode};
+use qrcodegen::{QrCode, QrCodeEcc};
+use std::collections::BTreeMap;
+
+pub(crate) async fn images(call: &RequestContext) -> Result<Reply, ApiError> {
+    let images = native::all_images(call).await;
+    let names: BTreeMap<String, String> = call.api().store.read(|state| {
+        state.agents.values().map(|agent| (agent.id.to_string(), agent.name.clone())).collect()
+    });
+    Ok(page(StatusCode::OK, parts::images(key(call, "images").request(), &images, &names)))
+}
+
+pub(crate) async fn volumes(call: &RequestContext) -> Result<Reply, ApiError> {
+    let volumes = native::volume_views(call).await;
+    Ok(page(StatusCode::OK, parts::volumes(key(call, "volumes").request(), &volumes)))
+}
+
+pub(crate) fn masters(call: &RequestContext) -> Result<Reply, ApiError> {
+    let masters = native::master_views(call)?;
+    Ok(page(StatusCode::OK, parts::masters(language(&call.headers), &masters)))
+}
+
+/// Renders the instructions for joining another node.
+pub(crate) fn join(call: &RequestContext) -> Result<Reply, ApiError> {
+    let token = call.join_token()?;
+    let qr_modules = QrCode::encode_text(&token, QrCodeEcc::Low).map(|code| {
+        let side = code.size();
+        (0..side).map(|y| (0..side).map(|x| code.get_module(x, y)).collect()).collect()
+    });
+    let qr_modules: Vec<Vec<bool>> = qr_modules.unwrap_or_default();
+    Ok(page(StatusCode::OK, parts::join(language(&call.headers), &token, &qr_modules)))
+}
+
+/// `GET /ui/vendor-data?from=`: downloads the script with which cloud-init installs a node and joins it.
+pub(crate) fn vendor_data(call: &RequestContext) -> Result<Reply, ApiError> {
+    const TEMPLATE: &str = include_str!("../../../../cross/packaging/vendor-data.sh");
+    let token = call.join_token()?;
+    let from = call.query.get("from").unwrap_or_default().trim();
+    // It becomes a part of a shell script.
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._~:/%@+-".contains(c);
+    let is_url = ["http://", "https://"].iter().any(|scheme| from.starts_with(scheme));
+    let is_valid = from.is_empty() || (is_url && from.chars().all(is_allowed));
+    if !is_valid {
+        let hint =
+            "from must be the URL of a release's directory, such as https://example.org/bramble";
+        return Err(ApiError::Argument(hint.into()));
+    }
+    let script = TEMPLATE.replacen("token=''", &format!("token='{token}'"), 1).replacen(
+        "@BASE_URL@",
+        from,
+        1,
+    );
+    let mut response =
+        reply::typed(StatusCode::OK, "application/octet-stream", script.into_bytes());
+    let name = HeaderValue::from_static("attachment; filename=\"vendor-data\"");
+    response.headers_mut().insert(CONTENT_DISPOSITION, name);
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(response)
+}
+
+/// Renders a node's OS and disks, or nothing if it does not run from a node image.
+pub(crate) async fn os(call: &RequestContext, agent: &str) -> Result<Reply, ApiError> {
+    let id = AgentId::new(agent);
+    let Ok(slots) = native::os::slots(call, &id).await else {
+        return Ok(page(StatusCode::OK, String::new()));
+    };
+    let disks = native::os::disks(call, &id).await.map_err(|error| error.to_string());
+    let name = call.api().store.read(|state| state.agent_name(&id));
+    let system = NodeSystem { id: &id, name: &name, slots: &slots, disks: &disks };
+    Ok(page(StatusCode::OK, parts::system(key(call, "os").request(), &system)))
+}
+
+pub(crate) async fn os_log(call: &RequestContext, agent: &str) -> Result<Reply, ApiError> {
+    let text = native::os::log(call, agent).await?;
+    Ok(page(StatusCode::OK, parts::system_log(language(&call.headers), &text)))
+}
+
+pub(crate) async fn usage_of_app(call: &RequestContext, id: &AppId) -> Result<Reply, ApiError> {
+    let record = call.api().store.read(|state| state.apps.get(id).cloned());
+    let record = record.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
+    Ok(charts(call, UsageOf::App(&record), &native::steps_of_app(call, id, span(call)).await))
+}
+
+pub(crate) async fn usage_of_node(call: &RequestContext, agent: &str) -> Result<Reply, ApiError> {
+    let agent = AgentId::new(agent);
+    let steps = native::steps_of_node(call, &agent, span(call)).await?;
+    let total = call.api().store.read(|state| state.agents.get(&agent).map(|agent| agent.total));
+    Ok(charts(call, UsageOf::Node(total.unwrap_or_default()), &steps))
+}
+
+fn span(call: &RequestContext) -> Span {
+    if call.query.get("span") == Some("day") { Span::Day } else { Span::Hour }
+}
+
+fn charts(call: &RequestContext, of: UsageOf<'_>, steps: &[UsageStep]) -> Reply {
+    let now_s = call.shared.api.store.now().0 / 1000;
+    page(StatusCode::OK, parts::usage(language(&call.headers), of, span(call), steps, now_s))
+}
+
+/// `POST /ui/backup`: downloads a backup encrypted with the form's passphrase.
+pub(crate) async fn backup(call: &RequestContext, body: Body) -> Result<Reply, ApiError> {
+    let bytes = body::read(&call.headers, body).await?;
+    let form = Query::from_form(&String::from_utf8_lossy(&bytes));
+    let sealed =
+        native::backups::encrypted_backup(call, form.get("passphrase").unwrap_or_default()).await?;
+    let mut response = reply::typed(StatusCode::OK, "application/octet-stream", sealed);
+    let name = HeaderValue::from_static("attachment; filename=\"bramble.backup\"");
+    response.headers_mut().insert(CONTENT_DISPOSITION, name);
+    Ok(response)
+}
